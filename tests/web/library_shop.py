@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A FastAPI service whose only metrics are those of OpenTelemetry's own instrumentation."""
+"""A FastAPI service whose metrics all come from the OpenTelemetry API."""
 
 from __future__ import annotations
 
@@ -12,25 +12,26 @@ from opentelemetry.metrics import CallbackOptions, Observation
 
 from heliograph import otel, web
 
-# Made before there is a provider, as libraries do when they are imported.
+# Created before there is a provider, as libraries do when they are imported.
 orders = metrics.get_meter("shop", "2.1").create_counter("shop.orders", "{order}", "Orders placed")
 
 otel.configure(
-    os.environ["COLLECTOR"],
+    os.environ["COLLECTOR_ENDPOINT"],
     service_name="shop",
     catalogs="heliograph",
     everything=True,
-    workers=os.environ["FOLDER"],
+    workers=os.environ["DATA_DIRECTORY"],
     metric_interval=0.5,
     exit_timeout=30,
 )
 
 
-def spent(_options: CallbackOptions) -> list[Observation]:
+def observe_cpu_time(_options: CallbackOptions) -> list[Observation]:
+    """Report this worker's CPU time."""
     return [Observation(time.process_time(), {"cpu.mode": "user"})]
 
 
-metrics.get_meter("shop").create_observable_counter("shop.cpu.time", [spent], "s")
+metrics.get_meter("shop").create_observable_counter("shop.cpu.time", [observe_cpu_time], "s")
 
 app = FastAPI()
 app.mount("/ops", web.asgi())
@@ -38,12 +39,13 @@ app.mount("/ops", web.asgi())
 
 @app.get("/refund/{order}")
 def refund(order: str) -> int:
-    """Count with an instrument that this worker makes with its first refund."""
+    """Count a refund with an instrument that is only created on first use."""
     metrics.get_meter("shop").create_counter("shop.refunds").add(1)
     return os.getpid()
 
 
 @app.get("/{order}")
-def place(order: str) -> int:
+def place_order(order: str) -> int:
+    """Count an order, and return the worker's PID."""
     orders.add(1, {"express": int(order) % 2 == 0})
     return os.getpid()

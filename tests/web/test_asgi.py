@@ -13,24 +13,7 @@ from fastapi import FastAPI
 from heliograph import web
 from heliograph.web.asgi import application
 from heliograph.web.routes import Response, WebRequest
-
-
-def scope(path: str, root: str = "", **more: Any) -> dict[str, Any]:
-    return {"type": "http", "method": "GET", "path": path, "root_path": root, "headers": [], **more}
-
-
-def get(app: Any, asked: dict[str, Any]) -> tuple[int, dict[str, str], bytes]:
-    sent: list[Any] = []
-
-    async def send(message: Any) -> None:
-        sent.append(message)
-
-    async def receive() -> Any:  # as servers do: the client stays
-        return await asyncio.Event().wait()
-
-    asyncio.run(app(asked, receive, send))
-    headers = {name.decode(): value.decode() for name, value in sent[0]["headers"]}
-    return sent[0]["status"], headers, b"".join(message["body"] for message in sent[1:])
+from tests.web.asgi_client import call_asgi, http_scope
 
 
 @pytest.mark.parametrize(
@@ -38,14 +21,14 @@ def get(app: Any, asked: dict[str, Any]) -> tuple[int, dict[str, str], bytes]:
     [("/metrics", ""), ("/ops/metrics", "/ops"), ("/metrics", "/ops"), ("/opsmetrics", "/ops")],
 )
 def test_the_path_may_or_may_not_have_that_of_the_mount(path: str, root: str) -> None:
-    status, headers, _ = get(web.asgi(), scope(path, root))
+    status, headers, _ = call_asgi(web.asgi(), http_scope(path, root))
 
     assert status == (404 if path == "/opsmetrics" else 200)
     assert headers["content-type"].startswith("text/plain")
 
 
 def test_without_its_slash_the_mount_is_redirected_relatively() -> None:
-    status, headers, _ = get(web.asgi(), scope("/ops/telemetry", "/ops/telemetry"))
+    status, headers, _ = call_asgi(web.asgi(), http_scope("/ops/telemetry", "/ops/telemetry"))
 
     assert (status, headers["location"]) == (307, "telemetry/")
 
@@ -55,20 +38,22 @@ def test_a_proxy_may_have_cut_off_a_prefix(path: str) -> None:
     """The server then names it all the same, as `root_path`."""
     app = FastAPI()
     app.mount("/telemetry", web.asgi())
-    assert get(app, scope(path, "/api"))[0] == 200
+    assert call_asgi(app, http_scope(path, "/api"))[0] == 200
 
 
 def test_litestar_gets_the_slash_that_the_address_lacks() -> None:
     """It hands on `/` for `/ops/telemetry` as well, beside which a browser finds no file."""
-    asked = {raw: get(web.asgi(), scope("/", raw_path=raw)) for raw in (b"/ops", b"/ops/")}
+    asked = {
+        raw: call_asgi(web.asgi(), http_scope("/", raw_path=raw)) for raw in (b"/ops", b"/ops/")
+    }
     assert (asked[b"/ops"][0], asked[b"/ops"][1]["location"]) == (307, "ops/")
     assert asked[b"/ops/"][0] == 404  # without a page
 
 
 def test_head_has_no_body_and_post_is_refused() -> None:
-    _, full, body = get(web.asgi(), scope("/metrics"))
-    _, headers, nothing = get(web.asgi(), scope("/metrics", method="HEAD"))
-    refused, allowed, _ = get(web.asgi(), scope("/metrics", method="POST"))
+    _, full, body = call_asgi(web.asgi(), http_scope("/metrics"))
+    _, headers, nothing = call_asgi(web.asgi(), http_scope("/metrics", method="HEAD"))
+    refused, allowed, _ = call_asgi(web.asgi(), http_scope("/metrics", method="POST"))
 
     assert (headers, nothing) == (full, b"")
     assert len(body) == int(full["content-length"])
@@ -83,7 +68,7 @@ def test_query_and_headers_reach_the_function() -> None:
         return Response()
 
     more = {"query_string": b"since=3&q=a%20b", "headers": [(b"Accept", b"text/html")]}
-    get(application({"": note}), scope("/", **more))
+    call_asgi(application({"": note}), http_scope("/", **more))
 
     assert asked[0].query == {"since": "3", "q": "a b"}
     assert asked[0].headers == {"accept": "text/html"}
@@ -94,7 +79,9 @@ def test_a_stream_is_sent_until_it_ends() -> None:
         yield b"b"
         yield b"c"
 
-    status, headers, body = get(application({"": lambda _: Response(b"a", stream=two)}), scope("/"))
+    status, headers, body = call_asgi(
+        application({"": lambda _: Response(b"a", stream=two)}), http_scope("/")
+    )
 
     assert (status, body) == (200, b"abc")
     assert "content-length" not in headers
@@ -121,7 +108,7 @@ def test_a_stream_ends_with_its_client() -> None:
             await first.wait()
             return {"type": "http.disconnect"}
 
-        await application({"": lambda _: Response(stream=endless)})(scope("/"), receive, send)
+        await application({"": lambda _: Response(stream=endless)})(http_scope("/"), receive, send)
 
     asyncio.run(serve())
 

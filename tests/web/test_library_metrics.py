@@ -6,18 +6,22 @@ from __future__ import annotations
 import os
 import re
 import signal
-import subprocess
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.support.ports import free_port, is_listening
+from tests.support.ports import free_port
 from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
-from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
-from tests.web.test_servers import BIN, REQUESTS, environment, get, value
+from tests.web.servers import (
+    REQUEST_COUNT,
+    ServerProcess,
+    get_from_any_worker,
+    shop_variables,
+    sum_samples,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -58,37 +62,30 @@ def totals(receiver: ScriptedCollector, name: str) -> list[Any]:
 
 @pytest.mark.parametrize("kind", SERVERS)
 def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path) -> None:
-    port, folder = free_port(), tmp_path / "metrics"
-    program, *arguments = SERVERS[kind].format(port=port).split()
-    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
-        server = subprocess.Popen(
-            [BIN / program, *arguments],
-            cwd=tmp_path,
-            env={**environment(receiver, folder), "OTEL_SEMCONV_STABILITY_OPT_IN": "http"},
-            stdout=log,
-            stderr=log,
-        )
-        try:
-            wait_until(lambda: is_listening(port), process=server)
+    port = free_port()
+    command = SERVERS[kind].format(port=port).split()
+
+    def scrape() -> str:
+        return get_from_any_worker(port, "/ops/metrics")
+
+    with serve_otlp_http() as receiver:
+        variables = shop_variables(receiver.port, tmp_path / "metrics")
+        variables["OTEL_SEMCONV_STABILITY_OPT_IN"] = "http"
+        with ServerProcess(command, tmp_path / "log", **variables) as server:
+            server.wait_for_port(port)
             workers: list[int] = []
-            for number in range(REQUESTS):
-                workers.append(int(get(port, f"/{number}")))
-                if number == REQUESTS // 2:
-                    # The answer may come before its duration is recorded.
-                    wait_until(
-                        lambda: served(get(port, "/ops/metrics")) == len(workers), process=server
-                    )
-                    with suppress(ProcessLookupError):  # it has ended at its limit of requests
+            for number in range(REQUEST_COUNT):
+                workers.append(int(get_from_any_worker(port, f"/{number}")))
+                if number == REQUEST_COUNT // 2:
+                    # The response may arrive before its duration is recorded.
+                    wait_until(lambda: served(scrape()) == len(workers), process=server.process)
+                    with suppress(ProcessLookupError):  # it has reached its request limit
                         os.kill(workers[-1], signal.SIGKILL)
-            wait_until(lambda: served(get(port, "/ops/metrics")) == REQUESTS, process=server)
-            # What callbacks say comes with the next report.
-            wait_until(lambda: value(get(port, "/ops/metrics"), CPU) > 0, process=server)
-            pages = [get(port, "/ops/metrics") for _ in range(12)]
-            server.terminate()
-            server.wait(WAIT_TIMEOUT_S)
-        finally:
-            server.kill()
-        said = (tmp_path / "log").read_text()
+            wait_until(lambda: served(scrape()) == REQUEST_COUNT, process=server.process)
+            # The values of callbacks only appear with the next export.
+            wait_until(lambda: sum_samples(scrape(), CPU) > 0, process=server.process)
+            pages = [scrape() for _ in range(12)]
+            server.stop()
         durations = totals(receiver, "http.server.request.duration")
         orders = totals(receiver, "shop.orders")
         traces = {each.trace_id for each in receiver.accepted("traces")}
@@ -101,12 +98,12 @@ def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path
         }
 
     assert len(set(workers)) > 1
-    assert {served(page) for page in pages} == {REQUESTS}, said
-    assert {value(page, "shop_orders_total") for page in pages} == {REQUESTS}
-    assert all(value(page, CPU) > 0 for page in pages)
+    assert {served(page) for page in pages} == {REQUEST_COUNT}, server.read_log()
+    assert {sum_samples(page, "shop_orders_total") for page in pages} == {REQUEST_COUNT}
+    assert all(sum_samples(page, CPU) > 0 for page in pages)
     for exported in (durations, orders):
         assert exported == sorted(exported)
-        assert exported[-1] == REQUESTS, said
+        assert exported[-1] == REQUEST_COUNT, server.read_log()
     assert exemplars & traces  # those of the killed worker were never sent
 
 
@@ -114,36 +111,30 @@ def test_a_counter_outlives_all_workers_that_made_it(tmp_path: Path) -> None:
     """A library may make its instruments with the first request of a kind."""
     port = free_port()
     command = f"gunicorn library_shop:app -k asgi -b 127.0.0.1:{port} -w 2".split()
-    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
-        server = subprocess.Popen(
-            [BIN / command[0], *command[1:]],
-            cwd=tmp_path,
-            env=environment(receiver, tmp_path / "metrics"),
-            stdout=log,
-            stderr=log,
+    ready = "ASGI server listening"
+
+    def refunds() -> float:
+        return sum_samples(get_from_any_worker(port, "/ops/metrics"), "shop_refunds_total")
+
+    with (
+        serve_otlp_http() as receiver,
+        ServerProcess(
+            command, tmp_path / "log", **shop_variables(receiver.port, tmp_path / "metrics")
+        ) as server,
+    ):
+        children = Path(f"/proc/{server.process.pid}/task/{server.process.pid}/children")
+        # gunicorn waits 30 s for a worker that is asked to stop before it has started.
+        server.wait_for_log(ready, count=2)
+        get_from_any_worker(port, "/refund/1")
+        assert refunds() == 1
+        old_workers = set(children.read_text().split())
+        server.process.send_signal(signal.SIGHUP)  # replaces all workers, as after a deployment
+        server.wait_for_log(ready, count=4)
+        wait_until(
+            lambda: old_workers.isdisjoint(children.read_text().split()), process=server.process
         )
 
-        def workers() -> set[str]:
-            return set(Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text().split())
-
-        def started() -> int:
-            # gunicorn waits 30 s for a worker that is to end before it has started.
-            return (tmp_path / "log").read_bytes().count(b"ASGI server listening")
-
-        def refunds() -> float:
-            return value(get(port, "/ops/metrics"), "shop_refunds_total")
-
-        try:
-            wait_until(lambda: started() == 2, process=server)
-            get(port, "/refund/1")
-            assert refunds() == 1
-            old = workers()
-            server.send_signal(signal.SIGHUP)  # replaces all workers, as after a deployment
-            wait_until(lambda: started() == 4 and not workers() & old, process=server)
-
-            assert {refunds() for _ in range(8)} == {1}
-            get(port, "/refund/2")
-            assert {refunds() for _ in range(8)} == {2}
-        finally:
-            server.terminate()
-            server.wait(WAIT_TIMEOUT_S)
+        assert {refunds() for _ in range(8)} == {1}
+        get_from_any_worker(port, "/refund/2")
+        assert {refunds() for _ in range(8)} == {2}
+        server.stop()

@@ -16,6 +16,7 @@ import heliograph
 from heliograph import metrics
 from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
+from tests.support.processes import run_process
 
 
 def test_endpoint_serves_process_metrics_in_both_formats() -> None:
@@ -97,8 +98,9 @@ def test_the_process_is_described_once(
     accept: str, parse: object, shared: bool, tmp_path: Path
 ) -> None:
     folder = str(tmp_path / "workers") if shared else ""
-    command = [sys.executable, "-c", DESCRIBED, folder, accept, str(tmp_path / "page")]
-    families = list(parse(subprocess.check_output(command, text=True)))
+    completed = run_process(sys.executable, "-c", DESCRIBED, folder, accept, tmp_path / "page")
+    assert completed.returncode == 0, completed.stderr
+    families = list(parse(completed.stdout))
 
     [target] = families[0].samples
     assert (target.name, target.value) == ("target_info", 1)

@@ -7,26 +7,26 @@ import json
 import os
 import re
 import signal
-import subprocess
-import sys
-import threading
-import urllib.request
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import quote
 
 import pytest
 
-from tests.support.ports import free_port, is_listening
+from tests.support.http_client import http_get
+from tests.support.ports import free_port
+from tests.support.processes import REPOSITORY, run_python
 from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
-from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
+from tests.web.servers import (
+    REQUEST_COUNT,
+    ServerProcess,
+    get_from_any_worker,
+    shop_variables,
+    sum_samples,
+)
 
 pytestmark = pytest.mark.slow
-
-HERE = Path(__file__).parent
-BIN = Path(sys.executable).parent
-REQUESTS = int(os.environ.get("HELIOGRAPH_REQUESTS", "120"))
 
 SERVERS = {
     "gunicorn": "gunicorn shop:wsgi -b 127.0.0.1:{port} -w 3 --max-requests 20",
@@ -45,33 +45,6 @@ SERVERS = {
 }
 
 
-def environment(receiver: ScriptedCollector, folder: Path) -> Mapping[str, str]:
-    return {
-        **{key: value for key, value in os.environ.items() if not key.startswith("OTEL_")},
-        "COLLECTOR": f"http://127.0.0.1:{receiver.port}",
-        "PYTHONPATH": str(HERE),
-        "FOLDER": str(folder),
-        "HOME": str(folder.parent),
-    }
-
-
-def get(port: int, path: str) -> str:
-    """What a worker answers; asked again if the one that took the request was killed or ended."""
-    for _ in range(100):
-        try:
-            with urllib.request.urlopen(
-                f"http://127.0.0.1:{port}{path}", timeout=WAIT_TIMEOUT_S
-            ) as found:
-                return found.read().decode()
-        except OSError:
-            threading.Event().wait(0.1)
-    raise AssertionError("no worker answers")
-
-
-def value(text: str, name: str) -> float:
-    return sum(float(line.split()[-1]) for line in text.splitlines() if line.startswith(name))
-
-
 def exported_orders(receiver: ScriptedCollector) -> list[int]:
     return [
         point.as_int
@@ -83,79 +56,54 @@ def exported_orders(receiver: ScriptedCollector) -> list[int]:
 
 @pytest.mark.parametrize("kind", SERVERS)
 def test_every_worker_answers_with_the_totals_of_all(kind: str, tmp_path: Path) -> None:
-    port, folder = free_port(), tmp_path / "metrics"
-    program, *arguments = SERVERS[kind].format(port=port).split()
-    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
-        server = subprocess.Popen(
-            [BIN / program, *arguments],
-            cwd=tmp_path,
-            env=environment(receiver, folder),
-            stdout=log,
-            stderr=log,
-        )
-        try:
-            wait_until(lambda: is_listening(port), process=server)
-            if "lazy" in kind:  # uWSGI does not end workers that are still loading
-                ready = b"WSGI app 0 (mountpoint='') ready"
-                wait_until(
-                    lambda: (tmp_path / "log").read_bytes().count(ready) == 3, process=server
-                )
+    port = free_port()
+    data_directory = tmp_path / "metrics"
+    command = SERVERS[kind].format(port=port).split()
+    with serve_otlp_http() as receiver:
+        variables = shop_variables(receiver.port, data_directory)
+        with ServerProcess(command, tmp_path / "log", **variables) as server:
+            server.wait_for_port(port)
+            if "lazy" in kind:  # uWSGI doesn't stop workers that are still loading
+                server.wait_for_log(r"WSGI app 0 \(mountpoint=''\) ready", count=3)
             served: list[int] = []
-            for number in range(REQUESTS):
-                served.append(int(get(port, f"/{number}")))
-                if number == REQUESTS // 2:
+            for number in range(REQUEST_COUNT):
+                served.append(int(get_from_any_worker(port, f"/{number}")))
+                if number == REQUEST_COUNT // 2:
                     os.kill(served[-1], signal.SIGKILL)
                 if number % 10 == 0:
-                    assert value(get(port, "/ops/metrics"), "shop_orders_total") == number + 1
-            pages = [get(port, "/ops/metrics") for _ in range(12)]
-            server.terminate()
-            server.wait(WAIT_TIMEOUT_S)
-        finally:
-            server.kill()
+                    page = get_from_any_worker(port, "/ops/metrics")
+                    assert sum_samples(page, "shop_orders_total") == number + 1
+            pages = [get_from_any_worker(port, "/ops/metrics") for _ in range(12)]
+            server.stop()
         exported = exported_orders(receiver)
 
     assert len(set(served)) > 1
-    assert {value(page, "shop_orders_total") for page in pages} == {REQUESTS}
-    assert {value(page, "shop_checkout_duration_seconds_count") for page in pages} == {REQUESTS}
-    said = (tmp_path / "log").read_text()
+    assert {sum_samples(page, "shop_orders_total") for page in pages} == {REQUEST_COUNT}
+    assert {sum_samples(page, "shop_checkout_duration_seconds_count") for page in pages} == {
+        REQUEST_COUNT
+    }
+    log = server.read_log()
     # uWSGI kills a worker that takes a second to end. The service's next start exports the total.
-    assert max(exported, default=0) == REQUESTS or "NO MERCY" in said, said
-    assert len(list(folder.glob("*.cells"))) <= 6
+    assert max(exported, default=0) == REQUEST_COUNT or "NO MERCY" in log, log
+    assert len(list(data_directory.glob("*.cells"))) <= 6
 
 
 def test_celery_counts_the_tasks_of_all_its_children(tmp_path: Path) -> None:
     (tmp_path / "broker").mkdir()
-    folder = tmp_path / "metrics"
-    order = f"import shop\nfor n in range({REQUESTS}): shop.order.delay(str(n))"
-    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
-        variables = {**environment(receiver, folder), "BROKER": str(tmp_path / "broker")}
-        subprocess.run([sys.executable, "-c", order], env=variables, check=True, cwd=tmp_path)
-        command = [
-            "celery",
-            "-A",
-            "shop",
-            "worker",
-            "-c",
-            "2",
-            "-l",
-            "info",
-            "--max-tasks-per-child",
-            "20",
-        ]
-        worker = subprocess.Popen(
-            [BIN / command[0], *command[1:]], env=variables, cwd=tmp_path, stdout=log, stderr=log
-        )
-        try:
-            said = (tmp_path / "log").read_text
-            wait_until(lambda: said().count("succeeded in") == REQUESTS, process=worker)
-            worker.terminate()
-            worker.wait(WAIT_TIMEOUT_S)
-        finally:
-            worker.kill()
+    data_directory = tmp_path / "metrics"
+    order = f"import shop\nfor n in range({REQUEST_COUNT}): shop.order.delay(str(n))"
+    command = ["celery", "-A", "shop", "worker", "-c2", "-linfo", "--max-tasks-per-child=20"]
+    with serve_otlp_http() as receiver:
+        variables = shop_variables(receiver.port, data_directory)
+        variables["BROKER_DIRECTORY"] = str(tmp_path / "broker")
+        run_python("-c", order, cwd=tmp_path, PYTHONWARNINGS="", **variables)
+        with ServerProcess(command, tmp_path / "log", **variables) as worker:
+            worker.wait_for_log("succeeded in", count=REQUEST_COUNT)
+            worker.stop()
         exported = exported_orders(receiver)
 
-    assert max(exported) == REQUESTS, said()
-    assert len(list(folder.glob("*.cells"))) <= 4
+    assert max(exported) == REQUEST_COUNT, worker.read_log()
+    assert len(list(data_directory.glob("*.cells"))) <= 4
 
 
 SCRAPES = """
@@ -171,66 +119,58 @@ def test_prometheus_sees_what_was_served_by_workers_of_any_age(
     tmp_path: Path, foreign_tool: Callable[[str, str], Path]
 ) -> None:
     """`increase()` of workers that each answer for themselves is many times too high."""
-    port, asked, folder = free_port(), free_port(), tmp_path / "metrics"
+    port = free_port()
+    prometheus_port = free_port()
     (tmp_path / "prometheus.yml").write_text(SCRAPES.format(port=port))
-    web = f"http://127.0.0.1:{asked}/api/v1/query?query="
+    serve = f"gunicorn shop:wsgi -b 127.0.0.1:{port} -w 3 --max-requests 50".split()
+    scrape = [
+        foreign_tool("prometheus", "prometheus"),
+        "--config.file=prometheus.yml",
+        "--storage.tsdb.path=data",
+        f"--web.listen-address=127.0.0.1:{prometheus_port}",
+    ]
 
     def query(expression: str) -> float:
-        with urllib.request.urlopen(web + quote(expression), timeout=WAIT_TIMEOUT_S) as answer:
-            found = json.load(answer)["data"]["result"]
-        return float(found[0]["value"][1]) if found else 0.0
+        url = f"http://127.0.0.1:{prometheus_port}/api/v1/query?query={quote(expression)}"
+        result = json.loads(http_get(url))["data"]["result"]
+        return float(result[0]["value"][1]) if result else 0.0
 
-    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
-        serve = f"gunicorn shop:wsgi -b 127.0.0.1:{port} -w 3 --max-requests 50".split()
-        scrape = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data"]
-        scrape.append(f"--web.listen-address=127.0.0.1:{asked}")
-        started = [
-            subprocess.Popen(
-                command,
-                cwd=tmp_path,
-                env={**environment(receiver, folder), "PATH": f"{BIN}:{os.environ['PATH']}"},
-                stdout=log,
-                stderr=log,
-            )
-            for command in (serve, scrape)
-        ]
-        server, prometheus = started
-        try:
-            wait_until(lambda: is_listening(port) and is_listening(asked), process=server)
-            for number in range(300):  # the workers are of some age
-                get(port, f"/{number}")
-            wait_until(lambda: query("shop_orders_total") == 300, process=prometheus)
-            began = query("timestamp(shop_orders_total)")
-            for number in range(REQUESTS):
-                get(port, f"/{number}")
-            wait_until(lambda: query("shop_orders_total") == 300 + REQUESTS, process=prometheus)
-            increased = query(f"shop_orders_total - shop_orders_total @ {began}")
-            resets = query("resets(shop_orders_total[10m])")
-        finally:
-            for each in started:
-                each.kill()
-                each.wait()
+    with (
+        serve_otlp_http() as receiver,
+        ServerProcess(
+            serve, tmp_path / "log", **shop_variables(receiver.port, tmp_path / "metrics")
+        ) as server,
+        ServerProcess(scrape, tmp_path / "prometheus.log") as prometheus,
+    ):
+        server.wait_for_port(port)
+        prometheus.wait_for_log("Server is ready to receive web requests")
+        for number in range(300):  # so that the workers differ in age
+            get_from_any_worker(port, f"/{number}")
+        wait_until(lambda: query("shop_orders_total") == 300, process=prometheus.process)
+        started_at = query("timestamp(shop_orders_total)")
+        for number in range(REQUEST_COUNT):
+            get_from_any_worker(port, f"/{number}")
+        total = 300 + REQUEST_COUNT
+        wait_until(lambda: query("shop_orders_total") == total, process=prometheus.process)
+        increased = query(f"shop_orders_total - shop_orders_total @ {started_at}")
+        resets = query("resets(shop_orders_total[10m])")
 
     assert resets == 0
-    assert increased == REQUESTS
+    assert increased == REQUEST_COUNT
 
 
 def test_the_program_of_the_guide(tmp_path: Path) -> None:
-    page = HERE.parents[1] / "docs" / "opentelemetry" / "multiprocess.md"
+    page = REPOSITORY / "docs" / "opentelemetry" / "multiprocess.md"
     for name, text in re.findall(
         r"(?ms)^```\w+\n# (shop\.\w+)\n(.*?)^```", page.read_text("utf-8")
     ):
         (tmp_path / name).write_text(text, "utf-8")
     port = free_port()
-    server = subprocess.Popen(
-        [BIN / "gunicorn", "shop:app", "--workers", "4", "--bind", f"127.0.0.1:{port}"],
-        cwd=tmp_path,
-        env={**os.environ, "HELIOGRAPH_WORKERS": str(tmp_path / "shared")},
-    )
-    try:
-        wait_until(lambda: is_listening(port), process=server)
-        assert {get(port, "/") for _ in range(20)} == {"Thank you\n"}
-        assert {value(get(port, "/metrics"), "shop_orders_total") for _ in range(9)} == {20}
-    finally:
-        server.terminate()
-        server.wait(WAIT_TIMEOUT_S)
+    command = ["gunicorn", "shop:app", "--workers", "4", "--bind", f"127.0.0.1:{port}"]
+    shared = str(tmp_path / "shared")
+    with ServerProcess(command, tmp_path / "log", HELIOGRAPH_WORKERS=shared) as server:
+        server.wait_for_port(port)
+        assert {get_from_any_worker(port, "/") for _ in range(20)} == {"Thank you\n"}
+        pages = [get_from_any_worker(port, "/metrics") for _ in range(9)]
+        assert {sum_samples(page, "shop_orders_total") for page in pages} == {20}
+        server.stop()

@@ -17,7 +17,7 @@ from heliograph import otel, web
 otel.configure("none", service_name="bakery", everything=True)
 logging.basicConfig()
 app = FastAPI()
-app.mount("/telemetry", web.asgi(page=web.Page(folder=os.environ["FOLDER"], slow=3600)))
+app.mount("/telemetry", web.asgi(page=web.Page(folder=os.environ["DATA_DIRECTORY"], slow=3600)))
 
 
 @app.get("/prices")

@@ -1,19 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Closes the live page's recorders after each test."""
+"""Fixtures for the tests of the live page."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
-from heliograph.web.page import live_page as live
+from heliograph.web.history import History
+from heliograph.web.page import live_page
 
 
 @pytest.fixture(autouse=True)
-def no_recorder_is_left() -> Iterator[None]:
-    """A recorder lasts as long as its process, and would export for the workers of later tests."""
+def close_recorders() -> Iterator[None]:
+    """Close all recorders, which would otherwise keep recording the spans of later tests."""
     yield
-    while live._recorders:
-        _, (_, recorder) = live._recorders.popitem()
+    while live_page._recorders:
+        _, (_, recorder) = live_page._recorders.popitem()
         recorder.close()
+
+
+@pytest.fixture
+def history(tmp_path: Path) -> History:
+    """An empty history in a temporary directory."""
+    return History(tmp_path / "page.sqlite")

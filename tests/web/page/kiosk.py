@@ -20,19 +20,18 @@ spans:
   kiosk.buy: {brief: An order is placed, start: {metadata: [order]}}
 """
 otel.configure(
-    os.environ["COLLECTOR"],
     service_name="kiosk",
     catalogs=Catalog([load_text(CATALOG, "kiosk.yaml")]),
 )
-PAGE = web.wsgi(page=web.Page(folder=os.environ["FOLDER"]))
+PAGE = web.wsgi(page=web.Page(folder=os.environ["DATA_DIRECTORY"]))
 
 
 def app(environ: dict[str, Any], start_response: Any) -> Iterable[bytes]:
-    """Mount the page, and sell everything else."""
+    """Serve the page below /page. Otherwise, place an order and return the worker's PID."""
     path = environ["PATH_INFO"]
     if path == "/page" or path.startswith("/page/"):
-        below = {"SCRIPT_NAME": "/page", "PATH_INFO": path.removeprefix("/page")}
-        return PAGE({**environ, **below}, start_response)
+        mounted = {"SCRIPT_NAME": "/page", "PATH_INFO": path.removeprefix("/page")}
+        return PAGE({**environ, **mounted}, start_response)
     with span("kiosk.buy", {"order": path}):
         start_response("200 OK", [("Content-Type", "text/plain")])
         return [str(os.getpid()).encode()]

@@ -18,7 +18,10 @@ SETTINGS = {
     "/denied": {"authorize": lambda _: False},
     "/authenticated": {"authenticated": True},
 }
-PAGES = {path: web.Page(folder=os.environ["FOLDER"], **each) for path, each in SETTINGS.items()}
+PAGES = {
+    path: web.Page(folder=os.environ["DATA_DIRECTORY"], **settings)
+    for path, settings in SETTINGS.items()
+}
 
 asgi = FastAPI()
 for path, page in PAGES.items():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Django under ASGI, mounted beside a live page in an application of Starlette."""
+"""A Starlette application that mounts a live page alongside Django."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from heliograph import otel, web
 
 
 def order(_: Any, number: int) -> HttpResponse:
-    """Fail for each seventh order."""
+    """Fail for every seventh order."""
     if number % 7 == 0:
         raise LookupError(f"order {number} has no customer")
     return HttpResponse(b"")
@@ -27,12 +27,12 @@ def order(_: Any, number: int) -> HttpResponse:
 urlpatterns = [path("orders/<int:number>", order)]
 settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["127.0.0.1"])
 otel.configure("none", service_name="shop", everything=True)
-page = web.asgi(page=web.Page(folder=os.environ["FOLDER"]))
+page = web.asgi(page=web.Page(folder=os.environ["DATA_DIRECTORY"]))
 django = get_asgi_application()
 app = Starlette(
     routes=[
         Mount("/telemetry", page),
-        # With a span around Django's, as Starlette's instrumentation makes one.
+        # This adds a span around Django's, as Starlette's instrumentation does.
         Mount(
             "/observed", OpenTelemetryMiddleware(django, default_span_details=lambda _: ("GET", {}))
         ),

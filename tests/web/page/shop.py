@@ -10,15 +10,15 @@ from fastapi import FastAPI
 
 from heliograph import otel, web
 
-otel.configure(os.environ["COLLECTOR"], everything=True, service_name="shop")
+otel.configure(everything=True, service_name="shop")
 app = FastAPI()
-app.mount("/ops/telemetry", web.asgi(page=web.Page(folder=os.environ["FOLDER"])))
+app.mount("/ops/telemetry", web.asgi(page=web.Page(folder=os.environ["DATA_DIRECTORY"])))
 
 
 @app.get("/orders/{number}")
 def order(number: int) -> dict[str, int]:
-    """Fail for each seventh order."""
-    logging.getLogger("shop").warning("order %d is asked for", number)
+    """Return the order and the worker's PID, but fail for every seventh order."""
+    logging.getLogger("shop").warning("order %d was requested", number)
     if number % 7 == 0:
         raise LookupError(f"order {number} has no customer")
     return {"order": number, "worker": os.getpid()}

@@ -4,11 +4,12 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support.processes import run_process
 
 PROGRAM = """
 import json, sys
@@ -46,6 +47,6 @@ print(json.dumps([found["traces"][0]["name"], found["logs"][0][1]["body"]]))
 def test_provider_data_is_recorded_in_either_setup_order(tmp_path: Path) -> None:
     for when in ("early", "late"):
         command = [sys.executable, "-W", "ignore", "-c", PROGRAM, str(tmp_path / when), when]
-        answer = subprocess.run(command, capture_output=True, text=True, check=False)
+        answer = run_process(*command)
         assert answer.returncode == 0, answer.stderr
         assert json.loads(answer.stdout) == ["order", "late"]

@@ -14,7 +14,7 @@ from werkzeug.test import Client
 
 from heliograph import web
 from heliograph.web.page import live_page
-from tests.web.test_asgi import get, scope
+from tests.web.asgi_client import call_asgi, http_scope
 
 TOKEN = "0123456789abcdef-token"
 BEARER = {"Authorization": f"Bearer {TOKEN}"}
@@ -141,7 +141,7 @@ def test_http2_cookie_fields_are_joined(mount, tmp_path):
     cookie = log_in(mount(token=TOKEN)).partition(";")[0]
     headers = [(b"cookie", cookie.encode()), (b"cookie", b"other=1")]
     app = web.asgi(page=web.Page(folder=tmp_path, token=TOKEN))
-    assert get(app, scope("/ops/latest", "/ops", headers=headers))[0] == 200
+    assert call_asgi(app, http_scope("/ops/latest", "/ops", headers=headers))[0] == 200
 
 
 def test_header_capture_does_not_export_the_token(tmp_path):
@@ -157,7 +157,7 @@ def test_header_capture_does_not_export_the_token(tmp_path):
         (b"heliograph-token", TOKEN.encode()),
     ]
 
-    assert get(app, scope("/login", headers=headers))[0] == 200
+    assert call_asgi(app, http_scope("/login", headers=headers))[0] == 200
     exported = "".join(span.to_json() for span in exporter.get_finished_spans())
     assert "http.request.header.authorization" in exported
     assert TOKEN not in exported
@@ -176,7 +176,7 @@ def test_authorize_must_return_true(mount, tmp_path, caplog, result):
     statuses = {mount(authorize=authorize)().status_code}
     for callback in (authorize, authorize_async):
         app = web.asgi(page=web.Page(folder=tmp_path, authorize=callback))
-        statuses.add(get(app, scope("/latest"))[0])
+        statuses.add(call_asgi(app, http_scope("/latest"))[0])
     assert statuses == {200 if result is True else 403}
     assert ("no session" in caplog.text) == isinstance(result, Exception)
 
@@ -184,7 +184,9 @@ def test_authorize_must_return_true(mount, tmp_path, caplog, result):
 def test_scrapes_do_not_call_authorize(mount, tmp_path):
     calls = []
     mount(authorize=calls.append)("/metrics")
-    get(web.asgi(page=web.Page(folder=tmp_path, authorize=calls.append)), scope("/metrics"))
+    call_asgi(
+        web.asgi(page=web.Page(folder=tmp_path, authorize=calls.append)), http_scope("/metrics")
+    )
     assert calls == []
 
 

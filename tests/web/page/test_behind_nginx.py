@@ -3,20 +3,18 @@
 
 from __future__ import annotations
 
-import socket
-import subprocess
-import time
-from contextlib import ExitStack, closing, contextmanager
-from http.client import HTTPConnection
-from urllib.parse import urlsplit
+from contextlib import ExitStack, contextmanager
 
 import pytest
 import trustme
 
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
-from tests.web.page.services import Service
-from tests.web.page_looks import wait_across_reload
+from tests.support.http_client import http_request
+from tests.support.ports import free_port
+from tests.web.page.layout_checks import wait_across_reload
+from tests.web.page.page_server import PageServer
+from tests.web.servers import ServerProcess
 
 pytestmark = pytest.mark.slow
 
@@ -39,8 +37,7 @@ PROXIES = {
 def service(request, tmp_path_factory):
     command, ready = SERVERS[request.param]
     folder = tmp_path_factory.mktemp(request.param)
-    with Service(folder, command.split(), ready, "") as running:
-        running.folder = folder
+    with PageServer(folder, command.split(), ready, "") as running:
         yield running
 
 
@@ -54,8 +51,7 @@ def nginx(foreign_tool, tmp_path):
         trustme.CA().issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(
             tmp_path / "tls.pem"
         )
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = probe.getsockname()[1]
+        port = free_port()
         kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
         (tmp_path / "nginx.conf").write_text(f"""
             daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}
@@ -66,24 +62,16 @@ def nginx(foreign_tool, tmp_path):
                 server {{ listen 127.0.0.1:{port} {"ssl" if tls else ""}; location {location} }}
             }}""")
         command = [program, "-p", tmp_path, "-c", tmp_path / "nginx.conf", "-e", "stderr"]
-        with subprocess.Popen(command) as process:
-            try:
-                while not (tmp_path / "nginx.pid").exists():  # written once nginx listens
-                    assert process.poll() is None
-                    time.sleep(0.02)
-                yield f"{'https' if tls else 'http'}://127.0.0.1:{port}"
-            finally:
-                process.terminate()
+        with ServerProcess(command, tmp_path / "nginx.log") as server:
+            server.wait_for_port(port)
+            yield f"{'https' if tls else 'http'}://127.0.0.1:{port}"
 
     with ExitStack() as stack:
         yield lambda location, tls=False: stack.enter_context(run(location, tls))
 
 
 def status(url, **headers):
-    parts = urlsplit(url)
-    with closing(HTTPConnection(parts.netloc, timeout=60)) as connection:
-        connection.request("GET", parts.path, headers=headers)
-        return connection.getresponse().status
+    return http_request(url, headers=headers).status
 
 
 @pytest.mark.parametrize(
@@ -92,7 +80,7 @@ def status(url, **headers):
     [(None, 200), ("HTTP/1.0", 403), ("HTTP/1.1", 200), ("HTTP/1.1 with a header", 403)],
 )
 def test_status_of_each_setting(service, nginx, proxy, default):
-    url = service.root
+    url = service.base_url
     if proxy:
         url = nginx(f"/ {{ proxy_pass {url}; {PROXIES[proxy]} }}")
     expected = {"default": default, "token": 401, "denied": 403, "authenticated": 200}
@@ -114,7 +102,7 @@ LIVE = "document.body.className === 'live'"
 @pytest.mark.parametrize("tls", [False, True])
 def test_link_logs_in_and_leaves_no_token_behind(service, nginx, chromium, tmp_path, tls):
     # nginx strips a prefix and doesn't report the scheme, so only the browser knows either.
-    url = nginx(f"/ops/ {{ proxy_pass {service.root}/; }}", tls) + "/ops/token/"
+    url = nginx(f"/ops/ {{ proxy_pass {service.base_url}/; }}", tls) + "/ops/token/"
     with chromium.page("about:blank") as page:
         page.call("Network.clearBrowserCookies")
         page.call("Security.setIgnoreCertificateErrors", {"ignore": True})
@@ -131,13 +119,13 @@ def test_link_logs_in_and_leaves_no_token_behind(service, nginx, chromium, tmp_p
         page.wait("document.querySelector('#trouble-said').innerText.includes('Reload the page')")
 
     assert "/ops/token/login" in (tmp_path / "access.log").read_text()
-    assert "/token/login" in (service.folder / "server.log").read_text()
-    for file in (tmp_path / "access.log", *service.folder.iterdir()):
+    assert "/token/login" in service.read_log()
+    for file in (tmp_path / "access.log", *service.log_file.parent.iterdir()):
         assert b"battery" not in file.read_bytes(), file
 
 
 def test_form_logs_in_and_keeps_the_requested_view(service, chromium):
-    url = f"{service.root}/token/#metrics"
+    url = f"{service.base_url}/token/#metrics"
     with chromium.page("about:blank") as page:
         page.call("Network.clearBrowserCookies")
         page.call("Page.navigate", {"url": url})

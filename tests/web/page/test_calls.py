@@ -11,16 +11,16 @@ from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History
 from heliograph.web.panels.calls import describe_call
-from tests.support.history_samples import NOW, span, worker
-from tests.web.page_looks import assert_fits, assert_readable
+from tests.support.history_samples import NOW_NS, build_span, build_worker
+from tests.web.page.layout_checks import assert_no_overflow, assert_sufficient_contrast
 
 COLUMNS = ", ".join(f'"book"."column_{number}"' for number in range(200))
 MARKUP = "SELECT <img src=x>"
 
 
 def call(number, attributes):
-    start = NOW + number * 1000
-    return span(
+    start = NOW_NS + number * 1000
+    return build_span(
         f"s{number}", "request", name="SELECT", kind="client", start=start, end=start + 500,
         attributes=attributes,
     )  # fmt: skip
@@ -35,8 +35,8 @@ def write_loop(history, repetitions):
             {"db.statement": "SELECT name FROM author WHERE id = %s"},
             {"http.method": "GET", "http.url": f"http://stock/books/{number}"},
         ]
-    spans = [span("request", kind="server"), *(call(*each) for each in enumerate(calls))]
-    history.write([("t", each) for each in spans], [], worker())
+    spans = [build_span("request", kind="server"), *(call(*each) for each in enumerate(calls))]
+    history.write([("t", each) for each in spans], [], build_worker())
 
 
 @pytest.mark.parametrize(
@@ -64,12 +64,12 @@ def test_quoting_queries_of_django_are_not_counted():
 def test_statements_and_urls_are_redacted(tmp_path):
     url = "https://ann:hunter2@bank.test:8443/reset/hunter2hunter2hunter2hunter2?token=hunter2"
     spans = [
-        span("request", attributes={"url.path": "/a", "url.query": "page=2&token=hunter2"}),
+        build_span("request", attributes={"url.path": "/a", "url.query": "page=2&token=hunter2"}),
         call(1, {"db.statement": f'SELECT {COLUMNS} FROM a WHERE password = "hunter2"'}),
         call(2, {"http.request.method": "POST", "url.full": url}),
     ]
     history = History(tmp_path / "page.sqlite")
-    history.write([("t", each) for each in spans], [], worker())
+    history.write([("t", each) for each in spans], [], build_worker())
 
     trace = history.trace("t")
 
@@ -110,6 +110,6 @@ def test_rows_are_folded_by_statement_and_fill_the_window(chromium):
             assert "201 queries in 101 µs, 100 of them identical" in page.text(".queries")
             bottom = page.do("document.querySelector('#traces').getBoundingClientRect().bottom")
             assert 1050 < bottom <= 1080
-            assert_fits(page)
-            assert_readable(page)
+            assert_no_overflow(page)
+            assert_sufficient_contrast(page)
             assert page.errors == []

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import time
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,17 +13,12 @@ from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History, Worker
 from heliograph.web.history.database import connected
 from tests.apps.demo.browser import Browser
-from tests.support.history_samples import NOW, span
-from tests.web.page_looks import assert_fits, assert_readable
+from tests.support.history_samples import NOW_NS, build_span
+from tests.web.page.layout_checks import assert_no_overflow, assert_sufficient_contrast
 
 MS = 1_000_000
 HOUR = 3_600_000
 BEGIN = time.time_ns() // MS
-
-
-@pytest.fixture
-def history(tmp_path: Path) -> History:
-    return History(tmp_path / "page.sqlite")
 
 
 def serve(
@@ -33,7 +27,10 @@ def serve(
     """Answer so many requests, which take so many milliseconds."""
     told: dict[str, Any] = {"status": "error", "message": failure} if failure else {}
     spans = [
-        (f"{worker.id}{name}{failure}{number}", span("a", name=name, end=NOW + took * MS, **told))
+        (
+            f"{worker.id}{name}{failure}{number}",
+            build_span("a", name=name, end=NOW_NS + took * MS, **told),
+        )
         for number in range(count)
     ]
     history.write(spans, [], worker)
@@ -149,8 +146,8 @@ def test_the_page_says_what_is_worse(chromium: Browser) -> None:
             said = opened.text("#changes")
             assert said.startswith("Since 2.14.0 was deployed at ")
             assert "OutOfStock: nothing is left" in said
-            assert_fits(opened)
-            assert_readable(opened)
+            assert_no_overflow(opened)
+            assert_sufficient_contrast(opened)
             opened.click("#change-list button")
             opened.wait("document.querySelector('#waterfall').innerText.includes('OutOfStock')")
             assert opened.errors == []

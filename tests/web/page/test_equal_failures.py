@@ -12,8 +12,8 @@ from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History, Worker
 from tests.apps.demo.browser import Browser
-from tests.support.history_samples import NOW, span, worker
-from tests.web.page_looks import assert_fits, assert_readable
+from tests.support.history_samples import NOW_NS, build_span, build_worker
+from tests.web.page.layout_checks import assert_no_overflow, assert_sufficient_contrast
 
 MOST = {"traces": 0, "kept": 0, "logs": 0, "series": 0}
 
@@ -38,9 +38,9 @@ def fail(
 {failure}
 """
     raised = {"exception.type": kind, "exception.message": message, "exception.stacktrace": stack}
-    made = span("a", name=route, status="error", events=[(NOW, "exception", raised)],
+    made = build_span("a", name=route, status="error", events=[(NOW_NS, "exception", raised)],
                 attributes={"tenant": message})  # fmt: skip
-    history.write([(trace_id, made)], [], by or worker())
+    history.write([(trace_id, made)], [], by or build_worker())
 
 
 def fill(history: History) -> None:
@@ -100,6 +100,6 @@ def test_older_and_newer_lead_through_them(chromium: Browser) -> None:
                 page.press("Enter")
                 page.wait(shows(number))
                 assert page.do("location.hash") == f"#trace={trace_id}"
-            assert_fits(page)
-            assert_readable(page)
+            assert_no_overflow(page)
+            assert_sufficient_contrast(page)
             assert page.errors == []

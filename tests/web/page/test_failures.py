@@ -16,8 +16,8 @@ from heliograph.web.page.live_page import live_page
 from heliograph.web.page.page_routes import page_routes
 from heliograph.web.routes import Response, Routes, WebRequest
 from tests.apps.demo.browser import Browser
-from tests.support.history_samples import span, worker
-from tests.web.page_looks import assert_fits, in_sight
+from tests.support.history_samples import build_span, build_worker
+from tests.web.page.layout_checks import assert_no_overflow, text_is_visible
 
 READING = ("latest", "routes", "changes", "choices", "search", "trace", "metric")
 
@@ -68,21 +68,21 @@ def test_a_full_disk_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.slow
 def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_path: Path) -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as received, chromium.page(received.url) as page:
-        page.wait(in_sight("#overview-title", "Waiting for a request"))
+        page.wait(text_is_visible("#overview-title", "Waiting for a request"))
         assert "Send data to the address" in page.text("#checklist")
         assert "0 workers" not in page.text("header")
-        received.history.write([("t1", span("a", status="error"))], [], worker())
+        received.history.write([("t1", build_span("a", status="error"))], [], build_worker())
         page.wait("document.querySelector('#trouble-list button')")
         page.do("document.querySelector('#trouble-list button').focus()")
 
         file, received.history._file = received.history._file, tmp_path  # a folder is no database
-        page.wait(in_sight("#trouble-said", "The live page is off: "))
+        page.wait(text_is_visible("#trouble-said", "The live page is off: "))
         assert page.text("#stream").startswith("off since ")
         assert "nothing dropped" not in page.text("header")
-        assert_fits(page)
+        assert_no_overflow(page)
 
         received.history._file = file
-        received.history.write([("t2", span("a", status="error"))], [], worker())
+        received.history.write([("t2", build_span("a", status="error"))], [], build_worker())
         page.wait("document.querySelector('#trouble-list').innerText.includes('2×')")
         assert page.do("document.querySelector('#trouble-said').hidden")
         assert "nothing dropped" in page.text("header")
@@ -90,5 +90,7 @@ def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_pa
         assert page.do("document.activeElement.closest('#trouble-list') !== null")
 
         received.history.trouble = "the disk is full"  # it can be read, but not written
-        page.wait(in_sight("#trouble-said", "New requests aren't being recorded: the disk is full"))
+        page.wait(
+            text_is_visible("#trouble-said", "New requests aren't being recorded: the disk is full")
+        )
         page.wait("!document.querySelector('header').innerText.includes('nothing dropped')")

@@ -24,14 +24,9 @@ from heliograph.web.history import History, Series
 from heliograph.web.history.database import connected
 from heliograph.web.history.packing import expand_outline, outline_spans, pack_spans
 from heliograph.web.history.pruning import FAILURE_RETENTION_MS, RETENTION_MS, prune
-from tests.support.history_samples import NOW, log, span, worker
+from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 100}
-
-
-@pytest.fixture
-def history(tmp_path: Path) -> History:
-    return History(tmp_path / "page.sqlite")
 
 
 def at(monkeypatch: pytest.MonkeyPatch, milliseconds: int) -> None:
@@ -43,9 +38,13 @@ def names(history: History, which: str = "traces") -> list[str]:
 
 
 def test_a_trace_of_two_workers_is_one(history: History) -> None:
-    inner = span("b", "a", name="charge", sender="pay:2", start=NOW + 100, status="error")
-    history.write([("t1", inner)], [log(trace_id="t1", span_id="b", body="no money")], worker("2"))
-    history.write([("t1", span("a", name="order", end=NOW + 5_000_000))], [], worker("1"))
+    inner = build_span("b", "a", name="charge", sender="pay:2", start=NOW_NS + 100, status="error")
+    history.write(
+        [("t1", inner)], [build_log(trace_id="t1", span_id="b", body="no money")], build_worker("2")
+    )
+    history.write(
+        [("t1", build_span("a", name="order", end=NOW_NS + 5_000_000))], [], build_worker("1")
+    )
 
     (listed,) = history.latest(0, MOST)["traces"]
     assert (listed["name"], listed["from"], listed["took"]) == ("order", "shop:1", 5_000_000)
@@ -67,7 +66,9 @@ def test_history_queries_create_no_spans(history: History, monkeypatch: pytest.M
     SQLite3Instrumentor().uninstrument()  # another test may have left it on
     SQLite3Instrumentor().instrument(tracer_provider=provider)
     try:
-        history.write([("t1", span("a", name="order"))], [log(name="one")], worker())
+        history.write(
+            [("t1", build_span("a", name="order"))], [build_log(name="one")], build_worker()
+        )
         history.prune()
         assert names(history) == ["order"]
         assert not exporter.get_finished_spans()
@@ -79,11 +80,11 @@ def test_history_queries_create_no_spans(history: History, monkeypatch: pytest.M
 
 
 def test_only_what_has_changed_is_read_again(history: History) -> None:
-    history.write([("t1", span("a", name="first"))], [log(name="one")], worker())
+    history.write([("t1", build_span("a", name="first"))], [build_log(name="one")], build_worker())
     seen = history.latest(0, MOST)["number"]
     assert history.latest(seen, MOST)["traces"] == []
 
-    history.write([("t2", span("b", name="second"))], [log(name="two")], worker())
+    history.write([("t2", build_span("b", name="second"))], [build_log(name="two")], build_worker())
     news = history.latest(seen, MOST)
     assert [each["name"] for each in news["traces"]] == ["second"]
     assert [each["name"] for _, each in news["logs"]] == ["two"]
@@ -96,7 +97,7 @@ def test_concurrent_writes_are_all_returned(history: History) -> None:
 
     def write(number: int) -> None:
         for each in range(50):
-            history.write([(f"{number}-{each}", span("a"))], [], worker(str(number)))
+            history.write([(f"{number}-{each}", build_span("a"))], [], build_worker(str(number)))
 
     threads = [threading.Thread(target=write, args=(number,)) for number in range(4)]
     seen: set[str] = set()
@@ -122,14 +123,14 @@ def test_the_list_says_which_request_it_was_and_what_went_wrong(history: History
     raised = {"exception.type": "KeyError", "exception.message": "'customer'"}
     history.write(
         [
-            ("t1", span("a", attributes=attributes, status="error")),
-            ("t1", span("b", "a", status="error", events=[(NOW, "exception", raised)])),
-            ("t2", span("c", status="error", message="gone")),
-            ("t3", span("d")),
-            ("t4", span("e", attributes={"http.url": "http://shop.test/orders/8?x=1"})),
+            ("t1", build_span("a", attributes=attributes, status="error")),
+            ("t1", build_span("b", "a", status="error", events=[(NOW_NS, "exception", raised)])),
+            ("t2", build_span("c", status="error", message="gone")),
+            ("t3", build_span("d")),
+            ("t4", build_span("e", attributes={"http.url": "http://shop.test/orders/8?x=1"})),
         ],
         [],
-        worker(),
+        build_worker(),
     )
     found = {each["id"]: each for each in history.latest(0, MOST)["traces"]}
     assert found["t1"]["about"] == "/orders/7 500"
@@ -141,9 +142,10 @@ def test_the_list_says_which_request_it_was_and_what_went_wrong(history: History
 
 def test_log_records_of_a_trace_are_in_the_order_of_their_times(history: History) -> None:
     said = [
-        log(trace_id="t1", body=each, time=NOW + at * 10**6) for each, at in (("b", 2), ("a", 1))
+        build_log(trace_id="t1", body=each, time=NOW_NS + at * 10**6)
+        for each, at in (("b", 2), ("a", 1))
     ]
-    history.write([("t1", span("a"))], said, worker())
+    history.write([("t1", build_span("a"))], said, build_worker())
     whole = history.trace("t1")
     assert whole is not None
     assert [each["body"] for each in whole["logs"]] == ["a", "b"]
@@ -151,11 +153,11 @@ def test_log_records_of_a_trace_are_in_the_order_of_their_times(history: History
 
 def test_equal_failures_are_one_line(history: History) -> None:
     failed = [
-        (f"t{n}", span("a", name="order", status="error", message=f"order {n} is gone"))
+        (f"t{n}", build_span("a", name="order", status="error", message=f"order {n} is gone"))
         for n in range(3)
     ]
-    slow = ("t8", span("a", name="report", end=NOW + 3 * 10**9))
-    history.write([*failed, slow, ("t9", span("a", name="usual"))], [], worker())
+    slow = ("t8", build_span("a", name="report", end=NOW_NS + 3 * 10**9))
+    history.write([*failed, slow, ("t9", build_span("a", name="usual"))], [], build_worker())
     found = history.latest(0, MOST)["overview"]
     ((_, count, bad),) = found["minutes"]
     assert (count, bad) == (5, 3)
@@ -168,14 +170,14 @@ def test_equal_failures_are_one_line(history: History) -> None:
 def test_a_failure_keeps_its_text_whichever_span_is_written_first(history: History) -> None:
     def raised(**more: str) -> dict[str, Any]:
         about = {"exception.type": "KeyError", **more}
-        return {"status": "error", "events": [(NOW, "exception", about)]}
+        return {"status": "error", "events": [(NOW_NS, "exception", about)]}
 
-    inner = span("b", "a", **raised())
+    inner = build_span("b", "a", **raised())
     path = {"url.path": "/orders/7"}
-    outer = span("a", attributes=path, **raised(**{"exception.message": "'customer'"}))
-    history.write([("t1", inner)], [], worker())
-    history.write([("t1", outer)], [], worker())
-    history.write([("t2", outer), ("t2", inner)], [], worker())
+    outer = build_span("a", attributes=path, **raised(**{"exception.message": "'customer'"}))
+    history.write([("t1", inner)], [], build_worker())
+    history.write([("t1", outer)], [], build_worker())
+    history.write([("t2", outer), ("t2", inner)], [], build_worker())
     (line,) = history.latest(0, MOST)["overview"]["troubles"]
     assert (line["count"], line["failure"]) == (2, "KeyError: 'customer'")
     # A request has its words also if it is no longer in the list.
@@ -187,19 +189,23 @@ def test_a_failure_keeps_its_text_whichever_span_is_written_first(history: Histo
 def test_common_values_of_old_failures_are_found(history: History) -> None:
     def failed(number: int, tenant: str, message: str) -> tuple[str, dict[str, Any]]:
         given = {"status": "error", "message": message, "attributes": {"tenant": tenant}}
-        return f"t{number}", span("a", name="GET", **given)
+        return f"t{number}", build_span("a", name="GET", **given)
 
-    history.write([failed(n, "nordwind", "gone") for n in range(5)], [], worker())
-    history.write([failed(n, "other", "late") for n in range(5, 200)], [], worker())
-    history.write([(f"t{n}", span("a", name="GET")) for n in range(200, 210)], [], worker())
+    history.write([failed(n, "nordwind", "gone") for n in range(5)], [], build_worker())
+    history.write([failed(n, "other", "late") for n in range(5, 200)], [], build_worker())
+    history.write(
+        [(f"t{n}", build_span("a", name="GET")) for n in range(200, 210)], [], build_worker()
+    )
     (found,) = history.in_common("t3")
     assert (found["value"], found["failed"], found["all_failed"]) == ("nordwind", 5, 5)
 
 
 def test_routes_report_failures_and_slowest_request(history: History) -> None:
-    usual = [(f"t{n}", span("a", name="GET /", end=NOW + n * 10**6)) for n in range(1, 101)]
-    failed = ("t0", span("a", name="POST /", status="error"))
-    history.write([*usual, failed], [], worker())
+    usual = [
+        (f"t{n}", build_span("a", name="GET /", end=NOW_NS + n * 10**6)) for n in range(1, 101)
+    ]
+    failed = ("t0", build_span("a", name="POST /", status="error"))
+    history.write([*usual, failed], [], build_worker())
     first, second = history.routes()
     assert (first["name"], first["count"], first["failed"]) == ("GET /", 100, 0)
     assert (first["under"], first["slowest"]) == (95 * 10**6, "t100")
@@ -210,7 +216,7 @@ def test_common_values_of_failed_requests_are_reported(history: History) -> None
     def request(number: int, tenant: str, **given: Any) -> tuple[str, dict[str, Any]]:
         attributes = {"shop.tenant": tenant, "url.path": f"/orders/{number}", "http.route": "/o"}
         attributes |= {"http.response.status_code": 500} if given else {}
-        return f"t{number}", span("a", name="GET", attributes=attributes, **given)
+        return f"t{number}", build_span("a", name="GET", attributes=attributes, **given)
 
     refused = {"status": "error", "message": "order 7 is gone"}
     history.write(
@@ -220,7 +226,7 @@ def test_common_values_of_failed_requests_are_reported(history: History) -> None
             *(request(n, "nordwind" if n < 12 else "other") for n in range(10, 30)),
         ],
         [],
-        worker(),
+        build_worker(),
     )
     assert history.in_common("t3") == [
         {
@@ -241,16 +247,16 @@ def test_common_values_of_failed_requests_are_reported(history: History) -> None
 def test_failed_and_slow_traces_are_kept_for_longer(
     history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begin = NOW // 1_000_000
+    begin = NOW_NS // 1_000_000
     at(monkeypatch, begin)
     history.write(
         [
-            ("t1", span("a", name="usual")),
-            ("t2", span("b", name="failed", status="error")),
-            ("t3", span("c", name="slow", end=NOW + 2 * 10**9)),
+            ("t1", build_span("a", name="usual")),
+            ("t2", build_span("b", name="failed", status="error")),
+            ("t3", build_span("c", name="slow", end=NOW_NS + 2 * 10**9)),
         ],
-        [log(name="usual", trace_id="t1"), log(name="of the failed", trace_id="t2")],
-        worker(),
+        [build_log(name="usual", trace_id="t1"), build_log(name="of the failed", trace_id="t2")],
+        build_worker(),
     )
     at(monkeypatch, begin + RETENTION_MS + 1)
     history.prune()
@@ -269,10 +275,10 @@ def test_the_file_stays_within_its_size(tmp_path: Path) -> None:
     """Whatever comes: the oldest go first, and those that failed last."""
     history = History(tmp_path / "page.sqlite", size=2**20)
     noise = {str(number): f"{number * 7919:050}" for number in range(20)}
-    history.write([("t", span("a", name="failed", status="error"))], [], worker())
+    history.write([("t", build_span("a", name="failed", status="error"))], [], build_worker())
     for turn in range(60):
-        spans = [(f"{turn}-{n}", span(f"{turn}-{n}", attributes=noise)) for n in range(40)]
-        history.write(spans, [log(body="x" * 300) for _ in range(40)], worker())
+        spans = [(f"{turn}-{n}", build_span(f"{turn}-{n}", attributes=noise)) for n in range(40)]
+        history.write(spans, [build_log(body="x" * 300) for _ in range(40)], build_worker())
         history.prune()
         assert (tmp_path / "page.sqlite").stat().st_size <= 2**20
 
@@ -285,17 +291,17 @@ def test_the_file_stays_within_its_size(tmp_path: Path) -> None:
 @pytest.mark.medium
 def test_batch_larger_than_the_database_is_rejected(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite", size=2**20)
-    logs = [log(body=f"{number}" * 80) for number in range(9000)]
+    logs = [build_log(body=f"{number}" * 80) for number in range(9000)]
     with pytest.raises(sqlite3.OperationalError, match="full"):
-        history.write([], logs, worker())
-    history.write([("t", span("a"))], [], worker())
+        history.write([], logs, build_worker())
+    history.write([("t", build_span("a"))], [], build_worker())
     assert names(history) == ["a"]
 
 
 def test_workers_take_turns_pruning(history: History, monkeypatch: pytest.MonkeyPatch) -> None:
-    begin = NOW // 1_000_000
+    begin = NOW_NS // 1_000_000
     at(monkeypatch, begin)
-    history.write([("t1", span("a"))], [], worker())
+    history.write([("t1", build_span("a"))], [], build_worker())
     at(monkeypatch, begin + RETENTION_MS - 1000)
     history.prune(every=10)
     at(monkeypatch, begin + RETENTION_MS + 1000)
@@ -317,12 +323,15 @@ def found(history: History, text: str, **given: Any) -> list[str]:
 def test_search_finds_all_terms_in_any_field(history: History) -> None:
     history.write(
         [
-            ("t1", span("a", attributes={"order.id": 4711, "customer": "Ångström"})),
-            ("t2", span("b", attributes={"order.id": 47112, "note": 'he said "no"'})),
-            ("t3", span("c", name="GET /orders")),
+            ("t1", build_span("a", attributes={"order.id": 4711, "customer": "Ångström"})),
+            ("t2", build_span("b", attributes={"order.id": 47112, "note": 'he said "no"'})),
+            ("t3", build_span("c", name="GET /orders")),
         ],
-        [log(trace_id="t3", body="order 4711 is late"), log(body="4711, without a trace")],
-        worker(),
+        [
+            build_log(trace_id="t3", body="order 4711 is late"),
+            build_log(body="4711, without a trace"),
+        ],
+        build_worker(),
     )
     assert found(history, "4711") == ["t2", "t1", "t3"]
     assert found(history, "order.id=4711") == ["t1"]
@@ -337,18 +346,18 @@ def test_search_finds_all_terms_in_any_field(history: History) -> None:
 def test_ids_times_and_processes_are_no_orders(history: History) -> None:
     """Four digits are somewhere in every other trace."""
     trace_id, span_id = f"{4711:032x}", "4711471147114711"
-    made = span(span_id, "4711", sender="shop:4711", start=4711, end=9422, name="GET")
-    said = log(time=4711 * 10**6, sender="shop:4711", trace_id=trace_id, span_id=span_id)
-    history.write([(trace_id, made)], [said], worker())
+    made = build_span(span_id, "4711", sender="shop:4711", start=4711, end=9422, name="GET")
+    said = build_log(time=4711 * 10**6, sender="shop:4711", trace_id=trace_id, span_id=span_id)
+    history.write([(trace_id, made)], [said], build_worker())
     assert history.search("4711")["traces"] == history.search("4711")["logs"] == []
     assert found(history, span_id) == [trace_id]
-    history.write([("ab" * 16, span("a"))], [], worker())
+    history.write([("ab" * 16, build_span("a"))], [], build_worker())
     assert found(history, "ab" * 16) == ["ab" * 16]
 
 
 def test_a_search_that_is_out_of_time_goes_on_where_it_was(history: History) -> None:
-    spans = [(f"t{number}", span("a", attributes={"n": number})) for number in range(700)]
-    history.write(spans, [log(body="nothing") for _ in range(300)], worker())
+    spans = [(f"t{number}", build_span("a", attributes={"n": number})) for number in range(700)]
+    history.write(spans, [build_log(body="nothing") for _ in range(300)], build_worker())
     seen: list[str] = []
     rest: str | None = ""
     turns = 0
@@ -361,7 +370,7 @@ def test_a_search_that_is_out_of_time_goes_on_where_it_was(history: History) -> 
 
 
 def test_a_search_ends_when_enough_is_found(history: History) -> None:
-    history.write([(f"t{n}", span("word")) for n in range(9)], [], worker())
+    history.write([(f"t{n}", build_span("word")) for n in range(9)], [], build_worker())
     first = history.search("word", most=5)
     assert [each["id"] for each in first["traces"]] == ["t8", "t7", "t6", "t5", "t4"]
     rest = history.search("word", begin=first["rest"], most=5)
@@ -391,13 +400,18 @@ def test_statements_are_those_of_an_old_sqlite(
     monkeypatch.setattr(sqlite3, "Connection", traced)
     number = Series({"name": "shop.load", "from": "1", "attributes": {}}, 1.0)
     for _ in range(2):
-        history.write([("t1", span("a", status="error"))], [log(body="late")], worker(), [number])
+        history.write(
+            [("t1", build_span("a", status="error"))],
+            [build_log(body="late")],
+            build_worker(),
+            [number],
+        )
     assert len(history.latest(0, MOST)["traces"]) == len(history.metric("shop.load")) == 1
     assert history.search("late")["logs"]
     assert history.trace("t1") is not None
     history.prune()
     with connected(history.file, 1000) as connection:
-        prune(connection, NOW // 1_000_000, 1)  # far too much for one page
+        prune(connection, NOW_NS // 1_000_000, 1)  # far too much for one page
     assert history.latest(0, MOST)["traces"] == []
 
     assert len(set(statements)) > 20
@@ -405,9 +419,11 @@ def test_statements_are_those_of_an_old_sqlite(
 
 
 def test_a_large_trace_shows_its_failed_span_and_the_parents_of_that(history: History) -> None:
-    steps = [span(f"s{number}", "job", start=NOW + number) for number in range(5000)]
-    failed = span("failed", "s4000", start=NOW + 4001, status="error")
-    history.write([("t1", each) for each in (span("job"), *steps, failed)], [], worker())
+    steps = [build_span(f"s{number}", "job", start=NOW_NS + number) for number in range(5000)]
+    failed = build_span("failed", "s4000", start=NOW_NS + 4001, status="error")
+    history.write(
+        [("t1", each) for each in (build_span("job"), *steps, failed)], [], build_worker()
+    )
 
     whole = history.trace("t1")
 
@@ -419,14 +435,16 @@ def test_a_large_trace_shows_its_failed_span_and_the_parents_of_that(history: Hi
 
 
 def test_a_large_failed_request_is_folded_when_it_ends(history: History) -> None:
-    steps = [span(f"s{number}", "job", name="put", start=NOW + number) for number in range(300)]
-    history.write([("t1", each) for each in steps], [], worker())
-    history.write([("t1", span("job", status="error"))], [], worker())
+    steps = [
+        build_span(f"s{number}", "job", name="put", start=NOW_NS + number) for number in range(300)
+    ]
+    history.write([("t1", each) for each in steps], [], build_worker())
+    history.write([("t1", build_span("job", status="error"))], [], build_worker())
     with connected(history.file) as connection:
         assert connection.execute("SELECT trace, count FROM folded").fetchall() == [("t1", 301)]
     folded = history.trace("t1")
 
-    history.write([("t1", span("late", "job", status="error"))], [], worker())
+    history.write([("t1", build_span("late", "job", status="error"))], [], build_worker())
     assert (history.trace("t1") or {})["errors"] == 2
     with connected(history.file) as connection:
         connection.execute("DELETE FROM spans WHERE id = 3")
@@ -437,17 +455,22 @@ def test_a_large_failed_request_is_folded_when_it_ends(history: History) -> None
 
 def test_a_large_trace_is_read_without_work_for_the_garbage_collector() -> None:
     """Thousands of objects that it tracks start a collection, which stops the whole service."""
-    packed = pack_spans([span("a", attributes={"n": [1]}, events=[(NOW, "late", {})])])
+    packed = pack_spans([build_span("a", attributes={"n": [1]}, events=[(NOW_NS, "late", {})])])
     (outline,) = outline_spans(packed)
     assert not any(map(gc.is_tracked, outline.values()))
-    assert expand_outline(outline)["events"] == [{"at": NOW, "name": "late", "attributes": {}}]
+    assert expand_outline(outline)["events"] == [{"at": NOW_NS, "name": "late", "attributes": {}}]
 
 
 def test_equal_neighbours_are_counted_and_leave_room_for_other_spans(history: History) -> None:
-    spans = [span(f"s{n}", "job", name="put", start=NOW + n, end=NOW + n + 2) for n in range(900)]
-    spans += [span(f"q{n}", f"s{n}", name="query", start=NOW + n + 1) for n in range(500, 900)]
-    spans += [span("job"), span("commit", "job", start=NOW + 1000)]
-    history.write([("t1", each) for each in spans], [], worker())
+    spans = [
+        build_span(f"s{n}", "job", name="put", start=NOW_NS + n, end=NOW_NS + n + 2)
+        for n in range(900)
+    ]
+    spans += [
+        build_span(f"q{n}", f"s{n}", name="query", start=NOW_NS + n + 1) for n in range(500, 900)
+    ]
+    spans += [build_span("job"), build_span("commit", "job", start=NOW_NS + 1000)]
+    history.write([("t1", each) for each in spans], [], build_worker())
 
     whole = history.trace("t1")
 
@@ -470,11 +493,11 @@ def test_an_unknown_address_is_no_route(history: History) -> None:
     spans = [
         (
             f"t{number}",
-            span("a", name=name, attributes={"url.path": path, "http.status_code": code}),
+            build_span("a", name=name, attributes={"url.path": path, "http.status_code": code}),
         )
         for number, (name, path, code) in enumerate(asked)
     ]
-    history.write(spans, [], worker())
+    history.write(spans, [], build_worker())
     assert {each["name"]: each["count"] for each in history.routes()} == {
         "GET /orders/{id}": 1,
         "POST": 2,
@@ -494,7 +517,9 @@ def test_an_unknown_address_is_no_route(history: History) -> None:
 def test_a_mounted_application_has_its_own_routes(
     history: History, outer: str, inner: str, whole: str
 ) -> None:
-    history.write([("t1", span("b", "a", attributes={"http.route": inner}))], [], worker())
-    request = span("a", name=f"GET {outer}", kind="server", attributes={"http.route": outer})
-    history.write([("t1", request)], [], worker())
+    history.write(
+        [("t1", build_span("b", "a", attributes={"http.route": inner}))], [], build_worker()
+    )
+    request = build_span("a", name=f"GET {outer}", kind="server", attributes={"http.route": outer})
+    history.write([("t1", request)], [], build_worker())
     assert names(history) == [f"GET {whole}"]

@@ -4,16 +4,16 @@
 from __future__ import annotations
 
 import json
-import time
-import urllib.error
 import urllib.request
-from pathlib import Path
 
 import pytest
 
-from tests.web.page.services import Service
+from tests.support.http_client import http_request
+from tests.support.processes import REPOSITORY
+from tests.support.waiting import wait_until
+from tests.web.page.page_server import PageServer
 
-GUIDE = Path(__file__).parents[3] / "docs" / "applications" / "live-page.md"
+GUIDE = REPOSITORY / "docs" / "applications" / "live-page.md"
 CONFIGURE = """
 from heliograph import otel
 otel.configure("none", service_name="shop", everything=True)
@@ -78,37 +78,35 @@ APPLICATIONS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("framework", APPLICATIONS)
-def test_recipe_admits_only_administrators(framework, tmp_path, monkeypatch):
+def test_recipe_admits_only_administrators(framework, tmp_path):
     application, command, ready = APPLICATIONS[framework]
     recipe = GUIDE.read_text("utf-8").split(f"```python\n# {framework}\n")[1].partition("```")[0]
     (tmp_path / "shop.py").write_text(application + recipe, "utf-8")
-    monkeypatch.setenv("HELIOGRAPH_WORKERS", str(tmp_path / "data"))
     browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
 
-    with Service(tmp_path, command.split(), ready, "/telemetry/", begins_in=tmp_path) as service:
+    with PageServer(
+        tmp_path,
+        command.split(),
+        ready,
+        "/telemetry/",
+        cwd=tmp_path,
+        HELIOGRAPH_WORKERS=str(tmp_path / "data"),
+    ) as service:
 
         def get(path):
-            try:
-                with browser.open(service.root + path, timeout=60) as response:
-                    return response.status, response.read()
-            except urllib.error.HTTPError as error:
-                with error:
-                    return error.code, b""
+            return http_request(service.base_url + path, opener=browser)
 
         def trace_names():
-            items = json.loads(get("/telemetry/latest")[1])["items"]
+            items = json.loads(get("/telemetry/latest").body)["items"]
             return [each["name"] for topic, _, each in items if topic == "trace"]
 
-        assert get("/telemetry/latest")[0] == 403
-        assert get("/login/customer")[0] == 200
-        assert get("/telemetry/latest")[0] == 403
-        assert get("/login/admin")[0] == 200
-        assert get("/telemetry/")[0] == 200
+        assert get("/telemetry/latest").status == 403
+        assert get("/login/customer").status == 200
+        assert get("/telemetry/latest").status == 403
+        assert get("/login/admin").status == 200
+        assert get("/telemetry/").status == 200
 
-        deadline = time.monotonic() + 30
-        while sum("login" in name for name in trace_names()) < 2:
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+        wait_until(lambda: sum("login" in name for name in trace_names()) >= 2)
         assert len(trace_names()) == 2  # the callback's own queries are not recorded
 
     assert "Traceback" not in (tmp_path / "server.log").read_text()

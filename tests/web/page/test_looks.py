@@ -12,7 +12,7 @@ from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import Series, Worker
 from tests.apps.demo.browser import Browser
-from tests.support.history_samples import NOW, log, span
+from tests.support.history_samples import NOW_NS, build_log, build_span
 
 LONG = "a.very.long.name.that.no.one.expected." * 5
 PARTS = "header, h1, form, #waterfall, .title, .list, .entry, #minutes"
@@ -22,8 +22,10 @@ PARTS = "header, h1, form, #waterfall, .title, .list, .entry, #minutes"
 def test_layout_never_overflows_the_window(chromium: Browser) -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
         common: dict[str, Any] = {"attributes": {LONG: LONG}, "sender": f"{LONG[:60]}:1"}
-        failed = span("a", name=LONG, status="error", message=LONG, end=NOW + 10**10, **common)
-        said = log(name=LONG, body=LONG, trace_id="t1", severity=17, **common)
+        failed = build_span(
+            "a", name=LONG, status="error", message=LONG, end=NOW_NS + 10**10, **common
+        )
+        said = build_log(name=LONG, body=LONG, trace_id="t1", severity=17, **common)
         data = {"name": LONG, "from": "all", "scope": LONG[:80], "attributes": {LONG: LONG}}
         data |= {"unit": "{request}", "about": LONG, "kind": "histogram", "count": 10**9}
         data |= {"p50": 1234567.8, "p95": 1234567.8, "max": 1234567.8}

@@ -12,7 +12,7 @@ import pytest
 from heliograph import Telemetry, metrics
 from heliograph.web.history import History, Series
 from heliograph.web.history.metric_sampler import MetricSampler
-from tests.support.history_samples import worker
+from tests.support.history_samples import build_worker
 
 EVENT = "shop.order"
 
@@ -76,7 +76,7 @@ def test_series_that_look_alike_are_two(monkeypatch: pytest.MonkeyPatch, tmp_pat
         found = [each for each in MetricSampler().snapshot() if each.data["name"] == "shop.asked"]
 
     history = History(tmp_path / "page.sqlite")
-    history.write([], [], worker(), found)
+    history.write([], [], build_worker(), found)
     kept = [(data["scope"], data["value"]) for _, data in history.metric("shop.asked")]
     assert sorted(kept) == [("http 1", 1), ("http 1", 1), ("http 2", 2)]
 
@@ -88,7 +88,7 @@ def test_a_metric_is_read_with_its_curves(tmp_path: Path) -> None:
         tags = {"host": "a", "token": "abc"}
         about = {"name": "shop.load", "from": "1", "attributes": tags, "value": turn}
         number = Series(about, value)
-        history.write([], [], worker(), [number])
+        history.write([], [], build_worker(), [number])
 
     ((key, data),) = history.metric("shop.load")
     assert (key, data["value"]) == ('1|shop.load|{"host":"a"}', 2)
@@ -97,5 +97,5 @@ def test_a_metric_is_read_with_its_curves(tmp_path: Path) -> None:
 
     news = history.latest(0, most)
     assert [each["value"] for _, each in news["series"]] == [2]
-    history.write([], [], worker(), [number])  # the same again is no news
+    history.write([], [], build_worker(), [number])  # the same again is no news
     assert history.latest(news["number"], most)["series"] == []

@@ -16,7 +16,7 @@ from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History
 from heliograph.web.panels.display_data import failed_code
 from tests.apps.demo.browser import Browser
-from tests.support.history_samples import NOW, log, span, worker
+from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 
 MOST = {"traces": 10, "kept": 0, "logs": 0, "series": 0}
 SECOND = 10**9
@@ -33,15 +33,15 @@ def raised(failure: str, frames: str) -> dict[str, str]:
 
 
 def failing(failure: str, frames: str) -> dict[str, Any]:
-    return {"status": "error", "events": [(NOW, "exception", raised(failure, frames))]}
+    return {"status": "error", "events": [(NOW_NS, "exception", raised(failure, frames))]}
 
 
 def request(parent: str | None = None, **given: Any) -> dict[str, Any]:
-    return span("request", parent, name="GET /a", kind="server", **given)
+    return build_span("request", parent, name="GET /a", kind="server", **given)
 
 
 def query(failure: str) -> dict[str, Any]:
-    return span("query", "request", start=NOW + 1, **failing(failure, LIBRARY))
+    return build_span("query", "request", start=NOW_NS + 1, **failing(failure, LIBRARY))
 
 
 @pytest.fixture(params=["together", "request last", "request first"])
@@ -54,7 +54,7 @@ def write(request: pytest.FixtureRequest, tmp_path: Path) -> Write:
         batches = {"together": [items], "request last": apart, "request first": apart[::-1]}
         for batch in batches[request.param]:
             spans = [("t", each) for each in batch if "id" in each]
-            history.write(spans, [each for each in batch if "id" not in each], worker())
+            history.write(spans, [each for each in batch if "id" not in each], build_worker())
         return history
 
     return written
@@ -90,12 +90,17 @@ def test_a_handled_error_is_listed_but_fails_no_request(write: Write, caller: st
 def test_a_failed_job_counts_and_a_failed_call_does_not(
     write: Write, kind: str, count: int
 ) -> None:
-    assert failures(write(span("other", "request", kind=kind, status="error"), request())) == count
+    assert (
+        failures(write(build_span("other", "request", kind=kind, status="error"), request()))
+        == count
+    )
 
 
 def called(name: str, start: int, end: int, **given: Any) -> dict[str, Any]:
     """Return a request that has come with a `traceparent`."""
-    return span(name, f"{name}'s caller", kind="server", start=NOW + start, end=NOW + end, **given)
+    return build_span(
+        name, f"{name}'s caller", kind="server", start=NOW_NS + start, end=NOW_NS + end, **given
+    )
 
 
 @pytest.mark.parametrize(("status", "count"), [("unset", 0), ("error", 1)])
@@ -124,25 +129,25 @@ def test_different_statuses_are_different_reasons(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     for number, status in enumerate((502, 503, 503)):
         failed = request(status="error", attributes={"http.status_code": status})
-        history.write([(f"t{number}", failed)], [], worker())
+        history.write([(f"t{number}", failed)], [], build_worker())
     troubles = history.latest(0, MOST)["overview"]["troubles"]
     assert [(each["failure"], each["count"]) for each in troubles] == [("503", 2), ("502", 1)]
 
 
 def test_a_file_with_an_earlier_table_of_outcomes_is_used(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
-    history.write([("old", request(status="error"))], [], worker())
+    history.write([("old", request(status="error"))], [], build_worker())
     with closing(sqlite3.connect(history.file)) as connection:
         connection.executescript(
             "DROP TRIGGER forget_verdict; DROP TABLE verdict;"
             "CREATE TABLE outcome (deploy, name, failure, times, trace)"
         )
-    history.write([("new", request(status="error"))], [], worker())
+    history.write([("new", request(status="error"))], [], build_worker())
     assert failures(history) == 2
 
 
 def test_a_route_s_time_ends_with_the_answer(write: Write) -> None:
-    history = write(span("mail", "request", end=NOW + SECOND), request(end=NOW + 5))
+    history = write(build_span("mail", "request", end=NOW_NS + SECOND), request(end=NOW_NS + 5))
     assert [each["under"] for each in history.routes()] == [5]
 
 
@@ -157,7 +162,7 @@ def test_the_exception_that_ended_it_leads_to_the_own_line(write: Write, of_quer
 
 
 def test_a_logged_exception_is_the_reason_of_a_bare_status(write: Write) -> None:
-    said = log(severity=17, trace_id="t", attributes=raised("KeyError: carrier", OWN))
+    said = build_log(severity=17, trace_id="t", attributes=raised("KeyError: carrier", OWN))
     found = trouble(write(said, request(status="error", attributes={"http.status_code": 503})))
     assert (found["failure"], found["place"]) == ("KeyError: carrier", "shop/orders.py:58 in pay")
 
@@ -167,8 +172,8 @@ def test_a_slow_request_without_an_answer_failed(
     tmp_path: Path, answer: dict[str, int], count: int
 ) -> None:
     history = History(tmp_path / "page.sqlite")
-    slow = request(end=NOW + 30 * SECOND, attributes={"http.method": "GET", **answer})
-    history.write([("t", slow)], [], worker())
+    slow = request(end=NOW_NS + 30 * SECOND, attributes={"http.method": "GET", **answer})
+    history.write([("t", slow)], [], build_worker())
     assert failures(history) == count
 
 
@@ -176,7 +181,7 @@ def test_a_slow_request_without_an_answer_failed(
 def test_the_page_tells_a_handled_error_from_a_failure(chromium: Browser) -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
         spans = [("t", query("OperationalError: no cache")), ("t", request())]
-        received.history.write(spans, [], worker())
+        received.history.write(spans, [], build_worker())
         with chromium.page(received.url) as page:
             page.wait("document.querySelector('#trouble-list button')")
             assert page.text("#overview-title") == "0 of 1 request failed"
@@ -189,7 +194,7 @@ def counted(history):
 
 
 def test_logged_exception_is_listed_and_marks_its_request(write):
-    logged = log(severity=17, trace_id="t", attributes=raised("OSError: no mail", OWN))
+    logged = build_log(severity=17, trace_id="t", attributes=raised("OSError: no mail", OWN))
     history = write(logged, request())
     found = trouble(history)
     assert failures(history) == 0
@@ -200,8 +205,8 @@ def test_logged_exception_is_listed_and_marks_its_request(write):
 
 
 def test_logged_exceptions_are_grouped_and_deleted_with_their_records(write):
-    records = [log(severity=17, attributes=raised(f"OSError: {each}", OWN)) for each in "ab"]
-    history = write(*records, log(severity=13, attributes=raised("KeyError: a warning", OWN)))
+    records = [build_log(severity=17, attributes=raised(f"OSError: {each}", OWN)) for each in "ab"]
+    history = write(*records, build_log(severity=13, attributes=raised("KeyError: a warning", OWN)))
     assert (trouble(history)["count"], trouble(history)["trace"]) == (2, "")
     with closing(sqlite3.connect(history.file)) as connection:
         connection.execute("DELETE FROM log")
@@ -210,7 +215,7 @@ def test_logged_exceptions_are_grouped_and_deleted_with_their_records(write):
 
 @pytest.mark.parametrize("trace_id", ["t", None])
 def test_exception_that_the_server_also_logs_is_listed_once(write, trace_id):
-    logged = log(severity=17, trace_id=trace_id, attributes=raised("Refused: no", OWN))
+    logged = build_log(severity=17, trace_id=trace_id, attributes=raised("Refused: no", OWN))
     found = trouble(write(request(**failing("shop.Refused: no", OWN)), logged))
     assert (found["failed"], found["count"]) == (True, 1)
 
@@ -219,14 +224,14 @@ def test_exception_that_the_server_also_logs_is_listed_once(write, trace_id):
 def test_cancelled_request_only_fails_without_a_successful_response(write, code, count):
     attributes = {"http.method": "GET"} | ({"http.status_code": code} if code else {})
     cancelled = failing("asyncio.exceptions.CancelledError: ", OWN)
-    history = write(request(end=NOW + 9 * SECOND, attributes=attributes, **cancelled))
+    history = write(request(end=NOW_NS + 9 * SECOND, attributes=attributes, **cancelled))
     assert failures(history) == count
 
 
 def test_websocket_is_neither_a_request_nor_slow(write):
     attributes = {"url.scheme": "wss", "http.request.method": "GET"}
-    call = span("query", "request", kind="client", attributes={"db.system": "sqlite"})
-    history = write(call, request(end=NOW + 60 * SECOND, attributes=attributes))
+    call = build_span("query", "request", kind="client", attributes={"db.system": "sqlite"})
+    history = write(call, request(end=NOW_NS + 60 * SECOND, attributes=attributes))
     assert history.latest(0, MOST)["overview"] == {"minutes": [], "troubles": []}
     assert history.routes() == []
 
@@ -239,33 +244,38 @@ def test_websocket_that_its_client_closes_is_not_a_failure(write):
 
 def test_root_span_only_counts_in_a_service_without_requests(tmp_path):
     history = History(tmp_path / "page.sqlite")
-    roots = [("pool", span("resize")), ("script", span("backup", sender="cron:2"))]
-    history.write(roots, [], worker())
+    roots = [("pool", build_span("resize")), ("script", build_span("backup", sender="cron:2"))]
+    history.write(roots, [], build_worker())
     assert counted(history) == 2
-    history.write([("t", request())], [], worker())
+    history.write([("t", request())], [], build_worker())
     assert {each["name"] for each in history.routes()} == {"backup", "GET /a"}
 
 
 def test_job_counts_although_a_scheduler_started_its_trace(write):
-    assert counted(write(span("run", "beat", kind="consumer"), span("beat", kind="producer"))) == 1
+    assert (
+        counted(
+            write(build_span("run", "beat", kind="consumer"), build_span("beat", kind="producer"))
+        )
+        == 1
+    )
 
 
 def test_redis_commands_of_a_worker_are_not_requests(tmp_path):
     history = History(tmp_path / "page.sqlite")
     command = {"kind": "client", "attributes": {"db.system": "redis"}}
-    failed = span("EVALSHA", **command, **failing("NoScriptError: unknown", LIBRARY))
-    history.write([("t1", span("PUBLISH", **command)), ("t2", failed)], [], worker())
+    failed = build_span("EVALSHA", **command, **failing("NoScriptError: unknown", LIBRARY))
+    history.write([("t1", build_span("PUBLISH", **command)), ("t2", failed)], [], build_worker())
     assert (counted(history), failures(history)) == (0, 0)
-    history.write([("t3", span("run", kind="consumer"))], [], worker())
+    history.write([("t3", build_span("run", kind="consumer"))], [], build_worker())
     assert [each["name"] for each in history.latest(0, MOST)["traces"]] == ["run"]
     assert len(history.search("publish")["traces"]) == 1
 
 
 @pytest.mark.slow
 def test_logged_exception_without_a_trace_opens_its_log_record(chromium):
-    records = [log(severity=17, body="lost", attributes=raised("OSError: no", OWN + LIBRARY))]
+    records = [build_log(severity=17, body="lost", attributes=raised("OSError: no", OWN + LIBRARY))]
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
-        received.history.write([], [*records, log(body="other")], worker())
+        received.history.write([], [*records, build_log(body="other")], build_worker())
         with chromium.page(received.url) as page:
             page.wait("document.querySelector('#trouble-list button')")
             assert "logged OSError: no" in page.text("#trouble-list")
@@ -285,8 +295,8 @@ def test_a_query_alone_counts_only_on_a_page_without_requests(
     tmp_path: Path, parent: str | None
 ) -> None:
     history = History(tmp_path / "page.sqlite")
-    alone = span("select", parent, kind="client", attributes={"db.system": "sqlite"})
+    alone = build_span("select", parent, kind="client", attributes={"db.system": "sqlite"})
     for trace_id, made in (("t1", alone), ("t2", request())):
-        history.write([(trace_id, made)], [], worker())
+        history.write([(trace_id, made)], [], build_worker())
         assert [each["name"] for each in history.routes()] == [made["name"]]
         assert sum(count for _, count, _ in history.latest(0, MOST)["overview"]["minutes"]) == 1

@@ -17,14 +17,16 @@ from heliograph.web.history import History, Series
 from heliograph.web.history.database import connected
 from heliograph.web.page.page_routes import page_routes
 from heliograph.web.routes import Response, Routes, WebRequest, dispatch
-from tests.support.history_samples import log, span, worker
+from tests.support.history_samples import build_log, build_span, build_worker
 
 
 @pytest.fixture
 def history(tmp_path: Path) -> History:
     made = History(tmp_path / "page.sqlite")
     number = Series({"name": "shop.load", "from": "1", "attributes": {}}, 1.0)
-    made.write([("t1", span("a", name="order"))], [log(body="late")], worker(), [number])
+    made.write(
+        [("t1", build_span("a", name="order"))], [build_log(body="late")], build_worker(), [number]
+    )
     return made
 
 
@@ -42,7 +44,7 @@ def test_news_are_what_has_come_since(routes: Routes, history: History) -> None:
     assert first["hello"]["anew"] is True
     assert {topic for topic, _, _ in first["items"]} > {"trace", "log", "series", "head"}
 
-    history.write([("t2", span("b", name="payment"))], [], worker())
+    history.write([("t2", build_span("b", name="payment"))], [], build_worker())
     news = json.loads(get(routes, "latest", since=first["seen"]).body)
     assert news["hello"]["anew"] is False
     assert [key for topic, key, _ in news["items"] if topic == "trace"] == ["t2"]
@@ -104,7 +106,7 @@ def test_a_killed_worker_is_no_silent_one(routes: Routes, history: History) -> N
     killed.wait()
     names = ["shop", "shop:12345678901234567890", f"shop:{killed.pid}", f"shop:{os.getpid()}"]
     for name in names:
-        history.write([], [], worker(name))
+        history.write([], [], build_worker(name))
 
     ((_, _, head),) = [
         item for item in json.loads(get(routes, "latest").body)["items"] if item[0] == "head"
@@ -119,6 +121,6 @@ def test_no_worker_is_silent_because_the_clock_was_set_back(
     with connected(history.file) as connection:  # as it is left by a clock that was an hour ahead
         connection.execute("UPDATE state SET number = number + 3600000")
     name = f"shop:{os.getpid()}"
-    history.write([], [], worker(name))
+    history.write([], [], build_worker(name))
     head = json.loads(get(routes, "latest").body)["items"][0][2]
     assert [each["silent"] for each in head["workers"] if each["name"] == name] == [False]

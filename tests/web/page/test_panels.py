@@ -11,7 +11,7 @@ from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import Worker
 from tests.apps.demo.browser import Browser, Page
-from tests.support.history_samples import NOW, log
+from tests.support.history_samples import NOW_NS, build_log
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +22,9 @@ SEVERITIES = {"gateway.alarm.raised": 17, "gateway.device.taken": 9, "partisan.s
 def page(chromium: Browser) -> Iterator[Page]:
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
         logs = [
-            log(name=name, severity=severity, time=NOW + at * 10**6, attributes={"big": 2**60})
+            build_log(
+                name=name, severity=severity, time=NOW_NS + at * 10**6, attributes={"big": 2**60}
+            )
             for at, (name, severity) in enumerate(SEVERITIES.items())
         ]
         received.history.write([], logs, Worker("1", "shop:1", 0))

@@ -11,8 +11,12 @@ import pytest
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from tests.apps.demo.browser import Browser, Page
-from tests.support.history_samples import NOW, log, span, worker
-from tests.web.page_looks import assert_fits, assert_readable, in_sight
+from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
+from tests.web.page.layout_checks import (
+    assert_no_overflow,
+    assert_sufficient_contrast,
+    text_is_visible,
+)
 
 LINE = "price = prices[order.article]"
 STACK = f"""Traceback (most recent call last):
@@ -22,7 +26,7 @@ STACK = f"""Traceback (most recent call last):
     {LINE}
 KeyError: 'A-17'
 """
-SEEN = in_sight("#waterfall .stack .code", LINE)
+SEEN = text_is_visible("#waterfall .stack .code", LINE)
 
 
 @pytest.fixture(scope="module")
@@ -33,22 +37,31 @@ def received() -> Iterator[ReceivedPage]:
         raised["exception.stacktrace"] = STACK
         # As a framework reports it: with many attributes, and the stack trace once more.
         job: dict[str, Any] = {"attributes": {f"http.header.{n}": n for n in range(14)}}
-        job |= {"status": "error", "events": [(NOW + 5 * 10**9, "exception", raised)]}
-        spans = [span("job", name="put prices", kind="server", end=NOW + 5 * 10**9, **job)]
+        job |= {"status": "error", "events": [(NOW_NS + 5 * 10**9, "exception", raised)]}
+        spans = [build_span("job", name="put prices", kind="server", end=NOW_NS + 5 * 10**9, **job)]
         for number in range(5000):
             failed: dict[str, Any] = {}
             if number == 4000:
-                failed = {"status": "error", "events": [(NOW + 4 * 10**9, "exception", raised)]}
-            at = NOW + number * 10**6
-            spans.append(span(f"s{number}", "job", name="price.put", start=at, end=at + 900_000,
-                              attributes={"tenant": "nordwind"}, **failed))  # fmt: skip
-        said = log(name="shop.price.refused", severity=17, trace_id="failed", span_id="s4000")
-        page.history.write([("failed", each) for each in spans], [said], worker())
+                failed = {"status": "error", "events": [(NOW_NS + 4 * 10**9, "exception", raised)]}
+            at = NOW_NS + number * 10**6
+            spans.append(
+                build_span(
+                    f"s{number}",
+                    "job",
+                    name="price.put",
+                    start=at,
+                    end=at + 900_000,
+                    attributes={"tenant": "nordwind"},
+                    **failed,
+                )
+            )
+        said = build_log(name="shop.price.refused", severity=17, trace_id="failed", span_id="s4000")
+        page.history.write([("failed", each) for each in spans], [said], build_worker())
         well = [
-            (f"t{n}", span("a", name="GET /", start=NOW + 10**10, end=NOW + 10**10 + 1))
+            (f"t{n}", build_span("a", name="GET /", start=NOW_NS + 10**10, end=NOW_NS + 10**10 + 1))
             for n in range(100)
         ]
-        page.history.write(well, [], worker())
+        page.history.write(well, [], build_worker())
         yield page
 
 
@@ -64,7 +77,7 @@ def page(received: ReceivedPage, chromium: Browser) -> Iterator[Page]:
 @pytest.mark.slow
 def test_the_failed_one_of_5001_spans_is_on_the_first_screen(page: Page) -> None:
     page.wait(SEEN)
-    page.wait(in_sight("#waterfall .span.failed .label", "price.put"))
+    page.wait(text_is_visible("#waterfall .span.failed .label", "price.put"))
     labels = page.do("[...document.querySelectorAll('#waterfall .label')].map((e) => e.innerText)")
     assert labels == ["put prices", "4000 × price.put", "price.put", "999 × price.put"]
     page.do("document.querySelectorAll('#waterfall .span')[1].open = true")
@@ -74,13 +87,13 @@ def test_the_failed_one_of_5001_spans_is_on_the_first_screen(page: Page) -> None
 
 @pytest.mark.slow
 def test_different_spans_and_log_events_do_not_hide_the_failed_span(chromium: Browser) -> None:
-    spans = [span(f"step {n}", "job", start=NOW + n) for n in range(60)]
-    spans += [span("job"), span("pay", "job", start=NOW + 60, status="error")]
-    logs = [log(body="begun", trace_id="t", span_id="job")] * 30
+    spans = [build_span(f"step {n}", "job", start=NOW_NS + n) for n in range(60)]
+    spans += [build_span("job"), build_span("pay", "job", start=NOW_NS + 60, status="error")]
+    logs = [build_log(body="begun", trace_id="t", span_id="job")] * 30
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
-        received.history.write([("t", each) for each in spans], logs, worker())
+        received.history.write([("t", each) for each in spans], logs, build_worker())
         with chromium.page(received.url) as page:
-            page.wait(in_sight("#waterfall .span.failed .label", "pay"))
+            page.wait(text_is_visible("#waterfall .span.failed .label", "pay"))
             assert "60 spans, 30 log events" in page.text("#waterfall")
             page.do("document.querySelectorAll('#waterfall .span')[1].open = true")
             page.wait("document.querySelectorAll('#waterfall details details').length === 90")
@@ -112,8 +125,8 @@ def test_text_is_readable_and_fits_every_window(page: Page) -> None:
     page.do("document.querySelectorAll('details').forEach((each) => { each.open = true; })")
     # The parts of all pages at once.
     page.do("document.querySelectorAll('.elsewhere').forEach((each) => { each.className = ''; })")
-    assert_fits(page)
-    assert_readable(page)
+    assert_no_overflow(page)
+    assert_sufficient_contrast(page)
 
 
 @pytest.mark.slow
@@ -121,16 +134,16 @@ def test_a_request_as_text_has_all_that_a_ticket_needs(chromium: Browser) -> Non
     raised = {"exception.type": "KeyError", "exception.stacktrace": STACK}
     outer = {**raised, "exception.stacktrace": STACK.replace("fastapi", "starlette")}
     about = {"http.target": "/prices/A-17", "http.status_code": 500, "tenant": "nordwind"}
-    events = [(NOW, "price.looked_up", {"article": "A-17"}), (NOW, "exception", raised)]
+    events = [(NOW_NS, "price.looked_up", {"article": "A-17"}), (NOW_NS, "exception", raised)]
     common: dict[str, Any] = {"status": "error"}
     spans = [
-        span("a", name="PUT /prices/{id}", kind="server", attributes=about, **common,
-             events=[(NOW, "exception", outer)]),
-        span("b", "a", name="price.put", events=events, **common),
+        build_span("a", name="PUT /prices/{id}", kind="server", attributes=about, **common,
+             events=[(NOW_NS, "exception", outer)]),
+        build_span("b", "a", name="price.put", events=events, **common),
     ]  # fmt: skip
-    said = log(name="shop.failed", trace_id="t", span_id="b", attributes=raised)
+    said = build_log(name="shop.failed", trace_id="t", span_id="b", attributes=raised)
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
-        page.history.write([("t", each) for each in spans], [said], worker())
+        page.history.write([("t", each) for each in spans], [said], build_worker())
         with chromium.page(page.url) as opened:
             opened.wait("document.querySelector('#waterfall .span.failed')")
             opened.do(

@@ -3,9 +3,7 @@
 
 from __future__ import annotations
 
-import os
 import sqlite3
-import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -22,8 +20,10 @@ from heliograph.web.history.recorder import Recorder
 from heliograph.web.page import live_page as live
 from heliograph.web.page.settings import Page
 from heliograph.web.routes import WebRequest
+from tests.support.ports import free_port
+from tests.support.processes import run_in_child
 from tests.support.threads import run_concurrently
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
 CATALOG = """
@@ -37,9 +37,9 @@ spans:
 """
 
 
-@pytest.fixture
-def history(tmp_path: Path) -> History:
-    return History(tmp_path / "page.sqlite")
+@pytest.fixture(autouse=True)
+def short_write_interval(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(recorder, "_WRITE_INTERVAL_S", 0.02)
 
 
 @pytest.fixture
@@ -55,7 +55,11 @@ def buy() -> Iterator[Callable[[int], None]]:
     telemetry = Telemetry()
     catalog = Catalog([load_text(CATALOG, "shop.yaml")])
     bridge = otel.configure(
-        "http://127.0.0.1:9", catalogs=catalog, telemetry=telemetry, queue_size=1, batch_size=1
+        f"http://127.0.0.1:{free_port()}",
+        catalogs=catalog,
+        telemetry=telemetry,
+        queue_size=1,
+        batch_size=1,
     )
 
     def buy(order: int) -> None:
@@ -64,14 +68,6 @@ def buy() -> Iterator[Callable[[int], None]]:
 
     with bridge:
         yield buy
-
-
-def until(condition: Callable[[], Any]) -> Any:
-    end = time.monotonic() + WAIT_TIMEOUT_S
-    while not (found := condition()):
-        assert time.monotonic() < end
-        time.sleep(0.02)
-    return found
 
 
 def traces(history: History) -> list[dict[str, Any]]:
@@ -85,7 +81,7 @@ def test_spans_are_there_though_the_exporters_queue_is_full(
 ) -> None:
     for order in range(20):
         buy(order)
-    until(lambda: len(traces(history)) == 20)
+    wait_until(lambda: len(traces(history)) == 20)
     assert {each["name"] for each in traces(history)} == {"shop.buy"}
 
 
@@ -97,12 +93,12 @@ def test_locked_database_never_blocks_and_drops_are_counted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     buy(1)
-    until(lambda: traces(history))
+    wait_until(lambda: traces(history))
     monkeypatch.setattr(recorder, "_MAX_QUEUE_SIZE", 10)
     connection = sqlite3.connect(history.file, isolation_level=None)
     connection.execute("BEGIN IMMEDIATE")
     buy(2)
-    until(lambda: not recording._items)  # the thread has taken it, and waits for the lock
+    wait_until(lambda: not recording._items)  # the thread has taken it, and waits for the lock
     for order in range(30):
         buy(order)  # returns, though the thread waits
     connection.execute("COMMIT")
@@ -110,7 +106,7 @@ def test_locked_database_never_blocks_and_drops_are_counted(
 
     monkeypatch.setattr(recorder, "_MAX_QUEUE_SIZE", 1000)
     buy(3)
-    until(lambda: history.latest(0, MOST)["workers"][0]["dropped"] == 20)
+    wait_until(lambda: history.latest(0, MOST)["workers"][0]["dropped"] == 20)
 
 
 def test_a_damaged_file_is_made_anew(
@@ -121,7 +117,7 @@ def test_a_damaged_file_is_made_anew(
     history.file.write_bytes(b"no database" * 1000)
     recording = Recorder(history)
     buy(1)
-    until(lambda: "The live page is missing data" in caplog.text)
+    wait_until(lambda: "The live page is missing data" in caplog.text)
     buy(2)
 
     def made_anew() -> bool:
@@ -129,11 +125,14 @@ def test_a_damaged_file_is_made_anew(
             return history.file.exists() and bool(traces(history))
         return False
 
-    until(made_anew)
+    wait_until(made_anew)
     recording.close()
 
 
-def test_the_last_batch_is_written_at_the_end(history: History, buy: Callable[[int], None]) -> None:
+def test_the_last_batch_is_written_at_the_end(
+    history: History, buy: Callable[[int], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(recorder, "_WRITE_INTERVAL_S", 3600)
     recording = Recorder(history)
     buy(1)
     recording.close()
@@ -159,17 +158,15 @@ def test_a_child_writes_what_it_does(
     history: History, recording: Recorder, buy: Callable[[int], None]
 ) -> None:
     buy(1)
-    until(lambda: traces(history))
-    child = os.fork()
-    if not child:
-        try:
-            buy(2)
-            until(lambda: len(traces(history)) == 2)
-        finally:
-            os._exit(0)
-    os.waitpid(child, 0)
+    wait_until(lambda: traces(history))
+
+    def buy_in_child() -> None:
+        buy(2)
+        wait_until(lambda: len(traces(history)) == 2)
+
+    assert run_in_child(buy_in_child) == 0
     buy(3)
-    until(lambda: len(traces(history)) == 3)
+    wait_until(lambda: len(traces(history)) == 3)
     assert len({each["from"] for each in traces(history)}) == 2
 
 
@@ -181,7 +178,7 @@ def test_spans_that_no_catalog_declares_are_there(history: History, recording: R
         telemetry.span("stall.pay", {"order_id": 17}),
     ):
         pass
-    (trace,) = until(lambda: traces(history))
+    (trace,) = wait_until(lambda: traces(history))
     assert trace["name"] == "stall.pay"
 
 
@@ -195,4 +192,4 @@ def test_a_framework_s_redirect_to_the_page_is_no_request(tmp_path: Path) -> Non
         made = tracer.start_span("GET", attributes={"http.target": path, "http.status_code": 307})
         made.end()
         recording.put(made)
-    assert [each["about"] for each in until(lambda: traces(history))] == ["/orders 307"]
+    assert [each["about"] for each in wait_until(lambda: traces(history))] == ["/orders 307"]

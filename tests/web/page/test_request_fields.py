@@ -15,7 +15,7 @@ from heliograph.web.history import History
 from heliograph.web.history.database import connected
 from heliograph.web.page.live_page import _recorders, live_page
 from tests.apps.demo.browser import Browser
-from tests.support.history_samples import log, span, worker
+from tests.support.history_samples import build_log, build_span, build_worker
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
 
@@ -27,11 +27,14 @@ def fill(history: History) -> None:
     ):
         about = {"tenant": tenant, "http.route": "/orders", "url.path": f"/orders/{number}"}
         failed = "error" if number == 1 else "unset"
-        request = span("a", name="GET /orders", kind="server", sender=sender, attributes=about,
-                       status=failed)  # fmt: skip
-        query = span("b", "a", name="SELECT", kind="client", attributes={"row": number})
-        said = log(name=f"said.{tenant}", trace_id=f"t{number}", span_id="a")
-        history.write([(f"t{number}", each) for each in (request, query)], [said], worker(sender))
+        request = build_span(
+            "a", name="GET /orders", kind="server", sender=sender, attributes=about, status=failed
+        )
+        query = build_span("b", "a", name="SELECT", kind="client", attributes={"row": number})
+        said = build_log(name=f"said.{tenant}", trace_id=f"t{number}", span_id="a")
+        history.write(
+            [(f"t{number}", each) for each in (request, query)], [said], build_worker(sender)
+        )
 
 
 def asked(history: History, **only: str) -> list[str]:
@@ -62,15 +65,19 @@ def test_requests_are_chosen_by_what_they_were_for(tmp_path: Path) -> None:
 
 def test_a_field_with_countless_values_is_no_choice(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
-    orders = [(f"t{n}", span("a", attributes={"order": n, "country": "no"})) for n in range(201)]
-    history.write(orders, [], worker())
+    orders = [
+        (f"t{n}", build_span("a", attributes={"order": n, "country": "no"})) for n in range(201)
+    ]
+    history.write(orders, [], build_worker())
     assert [each["name"] for each in history.choices()] == ["country"]
 
 
 def test_celery_attributes_are_not_offered_as_filters(tmp_path):
     history = History(tmp_path / "page.sqlite")
-    job = span("a", kind="consumer", attributes={"celery.reply_to": "x", "shop.tenant": "kranz"})
-    history.write([("t", job)], [], worker())
+    job = build_span(
+        "a", kind="consumer", attributes={"celery.reply_to": "x", "shop.tenant": "kranz"}
+    )
+    history.write([("t", job)], [], build_worker())
     assert [each["name"] for each in history.choices()] == ["shop.tenant"]
 
 

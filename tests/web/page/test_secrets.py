@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.catalog import Catalog, load_text
 from heliograph.web.history import History, Secrets, Series, sensitive_attributes
-from tests.support.history_samples import NOW, log, span, worker
+from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 
 MOST = {"traces": 10, "kept": 10, "logs": 10, "series": 10}
 CATALOG = """
@@ -74,12 +74,14 @@ def test_database_file_contains_no_secrets(tmp_path: Path) -> None:
     """Wherever a span, a log record or a metric says it."""
     secret = "hunter2"
     said = f"password={secret}"
-    events = [(NOW, "exception", {"exception.message": said, "token": secret})]
-    made = span("a", name=said, message=said, attributes={"cookie": secret}, events=events)
-    nested = log(body={"user": "ann", "password": secret, "all": [said]}, attributes={"q": said})
+    events = [(NOW_NS, "exception", {"exception.message": said, "token": secret})]
+    made = build_span("a", name=said, message=said, attributes={"cookie": secret}, events=events)
+    nested = build_log(
+        body={"user": "ann", "password": secret, "all": [said]}, attributes={"q": said}
+    )
     number = Series({"name": "n", "from": "1", "attributes": {"token": secret}}, 1.0)
     history = History(tmp_path / "page.sqlite")
-    history.write([("t1", made)], [nested, log(body=said)], worker(), [number])
+    history.write([("t1", made)], [nested, build_log(body=said)], build_worker(), [number])
 
     assert secret not in str([history.trace("t1"), history.latest(0, MOST), history.metric("n")])
     assert history.latest(0, MOST)["logs"][0][1]["body"] == {"user": "ann", "all": ["password=***"]}

@@ -7,7 +7,6 @@ import json
 import os
 import signal
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -15,32 +14,33 @@ from pathlib import Path
 import pytest
 
 from tests.apps.demo.browser import Browser
-from tests.support.timeouts import WAIT_TIMEOUT_S
-from tests.web.page.services import Service
-from tests.web.page_looks import in_sight, wait_across_reload
+from tests.support.processes import REPOSITORY
+from tests.support.waiting import wait_until
+from tests.web.page.layout_checks import text_is_visible, wait_across_reload
+from tests.web.page.page_server import PageServer
 
 SIZES = pytest.mark.parametrize("width", [1280, 390])
 ORDERS = 30
 
 
 @pytest.fixture(scope="module")
-def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
+def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PageServer]:
     command = ["uvicorn", "tests.web.page.shop:app", "--workers", "2", "--port", "0"]
     folder = tmp_path_factory.mktemp("uvicorn")
-    with Service(folder, command, "Application startup complete", "/ops/telemetry/") as made:
+    with PageServer(folder, command, "Application startup complete", "/ops/telemetry/") as made:
         yield made
 
 
 @pytest.fixture(scope="module")
-def kiosk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
+def kiosk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PageServer]:
     """The default workers of gunicorn answer one request at a time."""
     command = ["gunicorn", "tests.web.page.kiosk:app", "-b", "127.0.0.1:0", "-w", "2", "--preload"]
     folder = tmp_path_factory.mktemp("gunicorn")
-    with Service(folder, command, "Booting worker", "/page/") as made:
+    with PageServer(folder, command, "Booting worker", "/page/") as made:
         yield made
 
 
-def order_until_both_have_answered(service: Service) -> int:
+def order_until_both_have_answered(service: PageServer) -> int:
     """Ask for orders; return how many."""
     seen: set[int] = set()
     number = 0
@@ -54,9 +54,9 @@ def order_until_both_have_answered(service: Service) -> int:
 
 @SIZES
 @pytest.mark.thorough
-def test_page_shows_both_workers(service: Service, chromium: Browser, width: int) -> None:
+def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: int) -> None:
     count = order_until_both_have_answered(service)
-    with chromium.page(service.url, width=width, height=900) as page:
+    with chromium.page(service.page_url, width=width, height=900) as page:
         # What failed is seen first, with its reason, its spans and its log events.
         page.wait("document.querySelector('#waterfall .span.failed')")
         assert "LookupError: order" in page.text("#waterfall .whole")
@@ -75,7 +75,7 @@ def test_page_shows_both_workers(service: Service, chromium: Browser, width: int
         page.click("#trace-list button")
         page.wait("document.querySelector('#waterfall .whole').innerText.includes('/orders/13')")
         page.wait("document.querySelector('#waterfall .event.warn')")
-        assert "order 13 is asked for" in page.text("#waterfall .event.warn")
+        assert "order 13 was requested" in page.text("#waterfall .event.warn")
 
         # What the framework's instrumentation measures is there as well.
         page.wait("document.querySelectorAll('#metric-list details').length > 2")
@@ -90,10 +90,10 @@ def test_page_shows_both_workers(service: Service, chromium: Browser, width: int
 
 
 @pytest.mark.thorough
-def test_a_request_can_be_sent_to_a_colleague(service: Service, chromium: Browser) -> None:
+def test_a_request_can_be_sent_to_a_colleague(service: PageServer, chromium: Browser) -> None:
     for number in (7, 8):
         service.get(f"/orders/{number}")
-    with chromium.page(service.url) as page:
+    with chromium.page(service.page_url) as page:
         page.wait("document.querySelector('#waterfall .span.failed')")
         page.write("#search-text", "/orders/8")
         page.wait("document.querySelector('#search-said').textContent.includes('found')")
@@ -105,7 +105,7 @@ def test_a_request_can_be_sent_to_a_colleague(service: Service, chromium: Browse
         page.do("addEventListener('copy', (event) => { window.copied = event.target.value; })")
         page.do("document.querySelectorAll('#waterfall .links button')[1].click()")
         text = page.do("window.copied")
-        assert "order 8 is asked for" in text
+        assert "order 8 was requested" in text
         assert text.count("```") == 2
         page.do("document.querySelector('#waterfall .links button').click()")
         assert page.do("window.copied") == address
@@ -122,20 +122,22 @@ def test_a_request_can_be_sent_to_a_colleague(service: Service, chromium: Browse
 
 
 @pytest.mark.medium
-def test_the_page_leaves_its_own_requests_out(service: Service) -> None:
+def test_the_page_leaves_its_own_requests_out(service: PageServer) -> None:
     service.get("/ops/telemetry/latest")
     service.get("/orders/1")
-    until = time.monotonic() + WAIT_TIMEOUT_S
-    while "/orders/1 200" not in (names := [each["about"] for each in service.latest("trace")]):
-        assert time.monotonic() < until, names
-    assert not [name for name in names if "telemetry/" in name]
+
+    def trace_names() -> list[str]:
+        return [trace["about"] for trace in service.latest("trace")]
+
+    wait_until(lambda: "/orders/1 200" in trace_names(), describe=trace_names)
+    assert not [name for name in trace_names() if "telemetry/" in name]
 
 
 @pytest.mark.thorough
-def test_open_pages_hold_no_worker(kiosk: Service, chromium: Browser) -> None:
+def test_open_pages_hold_no_worker(kiosk: PageServer, chromium: Browser) -> None:
     """There are more pages than workers, and customers are served all the same."""
     with ExitStack() as opened:
-        pages = [opened.enter_context(chromium.page(kiosk.url)) for _ in range(4)]
+        pages = [opened.enter_context(chromium.page(kiosk.page_url)) for _ in range(4)]
         for page in pages:
             page.wait("document.querySelector('#stream.live')")
         served = {kiosk.get(f"/order-{number}") for number in range(40)}
@@ -145,27 +147,30 @@ def test_open_pages_hold_no_worker(kiosk: Service, chromium: Browser) -> None:
             assert page.errors == []
 
 
-def test_a_killed_worker_leaves_what_it_did(kiosk: Service) -> None:
+def test_a_killed_worker_leaves_what_it_did(kiosk: PageServer) -> None:
     killed = int(kiosk.get("/before"))
-    until = time.monotonic() + WAIT_TIMEOUT_S
-    while not any(each["from"] == f"kiosk:{killed}" for each in kiosk.latest("trace")):
-        assert time.monotonic() < until
+
+    def has_its_trace() -> bool:
+        return any(trace["from"] == f"kiosk:{killed}" for trace in kiosk.latest("trace"))
+
+    wait_until(has_its_trace)
     os.kill(killed, signal.SIGKILL)
-    while int(kiosk.get("/after")) == killed:
-        assert time.monotonic() < until
-    assert any(each["from"] == f"kiosk:{killed}" for each in kiosk.latest("trace"))
+    wait_until(lambda: int(kiosk.get("/after")) != killed)
+    assert has_its_trace()
 
 
 @pytest.mark.thorough
-def test_an_address_without_the_slash_leads_to_the_page(kiosk: Service, service: Service) -> None:
+def test_an_address_without_the_slash_leads_to_the_page(
+    kiosk: PageServer, service: PageServer
+) -> None:
     assert b"<title>heliograph" in kiosk.get("/page")
     assert b"<title>heliograph" in service.get("/ops/telemetry")
 
 
 @pytest.mark.medium
-def test_an_address_may_have_a_user_and_a_password(service: Service, chromium: Browser) -> None:
+def test_an_address_may_have_a_user_and_a_password(service: PageServer, chromium: Browser) -> None:
     """Browsers refuse to fetch anything by such an address."""
-    address = service.url.replace("http://", "http://ann:pass@")
+    address = service.page_url.replace("http://", "http://ann:pass@")
     with chromium.page(address) as page:
         page.wait("document.querySelector('#stream.live')")
         page.wait("document.querySelectorAll('#entry-list button').length > 50")
@@ -173,35 +178,40 @@ def test_an_address_may_have_a_user_and_a_password(service: Service, chromium: B
 
 
 @pytest.mark.slow
-def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser, monkeypatch) -> None:
-    monkeypatch.setenv("HELIOGRAPH_PAGE_TOKEN", "the-token-of-the-guide")
-    guide = Path(__file__).parents[3] / "docs" / "applications" / "live-page.md"
+def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser) -> None:
+    guide = REPOSITORY / "docs" / "applications" / "live-page.md"
     _, _, program = guide.read_text("utf-8").partition("```python\n# shop.py\n")
     (tmp_path / "shop.py").write_text(program.partition("```")[0], "utf-8")
     command = ["uvicorn", "shop:app", "--workers", "2", "--port", "0"]
-    with Service(
-        tmp_path, command, "Application startup complete", "/telemetry/", begins_in=tmp_path
+    with PageServer(
+        tmp_path,
+        command,
+        "Application startup complete",
+        "/telemetry/",
+        cwd=tmp_path,
+        HELIOGRAPH_PAGE_TOKEN="the-token-of-the-guide",
+        TMPDIR=str(tmp_path),
     ) as service:
         service.get("/orders/7")
-        with chromium.page(f"{service.url}#token=the-token-of-the-guide") as page:
+        with chromium.page(f"{service.page_url}#token=the-token-of-the-guide") as page:
             wait_across_reload(page, "document.querySelector('#waterfall .span.failed')")
             assert "LookupError: order 7 has no customer" in page.text("#trouble-list")
-            page.wait(in_sight("#waterfall .stack .code", "raise LookupError"))
+            page.wait(text_is_visible("#waterfall .stack .code", "raise LookupError"))
 
 
 @pytest.mark.slow
 def test_django_under_asgi_has_its_routes(tmp_path: Path, chromium: Browser) -> None:
     command = ["uvicorn", "tests.web.page.mounted_django:app", "--workers", "2", "--port", "0"]
     with (
-        Service(tmp_path, command, "Application startup complete", "/telemetry/") as service,
-        chromium.page(service.url) as page,
+        PageServer(tmp_path, command, "Application startup complete", "/telemetry/") as service,
+        chromium.page(service.page_url) as page,
     ):
-        page.wait(in_sight("#checklist li", "heliograph records the spans of libraries"))
+        page.wait(text_is_visible("#checklist li", "heliograph records the spans of libraries"))
         service.get("/orders/7")
         service.get("/observed/orders/1")
-        page.wait(in_sight("#waterfall .stack .code", "raise LookupError"))
+        page.wait(text_is_visible("#waterfall .stack .code", "raise LookupError"))
         for name in ("GET orders/<int:number>", "GET /orders/<int:number>"):
-            page.wait(in_sight("#trace-list .what", name))
+            page.wait(text_is_visible("#trace-list .what", name))
 
 
 @pytest.fixture
@@ -219,12 +229,11 @@ def test_workers_of_another_user_than_the_server_have_a_page(public: Path, tmp_p
     user = 65534 if os.geteuid() == 0 else os.geteuid()
     command += ["--user", str(user)]
     kept = public / "page"
-    with Service(tmp_path, command, "Booting worker", "/page/", keeps_in=kept) as service:
+    with PageServer(
+        tmp_path, command, "Booting worker", "/page/", DATA_DIRECTORY=str(kept)
+    ) as service:
         assert service.get("/order/1").isdigit()
-        until = time.monotonic() + 60
-        while not service.latest("trace"):
-            assert time.monotonic() < until
-            time.sleep(0.1)
+        wait_until(lambda: service.latest("trace"))
 
     assert {each.stat().st_uid for each in (kept, *kept.iterdir())} == {user}
     assert kept.stat().st_mode & 0o077 == 0

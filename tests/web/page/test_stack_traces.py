@@ -16,7 +16,7 @@ from heliograph.web.panels.stack_traces import (
     sole_group_member,
     without_folded_frames,
 )
-from tests.support.history_samples import NOW, log, span
+from tests.support.history_samples import NOW_NS, build_log, build_span
 
 TRACE = """\
 Traceback (most recent call last):
@@ -208,12 +208,12 @@ def test_the_code_of_a_trace_is_that_of_its_innermost_failure() -> None:
     def raised(text: str) -> dict[str, Any]:
         return {"exception.stacktrace": text}
 
-    outer = span("a", status="error", events=[(NOW, "exception", raised("outer"))])
-    inner = span("b", "a", status="error", events=[(NOW, "exception", raised("inner"))])
-    handled = span("c", "a", events=[(NOW, "exception", raised("handled"))])
-    logs = [log(attributes=raised("logged"))]
+    outer = build_span("a", status="error", events=[(NOW_NS, "exception", raised("outer"))])
+    inner = build_span("b", "a", status="error", events=[(NOW_NS, "exception", raised("inner"))])
+    handled = build_span("c", "a", events=[(NOW_NS, "exception", raised("handled"))])
+    logs = [build_log(attributes=raised("logged"))]
 
     assert failed_code({"spans": [outer, inner, handled], "logs": logs}) == [("place", "inner")]
-    assert failed_code({"spans": [span("a", status="error")], "logs": logs}) == [
+    assert failed_code({"spans": [build_span("a", status="error")], "logs": logs}) == [
         ("place", "logged")
     ]

@@ -10,7 +10,7 @@ import pytest
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from tests.apps.demo.browser import Browser, Page
-from tests.support.history_samples import NOW, span, worker
+from tests.support.history_samples import NOW_NS, build_span, build_worker
 
 MARKUP = "<img src=x>"
 
@@ -19,11 +19,13 @@ MARKUP = "<img src=x>"
 def received() -> Iterator[ReceivedPage]:
     with ReceivedPage(Address("127.0.0.1", 0)) as made:
         spans = [
-            span("again", start=NOW + 3 * 10**6, attributes={"http.request.resend_count": 1}),
-            span("slow", start=NOW + 2 * 10**6, end=NOW + 10**10),
-            span(MARKUP, status="error", message=MARKUP),
+            build_span(
+                "again", start=NOW_NS + 3 * 10**6, attributes={"http.request.resend_count": 1}
+            ),
+            build_span("slow", start=NOW_NS + 2 * 10**6, end=NOW_NS + 10**10),
+            build_span(MARKUP, status="error", message=MARKUP),
         ]
-        made.history.write([(f"t{n}", each) for n, each in enumerate(spans)], [], worker())
+        made.history.write([(f"t{n}", each) for n, each in enumerate(spans)], [], build_worker())
         yield made
 
 
@@ -51,7 +53,7 @@ def test_trace_list_filters_and_pauses_during_interaction(
     page.do("document.querySelector('#trace-name').focus()")
     page.press("Tab")
     page.wait("document.querySelector('#trace-list :focus-visible')")
-    received.history.write([("t9", span("new", start=NOW + 10**9))], [], worker())
+    received.history.write([("t9", build_span("new", start=NOW_NS + 10**9))], [], build_worker())
     page.wait("document.querySelector('#traces-said').textContent === '4 of 4 traces, paused'")
     assert listed(page)[0] == "again"
     page.do("document.activeElement.blur()")
