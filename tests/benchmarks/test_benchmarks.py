@@ -6,16 +6,15 @@ from __future__ import annotations
 import gc
 import importlib
 import json
-import subprocess
-import sys
-from pathlib import Path
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 
 import pytest
 
+from benchmarks import harness
+from tests.benchmarks.support import run_module
+
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
 
 CORE = {
     ("execute(), no handlers", "floor (minimal dispatcher)", 1.60),
@@ -38,27 +37,10 @@ CORE = {
 }
 
 
-def bench(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "benchmarks", *arguments],
-        check=False,
-        capture_output=True,
-        text=True,
-        cwd=ROOT,
-    )
-
-
-@pytest.fixture
-def harness(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    """The harness, wherever the tests were started."""
-    monkeypatch.syspath_prepend(str(ROOT))
-    import benchmarks.harness
-
-    return benchmarks.harness
-
-
 def test_the_core_is_measured_case_by_case_with_the_bars_of_its_promise() -> None:
-    done = bench("--only", "core", "--rounds", "1", "--share", "0.0001", "--json")
+    done = run_module(
+        "benchmarks", "--only", "core", "--rounds", "1", "--share", "0.0001", "--json"
+    )
     assert done.returncode == 0, done.stderr
 
     core = json.loads(done.stdout)["core"]
@@ -80,7 +62,7 @@ def test_the_core_is_measured_case_by_case_with_the_bars_of_its_promise() -> Non
 
 
 def test_a_table_is_printed_for_reading() -> None:
-    done = bench("--only", "core", "--rounds", "1", "--share", "0.0001")
+    done = run_module("benchmarks", "--only", "core", "--rounds", "1", "--share", "0.0001")
 
     assert done.returncode == 0, done.stderr
     lines = done.stdout.splitlines()
@@ -110,7 +92,7 @@ def test_a_table_is_printed_for_reading() -> None:
     ids=" ".join,
 )
 def test_invalid_arguments_are_rejected(arguments: list[str]) -> None:
-    done = bench(*arguments)
+    done = run_module("benchmarks", *arguments)
 
     assert done.returncode == 2
     assert "error:" in done.stderr
@@ -121,7 +103,6 @@ def test_invalid_arguments_are_rejected(arguments: list[str]) -> None:
     [(9, ["--check"], 0), (11, ["--check"], 1), (11, [], 0), (11, ["--check", "--json"], 1)],
 )
 def test_a_missed_threshold_is_an_error_if_that_is_asked_for(
-    harness: ModuleType,
     monkeypatch: pytest.MonkeyPatch,
     ours: float,
     arguments: list[str],
@@ -137,9 +118,7 @@ def test_a_missed_threshold_is_an_error_if_that_is_asked_for(
 
 
 class TestHarness:
-    def test_a_ratio_is_the_median_of_the_rounds(
-        self, harness: ModuleType, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
+    def test_a_ratio_is_the_median_of_the_rounds(self, monkeypatch: pytest.MonkeyPatch) -> None:
         taken = {"ours": [10, 20, 1_000, 20, 20], "theirs": [10, 10, 10, 40, 10]}
 
         def ours(times: int) -> None:
@@ -157,7 +136,7 @@ class TestHarness:
         assert row.middle == [1.0, 2.0]
         assert not row.met
 
-    def test_implementations_alternate_with_equal_repetitions(self, harness: ModuleType) -> None:
+    def test_implementations_alternate_with_equal_repetitions(self) -> None:
         calls: list[tuple[str, int]] = []
         case = harness.Case(
             "case",
@@ -181,9 +160,7 @@ class TestHarness:
         ]
         assert {times for _, times in calls[3:]} == {100}
 
-    def test_the_collector_is_off_meanwhile_and_as_it_was_afterwards(
-        self, harness: ModuleType
-    ) -> None:
+    def test_the_collector_is_off_meanwhile_and_as_it_was_afterwards(self) -> None:
         seen: list[bool] = []
 
         def side(times: int) -> None:
@@ -197,9 +174,7 @@ class TestHarness:
         assert seen == [False]
         assert gc.isenabled() == before
 
-    def test_a_row_without_a_baseline_has_its_threshold_on_the_time(
-        self, harness: ModuleType
-    ) -> None:
+    def test_a_row_without_a_baseline_has_its_threshold_on_the_time(self) -> None:
         row = harness.Row("attaching", 2e9, None, None, None, 1e9)
 
         assert not row.met
@@ -215,9 +190,7 @@ class TestHarness:
         ("nanoseconds", "text"),
         [(12.4, "12 ns"), (1_500, "1.5 µs"), (217_400_000, "217 ms"), (3.004e9, "3 s")],
     )
-    def test_times_are_shown_in_a_fitting_unit(
-        self, harness: ModuleType, nanoseconds: float, text: str
-    ) -> None:
+    def test_times_are_shown_in_a_fitting_unit(self, nanoseconds: float, text: str) -> None:
         row = harness.Row("case", nanoseconds, "baseline", 1.0, 1.0, 1.0)
 
         assert text in harness.table("Title", [row], {})

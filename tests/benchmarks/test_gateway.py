@@ -6,53 +6,20 @@ from __future__ import annotations
 import json
 import os
 import socket
-import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import pytest
 
+from benchmarks.gateway import judging, load, watching
+from tests.benchmarks.support import run_module
+
 pytestmark = pytest.mark.slow
-
-ROOT = Path(__file__).parents[2]
-
-
-@pytest.fixture
-def judging(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    """Import the soak test's evaluation module, regardless of the working directory."""
-    monkeypatch.syspath_prepend(str(ROOT))
-    import benchmarks.gateway.judging
-
-    return benchmarks.gateway.judging
-
-
-@pytest.fixture
-def watching(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    monkeypatch.syspath_prepend(str(ROOT))
-    import benchmarks.gateway.watching
-
-    return benchmarks.gateway.watching
-
-
-@pytest.fixture
-def load(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    monkeypatch.syspath_prepend(str(ROOT))
-    import benchmarks.gateway.load
-
-    return benchmarks.gateway.load
-
-
-def run(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", *arguments], check=False, capture_output=True, text=True, cwd=ROOT
-    )
 
 
 def test_gateway_under_load_reports_results_and_drops_nothing(tmp_path: Path) -> None:
-    done = run(
+    done = run_module(
         *("benchmarks.gateway", "--minutes", "0.05", "--devices", "50", "--json"),
         *("--report", str(tmp_path / "load.md")),
     )
@@ -75,7 +42,7 @@ def test_gateway_under_load_reports_results_and_drops_nothing(tmp_path: Path) ->
     assert f"Of 150 scheduled polls, {found['readings']} succeeded" in page
 
 
-def test_plant_counts_the_registers_it_serves(load: ModuleType) -> None:
+def test_plant_counts_the_registers_it_serves() -> None:
     with load.counting_plant(2) as (ports, registers_served):
         assert registers_served() == 0
         for port in ports:
@@ -100,9 +67,7 @@ def test_plant_counts_the_registers_it_serves(load: ModuleType) -> None:
         pytest.param([], 0, id="no polls"),
     ],
 )
-def test_polls_are_counted_at_their_scheduled_time(
-    load: ModuleType, began: list[float], found: int
-) -> None:
+def test_polls_are_counted_at_their_scheduled_time(began: list[float], found: int) -> None:
     readings = [(round(1e9 * each), True) for each in began]
     # The window runs from second 1 to second 4.
     assert len(load.due_within(readings, 1_000_000_000, 4_000_000_000)) == found
@@ -111,7 +76,7 @@ def test_polls_are_counted_at_their_scheduled_time(
 def test_soak_reports_no_data_loss(tmp_path: Path) -> None:
     report = tmp_path / "soak.md"
 
-    done = run(
+    done = run_module(
         *("benchmarks.gateway.soak", "--minutes", "0.35", "--every", "7", "--seed", "8"),
         *("--report", str(report)),
     )
@@ -128,7 +93,7 @@ def test_soak_reports_no_data_loss(tmp_path: Path) -> None:
 
 
 class TestMessages:
-    def test_undelivered_message_counts_as_lost(self, judging: ModuleType) -> None:
+    def test_undelivered_message_counts_as_lost(self) -> None:
         runs = [judging.Run("a", "1", 0.0), judging.Run("b", "2", 0.0)]
 
         found = judging.messages(
@@ -140,7 +105,7 @@ class TestMessages:
     @pytest.mark.parametrize(("at", "lost"), [(9.5, 0), (8.5, 1), (10.5, 1)])
     @pytest.mark.parametrize("victim", ["a", "b"])
     def test_kill_within_one_second_explains_a_missing_message(
-        self, judging: ModuleType, victim: str, at: float, lost: int
+        self, victim: str, at: float, lost: int
     ) -> None:
         runs = [
             judging.Run(name, run, 0.0, killed=10.0 if name == victim else None)
@@ -151,7 +116,7 @@ class TestMessages:
 
         assert (found.lost, found.lost_to_kill) == (lost, 1 - lost)
 
-    def test_duplicates_are_only_counted_within_one_run(self, judging: ModuleType) -> None:
+    def test_duplicates_are_only_counted_within_one_run(self) -> None:
         runs = [judging.Run("a", "1", 0.0), judging.Run("b", "2", 0.0, killed=4.0)]
         runs.append(judging.Run("b", "3", 5.0))
 
@@ -162,7 +127,7 @@ class TestMessages:
 
 
 class TestValues:
-    def readings(self, judging: ModuleType, *without: int, **changed: Any) -> list[Any]:
+    def readings(self, *without: int, **changed: Any) -> list[Any]:
         """Return one device's readings for seconds 1 to 19, except those in `without`."""
         plain = {"device": "d", "run": "1", "ok": True}
         return [
@@ -171,33 +136,33 @@ class TestValues:
             if at not in without
         ]
 
-    def evaluate(self, judging: ModuleType, readings: list[Any], *faults: Any, **more: Any) -> Any:
+    def evaluate(self, readings: list[Any], *faults: Any, **more: Any) -> Any:
         runs = [judging.Run("g1", "1", 0.0, killed=more.get("killed"))]
         return judging.values(readings, ["d"], runs, faults, 1.0, 0.0, 20.0)
 
-    def test_gap_is_counted_in_periods(self, judging: ModuleType) -> None:
-        found = self.evaluate(judging, self.readings(judging, 7, 8))
+    def test_gap_is_counted_in_periods(self) -> None:
+        found = self.evaluate(self.readings(7, 8))
 
         assert (found.due, found.read, found.late) == (20, 17, 0)
         assert found.missed == {"unexplained": 2}
         assert found.unexplained == [judging.Gap("d", 6.0, 9.0, 2, 0)]
 
-    def test_late_reading_is_not_missed(self, judging: ModuleType) -> None:
+    def test_late_reading_is_not_missed(self) -> None:
         late = judging.Reading(7.0, 7.9, "d", "1", ok=True)
 
-        found = self.evaluate(judging, [*self.readings(judging, 7), late])
+        found = self.evaluate([*self.readings(7), late])
 
         assert (found.read, found.late, found.missed) == (19, 1, {})
 
-    def test_failed_reading_is_missed(self, judging: ModuleType) -> None:
+    def test_failed_reading_is_missed(self) -> None:
         failed = judging.Reading(7.0, 7.5, "d", "1", ok=False)
 
-        found = self.evaluate(judging, [*self.readings(judging, 7, 8), failed])
+        found = self.evaluate([*self.readings(7, 8), failed])
 
         assert found.unexplained == [judging.Gap("d", 6.0, 9.0, 2, 1)]
 
-    def test_unread_device_misses_every_period(self, judging: ModuleType) -> None:
-        found = self.evaluate(judging, [])
+    def test_unread_device_misses_every_period(self) -> None:
+        found = self.evaluate([])
 
         assert (found.due, found.read, found.missed) == (20, 0, {"unexplained": 19})
 
@@ -212,35 +177,33 @@ class TestValues:
         ],
     )
     def test_fault_only_explains_concurrent_gaps_of_its_device(
-        self, judging: ModuleType, fault: tuple[Any, ...], kind: str
+        self, fault: tuple[Any, ...], kind: str
     ) -> None:
-        readings = self.readings(judging, 7, 8)
+        readings = self.readings(7, 8)
 
-        assert self.evaluate(judging, readings, judging.Fault(*fault, "")).missed == {kind: 2}
+        assert self.evaluate(readings, judging.Fault(*fault, "")).missed == {kind: 2}
 
     @pytest.mark.parametrize(("began", "kind"), [(6.5, "kill"), (15.0, "unexplained")])
-    def test_kill_explains_the_gap_during_failover(
-        self, judging: ModuleType, began: float, kind: str
-    ) -> None:
-        before = self.readings(judging, *range(7, 20))
-        after = self.readings(judging, *range(9), run="2")
+    def test_kill_explains_the_gap_during_failover(self, began: float, kind: str) -> None:
+        before = self.readings(*range(7, 20))
+        after = self.readings(*range(9), run="2")
         fault = judging.Fault("kill", "g1", began, began + 1.0, "")
 
-        found = self.evaluate(judging, [*before, *after], fault, killed=6.5)
+        found = self.evaluate([*before, *after], fault, killed=6.5)
 
         assert found.missed == {kind: 2}
         assert found.failovers == [pytest.approx(9.01 - 6.5)]
         assert found.longest_overlap == 0.0
 
-    def test_duplicate_polling_is_detected_at_a_small_offset(self, judging: ModuleType) -> None:
+    def test_duplicate_polling_is_detected_at_a_small_offset(self) -> None:
         other = [judging.Reading(at + 0.1, at + 0.2, "d", "2", ok=True) for at in (6.0, 7.0)]
 
-        assert self.evaluate(judging, [*self.readings(judging), *other]).longest_overlap == 2.0
-        assert self.evaluate(judging, [*self.readings(judging), other[0]]).longest_overlap == 1.0
+        assert self.evaluate([*self.readings(), *other]).longest_overlap == 2.0
+        assert self.evaluate([*self.readings(), other[0]]).longest_overlap == 1.0
 
 
 class TestAlarms:
-    def test_running_gateways_are_expected_to_receive_an_alarm(self, judging: ModuleType) -> None:
+    def test_running_gateways_are_expected_to_receive_an_alarm(self) -> None:
         runs = [judging.Run(name, name, 0.0, 1.0) for name in ("a", "b", "c")]
         runs += [judging.Run("d", "d", 95.0, 99.5), judging.Run("e", "e", 90.0)]
         key = ("boiler", "temperature", "above")
@@ -252,7 +215,7 @@ class TestAlarms:
         # Only b and c should receive it, because d has just joined and e never did. c missed it.
         assert judging.alarms(seen, runs, 200.0) == (2, 1)
 
-    def test_gateway_that_knows_an_alarm_needs_no_repeat(self, judging: ModuleType) -> None:
+    def test_gateway_that_knows_an_alarm_needs_no_repeat(self) -> None:
         runs = [judging.Run(name, name, 0.0, 1.0) for name in ("a", "b")]
         key = ("boiler", "temperature", "above")
         seen = [judging.Alarm(50.0, "b", "b", key, True), judging.Alarm(100.0, "a", "a", key, True)]
@@ -260,13 +223,13 @@ class TestAlarms:
         assert judging.alarms(seen, runs, 200.0) == (2, 1)
 
 
-def test_slope_is_the_least_squares_fit(watching: ModuleType) -> None:
+def test_slope_is_the_least_squares_fit() -> None:
     assert watching.slope([(0, 1), (1, 3), (2, 5)]) == 2.0
     assert watching.slope([(1, 1)]) == 0.0
     assert watching.slope([(1, 1), (1, 2)]) == 0.0
 
 
-def test_sample_reads_resource_usage_from_proc(watching: ModuleType) -> None:
+def test_sample_reads_resource_usage_from_proc() -> None:
     found = watching.sample(os.getpid())
 
     assert found.processor > 0
@@ -278,14 +241,7 @@ def test_sample_reads_resource_usage_from_proc(watching: ModuleType) -> None:
 
 def test_outage_loses_no_readings(foreign_tool: Callable[[str, str], Path]) -> None:
     foreign_tool("victoria-metrics", "victoria-metrics")
-    command = [sys.executable, "-m", "benchmarks.gateway.outage"]
-    done = subprocess.run(
-        [*command, "--minutes", "0.3", "--devices", "3"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_module("benchmarks.gateway.outage", "--minutes", "0.3", "--devices", "3")
 
     assert done.returncode == 0, done.stdout + done.stderr
     assert "| missing | 0 |" in done.stdout.splitlines()

@@ -4,15 +4,13 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
+from tests.benchmarks.support import run_module
+
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
 
 THRESHOLDS = {
     ("read 1 mapping", "raw pymodbus", 1.30),
@@ -33,13 +31,7 @@ THRESHOLDS = {
 
 def test_every_threshold_is_measured() -> None:
     arguments = ("--only", "modboss", "--rounds", "1", "--share", "0.01", "--json")
-    done = subprocess.run(
-        [sys.executable, "-m", "benchmarks", *arguments],
-        check=False,
-        capture_output=True,
-        text=True,
-        cwd=ROOT,
-    )
+    done = run_module("benchmarks", *arguments)
     assert done.returncode == 0, done.stderr
 
     rows = json.loads(done.stdout)["modboss"]["rows"]

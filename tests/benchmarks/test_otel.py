@@ -4,15 +4,13 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
+from tests.benchmarks.support import run_module
+
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
 THRESHOLDS = {
     "metrics of a Modbus read, configure()": 0.10,
     "metrics of a Modbus read, instrument()": 0.47,
@@ -27,13 +25,7 @@ THRESHOLDS = {
 
 def test_every_threshold_is_measured() -> None:
     arguments = ["--only", "otel", "--rounds", "1", "--share", "0.0001", "--json"]
-    done = subprocess.run(
-        [sys.executable, "-m", "benchmarks", *arguments],
-        check=False,
-        capture_output=True,
-        text=True,
-        cwd=ROOT,
-    )
+    done = run_module("benchmarks", *arguments)
 
     assert done.returncode == 0, done.stderr
     rows = {row["case"]: row["threshold"] for row in json.loads(done.stdout)["otel"]["rows"]}

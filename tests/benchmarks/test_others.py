@@ -3,29 +3,18 @@
 
 from __future__ import annotations
 
-import importlib
-import subprocess
-import sys
 import time
-from pathlib import Path
-from types import ModuleType
 
 import pytest
 
+from benchmarks import others
+from tests.support.processes import REPOSITORY, run_python
+from tests.support.waiting import wait_until
+
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
 
-
-@pytest.fixture
-def others(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    monkeypatch.syspath_prepend(str(ROOT))
-    return importlib.import_module("benchmarks.others")
-
-
-def test_other_processes_cpu_is_total_minus_ours(
-    others: ModuleType, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_other_processes_cpu_is_total_minus_ours(monkeypatch: pytest.MonkeyPatch) -> None:
     now = {"clock": 100.0, "busy": 50.0, "ours": 7.0}
     monkeypatch.setattr(others.time, "monotonic", lambda: now["clock"])
     monkeypatch.setattr(others, "_busy", lambda: now["busy"])
@@ -40,7 +29,7 @@ def test_other_processes_cpu_is_total_minus_ours(
 
 
 def test_other_processes_cpu_is_unknown_without_system_statistics(
-    others: ModuleType, monkeypatch: pytest.MonkeyPatch
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     began = others.Others()
     monkeypatch.setattr(others, "_busy", lambda: None)
@@ -50,7 +39,7 @@ def test_other_processes_cpu_is_unknown_without_system_statistics(
     assert others.percent(0.0123) == "1.2 %"
 
 
-def test_our_own_work_is_counted_by_both(others: ModuleType) -> None:
+def test_our_own_work_is_counted_by_both() -> None:
     busy, ours = others._busy(), others._ours()
     until = time.process_time() + 0.3
     while time.process_time() < until:
@@ -73,16 +62,15 @@ with others.adopt_orphans():
     subprocess.run(["sh", "-c", '"$0" -c "$1" &', sys.executable, busy], capture_output=True)
 print(others._ours() - before)
 """
-    printed = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True)
+    printed = run_python("-c", program, cwd=REPOSITORY)
 
     assert float(printed) >= 0.45
 
 
-def test_a_bystander_notes_when_it_is_woken_late(others: ModuleType) -> None:
+def test_a_bystander_notes_when_it_is_woken_late() -> None:
     with others.Bystander(0.0) as bystander:
         # Nobody is woken at the very instant.
-        while not bystander.stalls:
-            time.sleep(0.01)
+        wait_until(lambda: bystander.stalls)
 
     due, woken = bystander.stalls[0]
     assert bystander.longest >= woken - due > 0

@@ -5,18 +5,19 @@ from __future__ import annotations
 
 import importlib
 import json
-import subprocess
-import sys
 from pathlib import Path
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from benchmarks import page
+from tests.benchmarks.support import run_module
+from tests.support.processes import REPOSITORY, run_python
+
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
-MEASURED = ROOT / "docs" / "contributing"
+MEASURED = REPOSITORY / "docs" / "contributing"
 
 
 def row(**changed: Any) -> dict[str, Any]:
@@ -59,17 +60,11 @@ def results(*parts: dict[str, Any], **changed: Any) -> dict[str, Any]:
     return {"run": {**run, **changed}, "parts": {each["title"]: each for each in parts}}
 
 
-@pytest.fixture
-def page(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    monkeypatch.syspath_prepend(str(ROOT))
-    return importlib.import_module("benchmarks.page")
-
-
 def lines(text: str) -> list[str]:
     return [line.strip("| ") for line in text.splitlines() if line.startswith("| ")]
 
 
-def test_the_page_says_on_what_and_when(page: ModuleType) -> None:
+def test_the_page_says_on_what_and_when() -> None:
     found = lines(page.markdown(results(part("The core", row()))))
 
     assert "CPU | Some Processor, 2 cores" in found
@@ -79,7 +74,7 @@ def test_the_page_says_on_what_and_when(page: ModuleType) -> None:
     assert "CPU used by other processes | 1.0 %, peak 1.0 %" in found
 
 
-def test_each_part_has_its_versions_and_rows(page: ModuleType) -> None:
+def test_each_part_has_its_versions_and_rows() -> None:
     rows = (row(), row(case="guard", ours=5.0, ratio=0.05))
     text = page.markdown(results(part("The core", *rows), part("A gateway", row())))
 
@@ -94,7 +89,7 @@ def test_each_part_has_its_versions_and_rows(page: ModuleType) -> None:
     assert "## A gateway\n" in text
 
 
-def test_missed_thresholds_come_first(page: ModuleType) -> None:
+def test_missed_thresholds_come_first() -> None:
     rows = (row(), alone(case="idle", ours=2e9, threshold=1e9), row(ratio=1.0))
     text = page.markdown(results(part("The core", *rows)))
 
@@ -106,14 +101,14 @@ def test_missed_thresholds_come_first(page: ModuleType) -> None:
     ]
 
 
-def test_page_lists_no_misses_if_all_thresholds_are_met(page: ModuleType) -> None:
+def test_page_lists_no_misses_if_all_thresholds_are_met() -> None:
     text = page.markdown(results(part("The core", row(ratio=1.0))))
 
     assert "Thresholds met: 1 of 1.\n" in text
     assert "missed" not in text
 
 
-def test_amounts_that_are_no_times_keep_their_unit(page: ModuleType) -> None:
+def test_amounts_that_are_no_times_keep_their_unit() -> None:
     counted = alone(case="readings missed", ours=3, threshold=0, unit="")
     shared = alone(case="of one core", ours=12.5, threshold=25, unit="%")
     found = lines(page.markdown(results(part("A gateway", counted, shared))))
@@ -122,7 +117,7 @@ def test_amounts_that_are_no_times_keep_their_unit(page: ModuleType) -> None:
     assert "of one core | 12.5 % | - | - | - | - | 25 % | met" in found
 
 
-def test_figures_have_three_significant_digits_and_no_exponent(page: ModuleType) -> None:
+def test_figures_have_three_significant_digits_and_no_exponent() -> None:
     tiny = row(ratio=0.000019049, middle=None, threshold=0.005)
     cpu = alone(case="CPU", ours=9.39995, threshold=1234, unit="%")
     found = lines(page.markdown(results(part("Gateway", tiny, cpu))))
@@ -131,7 +126,7 @@ def test_figures_have_three_significant_digits_and_no_exponent(page: ModuleType)
     assert "CPU | 9.4 % | - | - | - | - | 1230 % | met" in found
 
 
-def test_missing_baseline_is_listed_as_not_measured(page: ModuleType) -> None:
+def test_missing_baseline_is_listed_as_not_measured() -> None:
     missing = {**alone(case="request", baseline="NATS"), "met": True}
     text = page.markdown(results(part("Cluster", row(ratio=1.0), missing, missing)))
 
@@ -139,7 +134,7 @@ def test_missing_baseline_is_listed_as_not_measured(page: ModuleType) -> None:
     assert "request | 120 ns | NATS | - | - | - | 1.15 | not measured" in lines(text)
 
 
-def test_parts_that_others_disturbed_are_named(page: ModuleType) -> None:
+def test_parts_that_others_disturbed_are_named() -> None:
     quiet, busy = part("The core", row(), others=0.05), part("A gateway", row(), others=0.06)
 
     assert "> **Warning:**" not in page.markdown(results(quiet))
@@ -149,20 +144,20 @@ def test_parts_that_others_disturbed_are_named(page: ModuleType) -> None:
     assert "CPU used by other processes | 5.8 %, peak 6.0 %" in lines(text)
 
 
-def test_cpu_use_of_other_processes_may_be_unknown(page: ModuleType) -> None:
+def test_cpu_use_of_other_processes_may_be_unknown() -> None:
     text = page.markdown(results(part("The core", row()), part("A gateway", others=None)))
 
     assert "CPU used by other processes | unknown" in lines(text)
 
 
-def test_a_trial_says_so(page: ModuleType) -> None:
+def test_a_trial_says_so() -> None:
     text = page.markdown(results(part("The core", row()), share=0.1))
 
     assert text.count("> **Warning:**") == 1
     assert "each round was shortened" in text
 
 
-def test_a_part_that_failed_is_not_left_out(page: ModuleType) -> None:
+def test_a_part_that_failed_is_not_left_out() -> None:
     failed = part("The core", failure="ImportError: no blinker")
     text = page.markdown(results(failed, part("A gateway", row(ratio=1.0))))
 
@@ -171,7 +166,7 @@ def test_a_part_that_failed_is_not_left_out(page: ModuleType) -> None:
 
 
 def test_a_part_that_fails_does_not_take_the_others_along(
-    monkeypatch: pytest.MonkeyPatch, page: ModuleType, tmp_path: Path
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     main = importlib.import_module("benchmarks.__main__")
     harness = importlib.import_module("benchmarks.harness")
@@ -197,7 +192,7 @@ def test_a_part_that_fails_does_not_take_the_others_along(
 
 
 def test_some_parts_alone_leave_the_page_as_it_is(
-    monkeypatch: pytest.MonkeyPatch, page: ModuleType, tmp_path: Path
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     main = importlib.import_module("benchmarks.__main__")
     part = SimpleNamespace(TITLE="Part", DISTRIBUTIONS=(), rows=lambda _: iter(()))
@@ -211,23 +206,15 @@ def test_some_parts_alone_leave_the_page_as_it_is(
 
 
 def test_the_page_in_the_documentation_is_the_one_of_the_run_beside_it() -> None:
-    done = subprocess.run(
-        [sys.executable, "-m", "benchmarks.page", MEASURED / "benchmarks.json"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        encoding="utf-8",
-        check=True,
-    )
+    done = run_module("benchmarks.page", MEASURED / "benchmarks.json")
 
-    page = (MEASURED / "benchmarks.md").read_text("utf-8")
-    assert page == done.stdout, "write both again: make bench"
+    assert done.returncode == 0, done.stderr
+    published = (MEASURED / "benchmarks.md").read_text("utf-8")
+    assert published == done.stdout, "write both again: make bench"
 
 
 def test_every_part_is_found() -> None:
     code = "from benchmarks.__main__ import parts; print(*parts())"
-    done = subprocess.run(
-        [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True
-    )
+    printed = run_python("-c", code, cwd=REPOSITORY)
 
-    assert {"core", "gateway", "modboss", "otel", "partisan"} <= set(done.stdout.split())
+    assert {"core", "gateway", "modboss", "otel", "partisan"} <= set(printed.split())

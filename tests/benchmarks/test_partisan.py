@@ -5,18 +5,17 @@ from __future__ import annotations
 
 import hashlib
 import json
-import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from benchmarks.harness import Effort
 from benchmarks.partisan import codec
+from tests.benchmarks.support import run_module
+from tests.support.processes import REPOSITORY
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
 
 # The thresholds are relative to this exact version of framed_pair.py.
 BASELINE_SHA256 = "d6f55a4070515fc2d1b9f152fbfc46b2a0861209886eeea346d844eedbc18ba9"
@@ -30,13 +29,7 @@ CASES = {
 
 
 def run_benchmark(*arguments: str) -> dict[str, dict[str, float]]:
-    done = subprocess.run(
-        [sys.executable, "-m", "benchmarks.partisan.pair", *arguments, "--share", "0.002"],
-        check=False,
-        capture_output=True,
-        text=True,
-        cwd=ROOT,
-    )
+    done = run_module("benchmarks.partisan.pair", *arguments, "--share", "0.002")
     assert done.returncode == 0, done.stderr
     lines = [json.loads(line) for line in done.stdout.splitlines()]
     return {line.pop("case"): line for line in lines}
@@ -72,6 +65,6 @@ def test_missing_codec_libraries_are_reported_as_not_measured(
 
 
 def test_baseline_script_is_unchanged() -> None:
-    text = (ROOT / "benchmarks" / "partisan" / "framed_pair.py").read_bytes()
+    text = (REPOSITORY / "benchmarks" / "partisan" / "framed_pair.py").read_bytes()
 
     assert hashlib.sha256(text).hexdigest() == BASELINE_SHA256

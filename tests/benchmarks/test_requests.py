@@ -8,37 +8,28 @@ from __future__ import annotations
 
 import json
 import shutil
-import subprocess
 import sys
-from pathlib import Path
 from statistics import median
 
 import pytest
 
 from benchmarks.harness import Effort
 from benchmarks.partisan import messages
+from tests.benchmarks.support import run_module
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
 
 THRESHOLDS = {"processor_64": 0.9, "processor_together_64": 0.8}
 """The maximum ratios to pyzmq's CPU time, for sequential and for 64 concurrent requests."""
 
 
 def run_benchmark(*arguments: str) -> list[dict[str, dict[str, float]]]:
-    done = subprocess.run(
-        [sys.executable, "-m", "benchmarks.partisan.requests", *arguments],
-        check=False,
-        capture_output=True,
-        text=True,
-        cwd=ROOT,
-    )
+    done = run_module("benchmarks.partisan.requests", *arguments)
     assert done.returncode == 0, done.stderr
     return [json.loads(line) for line in done.stdout.splitlines()]
 
 
-@pytest.mark.flaky(reason="compares the CPU time of real processes")
 def test_request_uses_less_cpu_time_than_pyzmq() -> None:
     found: list[dict[str, dict[str, float]]] = []
     for _ in range(5):

@@ -4,29 +4,19 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from importlib.util import find_spec
-from pathlib import Path
 
 import pytest
 
 from benchmarks.harness import Row, amounts
+from tests.benchmarks.support import run_module
 
 pytestmark = pytest.mark.slow
-
-ROOT = Path(__file__).parents[2]
 
 
 def test_request_and_startup_overhead_are_measured() -> None:
     arguments = ["--only", "service", "--rounds", "2", "--share", "0.1", "--json"]
-    done = subprocess.run(
-        [sys.executable, "-m", "benchmarks", *arguments],
-        check=False,
-        capture_output=True,
-        text=True,
-        cwd=ROOT,
-    )
+    done = run_module("benchmarks", *arguments)
 
     assert done.returncode == 0, done.stderr
     rows = json.loads(done.stdout)["service"]["rows"]
