@@ -30,25 +30,25 @@ def exporting(folder: Path, more: str = "") -> Iterator[FakeCollector]:
     text = (FOLDER / "gateway.yaml").read_text("utf-8")
     assert len(text.splitlines()) <= 15
     simulation = [sys.executable, FOLDER / "simulate.py", "0"]
-    with FakeCollector() as far, background_process(*simulation, cwd=folder) as devices:
+    with FakeCollector() as collector, background_process(*simulation, cwd=folder) as devices:
         for port in range(1502, 1507):
             found = re.search(r"127\.0\.0\.1:(\d+)", read_line(devices))
             assert found is not None
             text = text.replace(f"127.0.0.1:{port}", f"127.0.0.1:{found[1]}")
-        text = text.replace("otlp: {", f"otlp: {{endpoint: '{far.http}', ")
+        text = text.replace("otlp: {", f"otlp: {{endpoint: '{collector.http}', ")
         text = text.replace("127.0.0.1:8080", f"127.0.0.1:{free_port()}")
         (folder / "gateway.yaml").write_text(text + more, "utf-8")
         with background_process(
             sys.executable, "-m", "heliograph", "gateway", "gateway.yaml", cwd=folder
         ):
-            yield far
+            yield collector
 
 
-def values(far: FakeCollector, metric: str, *attributes: str) -> dict[tuple[str, ...], float]:
+def values(collector: FakeCollector, metric: str, *attributes: str) -> dict[tuple[str, ...], float]:
     """The latest values of a metric, by some attributes."""
     return {
         tuple(point.attributes[name] for name in attributes): point.value
-        for each in far.metrics
+        for each in collector.metrics
         if each.name == metric
         for point in each.points
     }
@@ -57,9 +57,9 @@ def values(far: FakeCollector, metric: str, *attributes: str) -> dict[tuple[str,
 @pytest.mark.slow
 def test_a_gateway_exports_five_devices_by_the_same_names(tmp_path: Path) -> None:
     about = ("gateway.device.value", "gateway.device.name", "gateway.device.mapping")
-    with exporting(tmp_path) as far:
-        far.wait_until(lambda: len({device for device, _ in values(far, *about)}) == 5)
-        found = values(far, *about)
+    with exporting(tmp_path) as collector:
+        collector.wait_until(lambda: len({device for device, _ in values(collector, *about)}) == 5)
+        found = values(collector, *about)
 
     assert 0 < found["roof", "active_power"] <= 1395  # it follows the clouds
     assert found["charger", "active_power"] > 11_155
@@ -72,10 +72,10 @@ def test_a_gateway_exports_five_devices_by_the_same_names(tmp_path: Path) -> Non
 @pytest.mark.slow
 def test_the_names_of_opentelemetry_may_be_chosen_instead(tmp_path: Path) -> None:
     about = ("hw.power", "hw.parent", "hw.name")
-    with exporting(tmp_path, HARDWARE) as far:
-        far.wait_until(lambda: ("garage", "grid_active_power") in values(far, *about))
-        found = values(far, *about)
-        names = {metric.name for metric in far.metrics}
+    with exporting(tmp_path, HARDWARE) as collector:
+        collector.wait_until(lambda: ("garage", "grid_active_power") in values(collector, *about))
+        found = values(collector, *about)
+        names = {metric.name for metric in collector.metrics}
 
     assert found["garage", "active_power"] == 831
     assert found["garage", "grid_active_power"] == 110

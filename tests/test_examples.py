@@ -10,8 +10,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -20,19 +18,18 @@ import pytest
 
 from heliograph.catalog import load
 from tests.support.collectors import FakeCollector, Rotel
-from tests.support.ports import free_port
+from tests.support.http_client import http_get, http_request
+from tests.support.ports import free_port, is_listening
 from tests.support.processes import (
     EXAMPLES,
     background_process,
-    clean_environment,
     read_line,
+    run_process,
     run_python,
 )
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
-# What this run has set for itself.
-IGNORED = ("COVERAGE", "COV_", "FORCE_COLOR", "HELIOGRAPH", "OTEL_", "PYTEST")
 MODBUS_SPANS = ("modboss.read", "modboss.read_callback", "modboss.write", "modboss.write_callback")
 
 
@@ -89,8 +86,8 @@ class TestOwnLibrary:
 
     @pytest.mark.thorough
     def test_example_events_are_printed_and_exported(self) -> None:
-        with FakeCollector() as far:
-            endpoint = {"OTEL_EXPORTER_OTLP_ENDPOINT": far.http}
+        with FakeCollector() as collector:
+            endpoint = {"OTEL_EXPORTER_OTLP_ENDPOINT": collector.http}
             lines = run_python("use_squeeze.py", cwd=self.FOLDER, **endpoint).splitlines()
 
         assert [re.findall(r"squeeze\.\S+", line)[0] for line in lines] == [
@@ -98,28 +95,24 @@ class TestOwnLibrary:
             "squeeze.in_vain",
         ]
         assert "document=key.bin" in lines[-1]
-        letter, key = far.spans
+        letter, key = collector.spans
         assert letter.name == key.name == "squeeze.compress"
         assert letter.attributes["squeeze.document"] == "letter.txt"
         assert letter.attributes["squeeze.read"] == 1900
-        assert [log.event_name for log in far.logs if log.source.scope.name == "squeeze"] == [
+        assert [log.event_name for log in collector.logs if log.source.scope.name == "squeeze"] == [
             "squeeze.in_vain"
         ]
-        assert {"squeeze.duration", "squeeze.output"} <= {metric.name for metric in far.metrics}
+        assert {"squeeze.duration", "squeeze.output"} <= {
+            metric.name for metric in collector.metrics
+        }
 
 
 class TestHandlers:
     @pytest.mark.thorough
     def test_a_file_says_who_listens(self, tmp_path: Path) -> None:
         folder = shutil.copytree(EXAMPLES / "handlers", tmp_path / "handlers")
-        done = subprocess.run(
-            [sys.executable, folder / "read_boiler.py"],
-            cwd=tmp_path,
-            env=clean_environment(),
-            capture_output=True,
-            text=True,
-            check=True,
-        )
+        done = run_process(sys.executable, folder / "read_boiler.py", cwd=tmp_path)
+        assert done.returncode == 0, done.stderr
         told, read = done.stdout.splitlines()
         lines = (tmp_path / "journal.jsonl").read_text("utf-8").splitlines()
         logged = [line.split()[:2] for line in done.stderr.splitlines()]
@@ -139,11 +132,6 @@ class TestHandlers:
 
 class TestDeviceToPrometheus:
     @pytest.fixture
-    def far(self) -> Iterator[FakeCollector]:
-        with FakeCollector() as far:
-            yield far
-
-    @pytest.fixture
     def folder(self, tmp_path: Path) -> Path:
         """The example, beside the alert rules that it names."""
         shutil.copytree(
@@ -152,12 +140,13 @@ class TestDeviceToPrometheus:
         return shutil.copytree(EXAMPLES / "device_to_prometheus", tmp_path / "device_to_prometheus")
 
     @pytest.fixture
-    def health(self, folder: Path, far: FakeCollector) -> Iterator[str]:
-        """Where the gateway answers; it polls a device, and exports to the far side."""
+    def health(self, folder: Path, collector: FakeCollector) -> Iterator[str]:
+        """Where the gateway answers; it polls a device, and exports to the collector."""
         file = folder / "gateway.yaml"
         text = file.read_text("utf-8")
         (command,) = re.findall(r"#     heliograph (modbus serve .*)", text)
-        health = f"127.0.0.1:{free_port()}"
+        health_port = free_port()
+        health = f"127.0.0.1:{health_port}"
         serve = [sys.executable, "-m", "heliograph", *shlex.split(command)]
         with background_process(*serve[:-1], "0", cwd=folder) as device:
             said = read_line(device)
@@ -166,7 +155,7 @@ class TestDeviceToPrometheus:
             for before, after in (
                 ("tcp://127.0.0.1:1502", f"tcp://{address[0]}"),
                 ("health: 127.0.0.1:8080", f"health: {health}"),
-                ("http://127.0.0.1:4318", far.http),
+                ("http://127.0.0.1:4318", collector.http),
                 ("metric_interval: 10", "metric_interval: 0.2"),
                 ("every: 1,", "every: 0.2,"),
             ):
@@ -174,14 +163,19 @@ class TestDeviceToPrometheus:
                 text = text.replace(before, after)
             file.write_text(text, "utf-8")
             gateway = [sys.executable, "-m", "heliograph", "gateway", "gateway.yaml"]
-            with background_process(*gateway, cwd=folder):
+            with background_process(*gateway, cwd=folder) as process:
+                wait_until(lambda: is_listening(health_port), process=process)
                 yield health
 
     @pytest.mark.slow
-    def test_the_collector_gets_all_signals(self, health: str, far: FakeCollector) -> None:
-        far.wait_until(lambda: any(metric.name == "gateway.device.value" for metric in far.metrics))
-        far.wait_until(lambda: any(span.name == "modboss.read" for span in far.spans))
-        far.wait_until(lambda: any(log.event_name == "gateway.device.taken" for log in far.logs))
+    def test_the_collector_gets_all_signals(self, health: str, collector: FakeCollector) -> None:
+        collector.wait_until(
+            lambda: any(metric.name == "gateway.device.value" for metric in collector.metrics)
+        )
+        collector.wait_until(lambda: any(span.name == "modboss.read" for span in collector.spans))
+        collector.wait_until(
+            lambda: any(log.event_name == "gateway.device.taken" for log in collector.logs)
+        )
 
     @pytest.mark.slow
     def test_prometheus_gets_the_values(
@@ -191,7 +185,7 @@ class TestDeviceToPrometheus:
             r'gateway_device_value\{gateway_device_name="boiler",'
             r'gateway_device_mapping="pressure",gateway_device_unit="bar"\} 1\.5'
         )
-        wait_until(lambda: re.search(wanted, asked(f"http://{health}/metrics")))
+        wait_until(lambda: re.search(wanted, http_get(f"http://{health}/metrics")))
 
         config = folder / "prometheus.yaml"
         text = config.read_text("utf-8").replace("127.0.0.1:8080", health)
@@ -206,8 +200,9 @@ class TestDeviceToPrometheus:
         ]
         api = f"http://127.0.0.1:{port}/api/v1"
         with background_process(*prometheus, cwd=folder):
-            found = wait_until(lambda: results(f"{api}/query?query=gateway_device_value"))
-            rules = json.loads(asked(f"{api}/rules"))["data"]["groups"]
+            wait_until(lambda: is_listening(port))
+            found = wait_until(lambda: query_prometheus(f"{api}/query?query=gateway_device_value"))
+            rules = json.loads(http_get(f"{api}/rules"))["data"]["groups"]
 
         values = {each["metric"]["gateway_device_mapping"]: each["value"][1] for each in found}
         assert values["pressure"] == "1.5"
@@ -216,18 +211,12 @@ class TestDeviceToPrometheus:
         assert rules
 
 
-def asked(url: str) -> str:
-    """What is answered at a URL, "" as long as nothing is."""
-    try:
-        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
-            return str(answer.read().decode())
-    except urllib.error.URLError:
-        return ""
-
-
-def results(url: str) -> list[Any]:
-    """What a query of Prometheus gives."""
-    return json.loads(asked(url) or '{"data": {"result": []}}')["data"]["result"]  # type: ignore[no-any-return]
+def query_prometheus(url: str) -> list[Any]:
+    """Return the result of a query, which is empty while Prometheus is starting."""
+    response = http_request(url)
+    if response.status == 503:
+        return []
+    return json.loads(response.body)["data"]["result"]
 
 
 @pytest.mark.slow
@@ -264,11 +253,11 @@ def test_no_job_is_lost_though_workers_are_killed_and_leave() -> None:
 @pytest.mark.slow
 def test_two_nodes_make_one_trace() -> None:
     folder = EXAMPLES / "tracing"
-    with FakeCollector() as far:
-        printed = run_python("two_nodes.py", cwd=folder, OTEL_EXPORTER_OTLP_ENDPOINT=far.http)
+    with FakeCollector() as collector:
+        printed = run_python("two_nodes.py", cwd=folder, OTEL_EXPORTER_OTLP_ENDPOINT=collector.http)
 
     assert printed == "packed: a parcel of tea\n"
-    spans = {span.span_id: span for span in far.spans}
+    spans = {span.span_id: span for span in collector.spans}
     tree = []
     (span,) = [each for each in spans.values() if each.name == "orders.pack"]
     while True:
@@ -279,7 +268,7 @@ def test_two_nodes_make_one_trace() -> None:
     source = (folder / "two_nodes.py").read_text("utf-8")
     shown = re.findall(r"(?m)^[ └─]+([a-z.]+) {3,}(\w+)$", source)
     assert tree[::-1] == shown
-    assert len(spans) == len({each.span_id for each in far.spans}) == 4
+    assert len(spans) == len({each.span_id for each in collector.spans}) == 4
     assert len({each.trace_id for each in spans.values()}) == 1
 
 
@@ -292,16 +281,18 @@ class TestToolkit:
 
     @pytest.mark.medium
     def test_signals_of_both_catalogs_reach_a_collector(self, tmp_path: Path) -> None:
-        with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
-            endpoint = collector.endpoint("http/protobuf")
+        with FakeCollector() as collector, Rotel(collector.http, "http", tmp_path) as rotel:
+            endpoint = rotel.endpoint("http/protobuf")
             printed = run_python(
                 "remote_boiler.py", cwd=self.FOLDER, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint
             )
-            far.wait_until(lambda: len(far.spans) >= len(self.SPANS))
-            far.wait_until(lambda: {metric.name for metric in far.metrics} >= self.METRICS)
+            collector.wait_until(lambda: len(collector.spans) >= len(self.SPANS))
+            collector.wait_until(
+                lambda: {metric.name for metric in collector.metrics} >= self.METRICS
+            )
 
-        assert sorted(span.name for span in far.spans) == sorted(self.SPANS)
-        assert len({span.trace_id for span in far.spans}) == 1
+        assert sorted(span.name for span in collector.spans) == sorted(self.SPANS)
+        assert len({span.trace_id for span in collector.spans}) == 1
         assert "new setpoint: 65.5" in printed
         for attached_in_code in ("modboss.read.stop took", "partisan.rpc.call.stop took"):
             assert attached_in_code in printed
@@ -321,14 +312,7 @@ class TestStrictTests:
         return shutil.copytree(EXAMPLES / "strict_tests", tmp_path / "project")
 
     def outcome(self, folder: Path) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(
-            [sys.executable, "-m", "pytest"],
-            cwd=folder,
-            env=clean_environment(),
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        return run_process(sys.executable, "-m", "pytest", cwd=folder)
 
     @pytest.mark.slow
     def test_the_project_keeps_its_word(self, folder: Path) -> None:
@@ -385,7 +369,7 @@ class TestShop:
     def test_the_demo_passes_its_checks(self, demo: str) -> None:
         assert re.search(r"^All \d+ checks passed$", demo, re.MULTILINE)
 
-    @pytest.mark.slow
+    @pytest.mark.thorough
     def test_the_demo_is_plain_in_a_pipe(self, demo: str) -> None:
         assert "\x1b" not in demo
 
@@ -401,39 +385,43 @@ class TestShop:
 
     @pytest.mark.thorough
     def test_the_export_reaches_a_collector(self) -> None:
-        with FakeCollector() as far:
-            printed = run_python("otel_export.py", far.http)
+        with FakeCollector() as collector:
+            printed = run_python("otel_export.py", collector.http)
 
-        checkouts = {span.span_id: span for span in far.spans if span.name == "shop.checkout"}
-        payments = [span for span in far.spans if span.name == "shop.payment"]
-        refused = [log for log in far.logs if log.event_name == "shop.order.refused"]
+        checkouts = {span.span_id: span for span in collector.spans if span.name == "shop.checkout"}
+        payments = [span for span in collector.spans if span.name == "shop.payment"]
+        refused = [log for log in collector.logs if log.event_name == "shop.order.refused"]
         assert printed.startswith("ok traces=")
         assert [span.attributes["shop.till"] for span in checkouts.values()] == ["front"] * 3
         assert len(payments) == 2
         assert {span.parent_id for span in payments} < set(checkouts)
-        assert {"shop.orders", "shop.checkout.duration"} == {metric.name for metric in far.metrics}
+        assert {"shop.orders", "shop.checkout.duration"} == {
+            metric.name for metric in collector.metrics
+        }
         assert len(refused) == 2
-        assert "Ada" not in repr((far.spans, far.logs)), "who buys is sensitive"
+        assert "Ada" not in repr((collector.spans, collector.logs)), "who buys is sensitive"
 
 
 @pytest.mark.slow
 def test_reads_and_writes_of_a_device_reach_a_collector_with_each_attempt() -> None:
-    with FakeCollector() as far:
-        printed = run_python("modbus_export.py", far.http)
+    with FakeCollector() as collector:
+        printed = run_python("modbus_export.py", collector.http)
 
-    by_name = {name: [each for each in far.spans if each.name == name] for name in MODBUS_SPANS}
+    by_name = {
+        name: [each for each in collector.spans if each.name == name] for name in MODBUS_SPANS
+    }
     reading = min(by_name["modboss.read"], key=lambda span: span.start)
     attempts = sorted(
         (each for each in by_name["modboss.read_callback"] if each.parent_id == reading.span_id),
         key=lambda span: span.start,
     )
     assert printed.startswith("55.5 Cel at 1.53 bar, setpoint 65.0\nok traces=")
-    assert {span.kind for span in far.spans} == {"client"}
+    assert {span.kind for span in collector.spans} == {"client"}
     assert [each.attributes.get("error.type") for each in attempts] == ["device_busy", None]
     assert [each.attributes["modboss.attempt.number"] for each in attempts] == [1, 2]
     assert attempts[0].attributes["modbus.exception.code"] == 6
     assert reading.attributes["modbus.unit.id"] == 1
     assert (reading.attributes["server.address"], reading.status) == ("127.0.0.1", "unset")
     assert len(by_name["modboss.write_callback"]) == 2
-    metrics = {metric.name for metric in far.metrics}
+    metrics = {metric.name for metric in collector.metrics}
     assert {"modbus.client.operation.duration", "modbus.client.retries"} <= metrics

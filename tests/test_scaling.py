@@ -7,9 +7,7 @@ Whatever the files name outside of this machine is replaced by a port of it.
 from __future__ import annotations
 
 import re
-import subprocess
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -23,9 +21,11 @@ from heliograph import Telemetry
 from heliograph.catalog import Catalog, load_text
 from tests.support.collectors import FakeCollector, RotelProcess
 from tests.support.ports import free_port
+from tests.support.processes import EXAMPLES, run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
-SCALING = Path(__file__).parents[1] / "examples" / "scaling"
+SCALING = EXAMPLES / "scaling"
 FILES = ("agent", "gateway", "gateway-clickhouse", "gateway-kafka")
 CATALOG = """\
 catalog: mill
@@ -56,15 +56,18 @@ def variables(*files: str) -> dict[str, str]:
 def tier(folder: Path, settings: dict[str, str], **instead: str) -> RotelProcess:
     """One collector."""
     folder.mkdir()
-    return RotelProcess(folder, {**settings, **instead})
+    environment = settings | instead
+    for name in ("ROTEL_OTLP_HTTP_ENDPOINT", "ROTEL_OTLP_GRPC_ENDPOINT", "ROTEL_PID_FILE"):
+        environment.pop(name, None)  # `RotelProcess` chooses these itself
+    return RotelProcess(folder, environment)
 
 
 @contextmanager
 def two_tiers(
-    folder: Path, far: FakeCollector, **agents: str
+    folder: Path, collector: FakeCollector, **agents: str
 ) -> Iterator[tuple[RotelProcess, RotelProcess]]:
-    """A second tier that sends to the far side, and an agent that sends to it."""
-    nearer = {"ROTEL_OTLP_EXPORTER_ENDPOINT": far.grpc, "ROTEL_BATCH_TIMEOUT": "50ms"}
+    """A second tier that sends to `collector`, and an agent that sends to it."""
+    nearer = {"ROTEL_OTLP_EXPORTER_ENDPOINT": collector.grpc, "ROTEL_BATCH_TIMEOUT": "50ms"}
     with tier(folder / "gateway", variables("gateway"), **nearer) as gateway:
         agents = {"ROTEL_OTLP_EXPORTER_ENDPOINT": gateway.endpoint("grpc"), **agents}
         with tier(folder / "agent", variables("agent"), **agents) as agent:
@@ -91,13 +94,13 @@ def grind_a_sack(telemetry: Telemetry) -> None:
 @pytest.mark.medium
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 def test_all_signals_go_through_both_tiers(protocol: str, tmp_path: Path) -> None:
-    with FakeCollector() as far, two_tiers(tmp_path, far) as (_, agent):
+    with FakeCollector() as collector, two_tiers(tmp_path, collector) as (_, agent):
         with exporting(agent.endpoint(protocol), protocol=protocol) as telemetry:
             grind_a_sack(telemetry)
         grind, sack, ground = (
-            far.span("mill.grind"),
-            far.log("mill.sack"),
-            far.metric("mill.ground"),
+            collector.span("mill.grind"),
+            collector.log("mill.sack"),
+            collector.metric("mill.ground"),
         )
 
     assert (sack.trace_id, sack.span_id) == (grind.trace_id, grind.span_id)
@@ -115,31 +118,34 @@ def test_a_second_tier_that_restarts_costs_nothing(tmp_path: Path) -> None:
         "ROTEL_OTLP_EXPORTER_RETRY_INITIAL_BACKOFF": "100ms",
         "ROTEL_OTLP_EXPORTER_RETRY_MAX_BACKOFF": "500ms",
     }
-    with FakeCollector() as far, two_tiers(tmp_path, far, **impatient) as (gateway, agent):
+    with (
+        FakeCollector() as collector,
+        two_tiers(tmp_path, collector, **impatient) as (gateway, agent),
+    ):
         with exporting(agent.endpoint("grpc"), protocol="grpc") as telemetry:
             telemetry.execute("mill.sack", {"sack": 1})
-        far.log("mill.sack")
+        collector.log("mill.sack")
         gateway.kill()
         with exporting(agent.endpoint("grpc"), protocol="grpc") as telemetry:
             telemetry.execute("mill.sack", {"sack": 2})
         gateway.start()
-        far.wait_until(lambda: len(far.logs) == 2)
+        collector.wait_until(lambda: len(collector.logs) == 2)
 
-        assert [log.attributes["mill.sack"] for log in far.logs] == [1, 2]
+        assert [log.attributes["mill.sack"] for log in collector.logs] == [1, 2]
 
 
 def test_sampling_thins_spans_out_and_not_what_is_counted(tmp_path: Path) -> None:
     from opentelemetry.sdk.trace.sampling import TraceIdRatioBased
 
-    with FakeCollector() as far:
-        with exporting(far.http, sampler=TraceIdRatioBased(0.1)) as telemetry:
+    with FakeCollector() as collector:
+        with exporting(collector.http, sampler=TraceIdRatioBased(0.1)) as telemetry:
             for _ in range(1_000):
                 with telemetry.span("mill.grind"):
                     pass
-        (point,) = far.metric("mill.ground").points
+        (point,) = collector.metric("mill.ground").points
 
     assert getattr(point, "value", None) == 1_000
-    assert 40 <= len(far.spans) <= 200
+    assert 40 <= len(collector.spans) <= 200
 
 
 def test_clickhouse_export_inserts_into_its_tables(tmp_path: Path) -> None:
@@ -214,17 +220,17 @@ def test_kafka_export_waits_for_a_broker(tmp_path: Path) -> None:
         with exporting(gateway.endpoint("grpc"), protocol="grpc") as telemetry:
             telemetry.execute("mill.sack", {"sack": 17})
         topics = {"topic: otlp_traces", "topic: otlp_metrics", "topic: otlp_logs"}
-        end = time.monotonic() + 100
-        while missing := {each for each in topics if each not in gateway.log.read_text("utf-8")}:
-            assert time.monotonic() < end, missing
-            time.sleep(0.05)
+
+        def read_log() -> str:
+            return gateway.log.read_text("utf-8")
+
+        wait_until(lambda: all(topic in read_log() for topic in topics), describe=read_log)
 
 
 @pytest.mark.parametrize("file", FILES)
 def test_the_collector_knows_every_variable_and_its_value(file: str, tmp_path: Path) -> None:
-    done = subprocess.run(
-        [RotelProcess.BINARY, "start", "--help"], capture_output=True, text=True, check=True
-    )
+    done = run_process(RotelProcess.BINARY, "start", "--help")
+    assert done.returncode == 0, done.stderr
     known = set(re.findall(r"\[env: (ROTEL_\w+)=", done.stdout))
     settings = variables(file)
 
@@ -236,5 +242,5 @@ def test_the_collector_knows_every_variable_and_its_value(file: str, tmp_path: P
 
 
 def test_a_value_that_makes_no_sense_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(AssertionError, match="the collector ended"):
+    with pytest.raises(AssertionError, match=r"exited with code .*invalid value 'soon'"):
         tier(tmp_path / "tier", variables("gateway"), ROTEL_BATCH_TIMEOUT="soon")
