@@ -58,6 +58,8 @@ class _VirtualClock(FrozenClock):
         return self.monotonic_ns() / 1e9
 
     def time(self) -> float:
+        # As a float, the Unix time is too coarse to show a single step.
+        self.advance(ns=4 * _READ_STEP_NS)
         return self.time_ns() / 1e9
 
     @contextmanager
@@ -109,7 +111,8 @@ def _virtual_or_real(name: str) -> Callable[[], float]:
         clock = _active_clock
         return read_real_clock() if clock is None else getattr(clock, name)()
 
-    return read_clock
+    # Like a built-in function, it must not become a method if a class stores it, as pyserial does.
+    return staticmethod(read_clock)
 
 
 _TIME_FUNCTIONS = {
