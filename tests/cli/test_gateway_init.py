@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import closing
 from pathlib import Path
 from typing import Literal
 
@@ -14,6 +16,7 @@ from heliograph.cli import ExitCode
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
+from heliograph.modboss.virtual.serial_line import NullModem
 from tests.support.cli import RunCli
 from tests.support.modbus import serve_on_virtual_time
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
@@ -107,11 +110,20 @@ def test_every_device_of_a_line_is_found(
     assert {each.address for each in found.values()} == {f"{over}://127.0.0.1:{line.port}"}
 
 
-@pytest.mark.medium
 def test_the_gateway_speaks_to_a_line_as_the_search_did(run_cli: RunCli, workdir: Path) -> None:
+    class ServerOnModem(VirtualServer):
+        """Keeps the line's paths across commands, each of which has a new event loop."""
+
+        async def start(self) -> None:
+            modem.forward_on(asyncio.get_running_loop())
+            await super().start()
+
     meters = VirtualDevice(named_schema("eastron/sdm630"), THREE), VirtualDevice(Boiler, unit=2)
-    with VirtualServer(*meters, over="rtu") as line:
-        url = f"{line.url}?baudrate=9600&stopbits=2"
+    with (
+        closing(NullModem()) as modem,
+        serve_on_virtual_time(ServerOnModem(*meters, over="rtu", line=modem.device_path)),
+    ):
+        url = f"rtu://{modem.client_path}?baudrate=9600&stopbits=2"
         assert run_cli("gateway", "init", url, "--units", "1,2").exit_code == 0
         result = run_cli("modbus", "identify", url, "--unit", "1")
     text = Path("gateway.yaml").read_text("utf-8")
