@@ -684,6 +684,7 @@ def test_two_bridges_exit_no_slower_than_one() -> None:
     )
     urls = 'urls = [sys.argv[1], sys.argv[1].replace("127.0.0.1", "localhost")]'
     script = script.replace("for url", f"{urls}\nfor url")
+    script = script.replace("catalogs=", "exit_timeout=0.2, catalogs=")
     with unresponsive_server() as port:
         child = run_script(script, f"http://127.0.0.1:{port}", "http/protobuf")
         ended = time.monotonic()

@@ -161,8 +161,7 @@ import heliograph
 from heliograph import otel
 from heliograph.handlers import LogLine
 
-bridge = otel.configure(
-    everything=True, catalogs="heliograph", exit_timeout=120)
+bridge = otel.configure(everything=True, catalogs="heliograph", exit_timeout=120)
 logging.warning("before" * 10)  # calls basicConfig, which has to find no handler
 assert len(logging.getLogger().handlers) == 1
 logging.getLogger().setLevel(logging.DEBUG)  # also urllib3's records of each export
@@ -470,8 +469,7 @@ def scrape():
 
 if os.environ["FIRST"] == "web":
     app = web.wsgi()
-bridge = otel.configure(
-    everything=True, catalogs="heliograph", temporality="delta")
+bridge = otel.configure(everything=True, catalogs="heliograph", temporality="delta")
 if os.environ["FIRST"] == "otel":
     app = web.wsgi()
 counter = metrics.get_meter("shop").create_counter("shop.orders")

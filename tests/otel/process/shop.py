@@ -68,6 +68,5 @@ if "BROKER" in os.environ:
         "data_folder_in": os.environ["BROKER"],
         "data_folder_out": os.environ["BROKER"],
         "control_folder": f"{os.environ['BROKER']}.control",
-        "polling_interval": 0.02,  # the default of a second would dominate the test's duration
     }
     order = app.task(sell, name="order")

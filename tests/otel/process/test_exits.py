@@ -257,7 +257,8 @@ from heliograph.otel.process.bridge_registry import lifecycle_lock
 from opentelemetry import metrics, trace
 
 HELD, HOW = sys.argv[2:]
-otel.configure(sys.argv[1], everything=True, metric_interval=0.1, exit_timeout=1)
+exit_timeout = 1 if HELD == "callback" else 0.2  # only the first case exports anything
+otel.configure(sys.argv[1], everything=True, metric_interval=0.1, exit_timeout=exit_timeout)
 reached, never = threading.Event(), threading.Event()
 
 def hang(_options=None):
@@ -392,7 +393,7 @@ def test_signal_terminates_the_process_although_the_collector_hangs(then: str) -
     program = f"""
 import signal
 from heliograph import otel
-otel.configure(sys.argv[1], catalogs="modboss", delay=600, exit_timeout=1)
+otel.configure(sys.argv[1], catalogs="modboss", delay=600, exit_timeout=0.2)
 read("last")
 os.kill(os.getpid(), signal.SIGTERM)
 {then}
