@@ -23,13 +23,10 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.slow
 
-# The demo doesn't start if warnings are errors, because `runpy` warns about its devices' module.
-DEFAULT_WARNINGS = {"PYTHONWARNINGS": ""}
-
 
 def run(*options: str, **variables: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "heliograph", "demo", "--seconds", "5", *options]
-    return run_process(*command, **DEFAULT_WARNINGS, **variables)
+    return run_process(*command, **variables)
 
 
 def children(folder: Path) -> set[str]:
@@ -133,7 +130,7 @@ def test_demo_cleans_up_however_it_is_stopped(number: int, tmp_path: Path) -> No
     command = [sys.executable, "-m", "heliograph", "demo", "--headless", "--seconds", "600"]
     with subprocess.Popen(
         command,
-        env=clean_environment(**DEFAULT_WARNINGS, PYTHONUNBUFFERED="1", TMPDIR=str(tmp_path)),
+        env=clean_environment(PYTHONUNBUFFERED="1", TMPDIR=str(tmp_path)),
         stdout=subprocess.PIPE,
         text=True,
     ) as demo:

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The demo's device simulator, a process that serves virtual Modbus devices with changing values.
 
-`python -m heliograph.apps.demo.simulated_devices DIRECTORY` writes the device schema to the
-directory and prints the address of each device. It then reads JSON Lines commands from standard
-input until EOF. `{"fault": DEVICE}` makes that device respond to one read with a busy exception.
+It writes the device schema to a directory and prints the address of each device. It then reads JSON
+Lines commands from standard input until EOF. `{"fault": DEVICE}` makes that device respond to one
+read with a busy exception.
 """
 
 from __future__ import annotations
@@ -65,5 +65,6 @@ def serve(directory: Path) -> None:
             devices[command["fault"]].inject(Refuse(_SERVER_DEVICE_BUSY), only="read", times=1)
 
 
-if __name__ == "__main__":
+def main() -> None:
+    """Serve the devices, with the directory that the command line specifies."""
     serve(Path(sys.argv[1]))
