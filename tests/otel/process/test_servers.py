@@ -98,6 +98,8 @@ def test_celery_delivers_each_task(
     with running_shop(command, receiver, tmp_path, BROKER=broker) as worker:
         worker.wait_for_output("succeeded in", REQUEST_COUNT)
         worker.stop()
+        # Celery doesn't wait for a replaced child that is still running its final export.
+        receiver.wait_until(lambda: min(count_received(receiver)) >= REQUEST_COUNT)
 
     assert count_received(receiver) == (REQUEST_COUNT, REQUEST_COUNT, REQUEST_COUNT)
 
