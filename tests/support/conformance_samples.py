@@ -6,7 +6,13 @@ from __future__ import annotations
 from typing import Any
 
 from heliograph.apps.collect import Batch, Scope, Source, SpanEvent
-from tests.support.otlp_samples import TRACE_ID, build_log, build_metric, build_number_point, build_span
+from tests.support.otlp_samples import (
+    TRACE_ID,
+    build_log,
+    build_metric,
+    build_number_point,
+    build_span,
+)
 
 SHOP_CATALOG = """
 catalog: shop
@@ -58,7 +64,15 @@ def span_batch(
     origin: Source | None = None,
 ) -> Batch:
     """Return a batch with one root span."""
-    span = build_span("b7ad6b7169203331", source=origin or build_source(), name=name, kind=kind, end=1, attributes=attributes or {}, events=events)
+    span = build_span(
+        "b7ad6b7169203331",
+        source=origin or build_source(),
+        name=name,
+        kind=kind,
+        end=1,
+        attributes=attributes or {},
+        events=events,
+    )
     return Batch(spans=(span,))
 
 
@@ -73,7 +87,15 @@ def counter_batch(
 ) -> Batch:
     """Return a batch with one metric, which has a point for each set of attributes in `series`."""
     points = [build_number_point(value, **attributes) for attributes in series]
-    metric = build_metric(*points, source=origin or build_source(), name=name, unit=unit, description="", kind=kind, monotonic=monotonic)
+    metric = build_metric(
+        *points,
+        source=origin or build_source(),
+        name=name,
+        unit=unit,
+        description="",
+        kind=kind,
+        monotonic=monotonic,
+    )
     return Batch(metrics=(metric,))
 
 
@@ -81,5 +103,12 @@ def log_batch(
     event: str, attributes: dict[str, Any] | None = None, *, origin: Source | None = None
 ) -> Batch:
     """Return a batch with the log record of one event."""
-    record = build_log(source=origin or build_source(), event_name=event, time=1, observed=1, attributes=attributes or {}, trace_id=TRACE_ID)
+    record = build_log(
+        source=origin or build_source(),
+        event_name=event,
+        time=1,
+        observed=1,
+        attributes=attributes or {},
+        trace_id=TRACE_ID,
+    )
     return Batch(logs=(record,))
