@@ -25,7 +25,9 @@ DEV    := $(VENV)/.dev
 SUITES := build/suites/env
 PIP    := $(BIN)/python -m pip --disable-pip-version-check -qq
 PINS   := -c constraints.txt
-PYTEST := $(BIN)/python -m pytest -n $(WORKERS)
+# `worksteal` keeps a file's tests on one worker until another is idle, so that most expensive
+# fixtures are only set up once.
+PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist worksteal
 QUICK  := -m "not (medium or thorough or slow)"
 
 # Without cached bytecode, every process that a test starts would compile its imports again.
