@@ -82,7 +82,7 @@ def test_the_code_says_if_a_check_failed() -> None:
     assert re.search(r"^FAILED +The collector could not be reached", done.stdout, re.MULTILINE)
     assert re.search(r"^not checked +\d+ of 24 measured values", done.stdout, re.MULTILINE)
     last = done.stdout.splitlines()[-1]
-    assert last == "1 of 7 checks failed; 3 need the built-in collector"
+    assert last == "1 of 7 checks failed; 3 need the built-in collector", done.stdout
     assert "catalog modboss: " not in done.stdout
     assert "\x1b" not in done.stdout
     assert done.stderr == ""

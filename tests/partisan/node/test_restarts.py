@@ -3,11 +3,13 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from heliograph.partisan import Channel
 from tests.partisan.node.support import receive_exactly
-from tests.support.cluster import cluster, wait_until_connected
+from tests.support.cluster import cluster, make_node, wait_until_connected
 from tests.support.virtual_time import virtual_time
 
 
@@ -54,3 +56,17 @@ async def test_renamed_node_can_take_over_the_address_of_a_removed_member():
 
         await wait_until_connected([a, c])
         assert c.listen_addrs == b.listen_addrs
+
+
+@virtual_time
+async def test_node_releases_its_address_if_asyncio_cancels_its_shutdown():
+    async with cluster("a") as nodes:
+        [a] = nodes
+        with pytest.raises(TimeoutError):  # noqa: PT012 - the shutdown at the block's end times out
+            async with asyncio.timeout(1), make_node("b") as b:
+                await b.sync_join(a.name, a.listen_addrs[0])
+                await nodes.crash(a)
+                await b.send(a.name, "jobs", "never acknowledged", ack=True)
+
+        successor = await nodes.start("b", listen=b.listen_addrs[0])
+        assert successor.listen_addrs == b.listen_addrs

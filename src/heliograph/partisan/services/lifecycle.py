@@ -320,7 +320,12 @@ async def leave(driver: Driver, seconds: float) -> int:
 async def stop(driver: Driver) -> None:
     """Drain pending messages for up to `Limits.closing` seconds, then close all connections."""
     end = anyio.current_time() + driver.limits.closing
-    with anyio.CancelScope(shield=True):
-        driver.receiver.report_read()
-        await flush(driver, driver.limits.closing)
+    try:
+        with anyio.CancelScope(shield=True):
+            driver.receiver.report_read()
+            await flush(driver, driver.limits.closing)
+    except asyncio.CancelledError:
+        # The shield doesn't stop `Task.cancel` or `asyncio.timeout`, and the sockets must not leak.
+        await driver.stop(anyio.current_time())
+        raise
     await driver.stop(end)
