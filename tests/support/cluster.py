@@ -7,6 +7,7 @@
             a, b = nodes
             b = await nodes.restart(b, crash=True, new_address=True, join=a)
             b.serve("shop", "price", lambda: 5)
+            await wait_until_connected(nodes)
             assert await a.call(b.name, "shop", "price") == 5
 
 To disturb the network between nodes, see `fault_proxy`.
