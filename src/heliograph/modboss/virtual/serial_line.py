@@ -25,9 +25,9 @@ class NullModem:
     def __init__(self) -> None:
         device_master, device_slave, device_path = _open_pty()
         client_master, client_slave, client_path = _open_pty()
-        self.device_path = device_path
-        self.client_path = client_path
-        self.masters = (device_master, client_master)
+        self.device_path: str = device_path
+        self.client_path: str = client_path
+        self.masters: tuple[int, int] = (device_master, client_master)
         """The file descriptors to pass to `forward` when they are readable."""
         # Kept open so that an application can close and reopen its end.
         self._slaves = (device_slave, client_slave)
