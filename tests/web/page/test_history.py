@@ -523,3 +523,17 @@ def test_a_mounted_application_has_its_own_routes(
     request = build_span("a", name=f"GET {outer}", kind="server", attributes={"http.route": outer})
     history.write([("t1", request)], [], build_worker())
     assert names(history) == [f"GET {whole}"]
+
+
+def test_new_database_waits_for_a_worker_that_is_creating_it(history: History) -> None:
+    other = sqlite3.connect(history.file, isolation_level=None, check_same_thread=False)
+    other.execute("BEGIN IMMEDIATE")
+    release_lock = threading.Timer(0.1, other.close)
+    release_lock.start()
+
+    try:
+        history.write([("trace", build_span("checkout"))], [], build_worker())
+    finally:
+        release_lock.join()
+
+    assert names(history) == ["checkout"]

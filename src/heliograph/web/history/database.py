@@ -12,6 +12,7 @@ import os
 import shutil
 import sqlite3
 import threading
+import time
 import zlib
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 # How long to wait for another worker's lock. The application's own requests never wait for it.
 _BUSY_TIMEOUT_S: Final = 5.0
+_BUSY_RETRY_INTERVAL_S: Final = 0.01
 # How long a fork waits for this process's connections to close.
 _FORK_TIMEOUT_S: Final = 3.0
 # The write-ahead log is truncated to this size after a checkpoint.
@@ -144,11 +146,25 @@ def connected(file: Path, pages: int = 0) -> Iterator[sqlite3.Connection]:
             connection.close()
 
 
+def _set_journal_mode(connection: sqlite3.Connection, mode: str) -> None:
+    """Set the journal mode, retrying while another worker is creating the same database.
+
+    SQLite doesn't apply the busy timeout to this statement, because it upgrades a read lock.
+    """
+    deadline = time.monotonic() + _BUSY_TIMEOUT_S
+    while True:
+        try:
+            connection.execute(f"PRAGMA journal_mode = {mode}")
+            return
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode != sqlite3.SQLITE_BUSY or time.monotonic() > deadline:
+                raise
+        time.sleep(_BUSY_RETRY_INTERVAL_S)
+
+
 def _create_schema(connection: sqlite3.Connection, file: Path) -> None:
     # WAL mode maps a file into memory, which risks SIGBUS on a full copy-on-write file system.
-    connection.execute(
-        f"PRAGMA journal_mode = {'WAL' if overwrites_in_place(file) else 'TRUNCATE'}"
-    )
+    _set_journal_mode(connection, "WAL" if overwrites_in_place(file) else "TRUNCATE")
     with suppress(sqlite3.OperationalError):  # already created by another worker or release
         connection.executescript(f"BEGIN IMMEDIATE; {_BASE_SCHEMA} COMMIT;")
     if connection.in_transaction:
