@@ -311,6 +311,7 @@ def check_signature(old_signature: str | None, new_signature: str | None) -> Ite
         return
     old = parse_signature(old_signature)
     new = parse_signature(new_signature)
+    old = apply_renames(old, new)
     new_kinds = {parameter.kind for parameter in new.values()}
     for name, parameter in old.items():
         yield from check_parameter(parameter, new.get(name), new_kinds)
@@ -322,6 +323,26 @@ def check_signature(old_signature: str | None, new_signature: str | None) -> Ite
     new_order = list_positional_names(new)[: len(old_order)]
     if new_order != old_order and Parameter.VAR_POSITIONAL not in new_kinds:
         yield f" takes {', '.join(new_order)} where it took {', '.join(old_order)}"
+
+
+def apply_renames(
+    old: Mapping[str, Parameter], new: Mapping[str, Parameter]
+) -> Mapping[str, Parameter]:
+    """Return the old parameters, with new names for those that were renamed compatibly.
+
+    Such a parameter has kept its position, and its former name is still accepted as a keyword.
+    """
+    renames = {}
+    for old_name, new_name in zip(
+        list_positional_names(old), list_positional_names(new), strict=False
+    ):
+        has_alias = old_name in new and new[old_name].kind is Parameter.KEYWORD_ONLY
+        if has_alias and new_name not in old:
+            renames[old_name] = new_name
+    renamed = [
+        parameter.replace(name=renames.get(name, name)) for name, parameter in old.items()
+    ]
+    return {parameter.name: parameter for parameter in renamed}
 
 
 def check_parameter(
@@ -360,6 +381,7 @@ def list_positional_names(parameters: Mapping[str, Parameter]) -> list[str]:
 
 def check_options(old: Description, new: Description) -> Iterator[str]:
     """Yield the options and choices that a command has lost, and the options it now requires."""
+    old = apply_argument_rename(old, new)
     previously_required: set[str] = set()
     for flags, option in old.items():
         spellings = set(flags.split())
@@ -373,6 +395,15 @@ def check_options(old: Description, new: Description) -> Iterator[str]:
     for flags, option in new.items():
         if option["required"] and previously_required.isdisjoint(flags.split()):
             yield f"{flags} is required"
+
+
+def apply_argument_rename(old: Description, new: Description) -> Description:
+    """Return the old options with a renamed positional argument, whose name no caller types."""
+    removed = [name for name in old if not name.startswith("-") and name not in new]
+    added = [name for name in new if not name.startswith("-") and name not in old]
+    if len(removed) != 1 or len(added) != 1:
+        return old
+    return {added[0] if name == removed[0] else name: option for name, option in old.items()}
 
 
 def find_missing_keys(old: object, new: object, path: str = "") -> Iterator[str]:

@@ -99,6 +99,7 @@ def test_every_kind_of_loss_is_found(release: Release) -> None:
             "b, /",
             [" has no argument a", " needs a new argument b", " takes b where it took a"],
         ),
+        ("a, b", "c=..., b=..., *, a=...", []),
         ("a, /", "*args", []),
         ("*, a", "a", []),
         ("*, a", "**kwargs", []),

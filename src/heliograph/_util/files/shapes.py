@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from heliograph._util.files.problems import StopReadingError, Where, did_you_mean, nearest, shorten
@@ -22,7 +22,7 @@ from heliograph._util.files.scalar_shapes import (
     Shape,
     wrong,
 )
-from heliograph._util.files.yaml_tree import Items, Scalar, Table, from_plain, read
+from heliograph._util.files.yaml_tree import Items, Scalar, Table, from_plain, plain, read
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -172,6 +172,8 @@ class Key:
     """A description of the default, for the documentation."""
     value: Any = None
     """The default value, which is filled in if the key is omitted."""
+    alias: str | None = None
+    """The key's former name, which is still accepted but not documented."""
 
     @property
     def otherwise(self) -> str:
@@ -201,6 +203,7 @@ class Record(Shape):
         cells = {}
         broken: set[str] = set()
         section: Key | None = None  # the most recent key whose value is a `MapOf`
+        node = self._resolve_aliases(node, where, problems)
         for name, member in node.members.items():
             key = next((key for key in self.keys if key.name == name), None)
             if key is None:
@@ -233,6 +236,27 @@ class Record(Shape):
     def defaults(self) -> dict[str, Any]:
         """The default values of all keys that have one."""
         return {key.name: key.value for key in self.keys if key.value is not None}
+
+    def _resolve_aliases(self, node: Table, where: Where, problems: FileProblems) -> Table:
+        """Return the table with its members under their current names.
+
+        Each member retains the key that the file uses, so that errors point to what the user wrote.
+        """
+        current_names = {key.alias: key.name for key in self.keys if key.alias in node.members}
+        if not current_names:
+            return node
+        members: dict[str, Member] = {}
+        for written_name, member in node.members.items():
+            name = current_names.get(written_name, written_name)
+            if name == written_name or name not in node.members:
+                members[name] = member
+            elif plain(member.node) != plain(node.members[name].node):
+                problems.add(
+                    f"{name!r} and its former name {written_name!r} have different values",
+                    _key_location(where, member),
+                    f"remove {written_name!r}",
+                )
+        return replace(node, members=members)
 
     def _report_unknown_key(
         self,
