@@ -496,7 +496,7 @@ def test_a_draft_has_events_that_begin_while_it_watches(start, shop, tmp_path: P
         (["export"], 2, "specify either nodes or --file"),
         (["export", "a@127.0.0.1", "--file", "x"], 2, "specify either nodes or --file"),
         (["export", "--file", "none.yaml"], 4, "no such file: none.yaml"),
-        (["events", "a@127.0.0.1", "--tls-key", "x"], 2, "needs --tls-authority"),
+        (["events", "a@127.0.0.1", "--tls-key", "x"], 2, "needs --tls-ca-file"),
         (["export", "a@127.0.0.1", "--endpoint", "nowhere"], 3, "'nowhere'"),
         (["watch", "a@127.0.0.1", "--cookie-file", "none"], 3, "cannot read the cookie file none"),
         (

@@ -106,7 +106,7 @@ def test_a_logged_exception_is_printed_once(run_cli: RunCli, tmp_path: Path, in_
     logs = [samples.build_log(severity=17, trace_id="t", attributes=told)]
     History(tmp_path / FILE_NAME).write(spans, logs, samples.build_worker())
 
-    found = run_cli("search", "--failed", "--folder", str(tmp_path))
+    found = run_cli("search", "--failed", "--directory", str(tmp_path))
 
     assert found.output.count("    fees.Overdue: 3 days") == 1
 
@@ -145,7 +145,7 @@ def test_a_service_is_found_by_the_folder_in_which_it_was_started(
     monkeypatch.chdir("tmp")
 
     assert run_cli("search", "--failed").exit_code == ExitCode.UNREACHABLE
-    assert "GET /orders/14" in run_cli("search", "--failed", "--folder", "..").output
+    assert "GET /orders/14" in run_cli("search", "--failed", "--directory", "..").output
 
 
 def test_collect_page_is_searchable_while_it_runs(
@@ -162,7 +162,7 @@ def test_collect_page_is_searchable_while_it_runs(
 
 
 def test_without_a_page_it_says_how_to_get_one(tmp_path: Path, run_cli: RunCli) -> None:
-    found = run_cli("search", "x", "--folder", str(tmp_path))
+    found = run_cli("search", "x", "--directory", str(tmp_path))
 
     assert found.exit_code == ExitCode.UNREACHABLE
     assert "mount a page with heliograph.web.asgi(page=True)" in found.stderr
@@ -176,12 +176,12 @@ def test_each_result_is_one_line_and_library_frames_are_only_in_json(run_cli, wo
     )
     History(workdir / FILE_NAME).write([("t", request)], [], samples.build_worker())
 
-    text = run_cli("search", "--folder", str(workdir)).output
+    text = run_cli("search", "--directory", str(workdir)).output
 
     assert "/a␊b" in text
     assert "(1 frame of orm)" in text
     assert "orm/a.py:7" not in text
-    assert "orm/a.py:7" in run_cli("search", "--folder", str(workdir), "--json").output
+    assert "orm/a.py:7" in run_cli("search", "--directory", str(workdir), "--json").output
 
 
 def test_requests_of_a_pytest_run_are_not_found_outside_of_it(run_cli, workdir, monkeypatch):

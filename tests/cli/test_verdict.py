@@ -295,7 +295,7 @@ def test_a_command_that_takes_too_long_is_ended(shop: Path) -> None:
 @pytest.mark.thorough
 def test_known_findings_do_not_fail(shop: Path) -> None:
     command = ("--", sys.executable, "sender.py")
-    options = ("--catalog", "shop.yaml", "--known", "known.txt")
+    options = ("--catalog", "shop.yaml", "--baseline", "known.txt")
 
     first = collect(shop, *options, *command, "shop.coupon")
     second = collect(shop, *options, *command, "shop.coupon")
@@ -351,7 +351,7 @@ except urllib.error.HTTPError as error:
         (("--strict",), 2, "--strict needs a catalog; add --catalog FILE.yaml"),
         (("--catalog", "shop.yaml", "--", "no-such-program"), 2, "cannot run 'no-such-program'"),
         (("--catalog", "nothing.yaml"), 3, "nothing.yaml"),
-        (("--catalog", "shop.yaml", "--known", "."), 2, "--known"),
+        (("--catalog", "shop.yaml", "--baseline", "."), 2, "--baseline"),
         (("--catalog", "shop.yaml", "--only", "shp.**"), 2, "did you mean 'shop'?"),
     ],
 )

@@ -47,13 +47,15 @@ class _BufferGroup(click.Group):
 def buffer() -> None:
     """Inspect, export or send the telemetry in a disk buffer.
 
-    `heliograph buffer FOLDER` is short for `heliograph buffer show FOLDER`.
+    `heliograph buffer DIRECTORY` is short for `heliograph buffer show DIRECTORY`.
     """
 
 
-_folder_argument: Final = click.argument("folder", type=click.Path(exists=True, file_okay=False))
+_directory_argument: Final = click.argument(
+    "directory", type=click.Path(exists=True, file_okay=False)
+)
 _journal_option: Final = click.option(
-    "--journal", metavar="FOLDER", help="The in-memory journal directory, if one is configured."
+    "--journal", metavar="DIR", help="The in-memory journal directory, if one is configured."
 )
 
 
@@ -64,25 +66,25 @@ Examples:
   heliograph buffer /var/lib/gateway --json
 """
 )
-@_folder_argument
+@_directory_argument
 @_journal_option
 @json_option
-def show(folder: str, journal: str | None, output: Output) -> None:
+def show(directory: str, journal: str | None, output: Output) -> None:
     """Show the size and age of the backlog, and how long it will take to drain.
 
     Each process has its own store. The drain rate is measured over two seconds.
     """
     from heliograph.store.inspection import inspect_buffer
 
-    found = inspect_buffer(folder, journal)
+    found = inspect_buffer(directory, journal)
     if any(each.living and _count_pending(each) for each in found):
         time.sleep(_SAMPLE_INTERVAL_S)
-        before, found = {each.number: each for each in found}, inspect_buffer(folder, journal)
+        before, found = {each.number: each for each in found}, inspect_buffer(directory, journal)
     else:
         before = {}
     stores = [_document(each, before.get(each.number)) for each in found]
     if output.json:
-        output.document({"folder": folder, "stores": stores})
+        output.document({"folder": directory, "stores": stores})
         return
     output.table(
         ("store", "signal", "items", "size", "since", "state"),
@@ -105,14 +107,14 @@ def show(folder: str, journal: str | None, output: Output) -> None:
         if each.refused:
             output.note(
                 f"store {each.number} has {plural(each.refused, 'request')} that the collector "
-                f"refused; to view them, run: heliograph buffer export --refused {folder}"
+                f"refused; to view them, run: heliograph buffer export --refused {directory}"
             )
     if not any(_count_pending(each) for each in found):
         output.note("the buffer is empty")
     elif any(_count_pending(each) and not each.living for each in found):
         output.note(
             "data left by an exited process is sent within a minute by any other process that "
-            f"uses this directory; to send it now, run: heliograph buffer send {folder}"
+            f"uses this directory; to send it now, run: heliograph buffer send {directory}"
         )
 
 
@@ -167,7 +169,7 @@ Examples:
   heliograph buffer export /var/lib/gateway --signal logs --json > logs.jsonl
 """
 )
-@_folder_argument
+@_directory_argument
 @_journal_option
 @click.option(
     "--signal",
@@ -178,7 +180,9 @@ Examples:
 )
 @click.option("--refused", is_flag=True, help="Export the requests that the collector refused.")
 @json_option
-def export(folder: str, journal: str | None, signal: Signal, refused: bool, output: Output) -> None:
+def export(
+    directory: str, journal: str | None, signal: Signal, refused: bool, output: Output
+) -> None:
     """Print the buffered data as CSV without removing it.
 
     With --json, each line is an OTLP/JSON request that the OpenTelemetry Collector can read from a
@@ -188,9 +192,9 @@ def export(folder: str, journal: str | None, signal: Signal, refused: bool, outp
     from heliograph.store.inspection import requests
 
     if not output.json:
-        _write_csv(signal, lambda: requests(folder, signal, journal, refused=refused))
+        _write_csv(signal, lambda: requests(directory, signal, journal, refused=refused))
         return
-    for request in requests(folder, signal, journal, refused=refused):
+    for request in requests(directory, signal, journal, refused=refused):
         output.line(json_line(signal, request))
 
 
@@ -221,7 +225,7 @@ Examples:
   heliograph buffer send /var/lib/gateway --header "authorization=Bearer TOKEN"
 """
 )
-@_folder_argument
+@_directory_argument
 @click.argument("endpoint", required=False)
 @_journal_option
 @click.option(
@@ -231,7 +235,7 @@ Examples:
 @click.pass_context
 def send(
     ctx: click.Context,
-    folder: str,
+    directory: str,
     endpoint: str | None,
     journal: str | None,
     headers: Sequence[str],
@@ -249,7 +253,11 @@ def send(
     pairs = dict(_parse_header(each) for each in headers)
     try:
         ended = export_buffer(
-            folder, endpoint, pairs, journal, lambda items: output.note(f"{items:,} items pending")
+            directory,
+            endpoint,
+            pairs,
+            journal,
+            lambda items: output.note(f"{items:,} items pending"),
         )
     except ConfigurationError as error:
         raise click.UsageError("; ".join(map(str, error.faults))) from None
@@ -266,7 +274,7 @@ def send(
     for signal, reasons in dropped.items():
         for reason, count in reasons.items():
             output.note(f"{count:,} items of {signal} were dropped: {reason}")
-    if any(each.living and _count_pending(each) for each in inspect_buffer(folder, journal)):
+    if any(each.living and _count_pending(each) for each in inspect_buffer(directory, journal)):
         output.note("a running process also uses this directory and sends its own data")
     if not result:
         errors = [f"{signal}: {error}" for signal, error in result.errors.items()]

@@ -17,8 +17,8 @@ class NewFile(click.Path):
     does not lose its report at the end.
     """
 
-    def __init__(self, path_type: type[Any] | None = None, *, or_folder: bool = False) -> None:
-        super().__init__(dir_okay=or_folder, writable=True, path_type=path_type)
+    def __init__(self, path_type: type[Any] | None = None, *, or_directory: bool = False) -> None:
+        super().__init__(dir_okay=or_directory, writable=True, path_type=path_type)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Return the path, as `path_type`."""

@@ -247,7 +247,7 @@ def test_an_address_in_use_ends_the_command() -> None:
         (["--name", "a@b", "--listen", "x"], "host:port"),
         (["--name", "a@b", "--channel", "data:x"], "expected a number"),
         (["--name", "a@b", "--join", "c"], "NAME=HOST:PORT"),
-        (["--name", "a@b", "--tls-certificate", "c.pem"], "--tls-authority"),
+        (["--name", "a@b", "--tls-certificate", "c.pem"], "--tls-ca-file"),
         ([], "--name"),
     ],
 )

@@ -40,7 +40,7 @@ _DISCOVERY_WINDOW_S: Final = 1.0
     help="How long to sample events; exercise the application during this time.",
 )
 @click.option(
-    "--output", "-o", "folder", metavar="DIR", default=".", help="Directory for the catalogs."
+    "--output", "-o", "directory", metavar="DIR", default=".", help="Directory for the catalogs."
 )
 @CATALOG
 @connection_options
@@ -51,7 +51,7 @@ def draft(
     /,
     node: str,
     seconds: float,
-    folder: str,
+    directory: str,
     catalogs: tuple[str, ...],
     output: Output,
     **options: Any,
@@ -61,7 +61,7 @@ def draft(
     Events named shop.* go into shop.yaml. Existing files are never overwritten. Strings stay on
     the node: only types, numbers and words such as `card` are transferred.
     """
-    run(ctx, output, _draft(node_config(node, options), seconds, catalogs, Path(folder), output))
+    run(ctx, output, _draft(node_config(node, options), seconds, catalogs, Path(directory), output))
 
 
 async def _draft(

@@ -33,12 +33,12 @@ Examples:
 @click.argument("program", metavar="PROGRAM [ARGS]...", nargs=-1, type=click.UNPROCESSED)
 @click.option("-m", "module", is_flag=True, help="PROGRAM is a module, as for `python -m`.")
 @click.option(
-    "--output", "-o", "folder", metavar="DIR", default=".", help="Directory for NAME.yaml."
+    "--output", "-o", "directory", metavar="DIR", default=".", help="Directory for NAME.yaml."
 )
 @json_option
 @click.pass_context
 def draft(
-    ctx: click.Context, program: tuple[str, ...], module: bool, folder: str, output: Output
+    ctx: click.Context, program: tuple[str, ...], module: bool, directory: str, output: Output
 ) -> None:
     """Run a Python program and draft catalogs for its undeclared events.
 
@@ -52,7 +52,7 @@ def draft(
     if not module and not Path(program[0]).exists():
         msg = f"file {program[0]!r} not found; use -m to run a module"
         raise click.UsageError(msg, ctx)
-    _observe(Path(folder).absolute(), output)
+    _observe(Path(directory).absolute(), output)
     # pytest warns about a plugin that is already imported, unless its docstring has this marker.
     sys.modules["heliograph"].__doc__ = "PYTEST_DONT_REWRITE"
     # With export disabled, the program can refer to a catalog that doesn't exist yet.

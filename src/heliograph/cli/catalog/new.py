@@ -23,11 +23,11 @@ Examples:
 @click.command(epilog=_EPILOG)
 @click.argument("name")
 @click.option(
-    "--output", "-o", "folder", metavar="DIR", default=".", help="Directory for NAME.yaml."
+    "--output", "-o", "directory", metavar="DIR", default=".", help="Directory for NAME.yaml."
 )
 @json_option
 @click.pass_context
-def new(ctx: click.Context, name: str, folder: str, output: Output) -> None:
+def new(ctx: click.Context, name: str, directory: str, output: Output) -> None:
     """Create a commented starter catalog in NAME.yaml.
 
     An existing file is never overwritten.
@@ -35,7 +35,7 @@ def new(ctx: click.Context, name: str, folder: str, output: Output) -> None:
     from heliograph.catalog.new import starter
 
     try:
-        path = starter.write(name, folder)
+        path = starter.write(name, directory)
     except FileExistsError as error:
         output.fail(ctx, ExitCode.UNREACHABLE, str(error))
     except ValueError as error:
