@@ -28,10 +28,10 @@ SHOP = Path(__file__).parents[2].joinpath("data", "catalogs", "shop.yaml").read_
             id="an event like no other",
         ),
         pytest.param(
-            "instrument: counter, event: shop.sale",
-            "shop.yaml:25:50: unknown event 'shop.sale' in metrics.shop.m.event; specify "
-            "one of shop.sale.start, shop.sale.stop, shop.sale.exception",
-            id="a span for an event",
+            "instrument: counter, event: shop",
+            "shop.yaml:25:50: unknown event 'shop' in metrics.shop.m.event; specify "
+            "one of shop.order, shop.old, shop.other",
+            id="a prefix of events",
         ),
         pytest.param(
             "instrument: counter, event: shop.old",
