@@ -388,3 +388,55 @@ class TestRequests:
         request = HandledRequest()
         heliograph.bind(tenant="acme")
         assert request.shared == {}
+
+
+async def abandon_generator() -> None:
+    """Leave a generator's `with bind` block open, for the event loop to close later."""
+
+    async def rows() -> AsyncIterator[int]:
+        with heliograph.bind(table="orders", region=None, baggage=True):
+            yield 1
+            yield 2
+
+    async for _ in rows():
+        break
+
+
+async def let_the_loop_close_generators() -> None:
+    for _ in range(3):
+        await asyncio.sleep(0)
+
+
+def test_abandoned_generator_only_unbinds_its_own_fields() -> None:
+    async def consume() -> None:
+        heliograph.bind(region="eu")
+        await abandon_generator()
+        heliograph.bind(user="ada")
+        with heliograph.bind(tenant="acme"):
+            await let_the_loop_close_generators()
+            assert heliograph.bound() == {"region": "eu", "user": "ada", "tenant": "acme"}
+            assert bound_as_baggage() == {}
+        assert heliograph.bound() == {"region": "eu", "user": "ada"}
+
+    asyncio.run(consume())
+
+
+def test_abandoned_generator_leaves_a_field_that_a_later_block_binds_again() -> None:
+    async def consume() -> None:
+        await abandon_generator()
+        with heliograph.bind(table="orders"):
+            await let_the_loop_close_generators()
+            assert heliograph.bound() == {"table": "orders"}
+        assert heliograph.bound() == {}
+
+    asyncio.run(consume())
+
+
+def test_field_that_is_bound_again_is_not_evicted_by_the_same_call() -> None:
+    heliograph.bind({f"field_{number}": number for number in range(MAX_BOUND_FIELDS)})
+
+    heliograph.bind(field_0="again", extra="new")
+
+    assert heliograph.bound()["field_0"] == "again"
+    assert "field_1" not in heliograph.bound()
+    assert len(heliograph.bound()) == MAX_BOUND_FIELDS

@@ -111,9 +111,12 @@ def bind(fields: Mapping[str, Any] = EMPTY, /, *, baggage: bool = False, **more:
         if not isinstance(name, str):
             raise TypeError(f"field names must be strings, got {name!r}")
     state = _current_state()
-    merged = {name: value for name, value in {**state.fields, **new}.items() if value is not None}
-    while len(merged) > MAX_BOUND_FIELDS:
-        del merged[next(iter(merged))]
+    merged = _without_unbound({**state.fields, **new})
+    if len(merged) > MAX_BOUND_FIELDS:
+        # A field that this call binds again is among the newest, wherever it is in the dict.
+        oldest_first = sorted(merged, key=new.__contains__)
+        for name in oldest_first[:-MAX_BOUND_FIELDS]:
+            del merged[name]
     propagated = state.baggage | new.keys() if baggage else state.baggage - new.keys()
     scope, version = state.scope, state.scope_version
     if scope is not None:
@@ -123,7 +126,10 @@ def bind(fields: Mapping[str, Any] = EMPTY, /, *, baggage: bool = False, **more:
         _State(MappingProxyType(merged), propagated & merged.keys(), state.block, scope, version)
     )
     binding = Binding()
-    binding._previous, binding._token, binding._exited_elsewhere = state, None, False
+    binding._fields = new
+    binding._previous = state
+    binding._token = None
+    binding._exited_elsewhere = False
     return binding
 
 
@@ -173,11 +179,14 @@ def bound_as_baggage(declared: frozenset[str] = frozenset()) -> dict[str, Any]:
 class Binding:
     """The context manager returned by `bind`.
 
-    On exit, it undoes that call and any other `bind` calls that were made inside the block.
+    On exit, it undoes that call and any other `bind` calls that were made inside the block. If
+    the block is in an abandoned async generator, only its own fields are undone, because the calls
+    in the block can't be told apart from those that the generator's consumer has made since.
     """
 
-    __slots__ = ("_exited_elsewhere", "_previous", "_token")
+    __slots__ = ("_exited_elsewhere", "_fields", "_previous", "_token")
     _exited_elsewhere: bool
+    _fields: Mapping[str, Any]
     _previous: _State
     _token: Token[_State] | None
 
@@ -199,7 +208,7 @@ class Binding:
         except ValueError:
             # The block was entered in another context, which happens when one task closes an async
             # generator that another abandoned. That context can't be modified from here, so mark
-            # the block for `_current_state` to skip.
+            # the block for `_current_state` to undo.
             self._exited_elsewhere = True
             return
         block = state.block
@@ -298,12 +307,45 @@ def _current_state() -> _State:
     block = state.block
     while block is not None:
         if block._exited_elsewhere:
-            state = block._previous
+            state = _without_abandoned_blocks(state)
+            break
         block = block._previous.block
     scope = state.scope
     if scope is not None and scope.version > state.scope_version:
         return _with_shared_fields(state, scope)
     return state
+
+
+def _without_abandoned_blocks(state: _State) -> _State:
+    """Return `state` without the fields of the blocks that were exited in another context."""
+    fields = dict(state.fields)
+    baggage = set(state.baggage)
+    innermost_open_block = None
+    rebound_names: set[str] = set()
+    block = state.block
+    while block is not None:
+        previous = block._previous
+        if block._exited_elsewhere:
+            for name, value in block._fields.items():
+                if name not in rebound_names and fields.get(name) is value:
+                    fields[name] = previous.fields.get(name)
+                    baggage.discard(name)
+                    baggage.update(previous.baggage & {name})
+        else:
+            innermost_open_block = innermost_open_block or block
+            rebound_names.update(block._fields)
+        block = previous.block
+    return _State(
+        MappingProxyType(_without_unbound(fields)),
+        frozenset(baggage),
+        innermost_open_block,
+        state.scope,
+        state.scope_version,
+    )
+
+
+def _without_unbound(fields: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value is not None}
 
 
 def _with_shared_fields(state: _State, scope: Scope) -> _State:
@@ -313,5 +355,5 @@ def _with_shared_fields(state: _State, scope: Scope) -> _State:
         if shared_at > state.scope_version:
             fields[name] = value
             (baggage.add if is_baggage else baggage.discard)(name)
-    fields = {name: value for name, value in fields.items() if value is not None}
+    fields = _without_unbound(fields)
     return _State(MappingProxyType(fields), frozenset(baggage), state.block, scope, scope.version)
