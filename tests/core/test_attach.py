@@ -491,3 +491,20 @@ class TestListHandlers:
             telemetry.execute("a.b", {})
 
         assert [info.failures for info in telemetry.list_handlers()] == [3]
+
+
+def test_on_without_parentheses_is_rejected(telemetry: Telemetry, record) -> None:
+    with pytest.raises(TypeError, match="event names"):
+        telemetry.on(record)
+
+
+@pytest.mark.parametrize(
+    ("handler_id", "event", "warns"),
+    [("shop.order.placed", "log", True), ("log", "tick", False), ("app.log", "shop.tick", False)],
+)
+def test_swapped_id_and_event_cause_a_warning(
+    telemetry: Telemetry, record, caplog, handler_id: str, event: str, warns: bool
+) -> None:
+    telemetry.attach(handler_id, event, record)
+
+    assert ("swapped" in caplog.text) is warns

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import sys
 from collections.abc import AsyncGenerator, Callable, Generator
 from typing import Any
 
@@ -423,3 +424,46 @@ class TestBadInput:
     def test_a_malformed_prefix_is_refused_at_once(self, telemetry: Telemetry) -> None:
         with pytest.raises(EventNameError):
             telemetry.traced("A.b")
+
+
+def mark_as_coroutine_function(function):
+    """Mark a function in the way that Django marks its asynchronous class-based views."""
+    if sys.version_info >= (3, 12):
+        return inspect.markcoroutinefunction(function)
+    function._is_coroutine = asyncio.coroutines._is_coroutine
+    return function
+
+
+def test_span_of_a_marked_coroutine_function_covers_the_coroutine(
+    telemetry: Telemetry, seen: Seen
+) -> None:
+    async def fail() -> None:
+        raise ValueError
+
+    view = telemetry.traced("a.b")(mark_as_coroutine_function(lambda: fail()))  # noqa: PLW0108
+
+    with pytest.raises(ValueError):  # noqa: PT011 - raised by the test itself
+        asyncio.run(view())
+    assert [ending for ending, _ in seen] == ["start", "exception"]
+
+
+@pytest.mark.parametrize("decorator_kind", ["traced", "handle"])
+def test_decorator_above_staticmethod_and_classmethod_keeps_their_arguments(
+    telemetry: Telemetry, seen: Seen, decorator_kind: str
+) -> None:
+    decorator = telemetry.traced("a.b") if decorator_kind == "traced" else telemetry.spanning("a.b")
+
+    class Shop:
+        @decorator
+        @staticmethod
+        def double(number: int) -> int:
+            return 2 * number
+
+        @decorator
+        @classmethod
+        def name(cls) -> str:
+            return cls.__name__
+
+    assert Shop().double(2) == 4
+    assert Shop.name() == "Shop"
+    assert [ending for ending, _ in seen] == 2 * ["start", "stop"]

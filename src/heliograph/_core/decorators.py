@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import sys
 from functools import wraps
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from heliograph._core.validation import ASYNC_GENERATOR, COROUTINE, GENERATOR, code_flags
 
@@ -30,6 +30,17 @@ def _start_untracked(inner: AsyncIterator[Any]) -> Awaitable[Any]:
         sys.set_asyncgen_hooks(*hooks)
 
 
+def _is_marked_as_coroutine_function(function: object) -> bool:
+    """Return whether a plain function declares that it returns an awaitable, as Django's views do.
+
+    Marking a function requires `inspect` or `asyncio`, so neither has to be imported to check.
+    """
+    # Before `inspect.markcoroutinefunction` existed, only asyncio knew about such functions.
+    module = sys.modules.get("inspect" if sys.version_info >= (3, 12) else "asyncio")
+    is_coroutine_function = getattr(module, "iscoroutinefunction", None)
+    return is_coroutine_function is not None and bool(is_coroutine_function(function))
+
+
 def decorate(
     function: _F,
     span: Callable[[Mapping[str, Any]], AbstractContextManager[object]],
@@ -37,9 +48,12 @@ def decorate(
 ) -> _F:
     """Wrap `function` in a span, preserving whether it is a coroutine function or generator."""
     call: Callable[..., Any] = function
+    if isinstance(call, staticmethod | classmethod):
+        descriptor: Any = type(call)(decorate(call.__func__, span, metadata))
+        return cast("_F", descriptor)
     flags = code_flags(function)
     wrapper: Callable[..., Any]
-    if flags & COROUTINE:
+    if flags & COROUTINE or _is_marked_as_coroutine_function(function):
 
         async def run_coroutine(*args: Any, **kwargs: Any) -> Any:
             with span(metadata):

@@ -22,10 +22,12 @@ from heliograph._core.spans import ActiveSpan, make_span
 from heliograph._core.validation import (
     check_callable,
     check_config,
+    check_decorator_arguments,
     check_handler_id,
     check_name,
     check_names,
     check_policy,
+    warn_if_swapped,
 )
 from heliograph._core.values import EMPTY
 
@@ -57,6 +59,9 @@ class Telemetry:
 
     Most applications only need the default dispatcher, which the module-level functions use.
     Create another one to isolate a test or a subsystem.
+
+    The default dispatcher, its functions and its handles are pickled by reference, as a logger is,
+    so in another process they use that process's handlers. Other dispatchers can't be pickled.
 
     Attributes:
         propagator: Carries trace context in the components' messages. The default is a no-op.
@@ -91,6 +96,20 @@ class Telemetry:
         self.propagator = Propagator()
         self.class_only = set()
         self.expected = {}
+
+    def __reduce__(self) -> tuple[object, ...]:
+        if self is not _default:
+            raise TypeError(
+                "only the default dispatcher and its handles can be pickled; "
+                "create this Telemetry in the process that uses it"
+            )
+        return default, ()
+
+    def __copy__(self) -> Telemetry:
+        return self
+
+    def __deepcopy__(self, _memo: object) -> Telemetry:
+        return self
 
     def attach(
         self,
@@ -128,6 +147,7 @@ class Telemetry:
             ValueError: `on_failure` is invalid.
         """
         names = (check_name(event),)
+        warn_if_swapped(handler_id, event)
         self._attach(handler_id, names, handler, config, on_failure, replace=replace)
 
     def attach_many(
@@ -184,6 +204,7 @@ class Telemetry:
             on_failure: See `attach`.
             replace: See `attach`.
         """
+        check_decorator_arguments(events)
 
         def attach(handler: _F) -> _F:
             handler_id = f"{handler.__module__}.{handler.__qualname__}" if id is None else id
@@ -378,7 +399,7 @@ class Telemetry:
         def decorator(function: _F) -> _F:
             from heliograph._core.decorators import decorate
 
-            if not callable(function):
+            if not (isinstance(function, classmethod) or callable(function)):
                 raise TypeError(f"{prefix!r} can only decorate a function, not {function!r}")
             return decorate(function, open_expecting if expected else handle, metadata)
 
@@ -505,7 +526,7 @@ class Span(SpanTypes[SM, SD]):
             # Either dict is private to this call, so the span doesn't have to copy it.
             metadata = {**metadata, **more} if metadata else more
             owns_metadata = True
-        elif callable(metadata):
+        elif callable(metadata) or type(metadata) is classmethod:
             from heliograph._core.decorators import decorate
 
             return decorate(metadata, self, EMPTY)
@@ -557,6 +578,8 @@ class Spans(_SpansByPrefix):
 
 
 _default: Final = Telemetry()
+# These are closures, so pickle has to be told where it can import them from.
+_default.execute.__module__ = _default.span.__module__ = "heliograph"
 
 
 def default() -> Telemetry:

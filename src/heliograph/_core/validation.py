@@ -84,6 +84,32 @@ def check_names(events: Iterable[object], label: str) -> tuple[str, ...]:
     return names
 
 
+def check_decorator_arguments(events: tuple[object, ...]) -> None:
+    """Reject `@on` without parentheses, which would replace the function and attach nothing."""
+    if len(events) == 1 and callable(events[0]):
+        raise TypeError(
+            f"`on` takes event names, not {events[0]!r}; write @on('shop.order.placed')"
+        )
+
+
+def warn_if_swapped(handler_id: object, event: str) -> None:
+    """Log a warning if the handler ID looks like an event name and the event like an ID.
+
+    It is not an error, because an event name may consist of a single segment.
+    """
+    if "." in event or not isinstance(handler_id, str) or "." not in handler_id:
+        return
+    import logging
+
+    logging.getLogger("heliograph").warning(
+        "handler %r is attached to the event %r; if these are swapped, call attach(%r, %r, ...)",
+        handler_id,
+        event,
+        event,
+        handler_id,
+    )
+
+
 def check_callable(function: object, label: str, *arguments: str) -> None:
     """Reject a callback that doesn't accept `arguments`, or whose body would never run."""
     if not callable(function):
