@@ -399,7 +399,8 @@ class Telemetry:
         def decorator(function: _F) -> _F:
             from heliograph._core.decorators import decorate
 
-            if not (isinstance(function, classmethod) or callable(function)):
+            target: object = function
+            if not (callable(target) or isinstance(target, classmethod)):
                 raise TypeError(f"{prefix!r} can only decorate a function, not {function!r}")
             return decorate(function, open_expecting if expected else handle, metadata)
 
