@@ -2,9 +2,9 @@
 # The events of Ecto 3.14, as its documentation lists them: https://ecto.hexdocs.pm/Ecto.Repo.html#module-telemetry-events
 # A repository names its query event after its module: Shop.Repo emits `shop.repo.query`. heliograph detects these names on the node.
 catalog: ecto
-version: 1.0.1
+version: 1.1.0
 brief: Ecto repository queries.
-schema_url: https://heliograph.example/schemas/ecto/1.0.1
+schema_url: https://heliograph.example/schemas/ecto/1.1.0
 stability: development
 # Database error messages quote the rejected values.
 exceptions: class
@@ -44,7 +44,7 @@ metrics:
   db.client.operation.duration:
     brief: Query duration, including the wait for a connection
     instrument: histogram
-    event: ecto.query.stop
+    event: ecto.query
     measurement: duration
     unit: s
     tags: [repo, source, error.type]

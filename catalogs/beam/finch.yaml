@@ -68,7 +68,7 @@ metrics:
   http.client.request.duration:
     brief: Request duration, until the response was complete
     instrument: histogram
-    event: [finch.request.stop, finch.request.exception]
+    event: finch.request
     measurement: duration
     unit: s
     tags: [method, request_host, request_port, error.type]

@@ -82,7 +82,7 @@ metrics:
   oban.job.duration:
     brief: Duration of job attempts
     instrument: histogram
-    event: [oban.job.stop, oban.job.exception]
+    event: oban.job
     measurement: duration
     unit: s
     tags: [queue, worker, state]
@@ -91,7 +91,7 @@ metrics:
   oban.job.queue_time:
     brief: Time between jobs becoming due and starting
     instrument: histogram
-    event: [oban.job.stop, oban.job.exception]
+    event: oban.job
     measurement: queue_time
     unit: s
     tags: [queue]

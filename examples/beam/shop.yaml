@@ -8,4 +8,4 @@ spans:
   shop.checkout: {brief: A customer pays, metadata: [item]}
 metrics:
   shop.checkout.duration:
-    {brief: Time a checkout took, instrument: histogram, event: shop.checkout.stop, measurement: duration, unit: s, tags: [item]}
+    {brief: Time a checkout took, instrument: histogram, event: shop.checkout, measurement: duration, unit: s, tags: [item]}

@@ -15,6 +15,6 @@ events:
     {brief: A document did not get smaller, measurements: [read], metadata: [document], severity: warn}
 metrics:
   squeeze.duration:
-    {brief: Time to compress, instrument: histogram, event: squeeze.compress.stop, measurement: duration, unit: s}
+    {brief: Time to compress, instrument: histogram, event: squeeze.compress, measurement: duration, unit: s}
   squeeze.output:
     {brief: Bytes written, instrument: sum, event: squeeze.compress.stop, measurement: written}

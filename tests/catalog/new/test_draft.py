@@ -325,3 +325,21 @@ def test_types_that_may_hold_anything_can_be_sensitive():
         "request": True,
         "till": False,
     }
+
+
+def test_duration_metric_names_the_span():
+    telemetry, recorder = Telemetry(), Draft()
+    with telemetry.observe(recorder.record, on_failure="raise"), telemetry.span("shop.checkout"):
+        pass
+
+    assert "event: shop.checkout\n" in recorder.catalogs()["shop"]
+
+
+def test_duration_metric_is_not_confused_by_an_event_with_the_name_of_the_span():
+    def emit(telemetry):
+        with telemetry.span("shop.checkout"):
+            telemetry.execute("shop.checkout", {})
+
+    metric = drafted(emit).metrics["shop.checkout.duration"]
+
+    assert metric.events == ("shop.checkout.stop", "shop.checkout.exception")

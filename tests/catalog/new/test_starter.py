@@ -1,13 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from heliograph import Ok
 from heliograph.catalog.checks.lint import lint
 from heliograph.catalog.loading.loader import load_text
 from heliograph.catalog.new.starter import render, write
+from tests.support.exporting import exporting
 
 
 @pytest.mark.parametrize("name", ["shop", "x", "night_train_2", "a" * 60])
@@ -86,3 +89,17 @@ def test_a_bad_name_makes_no_folder(tmp_path: Path) -> None:
         write("Shop", tmp_path / "catalogs")
 
     assert list(tmp_path.iterdir()) == []
+
+
+def test_collector_receives_nine_failures_in_ten_checkouts(collector) -> None:
+    order = {"order_id": "A-1", "method": "card"}
+    with exporting(collector, render("shop"), signals=["metrics"]) as app:
+        with app.telemetry.span("shop.checkout", order) as span:
+            span.fill({"lines": 1}, {"result": Ok()})
+        for _ in range(9):
+            with suppress(TimeoutError), app.telemetry.span("shop.checkout", order):
+                raise TimeoutError
+
+    points = collector.metric("shop.checkout.duration").points
+    counts = {point.attributes.get("error.type"): point.count for point in points}
+    assert counts == {None: 1, "TimeoutError": 9}

@@ -11,7 +11,8 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from heliograph import Error, Ok
+from heliograph import Error, Ok, metrics
+from heliograph.catalog import load
 from heliograph.partisan import (
     Atom,
     CallError,
@@ -97,6 +98,25 @@ def test_remote_failure_raises_call_error(run: Run, telemetry_events: Captured) 
     assert all(isinstance(each, Error) for each in results)
     error = CallError("text", Atom("undef"))
     assert pickle.loads(pickle.dumps(error)).reason == "undef"
+
+
+def test_call_duration_metric_counts_failed_calls(run: Run) -> None:
+    async def main() -> None:
+        async with cluster("a", "b") as (a, b):
+            b.serve("orders", "invert", lambda number: 1 / number)
+            await a.call(b.name, "orders", "invert", [1])
+            for _ in range(9):
+                with pytest.raises(CallError):
+                    await a.call(b.name, "orders", "invert", [0])
+
+    with metrics.Aggregate(metrics.from_catalog(load("partisan"))) as aggregate:
+        run(main)
+
+    [calls] = [
+        metric for metric in aggregate.collect() if metric.name == "partisan.rpc.call.duration"
+    ]
+    counts = {dict(point.attributes).get("error.type"): point.count for point in calls.points}
+    assert counts == {None: 1, "heliograph.partisan.errors.CallError": 9}
 
 
 def test_deadlines_hold_on_both_sides(run: Run, telemetry_events: Captured) -> None:

@@ -106,6 +106,7 @@ RULES: Final = _collect_rules(
     Rule("field-unused", "warning", "A field is declared and never used"),
     Rule("measurement-unit", "info", "A numeric measurement has no unit"),
     Rule("metric-counter", "warning", "A counter has a measurement, which it ignores"),
+    Rule("metric-exceptions", "warning", "A metric with error.type misses a span's exceptions"),
     Rule("metric-name", "error", "A metric name violates OpenTelemetry's naming rules"),
     Rule("metric-collision", "error", "Two different metrics share a name in Prometheus"),
     Rule(
@@ -528,6 +529,19 @@ def _lint_metrics(document: Document) -> Iterator[_RawFinding]:
         yield from _lint_metric_name(document, metric)
         yield from _lint_metric_unit(metric)
         yield from _lint_metric_parts(document, metric)
+        yield from _lint_missed_exceptions(document, metric)
+
+
+def _lint_missed_exceptions(document: Document, metric: MetricSpec) -> Iterator[_RawFinding]:
+    if not metric.error_type:
+        return
+    for event in map(document.find_event, metric.events):
+        if event.kind == "stop" and f"{event.span}.exception" not in metric.events:
+            message = (
+                f"metric {metric.name!r} is tagged with error.type, but misses the operations "
+                f"that raise; replace {event.name} with {event.span}"
+            )
+            yield "metric-exceptions", metric.name, message, metric.where
 
 
 def _lint_metric_name(document: Document, metric: MetricSpec) -> Iterator[_RawFinding]:

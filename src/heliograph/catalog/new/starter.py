@@ -99,7 +99,7 @@ metrics:
   $name.checkout.duration:
     brief: Checkout duration
     instrument: histogram
-    event: $name.checkout.stop
+    event: $name.checkout                          # a span: both its .stop and .exception events
     measurement: duration
     unit: s                                        # measured in nanoseconds, exported in seconds
     tags: [method, error.type]
