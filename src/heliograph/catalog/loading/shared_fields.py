@@ -56,6 +56,7 @@ def import_fields(
                 state.ambiguous[name] = f"{document.name} and {other.catalog} both declare {name!r}"
                 if field.context or other.context:  # every event implicitly uses a context field
                     state.problems.add(state.ambiguous[name], cell.where, AMBIGUOUS_FIELD_HINT)
+                    state.fields[name] = None
     return {name: field for name, field in imported.items() if name not in state.ambiguous}
 
 

@@ -166,6 +166,7 @@ def _diff_against(
     """
     from heliograph.catalog import find
     from heliograph.catalog.checks import diff as differ
+    from heliograph.catalog.stale_references import reject_stale_references
 
     files = {
         each.catalog.resolve(): each.catalog
@@ -173,6 +174,7 @@ def _diff_against(
         for each in each_project.catalogs
     }
     now = dict(zip(files, find.load_all(files.values()), strict=True))
+    reject_stale_references(now.values())
     with checkout_catalogs(commit, below or Path.cwd()) as checkout:
         before, invalid = _load_earlier(
             checkout, _earlier_projects(checkout, projects, below), files
@@ -215,7 +217,8 @@ def _load_earlier(
     for path in sorted({*known, *map(checkout.map_path, files)}):
         if path.exists():
             try:
-                document = load_document(path)
+                # The change under review may be the one that adapts to a library's rename.
+                document = load_document(path, strict=False)
             except CatalogError as error:
                 # Don't fail, or else the commit that fixes the catalog couldn't pass this check.
                 invalid[path] = str(error)

@@ -308,8 +308,10 @@ def _require_project(ctx: click.Context, alternative: str) -> Project:
 
 def _render_project(settings: Project, kinds: tuple[str, ...]) -> dict[Path, str]:
     from heliograph.catalog import find
+    from heliograph.catalog.stale_references import reject_stale_references
 
     documents = find.load_all([each.catalog for each in settings.catalogs])
+    reject_stale_references(documents)
     files: dict[Path, str] = {}
     for each, document in zip(settings.catalogs, documents, strict=True):
         project_name = "" if settings.owns(each.catalog) else settings.name

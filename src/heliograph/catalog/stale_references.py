@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Report a catalog's references to entries that another catalog has renamed, changed or removed.
+
+Upgrading a library must not stop an application's telemetry, so the loader works around such
+references and records them in `Document.stale_references`. Commands that validate a catalog, or
+generate files from it, reject them instead.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import cache
+from typing import TYPE_CHECKING, Final
+
+from heliograph.catalog.errors import CatalogError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from heliograph.catalog.model import Document
+
+_log: Final = logging.getLogger("heliograph.catalog")
+
+
+def reject_stale_references(documents: Iterable[Document]) -> None:
+    """Raise a `CatalogError` that lists the catalogs' stale references, if there are any."""
+    problems = [problem for document in documents for problem in document.stale_references.problems]
+    if problems:
+        raise CatalogError(problems)
+
+
+def warn_about_unresolved_references(documents: Iterable[Document]) -> None:
+    """Log one warning for each catalog that has lost a metric or a field."""
+    for document in documents:
+        stale = document.stale_references
+        if not stale.unresolved:
+            continue
+        summary = f"Catalog {document.name!r} has unresolved references to other catalogs"
+        if stale.disabled_metrics:
+            summary += f", so these metrics are disabled: {', '.join(stale.disabled_metrics)}"
+        _warn_once("\n".join([summary, *map(str, stale.unresolved)]))
+
+
+@cache  # several consumers in one process load the same catalog
+def _warn_once(message: str) -> None:
+    _log.warning("%s", message)

@@ -1,0 +1,208 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A library's new release is an error in `catalog check`, but only costs a metric at run time."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from heliograph.catalog import CatalogError, load, load_document
+from heliograph.catalog.find import load_one
+from tests.support.exporting import exporting
+
+MAILER = """\
+catalog: mailer
+version: 2.0.0
+brief: Email delivery
+fields:
+  size: {type: int, unit: By, brief: Size}
+  length: {type: int, unit: By, brief: Size, deprecated: {renamed_to: size}}
+  server: {type: string, brief: Server, values: [smtp, lmtp]}
+  host: {type: string, brief: Server, deprecated: {renamed_to: server}}
+  relay: {type: string, brief: Server, deprecated: {renamed_to: host}}
+  recipient: {type: string, brief: Recipient, sensitivity: sensitive}
+events:
+  mailer.returned: {brief: A message came back, measurements: [size], metadata: [server, recipient]}
+  mailer.bounced: {deprecated: {renamed_to: mailer.returned}}
+  smtp.closed: {brief: A connection was closed, metadata: [server]}
+  mailer.closed: {deprecated: {renamed_to: smtp.closed}}
+spans:
+  mailer.deliver: {brief: A delivery}
+  mailer.send: {deprecated: {renamed_to: mailer.deliver}}
+"""
+
+SHOP = """\
+catalog: shop
+version: 1.0.0
+brief: A shop
+spans:
+  shop.request: {brief: A request}
+metrics:
+  shop.requests: {brief: Requests, instrument: counter, event: shop.request}
+"""
+COUNTER = "instrument: counter, event: mailer.returned"
+
+WriteShop = Callable[..., Path]
+
+
+@pytest.fixture
+def write_shop(tmp_path: Path) -> WriteShop:
+    """Return a function that writes the shop's catalog with one more metric, `shop.mail`."""
+    (tmp_path / "mailer.yaml").write_text(MAILER)
+
+    def write(metric: str, sections: str = "") -> Path:
+        path = tmp_path / "shop.yaml"
+        path.write_text(f"{SHOP}  shop.mail: {{brief: Mail, {metric}}}\n{sections}")
+        return path
+
+    return write
+
+
+RENAMED = [
+    ("instrument: counter, event: mailer.bounced", COUNTER),
+    ("instrument: counter, event: [mailer.bounced, mailer.returned]", COUNTER),
+    ("instrument: counter, event: [mailer.returned, mailer.bounced]", COUNTER),
+    ("instrument: counter, event: mailer.send", "instrument: counter, event: mailer.deliver"),
+    (
+        "instrument: counter, event: mailer.send.start",
+        "instrument: counter, event: mailer.deliver.start",
+    ),
+    (
+        "instrument: sum, event: mailer.send, measurement: under_way",
+        "instrument: sum, event: mailer.deliver, measurement: under_way",
+    ),
+    (
+        "instrument: sum, event: mailer.returned, measurement: length",
+        "instrument: sum, event: mailer.returned, measurement: size",
+    ),
+    (f"{COUNTER}, tags: [host]", f"{COUNTER}, tags: [server]"),
+    (f"{COUNTER}, tags: [relay]", f"{COUNTER}, tags: [server]"),
+    (f"{COUNTER}, keep: {{host: smtp}}", f"{COUNTER}, keep: {{server: smtp}}"),
+]
+
+UNRESOLVED = [
+    "instrument: counter, event: mailer.removed",
+    "instrument: counter, event: uninstalled.event",
+    "instrument: counter, event: [shop.request, mailer.removed]",
+    "instrument: sum, event: mailer.removed, measurement: under_way",
+    "instrument: sum, event: mailer.returned, measurement: removed",
+    "instrument: sum, event: mailer.returned, measurement: size, unit: s",
+    f"{COUNTER}, tags: [removed, missing]",
+    f"{COUNTER}, tags: [recipient]",
+    f"{COUNTER}, tags: [error.type]",
+    f"{COUNTER}, keep: {{server: uucp}}",
+]
+
+
+@pytest.mark.parametrize(("old", "new"), RENAMED)
+def test_load_silently_follows_a_rename_in_another_catalog(
+    write_shop: WriteShop, caplog: pytest.LogCaptureFixture, old: str, new: str
+) -> None:
+    expected = load_document(write_shop(new)).metrics["shop.mail"]
+
+    assert load(write_shop(old)).metrics["shop.mail"] == expected
+    assert caplog.records == []
+
+
+def test_ended_by_follows_a_rename_to_another_namespace(write_shop: WriteShop) -> None:
+    gauge = "instrument: last_value, event: mailer.returned, measurement: size, tags: [host]"
+
+    metric = load(write_shop(f"{gauge}, ended_by: mailer.closed")).metrics["shop.mail"]
+
+    assert metric.ended_by == ("smtp.closed",)
+
+
+@pytest.mark.parametrize("metric", UNRESOLVED)
+def test_unresolved_reference_disables_one_metric_with_one_warning(
+    write_shop: WriteShop, caplog: pytest.LogCaptureFixture, metric: str
+) -> None:
+    path = write_shop(metric)
+
+    load(path)
+    catalog = load(path)
+
+    assert list(catalog.metrics) == ["shop.requests"]
+    assert list(catalog.spans) == ["shop.request"]
+    [record] = caplog.records
+    assert record.levelno == logging.WARNING
+    assert "disabled: shop.mail" in record.getMessage()
+    assert "shop.yaml:8:" in record.getMessage()
+
+
+@pytest.mark.parametrize("load_strictly", [load_document, load_one])
+@pytest.mark.parametrize("metric", [*UNRESOLVED, *dict(RENAMED)])
+def test_strict_loading_rejects_a_stale_reference(
+    write_shop: WriteShop, metric: str, load_strictly: Callable[[str], object]
+) -> None:
+    with pytest.raises(CatalogError, match=r"in metrics\.shop\.mail"):
+        load_strictly(str(write_shop(metric)))
+
+
+@pytest.mark.parametrize(
+    "metric",
+    [
+        "instrument: counter, event: shop.requst",
+        "instrument: counter, event: shop.request, tags: [removed]",
+    ],
+)
+def test_mistake_within_the_catalog_is_an_error_at_run_time(
+    write_shop: WriteShop, metric: str
+) -> None:
+    with pytest.raises(CatalogError):
+        load(write_shop(metric))
+
+
+def test_imported_field_that_became_sensitive_disables_its_metric(write_shop: WriteShop) -> None:
+    path = write_shop(
+        "instrument: counter, event: shop.sent, tags: [recipient]",
+        "fields: {from: mailer.yaml}\nevents: {shop.sent: {brief: Sent, metadata: [recipient]}}",
+    )
+
+    assert list(load(path).metrics) == ["shop.requests"]
+
+
+def test_field_that_an_import_no_longer_declares_is_not_exported(
+    write_shop: WriteShop, caplog: pytest.LogCaptureFixture, collector
+) -> None:
+    path = write_shop(
+        "instrument: sum, event: shop.sent, measurement: weight",
+        "fields: {from: mailer.yaml}\n"
+        "events: {shop.sent: {brief: Sent, measurements: [weight], metadata: [server, sender]}}",
+    )
+
+    with exporting(collector, path) as app:
+        app.telemetry.execute("shop.sent", {"weight": 3}, {"server": "smtp", "sender": "Ada"})
+
+    assert collector.log("shop.sent").attributes == {"mailer.server": "smtp"}
+    [warning] = caplog.messages
+    assert "'sender'" in warning
+    assert "disabled: shop.mail" in warning
+    with pytest.raises(CatalogError, match="unknown field 'sender'"):
+        load_document(path)
+
+
+def test_stale_metric_of_an_imported_catalog_does_not_affect_the_importer(
+    write_shop: WriteShop, tmp_path: Path
+) -> None:
+    write_shop("instrument: counter, event: mailer.removed")
+    billing = tmp_path / "billing.yaml"
+    billing.write_text("{catalog: billing, version: 1.0.0, brief: B, fields: {from: shop.yaml}}")
+
+    assert load_document(billing).name == "billing"
+
+
+def test_export_survives_a_rename_and_a_removal(write_shop: WriteShop, collector) -> None:
+    path = write_shop(
+        "instrument: counter, event: mailer.bounced, tags: [host]",
+        "  shop.lost: {brief: Lost mail, instrument: counter, event: mailer.removed}",
+    )
+
+    with exporting(collector, path) as app, app.telemetry.span("shop.request"):
+        app.telemetry.execute("mailer.returned", {"size": 1}, {"server": "smtp"})
+
+    assert collector.span("shop.request")
+    [point] = collector.metric("shop.mail").points
+    assert (point.value, point.attributes) == (1, {"mailer.server": "smtp"})
