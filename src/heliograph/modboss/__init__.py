@@ -17,6 +17,7 @@ if TYPE_CHECKING:
         BadValueError,
         BatchTooLargeError,
         CodecError,
+        CodecInputError,
         DecodeError,
         DeviceError,
         DuplicateNamesError,
@@ -55,6 +56,7 @@ if TYPE_CHECKING:
         OtherValueError,
         ReplyTimeoutError,
         UnreachableError,
+        WriteMismatchError,
     )
     from heliograph.modboss.fields import (
         Field,
@@ -91,6 +93,7 @@ __all__ = [
     "BatchTooLargeError",
     "Client",
     "CodecError",
+    "CodecInputError",
     "CorruptReplyError",
     "DecodeError",
     "DesyncError",
@@ -149,6 +152,7 @@ __all__ = [
     "UnreachableError",
     "Update",
     "VerifyError",
+    "WriteMismatchError",
     "WrongCountError",
     "aread",
     "awrite",
@@ -173,11 +177,12 @@ _MODULES = {
     "errors": "BadValueError BatchTooLargeError CodecError DecodeError DeviceError Fault "
     "DuplicateNamesError EncodeError ImpossibleValueError MappingValueError ModbossError "
     "NotAValueError NotReadableError NotWritableError OptionError RefusedError SchemaError "
-    "UndecodedError UnknownNamesError WrongCountError",
+    "CodecInputError UndecodedError UnknownNamesError WrongCountError",
     "faults": "AcknowledgedError CorruptReplyError DesyncError DeviceBusyError DeviceFailureError "
     "ExceptionReplyError GatewayPathError GatewayTargetError IllegalDataAddressError "
     "IllegalDataValueError IllegalFunctionError LinkClosedError LinkError LinkLostError "
-    "MemoryParityError NegativeAcknowledgeError OtherValueError ReplyTimeoutError UnreachableError",
+    "MemoryParityError NegativeAcknowledgeError OtherValueError ReplyTimeoutError UnreachableError "
+    "WriteMismatchError",
     "fields": "Field coil discrete_input holding_register input_register",
     "link": "Link",
     "links.client_interface": "Client",

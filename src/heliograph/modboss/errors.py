@@ -19,7 +19,7 @@ ModbossError
  └── DeviceError (OSError)               a device or its link failed; `.reason`, `.written`
 
 Codecs raise `CodecError`, which reaches the caller as `EncodeError` or `DecodeError`, and
-`NotAValueError`, which reaches the caller as `BadValueError`.
+`CodecInputError`, which reaches the caller as `BadValueError`.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph._util.aliases import alias, resolve_aliases
 from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:
@@ -40,6 +41,7 @@ __all__ = [
     "BadValueError",
     "BatchTooLargeError",
     "CodecError",
+    "CodecInputError",
     "DecodeError",
     "DeviceError",
     "DuplicateNamesError",
@@ -159,8 +161,16 @@ class OptionError(ModbossError, ValueError):
 class _NamesError(ModbossError):
     _problem = ""
 
-    def __init__(self, names: Sequence[Any], schema: str, mend: str = "") -> None:
-        super().__init__(names, schema, mend)
+    @resolve_aliases
+    def __init__(
+        self,
+        names: Sequence[Any],
+        schema: str,
+        fix: str = "",
+        *,
+        mend: str = alias("fix"),  # noqa: ARG002 - an alias
+    ) -> None:
+        super().__init__(names, schema, fix)
         self.names: tuple[Any, ...] = tuple(names)
         self.schema = schema
 
@@ -304,12 +314,16 @@ class CodecError(Exception):
         return str(self.detail)
 
 
-class NotAValueError(TypeError):
+class CodecInputError(TypeError):
     """Raised by a codec whose input has the wrong type or is outside the encoding's domain.
 
     Unlike `CodecError`, this indicates a bug in the application or schema, so the operation emits
     `exception` events. The caller receives a `BadValueError` with the mapping's name and address.
     """
+
+
+NotAValueError = CodecInputError
+"""The former name of `CodecInputError`, retained for backward compatibility."""
 
 
 class MappingValueError(ModbossError):

@@ -45,6 +45,7 @@ with Extra("cluster", "heliograph.partisan"):
     )
     from heliograph.partisan.managers import (
         ClientServer,
+        CustomOverlay,
         FullMesh,
         HyParView,
         Manager,
@@ -78,6 +79,7 @@ __all__ = [
     "Channel",
     "ClientServer",
     "Connection",
+    "CustomOverlay",
     "DecodeError",
     "DetectionConfig",
     "EncodeError",

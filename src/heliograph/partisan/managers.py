@@ -7,6 +7,7 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, ClassVar, Literal
 
+from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
 from heliograph.partisan.addresses import check_node_name, parse_address, resolve
 from heliograph.partisan.protocol.overlay import hyparview, scamp, star
 from heliograph.partisan.protocol.overlay.scamp import ScampConfig
@@ -182,16 +183,23 @@ class Static(Manager):
         return star.Static(footing.spec, nodes, interval=int(self.interval * 1e9))
 
 
+@resolve_aliases
 @dataclass(frozen=True, slots=True)
-class Own(Manager):
+class CustomOverlay(Manager):
     """A custom overlay; see `heliograph.partisan.protocol.overlay.interface`.
 
     Attributes:
-        make: Creates the overlay from the node's `NodeSpec` and a random number generator.
+        factory: Creates the overlay from the node's `NodeSpec` and a random number generator.
     """
 
-    make: Callable[[NodeSpec, Random], Overlay]
+    factory: Callable[[NodeSpec, Random], Overlay] = REQUIRED
+
+    make: Callable[[NodeSpec, Random], Overlay] = alias("factory")
 
     def overlay(self, footing: Footing) -> Overlay:
-        """Create the overlay by calling `make`."""
-        return self.make(footing.spec, footing.random)
+        """Create the overlay by calling `factory`."""
+        return self.factory(footing.spec, footing.random)
+
+
+Own = CustomOverlay
+"""The former name of `CustomOverlay`, retained for backward compatibility."""

@@ -123,8 +123,8 @@ def _rows(found: Identification) -> list[tuple[str, str, str]]:
     if found.sunspec is not None:
         about = {**found.sunspec, "models": " ".join(found.sunspec["models"])}
         rows.append(("sunspec", _format_values(about)))
-    if found.says:
-        rows.append(("identification", _format_values(found.says)))
+    if found.device_identification:
+        rows.append(("identification", _format_values(found.device_identification)))
     for each in found.candidates:
         word = "likely" if each.likely else "possible"
         rows.append(
@@ -147,7 +147,7 @@ def _as_json(found: Identification) -> dict[str, Any]:
     return {
         "unit": found.unit,
         "sunspec": found.sunspec,
-        "says": found.says,
+        "says": found.device_identification,
         "candidates": [
             {"profile": each.profile.name, "likely": each.likely, "evidence": each.evidence}
             for each in found.candidates

@@ -67,7 +67,7 @@ def _show(output: Output, profile: Profile) -> None:
     needs = ", ".join(f"{name} {value}" for name, value in _connection(profile).items())
     rows = [
         ("profile", profile.name),
-        *[("also", each) for each in profile.also],
+        *[("alias", name) for name in profile.aliases],
         ("device", profile.device),
         ("tried on", profile.tried_on or _UNTRIED),
         ("connection", needs or "as usual"),
@@ -88,7 +88,7 @@ def _show(output: Output, profile: Profile) -> None:
 def _as_json(profile: Profile) -> dict[str, Any]:
     return {
         "name": profile.name,
-        "also": list(profile.also),
+        "also": list(profile.aliases),
         "device": profile.device,
         "kind": profile.kind,
         "tried_on": profile.tried_on,

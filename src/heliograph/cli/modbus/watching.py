@@ -87,7 +87,7 @@ class _WatchSession:
         from heliograph.modboss import Polling
 
         device = self._target.device(on_refusal="split")
-        polling = Polling(rest=0)
+        polling = Polling(max_backoff=0)
         names = self._target.names or "all"
         # No retries within a cycle: the next cycle is the retry, and every failure stays visible.
         group = polling.add(device, names, every=self._every, group="watch")

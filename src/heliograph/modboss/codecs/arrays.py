@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from heliograph.modboss.codecs.base import RegisterCodec
-from heliograph.modboss.errors import CodecError, NotAValueError, shown
+from heliograph.modboss.errors import CodecError, CodecInputError, shown
 
 if TYPE_CHECKING:
     from heliograph.modboss.codecs.base import Codec
@@ -45,7 +45,7 @@ class Array(RegisterCodec[list[_T]]):
 
     def to_bytes(self, value: Any, size: int, /) -> bytes:
         if not isinstance(value, list | tuple):
-            raise NotAValueError(f"an array is encoded from a list, not {shown(value)}")
+            raise CodecInputError(f"an array is encoded from a list, not {shown(value)}")
         length = size // self._size
         if len(value) != length:
             text = f"{len(value)} elements were given, but the registers hold {length}"

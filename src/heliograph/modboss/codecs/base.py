@@ -18,7 +18,7 @@ from typing import (
     get_args,
 )
 
-from heliograph.modboss.errors import NotAValueError, shown
+from heliograph.modboss.errors import CodecInputError, shown
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -69,7 +69,7 @@ class Codec(ABC, Generic[_T]):
 
         Raises:
             CodecError: The encoding cannot represent the value.
-            NotAValueError: The value has the wrong type.
+            CodecInputError: The value has the wrong type.
         """
 
     @abstractmethod
@@ -78,7 +78,7 @@ class Codec(ABC, Generic[_T]):
 
         Raises:
             CodecError: The registers or bits are not valid in this encoding.
-            NotAValueError: The input does not consist of registers or bits.
+            CodecInputError: The input does not consist of registers or bits.
         """
 
     def fitted(self, count: int) -> Codec[_T]:  # noqa: ARG002 - used by subclasses
@@ -125,7 +125,7 @@ class RegisterCodec(Codec[_T]):
         try:
             data = struct.pack(f">{len(registers)}H", *registers)
         except struct.error:
-            raise NotAValueError(f"{shown(value)} does not consist of 16-bit registers") from None
+            raise CodecInputError(f"{shown(value)} does not consist of 16-bit registers") from None
         return self.from_bytes(data)
 
     def fitted(self, count: int) -> Codec[_T]:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from heliograph.modboss.codecs.base import Codec
 from heliograph.modboss.codecs.enums_and_flags import Choice, IntegerBackedCodec
 from heliograph.modboss.codecs.numbers import integer
-from heliograph.modboss.errors import CodecError, NotAValueError, listed, shown
+from heliograph.modboss.errors import CodecError, CodecInputError, listed, shown
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -120,7 +120,7 @@ class Boolean(Codec[bool]):
             return 1
         if value is False:
             return 0
-        raise NotAValueError(f"a boolean is encoded from True or False, not {shown(value)}")
+        raise CodecInputError(f"a boolean is encoded from True or False, not {shown(value)}")
 
     def decode(self, value: Any, _metadata: Metadata, /) -> bool:
         if type(value) is int:
@@ -128,7 +128,7 @@ class Boolean(Codec[bool]):
                 return True
             if value == 0:
                 return False
-        raise NotAValueError(f"a boolean is decoded from 0 or 1, not {shown(value)}")
+        raise CodecInputError(f"a boolean is decoded from 0 or 1, not {shown(value)}")
 
     def compiled(self, count: int) -> Compiled:
         return ("H", {0: False, 1: True}.__getitem__) if count == 1 else (None, None)
@@ -146,7 +146,7 @@ class Bits(Codec[list[bool]]):
 
     def encode(self, value: Any, metadata: Any, /) -> list[int]:
         if not isinstance(value, list | tuple) or not all(type(bit) is bool for bit in value):
-            raise NotAValueError(f"bits are encoded from a list of booleans, not {shown(value)}")
+            raise CodecInputError(f"bits are encoded from a list of booleans, not {shown(value)}")
         per_address = 16 if metadata.object_type.endswith("register") else 1
         expected = per_address * metadata.address_count
         if len(value) != expected:
@@ -160,7 +160,7 @@ class Bits(Codec[list[bool]]):
     def decode(self, value: Any, metadata: Any, /) -> list[bool]:
         addresses = value if isinstance(value, list) else [value]
         if not all(isinstance(each, int) for each in addresses):
-            raise NotAValueError(f"bits are decoded from integers, not {shown(value)}")
+            raise CodecInputError(f"bits are decoded from integers, not {shown(value)}")
         per_address = 16 if metadata.object_type.endswith("register") else 1
         return [bool(each >> at & 1) for each in addresses for at in range(per_address)]
 
@@ -218,7 +218,7 @@ class BitField(IntegerBackedCodec[dict[str, int]]):
 
     def to_number(self, value: Any, /) -> int:
         if not isinstance(value, MappingOf):
-            raise NotAValueError(f"a bit field is encoded from a dict, not {shown(value)}")
+            raise CodecInputError(f"a bit field is encoded from a dict, not {shown(value)}")
         if value.keys() != self._parts.keys():
             text = f"{shown(dict(value))} must have exactly {listed([*self._parts])}"
             raise CodecError(text, "not_a_member", codec=self.name, value=value)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from heliograph.modboss.codecs.base import RegisterCodec
 from heliograph.modboss.codecs.numbers import integer
-from heliograph.modboss.errors import CodecError, NotAValueError, shown
+from heliograph.modboss.errors import CodecError, CodecInputError, shown
 
 if TYPE_CHECKING:
     from heliograph.modboss.codecs.base import Codec, Compiled, Endian
@@ -99,7 +99,7 @@ class Date(_Calendar[dt.date]):
 
     def to_bytes(self, value: Any, _size: int, /) -> bytes:
         if not isinstance(value, dt.date) or isinstance(value, dt.datetime):
-            raise NotAValueError(f"a date is encoded from a date, not {shown(value)}")
+            raise CodecInputError(f"a date is encoded from a date, not {shown(value)}")
         return self._pack_components(value)
 
     def from_bytes(self, data: bytes, /) -> dt.date:
@@ -136,7 +136,7 @@ class DateTime(_Calendar[dt.datetime]):
 
     def to_bytes(self, value: Any, _size: int, /) -> bytes:
         if not isinstance(value, dt.datetime):
-            raise NotAValueError(f"a datetime is encoded from a datetime, not {shown(value)}")
+            raise CodecInputError(f"a datetime is encoded from a datetime, not {shown(value)}")
         if value.tzinfo is not None:
             if self._zone is None:
                 text = (
@@ -183,7 +183,7 @@ class Timestamp(RegisterCodec[dt.datetime]):
 
     def to_bytes(self, value: Any, size: int, /) -> bytes:
         if not isinstance(value, dt.datetime):
-            raise NotAValueError(f"a timestamp is encoded from a datetime, not {shown(value)}")
+            raise CodecInputError(f"a timestamp is encoded from a datetime, not {shown(value)}")
         if value.tzinfo is None:
             text = (
                 f"{value} has no time zone; add one, as in {value.isoformat()}+01:00 or Z for UTC"

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
 
 from heliograph.modboss.codecs.base import RegisterCodec
 from heliograph.modboss.codecs.numbers import integer
-from heliograph.modboss.errors import CodecError, NotAValueError, listed, shown
+from heliograph.modboss.errors import CodecError, CodecInputError, listed, shown
 
 if TYPE_CHECKING:
     from heliograph.modboss.codecs.base import Codec, Compiled, Endian
@@ -315,7 +315,7 @@ class NamedFlags(_Named[frozenset[str]]):
 
     def to_number(self, value: Any, /) -> int:
         if isinstance(value, str) or not isinstance(value, Iterable):
-            raise NotAValueError(f"flags are encoded from a set of names, not {shown(value)}")
+            raise CodecInputError(f"flags are encoded from a set of names, not {shown(value)}")
         number = 0
         for name in value:
             bit = self._bits.get(name)

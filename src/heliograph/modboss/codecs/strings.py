@@ -9,7 +9,7 @@ from abc import abstractmethod
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
 
 from heliograph.modboss.codecs.base import Order, RegisterCodec
-from heliograph.modboss.errors import CodecError, NotAValueError, shown
+from heliograph.modboss.errors import CodecError, CodecInputError, shown
 
 if TYPE_CHECKING:
     from heliograph.modboss.codecs.base import Endian, Metadata
@@ -89,7 +89,7 @@ class _PaddedText(_Ordered[str]):
 
     def _encode_text(self, value: str) -> bytes:
         if not isinstance(value, str):
-            raise NotAValueError(f"text is encoded from a string, not {shown(value)}")
+            raise CodecInputError(f"text is encoded from a string, not {shown(value)}")
         if "\0" in value:
             raise CodecError(
                 f"{shown(value)} contains NUL, where the device would truncate it", "has_nul"
@@ -121,9 +121,9 @@ class Ascii(_PaddedText):
 
     def encode(self, value: Any, metadata: Metadata, /) -> list[int]:
         if not isinstance(value, str):
-            raise NotAValueError(f"text is encoded from a string, not {shown(value)}")
+            raise CodecInputError(f"text is encoded from a string, not {shown(value)}")
         if metadata.object_type != "holding_register":
-            raise NotAValueError(f"text fits holding registers only, not a {metadata.object_type}")
+            raise CodecInputError(f"text fits holding registers only, not a {metadata.object_type}")
         return super().encode(value, metadata)
 
     def encode_bytes(self, value: str, size: int, /) -> bytes:
@@ -139,7 +139,7 @@ class Ascii(_PaddedText):
     def decode(self, value: Any, _metadata: Metadata, /) -> str:
         registers = value if isinstance(value, list) else [value]
         if not all(type(register) is int for register in registers):
-            raise NotAValueError(f"text is decoded from registers, not {shown(value)}")
+            raise CodecInputError(f"text is decoded from registers, not {shown(value)}")
         data = b"".join([(register & 0xFFFF).to_bytes(2, "big") for register in registers])
         return self.from_bytes(data)
 
@@ -228,7 +228,7 @@ class Bytes(_Ordered[bytes]):
 
     def encode_bytes(self, value: bytes, size: int, /) -> bytes:
         if not isinstance(value, bytes | bytearray | memoryview):
-            raise NotAValueError(f"bytes are encoded from bytes, not {shown(value)}")
+            raise CodecInputError(f"bytes are encoded from bytes, not {shown(value)}")
         data = bytes(value)
         if len(data) != size:
             text = f"got {len(data)} bytes, but the registers hold {size}"
@@ -300,7 +300,7 @@ class Eui48(_Ordered[str | None]):
 
 def _parse_mac(value: object) -> bytes:
     if not isinstance(value, str):
-        raise NotAValueError(f"a MAC address is encoded from a string, not {shown(value)}")
+        raise CodecInputError(f"a MAC address is encoded from a string, not {shown(value)}")
     if not _MAC.fullmatch(value):
         text = f"{shown(value)} is not six pairs of hexadecimal digits with colons between them"
         raise CodecError(text, "not_an_address")
@@ -317,7 +317,7 @@ def _parse_address(kind: type[_A], value: object) -> _A:
     if isinstance(value, kind):
         return value
     if not isinstance(value, str):
-        raise NotAValueError(f"an IP address is encoded from one, or a string, not {shown(value)}")
+        raise CodecInputError(f"an IP address is encoded from one, or a string, not {shown(value)}")
     try:
         return kind(value)
     except ValueError as error:

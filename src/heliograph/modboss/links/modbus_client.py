@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from heliograph.modboss.faults import (
     DesyncError,
     GatewayTargetError,
-    OtherValueError,
+    WriteMismatchError,
     exception_reply,
 )
 from heliograph.modboss.links import function_codes as fc
@@ -184,7 +184,7 @@ class ModbusClient(Exchange):
             if at != address:
                 raise DesyncError(f"{text}{confirmed} at address {at}")
             if isinstance(written, int) and isinstance(confirmed, int):
-                raise OtherValueError(f"{text}{confirmed}", written, confirmed)
+                raise WriteMismatchError(f"{text}{confirmed}", written, confirmed)
             raise DesyncError(f"{text}{confirmed}")
 
 

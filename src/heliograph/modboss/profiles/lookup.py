@@ -9,6 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph._util.aliases import alias
 from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:
@@ -30,6 +31,8 @@ class Profile:
     name: str
     path: Path
 
+    also: tuple[str, ...] = alias("aliases")
+
     @property
     def schema(self) -> type[Schema]:
         """The schema that the file describes."""
@@ -46,9 +49,10 @@ class Profile:
         return str(self._about_entry("kind", ""))
 
     @property
-    def also(self) -> tuple[str, ...]:
-        """Aliases for the profile."""
-        return tuple(self._about_entry("also", ()))
+    def aliases(self) -> tuple[str, ...]:
+        """Other names of the profile, for devices that have the same register map."""
+        # `also` is the former name of the key.
+        return tuple(self._about_entry("aliases", self._about_entry("also", ())))
 
     @property
     def sources(self) -> tuple[str, ...]:
@@ -90,12 +94,12 @@ def profiles(word: str = "") -> list[Profile]:
     if not word:
         return found
     word = word.lower()
-    exact = [each for each in found if word in {each.name, *each.also}]
+    exact = [each for each in found if word in {each.name, *each.aliases}]
     return exact or [
         each
         for each in found
         if word == each.kind
-        or any(word in text.lower() for text in (each.name, each.device, *each.also))
+        or any(word in text.lower() for text in (each.name, each.device, *each.aliases))
     ]
 
 
@@ -108,7 +112,7 @@ def profile(name: str) -> Profile:
     if name in _list_profile_names():
         return Profile(name, _PROFILES_DIR / f"{name}.yaml")
     for each in profiles():  # it may be an alias
-        if name in each.also:
+        if name in each.aliases:
             return each
     fix = did_you_mean(name, _list_profile_names(), "`heliograph modbus profiles` lists them")
     raise LookupError(f"there is no profile {name!r}; {fix}")
@@ -173,7 +177,7 @@ def format_reference() -> str:
     found = profiles()
     page = _PAGE_HEADER
     for each in found:
-        names = ", ".join(f"`{name}`" for name in (each.name, *each.also))
+        names = ", ".join(f"`{name}`" for name in (each.name, *each.aliases))
         tested_on = each.tried_on or "not tested on a device"
         page += f"| {names} | {each.device} | {tested_on} | {len(each.schema.mappings)} |\n"
     page += _CAVEATS_HEADER

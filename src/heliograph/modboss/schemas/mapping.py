@@ -14,9 +14,9 @@ from heliograph.modboss.codecs.base import Codec, Metadata
 from heliograph.modboss.errors import (
     BadValueError,
     CodecError,
+    CodecInputError,
     DecodeError,
     EncodeError,
-    NotAValueError,
     shown,
 )
 from heliograph.modboss.schemas.impossible_values import NOTHING
@@ -130,7 +130,7 @@ class Mapping:
                 encoded = encoder(value)
         except CodecError as error:
             raise EncodeError(*self._error_args(value), *self._extract_detail(error)) from None
-        except NotAValueError as error:
+        except CodecInputError as error:
             raise BadValueError(*self._error_args(value), str(error)) from None
         if encoded is None:
             encoded = []
@@ -191,7 +191,7 @@ class Mapping:
             return decoder(raw_value)
         except CodecError as error:
             raise DecodeError(*self._error_args(raw_value), *self._extract_detail(error)) from None
-        except NotAValueError as error:
+        except CodecInputError as error:
             raise BadValueError(*self._error_args(raw_value), str(error)) from None
 
     def _metadata(self, context: MappingOf[str, Any]) -> Metadata:

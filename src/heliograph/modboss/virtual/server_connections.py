@@ -248,7 +248,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
             return pdu if pdu[0] == _DIAGNOSTICS else exception_response(
                 pdu, _ILLEGAL_FUNCTION
             ), faults
-        if any(isinstance(each, Silence) and each.deaf for each in faults):
+        if any(isinstance(each, Silence) and each.skip_execution for each in faults):
             return b"", faults
         lengths = [each.count for each in faults if isinstance(each, WrongCount)]
         return _execute(pdu, parsed, device, lengths), faults

@@ -6,12 +6,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from heliograph._util.aliases import alias, resolve_aliases
 from heliograph._util.backoff import exponential_backoff
 
 if TYPE_CHECKING:
     from random import Random
 
 
+@resolve_aliases
 @dataclass(frozen=True, slots=True)
 class DiscoveryConfig:
     """Polling schedule and limits for discovery. Times are in seconds.
@@ -29,13 +31,16 @@ class DiscoveryConfig:
     """Maximum fraction, from 0 to 1, by which delays are randomly shortened to spread out polls."""
     timeout: float = 5.0
     """Timeout for each poll, each query for a node's name, and each join; Partisan's `timeout`."""
-    found: int = 1_024
+    max_addresses: int = 1_024
     """Maximum number of addresses used per poll. A larger result is sampled at random."""
-    at_once: int = 8
+    concurrency: int = 8
     """Maximum number of nodes queried for their names concurrently. Joins are sequential."""
 
+    found: int = alias("max_addresses")
+    at_once: int = alias("concurrency")
+
     def __post_init__(self) -> None:
-        for name in ("interval", "backoff", "timeout", "found", "at_once"):
+        for name in ("interval", "backoff", "timeout", "max_addresses", "concurrency"):
             value = getattr(self, name)
             if not value > 0:
                 raise ValueError(f"DiscoveryConfig.{name} is {value}; it must be positive")

@@ -118,7 +118,7 @@ def _make_core(setup: Setup, addresses: list[ListenAddr], state: Term, loop: Loo
             system_offset=offset,
             now=loop.now(),
         )
-    if setup.as_original:
+    if setup.emulate_erlang:
         # Use an actor ID in Erlang's format, so that peers treat this node as an Erlang node.
         core.identity = replace(core.identity, actor=setup.random.randbytes(20))
     core.delivery.name_of = itemgetter(0)

@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from heliograph.partisan.protocol import MEMBERSHIP, inputs
-from heliograph.partisan.simulator.network import MILLISECOND, SECOND, Network, Weather
+from heliograph.partisan.simulator.network import MILLISECOND, SECOND, Network, NetworkConditions
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
 from heliograph.partisan.wire.messages import UNDEFINED
 
@@ -168,7 +168,7 @@ class _Schedule:
 
     def _randomize_network(self) -> None:
         failure_rate = self.rng.choice([0.0, 0.0, 0.01, 0.05, 0.2])
-        self.network.weather = Weather(
+        self.network.conditions = NetworkConditions(
             latency=(MILLISECOND // 5, self.rng.choice([1, 20, 300]) * MILLISECOND),
             loss=failure_rate * self.rng.random(),
             reordering=failure_rate * self.rng.random(),
@@ -219,7 +219,7 @@ class _Schedule:
 
     def _repair(self) -> None:
         self.network.heal()
-        self.network.weather = Weather()
+        self.network.conditions = NetworkConditions()
         for name in sorted(self.nodes):
             if self.nodes[name].core is None:
                 self._start(name)

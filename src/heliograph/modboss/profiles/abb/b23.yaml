@@ -2,7 +2,7 @@
 about:
   device: "ABB B21, B23 and B24"
   kind: meter
-  also: [abb/b21, abb/b24]
+  aliases: [abb/b21, abb/b24]
   sources:
     - https://github.com/volkszaehler/mbmd
     - https://github.com/victronenergy/dbus-modbus-client

@@ -2,7 +2,7 @@
 about:
   device: "Carlo Gavazzi EM340, and EM24 Ethernet"
   kind: meter
-  also: [carlo-gavazzi/em24-ethernet]
+  aliases: [carlo-gavazzi/em24-ethernet]
   sources:
     - https://github.com/volkszaehler/mbmd
     - https://github.com/OpenEMS/openems

@@ -2,7 +2,7 @@
 about:
   device: "Deye and Sunsynk three-phase hybrids, low-voltage battery"
   kind: inverter
-  also: [sunsynk/hybrid-3p-lv]
+  aliases: [sunsynk/hybrid-3p-lv]
   sources:
     - https://github.com/kellerza/sunsynk
     - https://github.com/StephanJoubert/home_assistant_solarman

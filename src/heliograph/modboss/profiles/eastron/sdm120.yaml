@@ -2,7 +2,7 @@
 about:
   device: Eastron SDM120 and SDM230
   kind: meter
-  also: [eastron/sdm230]
+  aliases: [eastron/sdm230]
   sources:
     - https://github.com/volkszaehler/mbmd
     - https://github.com/nmakel/sdm_modbus
