@@ -56,7 +56,7 @@ def create_instrumentor() -> object:
 
 
 def create_pymodbus_instrumentor() -> object:
-    """Return the instrumentor for pymodbus, which `otel.configure(everything=True)` also loads."""
+    """Return the instrumentor for pymodbus, which auto-instrumentation also loads."""
     if not (_is_requested() or "heliograph.otel" in sys.modules):
         return _NoOpInstrumentor()
     from heliograph.modboss.pymodbus_requests import PymodbusInstrumentor

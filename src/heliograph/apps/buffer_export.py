@@ -17,7 +17,7 @@ from heliograph.catalog import Catalog
 from heliograph.otel import configure
 from heliograph.otel.delivery.protobuf import REQUESTS
 from heliograph.otel.settings.configuration import Options, resolve_settings
-from heliograph.store import Keep
+from heliograph.store import DiskBuffer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -54,7 +54,9 @@ def export_buffer(
         headers=headers or None,
         catalogs=Catalog([]),
         telemetry=Telemetry(),
-        keep=Keep(directory, size=2**60, age=1e12, journal=journal),  # never evict anything
+        disk_buffer=DiskBuffer(
+            directory, size=2**60, age=1e12, journal=journal
+        ),  # never evict anything
         exit_timeout=0.0,
     )
     if bridge.store is None:
@@ -63,7 +65,7 @@ def export_buffer(
         bridge.store.inherit()
         result = bridge.flush(_PROGRESS_INTERVAL_S)
         while not result:
-            unreachable = any(each.away for each in bridge.health().signals.values())
+            unreachable = any(each.unavailable for each in bridge.health().signals.values())
             if not (_wait_for_recovery(bridge) if unreachable else result.status == "timed out"):
                 break
             waiting(sum(result.queued.values()))
@@ -80,7 +82,7 @@ def _wait_for_recovery(bridge: Bridge) -> bool:
     exported, retry_after_s, progress_at = 0, 0.0, time.monotonic()
     while True:
         signals = bridge.health().signals.values()
-        if not any(each.away for each in signals):
+        if not any(each.unavailable for each in signals):
             return True
         before, exported = exported, sum(each.exported for each in signals)
         retry_after_s = max(retry_after_s, *(each.retry_after for each in signals))

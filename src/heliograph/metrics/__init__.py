@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from heliograph.catalog.metric_defaults import DEFAULT_BUCKETS
 from heliograph.metrics.aggregate import Aggregate
-from heliograph.metrics.definitions import Definition, DefinitionError, Scope, Tag, Test
+from heliograph.metrics.definitions import Condition, Definition, DefinitionError, Scope, Tag, Test
 from heliograph.metrics.from_catalog import from_catalog
 from heliograph.metrics.kinds import (
     counter,
@@ -38,6 +38,7 @@ from heliograph.metrics.points import (
 __all__ = [
     "DEFAULT_BUCKETS",
     "Aggregate",
+    "Condition",
     "Definition",
     "DefinitionError",
     "Exemplar",

@@ -14,7 +14,7 @@ from heliograph._util.files.problems import shorten
 from heliograph.catalog.metric_defaults import default_buckets
 from heliograph.catalog.model import ERROR_TYPE
 from heliograph.catalog.units import conversion, intended_ucum_code, same_family
-from heliograph.metrics.definitions import Definition, DefinitionError, Tag, Test
+from heliograph.metrics.definitions import Condition, Definition, DefinitionError, Tag
 from heliograph.telemetry import EventNameError
 
 if TYPE_CHECKING:
@@ -193,7 +193,7 @@ class DefinitionBuilder:
             self.fail(
                 f"{argument} is {_short_repr(given)}", "use {key: value or [values]} or a function"
             )
-        tests = []
+        conditions = []
         for key, expected in given.items():
             values = tuple(expected) if isinstance(expected, list | tuple | set) else (expected,)
             if self.text(key, f"key of {argument}") == ERROR_TYPE:
@@ -208,8 +208,8 @@ class DefinitionBuilder:
                     self.fail(
                         f"{argument} compares {key!r} with {_short_repr(value)}", "compare scalars"
                     )
-            tests.append(Test(key, values))
-        return {"keep": tuple(tests), "inverted": keep is None}
+            conditions.append(Condition(key, values))
+        return {"keep": tuple(conditions), "inverted": keep is None}
 
     def _validate_items(self, given: Iterable[Any], argument: str) -> tuple[Any, ...]:
         try:

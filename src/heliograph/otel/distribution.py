@@ -24,14 +24,14 @@ _LAUNCHER_LOGGER: Final = "opentelemetry.instrumentation.auto_instrumentation._l
 
 
 class HeliographDistribution(BaseDistro):  # type: ignore[misc] # its module has no types
-    """Calls `configure(everything=True)`, which reads its settings from environment variables."""
+    """Calls `configure(auto_instrument=True)`, which reads its settings from the environment."""
 
     def _configure(self, **_: Any) -> None:
         # Otherwise, another distro's configurator would set up a second export pipeline. The filter
         # hides the warning that the launcher logs for each configurator it skips.
         os.environ.setdefault(_CONFIGURATOR_ENV_VAR, "heliograph")
         logging.getLogger(_LAUNCHER_LOGGER).addFilter(_is_unrelated_to_configurators)
-        configure(everything=True).launched = True
+        configure(auto_instrument=True).launched = True
 
     def load_instrumentor(self, entry_point: EntryPoint, **_: Any) -> None:
         """Do nothing, because `configure` has already enabled all instrumentations."""

@@ -62,9 +62,9 @@ class Claim:
             other.number, (*self.directories, *other.directories), (*self._locks, *other._locks)
         )
 
-    def without(self, folder: Path) -> Claim:
+    def without(self, directory: Path) -> Claim:
         """Return this claim without a directory that has been deleted."""
-        others = [each for each in self.directories if each != folder]
+        others = [each for each in self.directories if each != directory]
         return Claim(self.number, others, self._locks)
 
     def end(self) -> None:

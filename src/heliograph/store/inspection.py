@@ -78,7 +78,7 @@ def inspect_buffer(
 ) -> list[Contents]:
     """Summarize the pending data in a disk buffer, for each process that has used it.
 
-    `directory` and `journal` correspond to `Keep.folder` and `Keep.journal`.
+    `directory` and `journal` correspond to `DiskBuffer.directory` and `DiskBuffer.journal`.
     """
     shared = _root_directories(directory, journal)
     os.listdir(shared[0])  # noqa: PTH208 - only to raise if the directory is unreadable
@@ -117,7 +117,7 @@ def inspect_buffer(
 
 
 def requests(
-    folder: str | os.PathLike[str],
+    directory: str | os.PathLike[str],
     signal: Signal,
     journal: str | os.PathLike[str] | None = None,
     *,
@@ -125,10 +125,10 @@ def requests(
 ) -> Iterator[bytes]:
     """Yield a signal's pending requests in order and uncompressed, skipping corrupt ones.
 
-    If `refused` is true, yield the requests that the collector rejected instead. `folder` and
-    `journal` have the same meaning as in `Keep`.
+    If `refused` is true, yield the requests that the collector rejected instead. `directory` and
+    `journal` have the same meaning as in `DiskBuffer`.
     """
-    shared = _root_directories(folder, journal)
+    shared = _root_directories(directory, journal)
     for number in subdirectory_numbers(shared):
         for path in _list_files(shared, number, REJECTED_SUFFIX if refused else SUFFIX):
             if parse_name(path)[0] != signal:

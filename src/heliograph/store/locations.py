@@ -26,7 +26,7 @@ from heliograph.store.settings import SIGNALS
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from heliograph.store.settings import Keep, Signal
+    from heliograph.store.settings import DiskBuffer, Signal
 
 MAX_IN_MEMORY_BYTES: Final = 16 * 1024 * 1024
 """Maximum size of the data that is held in memory while the disk is failing."""
@@ -52,26 +52,26 @@ class StoreLocations:
     container has no such directory, so there they are staged in page cache files on the disk.
     """
 
-    def __init__(self, keep: Keep) -> None:
-        self.folder: Path = Path(os.path.realpath(keep.folder))
-        memory = staging_directory(self.folder, keep.journal)
+    def __init__(self, settings: DiskBuffer) -> None:
+        self.directory: Path = Path(os.path.realpath(settings.directory))
+        memory = staging_directory(self.directory, settings.journal)
         # An earlier process may have chosen another directory because its environment differed.
-        others = [each for each in existing_staging_directories(self.folder) if each != memory]
-        self.shared: tuple[Path, ...] = (self.folder, memory, *others)
+        others = [each for each in existing_staging_directories(self.directory) if each != memory]
+        self.shared: tuple[Path, ...] = (self.directory, memory, *others)
         self.claim: Claim = Claim(0, (), ())
         self.problem: str | None = None  # why the disk is currently failing
         self.retry_at: float = 0.0  # when to retry the disk, on the monotonic clock
-        self._segment_size = max(65536, min(MAX_SEGMENT_BYTES, keep.size // 16))
+        self._segment_size = max(65536, min(MAX_SEGMENT_BYTES, settings.size // 16))
         # Empty page cache files that are available for reuse.
         self._unused: dict[Signal, list[PageCacheFile]] = {signal: [] for signal in SIGNALS}
         self.open()
-        if keep.journal is None and memory.parent != self.folder:
+        if settings.journal is None and memory.parent != self.directory:
             self._create_symlink(memory)
         self.check()
 
     def _create_symlink(self, memory: Path) -> None:
         """Create a symlink through which tools such as `heliograph buffer` find `memory`."""
-        link = self.folder / MEMORY_LINK_NAME
+        link = self.directory / MEMORY_LINK_NAME
         with suppress(OSError):
             link.unlink(missing_ok=True)
             link.symlink_to(memory)
@@ -95,12 +95,14 @@ class StoreLocations:
     @property
     def disk(self) -> Path | None:
         """The directory on disk, or None if it is unavailable."""
-        return next((each for each in self.claim.directories if each.parent == self.folder), None)
+        return next(
+            (each for each in self.claim.directories if each.parent == self.directory), None
+        )
 
     @property
     def memory(self) -> Path | None:
         """The directory for the journal and staged requests, preferably in memory."""
-        found = [each for each in self.claim.directories if each.parent != self.folder]
+        found = [each for each in self.claim.directories if each.parent != self.directory]
         return found[0] if found else self.disk
 
     def is_staging(self) -> bool:
@@ -114,7 +116,9 @@ class StoreLocations:
         except OSError:  # one of them has been deleted
             return False
         return (
-            devices[0] is not None and devices[0] == devices[1] and overwrites_in_place(self.folder)
+            devices[0] is not None
+            and devices[0] == devices[1]
+            and overwrites_in_place(self.directory)
         )
 
     def is_in_memory(self, segment: Segment) -> bool:
@@ -129,7 +133,7 @@ class StoreLocations:
         """Create a segment on disk, or raise `OSError` if the disk is full or failing."""
         directory = self.disk
         if directory is None or not self.is_disk_usable():
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self.folder))
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self.directory))
         check_free_space(directory)
         return self._create_segment(directory, signal, number)
 
@@ -186,8 +190,8 @@ class StoreLocations:
         for each in self.shared[1:]:
             with suppress(OSError):
                 each.rmdir()
-                if (self.folder / MEMORY_LINK_NAME).readlink() == each:
-                    (self.folder / MEMORY_LINK_NAME).unlink()
+                if (self.directory / MEMORY_LINK_NAME).readlink() == each:
+                    (self.directory / MEMORY_LINK_NAME).unlink()
 
     def _delete_unused(self) -> None:
         for unused in self._unused.values():
@@ -201,18 +205,18 @@ class StoreLocations:
             _log.error(
                 "Cannot buffer data in %s: %s. Until that is fixed, "
                 "up to %d MiB are held in memory.",
-                self.folder,
+                self.directory,
                 reason,
                 MAX_IN_MEMORY_BYTES >> 20,
             )
-        self.problem = f"cannot buffer data in {self.folder}: {reason}"
+        self.problem = f"cannot buffer data in {self.directory}: {reason}"
         if time.monotonic() >= self.retry_at:
             self.retry_at = time.monotonic() + _DISK_RETRY_DELAY_S
 
     def recovered(self) -> None:
         """Record that the disk is writable."""
         if self.problem is not None:
-            _log.warning("%s is writable again", self.folder)
+            _log.warning("%s is writable again", self.directory)
             self.problem = None
 
     def check(self) -> bool:

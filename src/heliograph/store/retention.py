@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from heliograph.store.segment import SegmentEntry
-    from heliograph.store.settings import Keep, Signal
+    from heliograph.store.settings import DiskBuffer, Signal
 
 _log: Final = logging.getLogger("heliograph.store")
 # Data is evicted in this order when the buffer is full.
@@ -48,11 +48,13 @@ class Retention:
     dropped items by reason.
     """
 
-    def __init__(self, keep: Keep) -> None:
-        self._keep = keep
-        self.places: StoreLocations = StoreLocations(keep)
+    def __init__(self, settings: DiskBuffer) -> None:
+        self._settings = settings
+        self.places: StoreLocations = StoreLocations(settings)
         self.queues: dict[Signal, SignalQueue] = {
-            signal: SignalQueue(in_order=keep.order == "time", again=keep.again)
+            signal: SignalQueue(
+                in_order=settings.order == "time", resend_window_s=settings.resend_window
+            )
             for signal in SIGNALS
         }
         self.dropped: dict[Signal, Counter[str]] = {signal: Counter() for signal in SIGNALS}
@@ -199,7 +201,7 @@ class Retention:
             storage = segment.storage
             if isinstance(storage, DiskFile) and is_gone(storage.path):
                 segment.full = True
-                storage.path = self.places.folder / "removed" / storage.path.name
+                storage.path = self.places.directory / "removed" / storage.path.name
                 try:
                     storage.size()
                 except OSError:  # it was not open
@@ -212,7 +214,7 @@ class Retention:
         evictable = _EVICTION_ORDER[: _EVICTION_ORDER.index(signal) + 1]
         for queue in self.queues.values():
             queue.clear()
-        while sum(each.size for _, each in self.segments()) + size > self._keep.size:
+        while sum(each.size for _, each in self.segments()) + size > self._settings.size:
             oldest = next((each for each in self.segments(evictable) if each[1].waiting), None)
             if oldest is None:
                 return False
@@ -252,7 +254,7 @@ class Retention:
                 self._next_number = max(self._next_number, number + 3)
                 self._lowest_number = min(self._lowest_number, number)
                 self._load_segment(signal, path, number)
-        if self._keep.again:
+        if self._settings.resend_window:
             for queue in self.queues.values():
                 queue.repeat_after_crash()
 

@@ -8,20 +8,23 @@ import os
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias, get_args
 
+from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
+
 Signal: TypeAlias = Literal["traces", "metrics", "logs"]
 Order: TypeAlias = Literal["live", "time"]
 
 SIGNALS: Final[tuple[Signal, ...]] = get_args(Signal)
 
 
+@resolve_aliases
 @dataclass(frozen=True, slots=True)
-class Keep:
+class DiskBuffer:
     """Settings for the disk buffer, which holds telemetry until it has been delivered.
 
-        otel.configure(keep=Keep("/var/lib/shop", size=500_000_000))
+        otel.configure(disk_buffer=DiskBuffer("/var/lib/shop", size=500_000_000))
 
     Attributes:
-        folder: The buffer's directory. Several processes can share it. Each uses its own
+        directory: The buffer's directory. Several processes can share it. Each uses its own
             subdirectory, and takes over the data of processes that have exited.
         size: Maximum size per process in bytes (often called `max_size`), at least 1 MiB. Beyond
             it, the oldest data is evicted: spans first, then log records, then metrics.
@@ -34,29 +37,33 @@ class Keep:
             the backlog gets half of the time.
         order: `"live"` sends new data before the backlog. `"time"` sends the oldest data first, for
             databases that reject out-of-order writes.
-        again: How many seconds of delivered data are resent after a connection failure. A collector
-            acknowledges data that is only in its memory, and loses it if it is killed. 30 is enough
-            for most collectors. The database then receives some points twice.
+        resend_window: How many seconds of delivered data are resent after a connection failure. A
+            collector acknowledges data that is only in its memory, and loses it if it is killed. 30
+            is enough for most collectors. The database then receives some points twice.
         journal: Directory for data that has not been written to disk yet, ideally on an in-memory
             file system. Defaults to one that outlives the process: a systemd service's
             `RuntimeDirectory` (which needs `RuntimeDirectoryPreserve=yes`) or `/dev/shm`. Where
-            those are deleted with the process, as in a container, the journal is inside `folder`.
+            those are deleted with the process, as in a container, the journal is inside
+            `directory`.
     """
 
-    folder: str | os.PathLike[str]
+    directory: str | os.PathLike[str] = REQUIRED
     size: int = 2 * 1024**3
     age: float = 30 * 86400.0
     sync: float = 1.0
     batch: float = 1.0
     rate: float | None = None
     order: Order = "live"
-    again: float = 0.0
+    resend_window: float = 0.0
     journal: str | os.PathLike[str] | None = None
 
+    folder: str | os.PathLike[str] = alias("directory")
+    again: float = alias("resend_window")
+
     def __post_init__(self) -> None:
-        if not os.fspath(self.folder):
-            raise ValueError("`folder` is empty; specify a directory")
-        minimums = {"size": 1024**2, "age": 1.0, "sync": 0.0, "batch": 0.01, "again": 0.0}
+        if not os.fspath(self.directory):
+            raise ValueError("`directory` is empty; specify a directory")
+        minimums = {"size": 1024**2, "age": 1.0, "sync": 0.0, "batch": 0.01, "resend_window": 0.0}
         if self.rate is not None:
             minimums["rate"] = 1.0
         for name, minimum in minimums.items():
@@ -67,3 +74,7 @@ class Keep:
                 raise ValueError(f"`{name}` is {value!r}; pass a number of at least {minimum:g}")
         if self.order not in {"live", "time"}:
             raise ValueError(f"`order` is {self.order!r}; choose live or time")
+
+
+Keep = DiskBuffer
+"""The former name of `DiskBuffer`, retained for backward compatibility."""

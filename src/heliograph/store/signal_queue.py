@@ -27,12 +27,12 @@ class SignalQueue:
     """The pending requests in one signal's segments.
 
     This class is not thread-safe, and relies on the store's lock. If `in_order` is true, the oldest
-    request is always sent next. Delivered requests are retained for `again` seconds for resending.
+    request is always sent next. Delivered requests are retained for `resend_window_s` seconds.
     """
 
-    def __init__(self, *, in_order: bool, again: float) -> None:
+    def __init__(self, *, in_order: bool, resend_window_s: float) -> None:
         self._in_order = in_order
-        self._resend_window_s = again
+        self._resend_window_s = resend_window_s
         self.segments: list[Segment] = []  # oldest first; only the last one may be appended to
         self.delivered: int = 0
         self.repeated: int = 0  # items that were requeued after they had been delivered

@@ -6,6 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Self
 
+from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
 from heliograph._util.hosts import is_host, is_loopback
 from heliograph.apps.collect.bodies import MAX_BODY
 from heliograph.apps.collect.http_server import Origins, OtlpHttpServer
@@ -82,20 +83,22 @@ class Receiver:
     grpc: Address | None
     intake: Intake
 
-    def __init__(
+    @resolve_aliases
+    def __init__(  # noqa: D417 - aliases are undocumented
         self,
-        hand_on: Callable[[Batch], None],
+        on_batch: Callable[[Batch], None] = REQUIRED,
         *,
         http: Address | None = Address("127.0.0.1", 0),
         grpc: Address | None = None,
         limit: int = MAX_BODY,
         origins: Iterable[str] = (),
         waits: bool = True,
+        hand_on: Callable[[Batch], None] = alias("on_batch"),  # noqa: ARG002 - an alias
     ) -> None:
         """Start listening.
 
         Args:
-            hand_on: Called with each batch, possibly from several threads at once. If it raises
+            on_batch: Called with each batch, possibly from several threads at once. If it raises
                 `BusyError`, the sender is told to retry.
             http: The HTTP listen address. If gRPC is enabled on the same host, this port accepts
                 gRPC too.
@@ -103,7 +106,7 @@ class Receiver:
             limit: Maximum size of a decompressed request, in bytes.
             origins: Allowed CORS origins, such as `https://shop.example`, or `*` for all.
                 Localhost is always allowed.
-            waits: Whether `hand_on` may block, for example on a lock or on disk I/O. If not, small
+            waits: Whether `on_batch` may block, for example on a lock or on disk I/O. If not, small
                 requests are processed without a thread, which uses about 25% less CPU time.
 
         Raises:
@@ -112,7 +115,7 @@ class Receiver:
             ImportError: `grpc` is set, but grpcio is not installed.
         """
         allowed = Origins(origins)
-        self.intake = Intake(hand_on, limit)
+        self.intake = Intake(on_batch, limit)
         self.http = self.grpc = None
         self._http: OtlpHttpServer | None = None
         self._grpc: OtlpGrpcServer | None = None

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Adapters that write export requests to the disk buffer (`keep=`) and read them back."""
+"""Adapters that write export requests to the disk buffer and read them back."""
 
 from __future__ import annotations
 

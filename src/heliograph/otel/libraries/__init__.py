@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Auto-instrumentation (`configure(everything=True)`): export other libraries' telemetry."""
+"""Auto-instrumentation (`configure(auto_instrument=True)`): export other libraries' telemetry."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Periodic upkeep of a worker process with multiprocess metrics (`workers=`)."""
+"""Periodic upkeep of a worker process with multiprocess metrics (`multiprocess_dir=`)."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ function chart(minutes, now) {
   );
 }
 
-const SETUP_HINT = 'call `otel.configure("none", everything=True)` before you create the application.';
+const SETUP_HINT = 'call `otel.configure("none", auto_instrument=True)` before you create the application.';
 // The first checklist item on an empty page, by the source of its spans.
 const SOURCE_MESSAGES = {
   libraries: "✓ heliograph records the spans of libraries that have an instrumentation.",
