@@ -7,8 +7,8 @@ processes for each round, and the order alternates between rounds. Each ratio is
 rounds. Throughput is reported as time per message, so lower is better in every row.
 
 The rows for bursts, acknowledgments and bulk transfers compare heliograph with itself. In "Erlang
-mode" (`as_original=True`), each message is acknowledged individually. The bulk rows time 64 B round
-trips while other tasks send 512 KiB messages. The idle row is a single measurement.
+mode" (`emulate_erlang=True`), each message is acknowledged individually. The bulk rows time 64 B
+round trips while other tasks send 512 KiB messages. The idle row is a single measurement.
 
 Request-reply is compared with pyzmq and NATS; see `requests` for the method.
 """

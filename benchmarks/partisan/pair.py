@@ -52,7 +52,7 @@ def node(name: str, options: argparse.Namespace) -> Node:
         name,
         channels=IDLE_CHANNELS if idle else CHANNELS,
         limits=Limits(inbox=10_000),
-        as_original=options.original,
+        emulate_erlang=options.original,
     )
 
 

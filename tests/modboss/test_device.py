@@ -45,7 +45,7 @@ from tests.support.threads import run_concurrently
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
-NOW = RetryPolicy(attempts=3, first_pause=0, retry_on=is_transient)
+NOW = RetryPolicy(attempts=3, initial_delay=0, retry_on=is_transient)
 
 
 class Thermostat(Schema):

@@ -534,7 +534,7 @@ def failing(times: int, reason: str = "busy") -> Callable[..., Any]:
 
 def test_a_policy_pauses_between_attempts() -> None:
     pauses: list[float] = []
-    policy = RetryPolicy(attempts=4, first_pause=1, jitter=0, sleep=pauses.append)
+    policy = RetryPolicy(attempts=4, initial_delay=1, jitter=0, sleep=pauses.append)
 
     with capture() as captured:
         assert read(Boiler, "power", failing(3), retry=policy) == 0
@@ -548,7 +548,7 @@ def test_a_policy_pauses_between_attempts() -> None:
 
 
 def test_a_policy_says_after_which_errors() -> None:
-    policy = RetryPolicy(first_pause=0, retry_on=lambda error: error.reason == "busy")
+    policy = RetryPolicy(initial_delay=0, retry_on=lambda error: error.reason == "busy")
 
     assert read(Boiler, "power", failing(2), retry=policy) == 0
     with capture() as captured, pytest.raises(DeviceError, match="broken"):
@@ -557,7 +557,7 @@ def test_a_policy_says_after_which_errors() -> None:
 
 
 def test_no_pause_is_no_sleep() -> None:
-    policy = RetryPolicy(first_pause=0, sleep=fails(AssertionError()))
+    policy = RetryPolicy(initial_delay=0, sleep=fails(AssertionError()))
 
     assert read(Boiler, "power", failing(2), retry=policy) == 0
 
@@ -578,7 +578,7 @@ def test_an_operation_can_be_left_during_a_pause() -> None:
 
 
 def test_pauses_are_real_by_default() -> None:
-    policy = RetryPolicy(first_pause=0.001)
+    policy = RetryPolicy(initial_delay=0.001)
 
     assert read(Boiler, "power", failing(2), retry=policy) == 0
 
@@ -601,7 +601,7 @@ def test_a_pause_of_coroutines_is_awaited_if_it_can_be() -> None:
 
     for sleep in (pause, pauses.append):
         fail = failing(1)
-        policy = RetryPolicy(first_pause=1, jitter=0, sleep=sleep)
+        policy = RetryPolicy(initial_delay=1, jitter=0, sleep=sleep)
         assert asyncio.run(aread(Boiler, "power", read_func, retry=policy)) == 0
 
     assert pauses == [1, 1]
@@ -636,7 +636,7 @@ def test_reads_can_be_awaited_in_trio_too() -> None:
         await trio.sleep_forever()
 
     async def use() -> Any:
-        values = await aread(Boiler, "power", read_func, retry=RetryPolicy(first_pause=0.001))
+        values = await aread(Boiler, "power", read_func, retry=RetryPolicy(initial_delay=0.001))
         with trio.CancelScope() as scope:
             scope.cancel()
             await aread(Boiler, "power", hang)

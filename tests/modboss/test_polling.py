@@ -120,7 +120,7 @@ def test_changes_are_those_of_values(before: Any, after: Any, changed: bool) -> 
 async def test_static_values_are_read_once_or_until_they_could_be() -> None:
     client = GatedClient()
     client.failure = DeviceError("asleep")
-    polling = await aligned_polling(rest=4)
+    polling = await aligned_polling(max_backoff=4)
     polling.add(boiler(client), "serial", every=None, group="static")
 
     async with polling, collect_updates(polling) as updates:
@@ -359,7 +359,7 @@ async def test_after_a_late_reading_the_next_one_has_another_millisecond() -> No
 @virtual_time
 async def test_a_group_that_fails_rests_longer_and_longer_and_recovers() -> None:
     client = GatedClient()
-    polling = await aligned_polling(rest=4)
+    polling = await aligned_polling(max_backoff=4)
     group = polling.add(boiler(client), ["flow"], every=1.0)
     client.failure = DeviceError("no answer")
 
@@ -457,13 +457,13 @@ async def test_others_on_a_connection_get_as_much_time_as_a_dead_unit_has_taken(
 @virtual_time
 async def test_codec_exception_fails_the_cycle() -> None:
     client = GatedClient()
-    polling = await aligned_polling(rest=0)
+    polling = await aligned_polling(max_backoff=0)
     group = polling.add(boiler(client), ["flow"], every=1.0)
     client.failure = ZeroDivisionError("codec")
 
     async with polling, collect_updates(polling) as updates:
         await advance(2.5)
-        assert client.reads == 3  # no rest at all
+        assert client.reads == 3  # no backoff
         assert isinstance(group.failure, ZeroDivisionError)
         assert len(updates) == 1
 
@@ -530,10 +530,10 @@ def test_invalid_group_is_rejected(
         Polling().add(device, **options)
 
 
-@pytest.mark.parametrize("rest", [-1, math.inf, math.nan])
-def test_a_rest_that_is_none_is_refused(rest: float) -> None:
-    with pytest.raises(ValueError, match="rest"):
-        Polling(rest=rest)
+@pytest.mark.parametrize("max_backoff", [-1, math.inf, math.nan])
+def test_invalid_max_backoff_is_rejected(max_backoff: float) -> None:
+    with pytest.raises(ValueError, match="max_backoff"):
+        Polling(max_backoff=max_backoff)
 
 
 # -- Over connections ------------------------------------------------------------------------------

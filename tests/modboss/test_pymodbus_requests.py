@@ -158,7 +158,7 @@ async def main(kind, port):
     await ask(port)
     await server.shutdown()
 
-otel.configure(service_name="plant", endpoint=sys.argv[3], everything=True)
+otel.configure(service_name="plant", endpoint=sys.argv[3], auto_instrument=True)
 asyncio.run(main(sys.argv[1], int(sys.argv[2])))
 """
 
@@ -251,7 +251,7 @@ def test_everything_exports_requests_of_pymodbus(
     setup = """
 sys.modules["opentelemetry.instrumentation"] = None
 from heliograph import otel
-otel.configure(everything=True)
+otel.configure(auto_instrument=True)
 """
     (tmp_path / "plant.py").write_text(PROGRAM.format(setup="" if launcher else setup), "utf-8")
     launch = [BIN / "opentelemetry-instrument", sys.executable] if launcher else []

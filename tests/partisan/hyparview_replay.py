@@ -159,7 +159,7 @@ class HyParViewPlayer(OverlayPlayer):
             look_over=False,
             restless=0,
             deny_for=0,
-            as_original=True,
+            emulate_erlang=True,
         )
         node = _Recorded(self.specs[self.name], random=random.Random(1), config=config)
         node.plan = self.plan

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.modboss import CodecError, Metadata, NotAValueError
+from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import Array, Codec, Utf8, array, codec, integer
 
 
@@ -80,7 +80,7 @@ def test_array_write_requires_all_elements(value: list[int]) -> None:
 
 @pytest.mark.parametrize("value", [5, "123", None, {1: 2}])
 def test_an_array_is_encoded_from_a_list(value: Any) -> None:
-    with pytest.raises(NotAValueError, match="an array is encoded from a list"):
+    with pytest.raises(CodecInputError, match="an array is encoded from a list"):
         array("int16").encode(value, about(3))
 
 

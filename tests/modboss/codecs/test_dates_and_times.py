@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.modboss import CodecError, Metadata, NotAValueError
+from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import Codec, CodecOptionError, Timestamp, codec
 
 ORDERS = list(itertools.product(("big", "little"), repeat=2))
@@ -195,12 +195,12 @@ def test_a_clock_that_is_none_is_refused(options: Any, text: str) -> None:
 @pytest.mark.parametrize("name", ["date", "datetime", "timestamp"])
 @pytest.mark.parametrize("value", [None, "2026-01-01", 5])
 def test_a_moment_is_encoded_from_one(name: str, value: object) -> None:
-    with pytest.raises(NotAValueError, match=f"a {name} is encoded from a date"):
+    with pytest.raises(CodecInputError, match=f"a {name} is encoded from a date"):
         codec(name).encode(value, about(2))
 
 
 def test_a_datetime_is_no_date() -> None:
-    with pytest.raises(NotAValueError):
+    with pytest.raises(CodecInputError):
         codec("date").encode(dt.datetime(2026, 1, 1, tzinfo=dt.UTC), about(3))
 
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.modboss import CodecError, Metadata, NotAValueError
+from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import BitField, Bits, Choice, Codec, Enumeration, NamedFlags
 from heliograph.modboss.codecs.bits import Part
 
@@ -168,7 +168,7 @@ def test_a_flag_must_be_known() -> None:
 
 @pytest.mark.parametrize("value", ["alarm", 5, None])
 def test_flags_are_encoded_from_a_set(value: object) -> None:
-    with pytest.raises(NotAValueError, match="flags are encoded from a set of names"):
+    with pytest.raises(CodecInputError, match="flags are encoded from a set of names"):
         NamedFlags({0: "alarm"}).encode(value, about(1))  # type: ignore[arg-type]  # on purpose
 
 
@@ -270,7 +270,7 @@ def test_bit_field_write_requires_all_parts(value: dict[str, int]) -> None:
 
 
 def test_a_bit_field_is_encoded_from_a_dict() -> None:
-    with pytest.raises(NotAValueError, match="a bit field is encoded from a dict, not 5"):
+    with pytest.raises(CodecInputError, match="a bit field is encoded from a dict, not 5"):
         BitField({"running": 0}).encode(5, about(1))  # type: ignore[arg-type]  # on purpose
 
 
@@ -336,13 +336,13 @@ def test_bits_write_requires_all_bits(value: list[bool]) -> None:
 
 @pytest.mark.parametrize("value", [5, "0101", [1, 0], None])
 def test_bits_are_encoded_from_booleans(value: object) -> None:
-    with pytest.raises(NotAValueError, match="bits are encoded from a list of booleans"):
+    with pytest.raises(CodecInputError, match="bits are encoded from a list of booleans"):
         Bits().encode(value, about(1))
 
 
 @pytest.mark.parametrize("value", [None, "x", [1, None], 1.5])
 def test_bits_are_decoded_from_integers(value: object) -> None:
-    with pytest.raises(NotAValueError, match="bits are decoded from integers"):
+    with pytest.raises(CodecInputError, match="bits are decoded from integers"):
         Bits().decode(value, about(1))
 
 

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.modboss import CodecError, Metadata, NotAValueError
+from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import Bcd, Codec, Endian, FloatName, IntName, codec, integer
 from heliograph.modboss.codecs.base import Order
 
@@ -469,5 +469,5 @@ def test_a_number_takes_as_many_registers_as_it_has(count: int) -> None:
     "value", [70000, -1, 1.5, "x", None, [1, -1], [1, 70000], [1.0, 2]], ids=repr
 )
 def test_invalid_register_is_not_decoded(value: Any) -> None:
-    with pytest.raises(NotAValueError, match="does not consist of 16-bit registers"):
+    with pytest.raises(CodecInputError, match="does not consist of 16-bit registers"):
         codec("int32").decode(value, about(2))

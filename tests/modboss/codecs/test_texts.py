@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.modboss import CodecError, Metadata, NotAValueError
+from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import Codec, CodecOptionError, Utf8, codec
 
 ORDERS = list(itertools.product(("big", "little"), repeat=2))
@@ -158,7 +158,7 @@ def test_bytes_that_are_no_utf8_have_no_meaning() -> None:
 @pytest.mark.parametrize("value", [None, 5, b"AB", ["A"]])
 @pytest.mark.parametrize("name", ["ascii", "utf8", "mac"])
 def test_text_codecs_reject_non_strings(name: str, value: object) -> None:
-    with pytest.raises(NotAValueError, match=r"is encoded from a string, not"):
+    with pytest.raises(CodecInputError, match=r"is encoded from a string, not"):
         codec(name).encode(value, about(3))
 
 
@@ -191,7 +191,7 @@ def test_bytes_are_as_many_as_the_registers_hold() -> None:
 
 
 def test_a_text_is_no_bytes() -> None:
-    with pytest.raises(NotAValueError, match="bytes are encoded from bytes, not 'ab'"):
+    with pytest.raises(CodecInputError, match="bytes are encoded from bytes, not 'ab'"):
         codec("bytes").encode("ab", about(1))
 
 
@@ -255,12 +255,12 @@ def test_invalid_network_address_is_rejected(name: str, value: str) -> None:
 @pytest.mark.parametrize("name", ["ipv4", "ipv6"])
 @pytest.mark.parametrize("value", [None, 5, b"abcd"])
 def test_an_address_is_encoded_from_one_or_a_string(name: str, value: object) -> None:
-    with pytest.raises(NotAValueError, match="an IP address is encoded from one, or a string"):
+    with pytest.raises(CodecInputError, match="an IP address is encoded from one, or a string"):
         codec(name).encode(value, about(2))
 
 
 def test_an_address_of_the_other_version_is_no_value() -> None:
-    with pytest.raises(NotAValueError):
+    with pytest.raises(CodecInputError):
         codec("ipv4").encode(ipaddress.IPv6Address("::1"), about(2))
 
 

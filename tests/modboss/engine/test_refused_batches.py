@@ -315,7 +315,7 @@ def test_a_refusal_is_not_tried_again_but_other_errors_are() -> None:
             raise DeviceError("busy")
         return device.read(object_type, start, count)
 
-    policy = RetryPolicy(attempts=3, first_pause=0)
+    policy = RetryPolicy(attempts=3, initial_delay=0)
     values = read(TEN, "all", read_func, on_refusal="split", retry=policy)
     assert values.refused == {"n3": "illegal"}
     assert len(device.requests) == len(set(device.requests))

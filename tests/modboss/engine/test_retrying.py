@@ -26,30 +26,30 @@ class Busy(DeviceError):
 
 
 def test_pauses_grow_up_to_the_longest() -> None:
-    policy = RetryPolicy(first_pause=0.5, factor=3, longest_pause=6, jitter=0)
+    policy = RetryPolicy(initial_delay=0.5, factor=3, max_delay=6, jitter=0)
 
     assert [policy.pause(attempt) for attempt in range(1, 6)] == [0.5, 1.5, 4.5, 6, 6]
 
 
 def test_a_pause_beyond_all_numbers_is_the_longest() -> None:
-    policy = RetryPolicy(first_pause=1, factor=10, longest_pause=60, jitter=0)
+    policy = RetryPolicy(initial_delay=1, factor=10, max_delay=60, jitter=0)
 
     assert policy.pause(10_000) == 60
 
 
 def test_jitter_leaves_out_a_random_share() -> None:
-    policy = RetryPolicy(first_pause=1, jitter=0.5, random=lambda: 0.5)
+    policy = RetryPolicy(initial_delay=1, jitter=0.5, random=lambda: 0.5)
 
     assert policy.pause(1) == 0.75
-    assert RetryPolicy(first_pause=0).pause(3) == 0
+    assert RetryPolicy(initial_delay=0).pause(3) == 0
 
 
 @given(
     st.builds(
         RetryPolicy,
-        first_pause=st.floats(0, 100),
+        initial_delay=st.floats(0, 100),
         factor=st.floats(1, 10),
-        longest_pause=st.floats(0, 100),
+        max_delay=st.floats(0, 100),
         jitter=st.floats(0, 1),
     ),
     st.integers(1, 2000),
@@ -57,7 +57,7 @@ def test_jitter_leaves_out_a_random_share() -> None:
 def test_a_pause_is_never_negative_nor_longer_than_allowed(
     policy: RetryPolicy, attempt: int
 ) -> None:
-    assert 0 <= policy.pause(attempt) <= policy.longest_pause
+    assert 0 <= policy.pause(attempt) <= policy.max_delay
 
 
 def test_errors_are_chosen_by_class_or_by_a_function() -> None:
@@ -77,10 +77,10 @@ def test_errors_are_chosen_by_class_or_by_a_function() -> None:
         {"attempts": 0},
         {"attempts": True},
         {"attempts": 2.0},
-        {"first_pause": -1},
-        {"first_pause": math.inf},
-        {"longest_pause": math.nan},
-        {"longest_pause": "5"},
+        {"initial_delay": -1},
+        {"initial_delay": math.inf},
+        {"max_delay": math.nan},
+        {"max_delay": "5"},
         {"factor": 0.5},
         {"jitter": 1.5},
         {"jitter": True},

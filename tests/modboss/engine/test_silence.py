@@ -294,7 +294,7 @@ async def test_polling_goes_on_without_a_silent_range_and_names_it_once(
         VirtualServer(virtual) as server,
         AsyncDevice(small, server.transport, on_refusal="split") as device,
     ):
-        polling = Polling(rest=0)
+        polling = Polling(max_backoff=0)
         group = polling.add(device, every=1)
         with capture("modboss.poll.**") as events:
             async with polling:

@@ -15,11 +15,11 @@ from heliograph.modboss import (
     DeviceError,
     GatewayTargetError,
     LinkLostError,
-    OtherValueError,
     ReplyTimeoutError,
     RetryPolicy,
     Schema,
     Tcp,
+    WriteMismatchError,
     coil,
     holding_register,
 )
@@ -30,7 +30,7 @@ from tests.support.virtual_time import virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
-EAGER = RetryPolicy(attempts=4, first_pause=0)
+EAGER = RetryPolicy(attempts=4, initial_delay=0)
 """Tries again after every error, if it may."""
 
 
@@ -113,7 +113,7 @@ async def test_a_read_back_that_fails_is_repeated() -> None:
 @virtual_time
 async def test_a_write_that_was_lost_is_told_and_not_sent_again() -> None:
     async with motor() as (virtual, device):
-        virtual.inject(Silence(deaf=True), only="write")
+        virtual.inject(Silence(skip_execution=True), only="write")
 
         with pytest.raises(ReplyTimeoutError) as raised:
             await device.write({"speed": 70})
@@ -171,9 +171,9 @@ async def test_a_device_that_limits_a_value_is_quoted() -> None:
         stream_server(serve) as port,
         AsyncDevice(Motor, Tcp("127.0.0.1", port), retry=EAGER) as device,
     ):
-        with pytest.raises(OtherValueError, match="device confirmed 60") as it:
+        with pytest.raises(WriteMismatchError, match="device confirmed 60") as it:
             await device.write({"speed": 70})
-    assert (it.value.wanted, it.value.taken) == (70, 60)
+    assert (it.value.requested, it.value.confirmed) == (70, 60)
 
 
 @pytest.mark.parametrize(("kind", "most"), [("holding_register", 123), ("coil", 1968)])

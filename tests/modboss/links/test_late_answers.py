@@ -113,7 +113,7 @@ async def test_polling_goes_on_with_right_values(route: str) -> None:
         device.serve() as transport,
         AsyncDevice(Line, transport, timeout=RESPONSE_TIMEOUT_S) as line,
     ):
-        polling = Polling(rest=0)
+        polling = Polling(max_backoff=0)
         groups = [polling.add(line, name, every=0.02) for name in RIGHT]
         async with polling:
             async for update in polling.updates():

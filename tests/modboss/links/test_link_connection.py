@@ -270,7 +270,7 @@ async def test_a_wedged_connection_is_made_anew() -> None:
     with capture("modboss.link.disconnected") as events:
         async with (
             FakeModbusServer() as server,
-            Link(server.transport, max_silence=2) as link,
+            Link(server.transport, max_timeouts=2) as link,
         ):
             await link.unit().read("holding_register", 0, 1)
             unit = link.unit(timeout=0.05)
@@ -427,8 +427,8 @@ def test_a_spacing_that_is_none_is_refused(options: dict[str, Any]) -> None:
 
 
 def test_a_silence_that_is_none_is_refused() -> None:
-    with pytest.raises(ValueError, match="max_silence"):
-        Link(Tcp("127.0.0.1"), max_silence=0)
+    with pytest.raises(ValueError, match="max_timeouts"):
+        Link(Tcp("127.0.0.1"), max_timeouts=0)
 
 
 @pytest.mark.parametrize(

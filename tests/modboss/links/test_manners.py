@@ -118,7 +118,7 @@ async def test_a_device_that_closes_after_each_answer_is_found_out() -> None:
 @virtual_time
 async def test_polling_reads_a_device_that_closes_after_each_answer() -> None:
     async with dongle(answers=1) as (_, transport), AsyncDevice(Inverter, transport) as device:
-        polling = Polling(rest=0)
+        polling = Polling(max_backoff=0)
         group = polling.add(device, every=0.05)
         async with polling:
             async for update in polling.updates():

@@ -18,11 +18,11 @@ from heliograph.modboss import (
     ExceptionReplyError,
     Link,
     LinkLostError,
-    OtherValueError,
     ReplyTimeoutError,
     RtuOverTcp,
     Tcp,
     Transport,
+    WriteMismatchError,
 )
 from heliograph.modboss.links.modbus_client import ModbusClient
 from tests.modboss.links.support import Responder, mbap_frame, raw_server, rtu_frame
@@ -184,7 +184,7 @@ async def test_a_write_is_confirmed_as_it_was_or_not_at_all(
         raw_server(lambda r: [mbap_frame(r, echo)]) as port,
         Link(Tcp("127.0.0.1", port)) as link,
     ):
-        with pytest.raises((DesyncError, OtherValueError), match=text):
+        with pytest.raises((DesyncError, WriteMismatchError), match=text):
             await link.unit().write("holding_register", 0, values)
 
 

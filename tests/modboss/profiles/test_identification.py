@@ -35,9 +35,9 @@ def test_a_device_says_who_made_it():
         identified(VendorName="Acme", ProductCode="M3000", ModelName="Meter " + "x" * 200)
     )
 
-    assert found.says["vendor"] == "Acme"
-    assert found.says["product code"] == "M3000"
-    assert found.says["model"].startswith("Meter x")
+    assert found.device_identification["vendor"] == "Acme"
+    assert found.device_identification["product code"] == "M3000"
+    assert found.device_identification["model"].startswith("Meter x")
     assert not found.known
 
 

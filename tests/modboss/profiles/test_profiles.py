@@ -138,7 +138,7 @@ def test_a_profile_names_its_sources_and_what_it_was_tried_on(name):
     assert found.sources
     assert all(each.startswith("https://") for each in found.sources)
     # A colon makes a mapping of what stands without quotation marks.
-    assert all(isinstance(each, str) for each in (*found.doubts, *found.sources, *found.also))
+    assert all(isinstance(each, str) for each in (*found.doubts, *found.sources, *found.aliases))
     assert found.kind in {"meter", "inverter", "battery", "system"}
     assert (found.tried_on is not None) == any(each["schema"] == name for each in DUMPS.values())
 

@@ -132,7 +132,7 @@ def test_the_first_rule_that_fires_decides_and_all_count() -> None:
 
     assert [meet(plan), meet(plan), meet(plan)] == [REFUSE, (Silence(),), ()]
     assert (first.fired, second.fired, second.matched) == (1, 1, 3)
-    assert repr(second) == "<Rule Silence(deaf=False): fired 1 of 3>"
+    assert repr(second) == "<Rule Silence(skip_execution=False): fired 1 of 3>"
 
 
 def test_a_rule_is_lifted_by_hand_at_the_end_of_a_with_or_with_all_others() -> None:

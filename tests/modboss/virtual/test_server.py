@@ -249,13 +249,13 @@ def test_a_broadcast_on_a_serial_line_is_for_all_and_nobody_answers(contexts: An
     asyncio.run(main())
 
 
-def test_a_write_whose_answer_is_lost_has_happened_unless_the_device_is_deaf(
+def test_unanswered_write_is_executed_unless_the_fault_skips_execution(
     contexts: Any,
 ) -> None:
     async def main() -> None:
         device = make()
         async with serving(device, over="tcp", contexts=contexts) as (_server, client):
-            for fault in (Silence(), Silence(deaf=True), Refuse(6)):
+            for fault in (Silence(), Silence(skip_execution=True), Refuse(6)):
                 device.set_raw("holding_register", 100, 1)
                 asked = len(device.requests)
                 with device.inject(fault), impatient(client):

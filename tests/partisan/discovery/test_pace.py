@@ -37,7 +37,7 @@ def test_no_pause_is_longer_than_the_interval_nor_shorter_than_chance_allows(
         assert (60 if succeeded else 0.5) * (1 - jitter) <= pause <= 60
 
 
-@pytest.mark.parametrize("name", ["interval", "backoff", "timeout", "found", "at_once"])
+@pytest.mark.parametrize("name", ["interval", "backoff", "timeout", "max_addresses", "concurrency"])
 def test_non_positive_settings_are_rejected(name: str) -> None:
     with pytest.raises(ValueError, match=f"DiscoveryConfig.{name} is 0; it must be positive"):
         DiscoveryConfig(**{name: 0})

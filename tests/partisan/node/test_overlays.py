@@ -17,6 +17,7 @@ from heliograph.partisan import (
     Atom,
     Channel,
     ClientServer,
+    CustomOverlay,
     FullMesh,
     HyParView,
     JoinError,
@@ -24,7 +25,6 @@ from heliograph.partisan import (
     MismatchError,
     Node,
     NotConnectedError,
-    Own,
     ScampV1,
     ScampV2,
     Static,
@@ -328,7 +328,9 @@ class TestOtherManagers:
         ring = runpy.run_path(str(EXAMPLES / "cluster" / "ring.py"))["Ring"]
 
         async def main() -> None:
-            async with overlay_cluster(5, lambda: Own(lambda spec, _: ring(spec))) as overlay:
+            async with overlay_cluster(
+                5, lambda: CustomOverlay(lambda spec, _: ring(spec))
+            ) as overlay:
                 await async_wait_until(
                     lambda: all(len(neighbors(node)) == 2 for node in overlay.nodes)
                 )

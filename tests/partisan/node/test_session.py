@@ -232,7 +232,7 @@ async def detection() -> None:
 async def disk(folder: Path) -> None:
     """A membership that cannot be kept."""
     async with make_node("keeper", state=folder / "nowhere" / "state") as keeper:
-        await async_wait_until(lambda: keeper.unsaved is not None)
+        await async_wait_until(lambda: keeper.save_error is not None)
 
 
 @pytest.mark.medium

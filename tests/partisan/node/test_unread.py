@@ -39,15 +39,17 @@ def test_unread_messages_are_redelivered_after_a_restart(run: Run) -> None:
     run(main)
 
 
-@pytest.mark.parametrize("as_original", [True, False])
-def test_acknowledgements_wait_for_a_connection(run: Run, *, as_original: bool) -> None:
+@pytest.mark.parametrize("emulate_erlang", [True, False])
+def test_acknowledgements_wait_for_a_connection(run: Run, *, emulate_erlang: bool) -> None:
     """A node is dialled and sent messages, but reaches the sender only later."""
 
     async def main() -> None:
         async with (
             FaultProxy() as proxy,
-            make_node("b", protocol=NO_PINGS, as_original=as_original) as b,
-            make_node("a", protocol=NO_PINGS, as_original=as_original, **proxy.node_options) as a,
+            make_node("b", protocol=NO_PINGS, emulate_erlang=emulate_erlang) as b,
+            make_node(
+                "a", protocol=NO_PINGS, emulate_erlang=emulate_erlang, **proxy.node_options
+            ) as a,
         ):
             proxy.blackhole()
             jobs = b.register("jobs")

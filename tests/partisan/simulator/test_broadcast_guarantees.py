@@ -13,7 +13,7 @@ from heliograph.partisan.protocol import MEMBERSHIP, inputs
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.protocol.topics import Listener
-from heliograph.partisan.simulator.network import MILLISECOND, SECOND, Network, Weather
+from heliograph.partisan.simulator.network import MILLISECOND, SECOND, Network, NetworkConditions
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, decode
 from heliograph.partisan.wire.messages import UNDEFINED
 
@@ -145,7 +145,9 @@ class Cluster:
 
     def lose_frames(self):
         share = self.random.choice([0.0, 0.1])
-        self.network.weather = Weather(loss=share, reordering=share, half_open=5 * share)
+        self.network.conditions = NetworkConditions(
+            loss=share, reordering=share, half_open=5 * share
+        )
 
 
 def simulate(seed, settings, overlay=None):
@@ -155,7 +157,7 @@ def simulate(seed, settings, overlay=None):
     for _ in range(30):
         cluster.random.choice(steps)()
         cluster.run(cluster.random.expovariate(1))
-    cluster.network.weather = Weather()
+    cluster.network.conditions = NetworkConditions()
     cluster.network.heal()
     cluster.run(100)
     for name in cluster.running:
@@ -273,9 +275,9 @@ def test_lost_messages_of_an_older_stream_are_requested_back_to_the_start_of_the
     cluster.kill(b)
     cluster.start(b)
     cluster.run(5)
-    cluster.network.weather = Weather(loss=1)
+    cluster.network.conditions = NetworkConditions(loss=1)
     sent = cluster.send(a, BUSY, 40)
-    cluster.network.weather = Weather()
+    cluster.network.conditions = NetworkConditions()
     sent |= cluster.send(a, BUSY)
     cluster.run(10)
 

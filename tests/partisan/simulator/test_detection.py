@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.partisan.protocol import MEMBERSHIP, NodeCore, ProtocolConfig, inputs
 from heliograph.partisan.protocol.failure_detection import DetectionConfig
-from heliograph.partisan.simulator.network import SECOND, Network, Weather
+from heliograph.partisan.simulator.network import SECOND, Network, NetworkConditions
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
 from heliograph.partisan.wire.messages import UNDEFINED
 
@@ -27,7 +27,7 @@ def make(seed: int, *, detection: bool = True, names: list[Atom] = NAMES) -> Net
         gossip_interval=600 * SECOND,
         detection=DetectionConfig(suspicion=SHORTEST) if detection else None,
     )
-    it = Network(seed, Weather(half_open=1.0), config)
+    it = Network(seed, NetworkConditions(half_open=1.0), config)
     for port, name in enumerate(names, 10_001):
         channels = (ChannelSpec(UNDEFINED), ChannelSpec(MEMBERSHIP))
         it.start(NodeSpec(name, (ListenAddr("127.0.0.1", port),), channels))
@@ -141,7 +141,7 @@ def test_a_suspect_that_is_stopped_in_order_is_gone() -> None:
     it.stall(SLOW, 600 * SECOND)
     it.run(IDLE + IDLE // 4 + TIMEOUT + TIMEOUT // 2)
     assert it.nodes[NAMES[0]].suspected
-    it.weather = Weather(half_open=0.0)
+    it.conditions = NetworkConditions(half_open=0.0)
     it.crash(SLOW)  # the connections close, as its host says
 
     it.run(60 * SECOND)

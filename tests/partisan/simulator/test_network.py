@@ -6,13 +6,13 @@ import pytest
 from heliograph.partisan.protocol import NodeCore, OrSet, inputs
 from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream, Verdict
 from heliograph.partisan.protocol.streams_by_peer import Delivery
-from heliograph.partisan.simulator import Network, Weather, run_schedule
+from heliograph.partisan.simulator import Network, NetworkConditions, run_schedule
 from heliograph.partisan.wire import Atom
 from tests.partisan.protocol.support import N1, N2, N3, S1, S2, S3, SECOND_NS, SINK, node_spec
 
 
-def cluster(weather: Weather | None = None) -> Network:
-    network = Network(1, weather)
+def cluster(conditions: NetworkConditions | None = None) -> Network:
+    network = Network(1, conditions)
     for each in (S1, S2, S3):
         network.start(each)
     for name in (N2, N3):
@@ -53,7 +53,7 @@ class TestClusters:
         assert network.nodes[N2].received == [(2, N1, "early")]
 
     def test_messages_survive_an_undetected_crash(self) -> None:
-        network = cluster(Weather(half_open=1.0))
+        network = cluster(NetworkConditions(half_open=1.0))
         network.crash(N2)
         assert send(network, N1, N2, "early")
         network.run(200 * SECOND_NS)

@@ -13,7 +13,7 @@ import pytest
 
 from heliograph.partisan.protocol import MEMBERSHIP, inputs
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
-from heliograph.partisan.simulator.network import SECOND, Network, Weather
+from heliograph.partisan.simulator.network import SECOND, Network, NetworkConditions
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
 from heliograph.partisan.wire.messages import UNDEFINED
 
@@ -86,7 +86,7 @@ class Replicas:
 
     def spoil(self) -> None:
         bad = self.chance.choice([0.0, 0.1])
-        self.network.weather = Weather(loss=bad, reordering=bad, half_open=5 * bad)
+        self.network.conditions = NetworkConditions(loss=bad, reordering=bad, half_open=5 * bad)
 
     def newest(self) -> dict[Any, Any]:
         """Return the newest value of each key that any running node has."""
@@ -105,7 +105,7 @@ def converged(seed: int) -> Replicas:
     for _ in range(replicas.chance.randint(10, 40)):
         replicas.chance.choice(steps)()
         replicas.network.run(int(replicas.chance.expovariate(1) * SECOND))
-    replicas.network.weather = Weather()
+    replicas.network.conditions = NetworkConditions()
     replicas.heal()
     while len(replicas.kept) < len(replicas.specs):
         replicas.restart()

@@ -23,7 +23,7 @@ from heliograph.partisan.protocol.overlay.interface import Overlay
 from heliograph.partisan.protocol.overlay.scamp import ScampV2
 from heliograph.partisan.protocol.overlay.star import ClientServer, Static
 from heliograph.partisan.protocol.overlay_core import Footing, OverlayCore
-from heliograph.partisan.simulator.network import SECOND, Network, Weather
+from heliograph.partisan.simulator.network import SECOND, Network, NetworkConditions
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
 from heliograph.partisan.wire.messages import UNDEFINED
 
@@ -82,7 +82,7 @@ def make(kind: str, seed: int, detection: DetectionConfig = WITH) -> Network:
     config = ProtocolConfig(
         idle_timeout=IDLE, ping_timeout=TIMEOUT, ping_attempts=2, detection=detection
     )
-    it = Network(seed, Weather(half_open=1.0), config, MAKE[kind])
+    it = Network(seed, NetworkConditions(half_open=1.0), config, MAKE[kind])
     for at, spec in enumerate(SPECS):
         it.start(spec)
         for contact in SPECS[: min(at, SERVERS if kind == "star" else 1)]:

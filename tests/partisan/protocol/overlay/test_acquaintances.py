@@ -121,7 +121,7 @@ def test_so_many_are_remembered_and_no_more() -> None:
     assert len(remembered(swapper)) == 3
 
 
-@pytest.mark.parametrize("options", [{"acquaintances": 0}, {"as_original": True}])
+@pytest.mark.parametrize("options", [{"acquaintances": 0}, {"emulate_erlang": True}])
 def test_acquaintances_can_be_disabled(options: dict[str, Any]) -> None:
     swapper = node(1, 2, passive=range(10, 14), known=(5,), **options)
 

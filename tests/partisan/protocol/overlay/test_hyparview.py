@@ -930,7 +930,7 @@ def test_messages_go_over_the_wire_as_they_are() -> None:
 
 
 def test_the_original_asks_one_at_a_time_and_always_with_high_priority() -> None:
-    loser = node(1, 2, 3, passive=(4, 5, 6), active=4, as_original=True, look_over=False)
+    loser = node(1, 2, 3, passive=(4, 5, 6), active=4, emulate_erlang=True, look_over=False)
 
     effects = loser.handle(on.Lost(node_spec(1).name), 0)
 
@@ -941,7 +941,7 @@ def test_the_original_asks_one_at_a_time_and_always_with_high_priority() -> None
 
 
 def test_the_original_does_not_look_for_another_while_somebody_is_left() -> None:
-    loser = node(1, 2, passive=(4, 5), as_original=True)
+    loser = node(1, 2, passive=(4, 5), emulate_erlang=True)
 
     first = receive(loser, 1, Disconnect(node_spec(1), Disconnection(1, 1)))
     second = receive(loser, 2, Disconnect(node_spec(2), Disconnection(1, 1)))

@@ -151,7 +151,7 @@ def test_neither_the_paper_nor_who_does_not_want_to_looks() -> None:
         return {each.timer for each in begun if isinstance(each, on.SetTimer)}
 
     assert "survey" in timers(node())
-    assert "survey" not in timers(node(as_original=True))
+    assert "survey" not in timers(node(emulate_erlang=True))
     assert "survey" not in timers(node(island=0))
 
 

@@ -70,7 +70,7 @@ def test_joining_node_adds_its_contact_and_subscribes(kind: Kind) -> None:
 
 
 def test_as_in_the_original_who_joins_tells_its_neighbors_of_its_contact() -> None:
-    joiner = node(ScampV2, 1, 2, as_original=True)
+    joiner = node(ScampV2, 1, 2, emulate_erlang=True)
 
     effects = joiner.handle(on.Join(node_spec(3)), 0)
 
@@ -125,7 +125,7 @@ def test_the_probability_to_keep_falls_with_the_view() -> None:
         assert (
             bool(neighbor_changes(receive(keeper, 1, ForwardSubscription(node_spec(99))))) is keeps
         )
-    original = node(ScampV1, *range(1, 10), as_original=True)
+    original = node(ScampV1, *range(1, 10), emulate_erlang=True)
     original._random = Fixed(0.39)
     assert neighbor_changes(receive(original, 99, ForwardSubscription(node_spec(99))))
 
@@ -162,7 +162,7 @@ def test_a_subscription_that_nobody_else_can_take_ends() -> None:
 
 
 def test_as_in_the_original_it_may_go_to_the_node_that_it_is_of() -> None:
-    alone = node(ScampV1, 3, as_original=True)
+    alone = node(ScampV1, 3, emulate_erlang=True)
 
     passed = on.Send((node_spec(3),), ForwardSubscription(node_spec(3)))
     assert receive(alone, 9, ForwardSubscription(node_spec(3))) == [passed]
@@ -206,7 +206,7 @@ def test_node_without_pings_resubscribes() -> None:
 
 
 def test_so_does_who_has_never_heard_one_since_it_joined_and_soon() -> None:
-    lonely, original = node(ScampV1), node(ScampV1, as_original=True)
+    lonely, original = node(ScampV1), node(ScampV1, emulate_erlang=True)
     for each in (lonely, original):
         each.handle(on.Join(node_spec(1)), 0)
 
@@ -248,7 +248,7 @@ def test_isolated_node_resubscribes_via_contact() -> None:
 def test_pinged_node_connects_back_to_a_non_neighbor(
     kind: Kind,
 ) -> None:
-    known, original = node(kind, 1), node(kind, 1, as_original=True)
+    known, original = node(kind, 1), node(kind, 1, emulate_erlang=True)
 
     assert receive(known, 1, ScampPing(node_spec(1))) == []
     assert receive(known, 2, ScampPing(node_spec(2))) == [
