@@ -41,7 +41,7 @@ def test_in_the_code_with_other_programs_of_the_service(collector, tmp_path):
     reader.write("shop.py", BEFORE)
     for edit in EDITS:
         reader.edit(edit)
-    workers = {"HELIOGRAPH_WORKERS": str(tmp_path / "workers")}
+    workers = {"HELIOGRAPH_MULTIPROCESS_DIR": str(tmp_path / "workers")}
     command = "uvicorn shop:app --workers 2 --port {port}"
     with running_app(command, cwd=tmp_path, export_to=collector, **VARIABLES, **workers) as app:
         for _ in range(10):

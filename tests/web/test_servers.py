@@ -168,7 +168,7 @@ def test_the_program_of_the_guide(tmp_path: Path) -> None:
     port = free_port()
     command = ["gunicorn", "shop:app", "--workers", "4", "--bind", f"127.0.0.1:{port}"]
     shared = str(tmp_path / "shared")
-    with ServerProcess(command, tmp_path / "log", HELIOGRAPH_WORKERS=shared) as server:
+    with ServerProcess(command, tmp_path / "log", HELIOGRAPH_MULTIPROCESS_DIR=shared) as server:
         server.wait_for_port(port)
         assert {get_from_any_worker(port, "/") for _ in range(20)} == {"Thank you\n"}
         pages = [get_from_any_worker(port, "/metrics") for _ in range(9)]

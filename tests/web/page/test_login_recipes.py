@@ -16,7 +16,7 @@ from tests.web.page.page_server import PageServer
 GUIDE = REPOSITORY / "docs" / "applications" / "live-page.md"
 CONFIGURE = """
 from heliograph import otel
-otel.configure("none", service_name="shop", everything=True)
+otel.configure("none", service_name="shop", auto_instrument=True)
 """
 FASTAPI = f"""{CONFIGURE}
 from fastapi import FastAPI, Request
@@ -90,7 +90,7 @@ def test_recipe_admits_only_administrators(framework, tmp_path):
         ready,
         "/telemetry/",
         cwd=tmp_path,
-        HELIOGRAPH_WORKERS=str(tmp_path / "data"),
+        HELIOGRAPH_MULTIPROCESS_DIR=str(tmp_path / "data"),
     ) as service:
 
         def get(path):
