@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
@@ -17,6 +16,7 @@ from heliograph.catalog import Catalog
 from heliograph.otel import configure
 from heliograph.otel.delivery.protobuf import REQUESTS
 from heliograph.otel.settings.configuration import Options, resolve_settings
+from heliograph.otel.settings.variable_parsing import unset_variable
 from heliograph.store import DiskBuffer
 
 if TYPE_CHECKING:
@@ -46,17 +46,18 @@ def export_buffer(
         The result of the last flush and the exporter's health, or None if the SDK is disabled.
     """
     # A container may set these for its service, but this process must not add its own telemetry.
-    for name in ("HELIOGRAPH_EVERYTHING", "HELIOGRAPH_WORKERS"):
-        os.environ.pop(name, None)
-    resolve_settings(Options(endpoint=endpoint, headers=headers or None), strict=True)
+    unset_variable("HELIOGRAPH_AUTO_INSTRUMENT")
+    unset_variable("HELIOGRAPH_MULTIPROCESS_DIR")
+    disk_buffer = DiskBuffer(directory, size=2**60, age=1e12, journal=journal)  # never evict data
+    resolve_settings(
+        Options(endpoint=endpoint, headers=headers or None, disk_buffer=disk_buffer), strict=True
+    )
     bridge = configure(
         endpoint,
         headers=headers or None,
         catalogs=Catalog([]),
         telemetry=Telemetry(),
-        disk_buffer=DiskBuffer(
-            directory, size=2**60, age=1e12, journal=journal
-        ),  # never evict anything
+        disk_buffer=disk_buffer,
         exit_timeout=0.0,
     )
     if bridge.store is None:
