@@ -373,7 +373,9 @@ def test_handler_without_a_catalog_redacts_a_module_that_is_imported_later(site)
 def test_disabled_module_does_not_fall_back_to_the_global_providers(site, far):
     site.add_library("module imported later")
     site.monkeypatch.setenv("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "larder")
-    setup = f"otel.configure({far.http!r}, everything=True, disabled_hooks=['instrumentations'])"
+    setup = (
+        f"otel.configure({far.http!r}, auto_instrument=True, disabled_hooks=['instrumentations'])"
+    )
     work = "with span('kiosk.sale'): larder.query()"
 
     site.run("-c", f"import larder\nfrom heliograph import otel, span\n{setup}\n{work}")
@@ -591,8 +593,8 @@ def test_aggregate_counts_an_event_for_metrics_that_are_added_later():
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("everything", [False, True])
-def test_metric_defined_in_code_is_exported_or_reported(site, far, everything):
+@pytest.mark.parametrize("auto_instrument", [False, True])
+def test_metric_defined_in_code_is_exported_or_reported(site, far, auto_instrument):
     site.write(
         "app.py",
         f"""\
@@ -600,15 +602,15 @@ from heliograph import execute, metrics, otel
 from heliograph.otel.metrics import MeterBridge
 from opentelemetry.metrics import get_meter_provider
 MeterBridge([metrics.counter("kiosk.sales", event="kiosk.sold")], get_meter_provider()).attach()
-otel.configure({far.http!r}, everything={everything}, disabled_hooks=["instrumentations"])
+otel.configure({far.http!r}, auto_instrument={auto_instrument}, disabled_hooks=["instrumentations"])
 execute("kiosk.sold", {{}})
 """,
     )
 
     log = site.run("app.py").stderr
 
-    assert bool(scopes_of(far, "kiosk.sales")) is everything
-    assert log.count("no global MeterProvider is set: kiosk.sales") == (not everything)
+    assert bool(scopes_of(far, "kiosk.sales")) is auto_instrument
+    assert log.count("no global MeterProvider is set: kiosk.sales") == (not auto_instrument)
 
 
 def test_check_prints_one_line_for_a_name_with_a_line_break(site):

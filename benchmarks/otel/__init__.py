@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from benchmarks.harness import measure
-from benchmarks.otel import bound, everything, logs, metrics, spans
+from benchmarks.otel import auto_instrument, bound, logs, metrics, spans
 
 if TYPE_CHECKING:
     from benchmarks.harness import Effort, Row
@@ -25,6 +25,6 @@ DISTRIBUTIONS = ("opentelemetry-sdk",)
 
 def rows(effort: Effort) -> Iterator[Row]:
     """Run the bridge benchmarks and yield their rows in table order."""
-    for module in (metrics, spans, everything, logs, bound):
+    for module in (metrics, spans, auto_instrument, logs, bound):
         for case in module.cases():
             yield from measure(case, effort)

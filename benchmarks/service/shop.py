@@ -18,7 +18,7 @@ def heliograph() -> None:
     """Set up heliograph with auto-instrumentation."""
     from heliograph import otel
 
-    otel.configure(everything=True)
+    otel.configure(auto_instrument=True)
 
 
 def manual_sdk() -> None:
@@ -105,7 +105,7 @@ def with_page(app: Any, database: str) -> Any:
 
     from heliograph import web
 
-    app.mount("/telemetry", web.asgi(page=web.Page(folder=Path(database).with_name("page"))))
+    app.mount("/telemetry", web.asgi(page=web.Page(directory=Path(database).with_name("page"))))
     tracer = trace.get_tracer("shop")
 
     def put_prices() -> None:

@@ -5,8 +5,8 @@ The scripts run in rotating order, each in a new interpreter, and export to a re
 CPU time covers all threads, so work that is merely deferred still counts for the whole script. The
 baseline sets up the OpenTelemetry SDK with an OTLP/HTTP exporter for traces only.
 
-The auto-instrumentation row times `otel.configure(everything=True)` from process start, with and
-without five instrumentation packages whose libraries the script doesn't use.
+The auto-instrumentation row times `otel.configure(auto_instrument=True)` from process start, with
+and without five instrumentation packages whose libraries the script doesn't use.
 
 This benchmark requires Linux, because it reads the peak memory from /proc.
 """
@@ -39,7 +39,7 @@ _UNUSED_INSTRUMENTATIONS = ("django", "flask", "grpc", "requests", "sqlite3")
 _HELIOGRAPH = """
 import heliograph
 from heliograph import otel
-otel.configure(service_name="probe", endpoint=sys.argv[1], everything={everything})
+otel.configure(service_name="probe", endpoint=sys.argv[1], auto_instrument={auto_instrument})
 ready = time.process_time_ns()
 with heliograph.span("probe.order", dict(items=1)):
     pass
@@ -103,8 +103,8 @@ def run(script: Script, endpoint: str, directory: str) -> Cost:
     return Cost(ready_ns, seconds * 1e9, memory_kib / 1024)
 
 
-def _everything_with(packages: tuple[str, ...]) -> Script:
-    """Return the `everything=True` script with only these instrumentation packages enabled."""
+def _auto_instrumented_with(packages: tuple[str, ...]) -> Script:
+    """Return the `auto_instrument=True` script with only these instrumentation packages enabled."""
     installed = entry_points(group="opentelemetry_instrumentor")
     modules = {f"opentelemetry.instrumentation.{each}" for each in packages}
     if missing := modules - {each.module for each in installed}:
@@ -114,16 +114,16 @@ def _everything_with(packages: tuple[str, ...]) -> Script:
         for each in installed
         if each.module not in modules and not each.module.startswith("heliograph")
     ]
-    return Script(_HELIOGRAPH.format(everything=True), ",".join(others))
+    return Script(_HELIOGRAPH.format(auto_instrument=True), ",".join(others))
 
 
 def rows(effort: Effort) -> Iterator[Row]:
     """Measure the scripts, and compare them with the thresholds."""
     scripts = [
-        Script(_HELIOGRAPH.format(everything=False)),
+        Script(_HELIOGRAPH.format(auto_instrument=False)),
         Script(_SDK),
-        _everything_with(_UNUSED_INSTRUMENTATIONS),
-        _everything_with(()),
+        _auto_instrumented_with(_UNUSED_INSTRUMENTATIONS),
+        _auto_instrumented_with(()),
     ]
     costs: list[list[Cost]] = [[] for _ in scripts]
     batches: list[Batch] = []

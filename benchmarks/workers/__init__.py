@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measure the cost of multiprocess metrics (`workers=`) per event and per scrape.
+"""Measure the cost of multiprocess metrics (`multiprocess_dir=`) per event and per scrape.
 
-The first row emits an event that updates a counter and a histogram, with and without `workers=`.
+The first row emits an event that updates a counter and a histogram, with and without that option.
 
 The scrape rows aggregate 8 worker processes with 2,000 series each, and render the Prometheus text
 format. The baseline is prometheus_client's multiprocess mode with the same series. Idle workers

@@ -16,7 +16,7 @@ from google.protobuf import json_format
 from heliograph import Telemetry
 from heliograph.cli import ExitCode
 from heliograph.otel import Bridge
-from heliograph.store import Keep
+from heliograph.store import DiskBuffer
 from tests.support.cli import RunCli
 from tests.support.exporting import configure_app, exporting, unreachable_endpoint
 from tests.support.plant import (
@@ -36,8 +36,8 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 def begin(workdir: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
-    keep = Keep(workdir / "kept", journal=workdir / "memory", batch=0.05, **settings)
-    app = configure_app(f"http://localhost:{port}", PLANT_YAML, keep=keep)
+    disk_buffer = DiskBuffer(workdir / "kept", journal=workdir / "memory", batch=0.05, **settings)
+    app = configure_app(f"http://localhost:{port}", PLANT_YAML, disk_buffer=disk_buffer)
     return app.bridge, app.telemetry
 
 
@@ -204,8 +204,8 @@ def test_a_busy_collector_gets_all_of_it(replies: list[Response], run_cli: RunCl
 def test_send_does_not_join_the_service_of_its_container(
     run_cli: RunCli, workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("HELIOGRAPH_EVERYTHING", "true")
-    monkeypatch.setenv("HELIOGRAPH_WORKERS", str(workdir / "workers"))
+    monkeypatch.setenv("HELIOGRAPH_AUTO_INSTRUMENT", "true")
+    monkeypatch.setenv("HELIOGRAPH_MULTIPROCESS_DIR", str(workdir / "workers"))
     with exporting("none", PLANT_YAML) as app:
         emit_numbered(app.telemetry, 1)
     with serve_otlp_http() as receiver:

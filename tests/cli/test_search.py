@@ -35,8 +35,8 @@ from heliograph import otel, web
 from heliograph.web.history.recorder import Recorder
 
 Recorder.exit_timeout = {WAIT_TIMEOUT_S}  # a busy machine may need more than the default second
-bridge = otel.configure("none", service_name="shop", everything=True)
-web.wsgi(page=web.Page(folder=sys.argv[1] if sys.argv[1:] else None))
+bridge = otel.configure("none", service_name="shop", auto_instrument=True)
+web.wsgi(page=web.Page(directory=sys.argv[1] if sys.argv[1:] else None))
 tracer = trace.get_tracer("shop")
 for number in (14, 15):
     try:

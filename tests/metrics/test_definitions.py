@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph import metrics
-from heliograph.metrics import DefinitionError, Tag, Test
+from heliograph.metrics import Condition, DefinitionError, Tag
 
 EVENT = "shop.order.placed"
 
@@ -59,7 +59,7 @@ def test_tags_are_keys_or_names_by_key() -> None:
 
 def test_conditions_are_tests() -> None:
     definition = metrics.counter("a.b", drop={"x": [1, 2], "y": "z"})
-    assert definition.keep == (Test("x", (1, 2)), Test("y", ("z",)))
+    assert definition.keep == (Condition("x", (1, 2)), Condition("y", ("z",)))
     assert definition.inverted
 
 

@@ -17,10 +17,10 @@ from heliograph.catalog.find import load_installed
 from heliograph.catalog.metric_defaults import BYTES, default_buckets
 from heliograph.metrics import (
     Aggregate,
+    Condition,
     Definition,
     Scope,
     Tag,
-    Test,
     from_catalog,
 )
 from heliograph.metrics.aggregate import instrument_of
@@ -103,7 +103,7 @@ def test_a_definition_says_what_the_catalog_says(shop: Catalog) -> None:
         Tag("lvl", "shop.lvl", "int", required=False),
     )
     assert sales.errors == {"shop.sold": (("secret", True), ("gone", False))}
-    assert (sales.keep, sales.inverted) == ((Test("paid", (True,)),), False)
+    assert (sales.keep, sales.inverted) == ((Condition("paid", (True,)),), False)
     assert sales.cardinality_limit == 7
     io = definitions["shop.io"]
     assert (io.measurement, io.factor) == ("size", Fraction(1, 1024))
@@ -115,7 +115,7 @@ def test_a_definition_says_what_the_catalog_says(shop: Catalog) -> None:
     assert (definitions["shop.heaviest"].readings, weight.readings) == (True, False)
     assert (weight.monotonic, weight.whole, weight.double) == (False, False, True)
     sizes = definitions["shop.sizes"]
-    assert (sizes.keep, sizes.inverted) == ((Test("country", ("de", "at")),), True)
+    assert (sizes.keep, sizes.inverted) == ((Condition("country", ("de", "at")),), True)
     assert sizes.buckets == default_buckets(sizes.unit) == BYTES
     assert not sizes.exponential
     assert list(definitions["shop.some"].buckets) == [1, 2]

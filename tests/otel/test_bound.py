@@ -64,7 +64,7 @@ class NextService(http.server.BaseHTTPRequestHandler):
 
 server = http.server.HTTPServer(("127.0.0.1", 0), NextService)
 threading.Thread(target=server.serve_forever, daemon=True).start()
-otel.configure(everything=True, catalogs="shop.yaml", exit_timeout=60)
+otel.configure(auto_instrument=True, catalogs="shop.yaml", exit_timeout=60)
 logging.basicConfig(format="%(levelname)s trace=%(otelTraceID)s tenant=%(tenant)s %(message)s")
 lines = JsonLines("events.jsonl")
 heliograph.attach_many("lines", ["shop.order.placed", "shop.checkout.stop"], lines)

@@ -15,7 +15,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 )
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from heliograph.store import Keep, Store
+from heliograph.store import DiskBuffer, Store
 from heliograph.store import clock_correction as clock
 from heliograph.store.inspection import requests
 from heliograph.testing import FrozenClock
@@ -50,8 +50,8 @@ def wall_clock(monkeypatch: pytest.MonkeyPatch) -> SkewedWallClock:
 
 
 @pytest.fixture
-def keep(tmp_path: Path) -> Keep:
-    return Keep(tmp_path / "kept", batch=60, journal=tmp_path / "memory")
+def disk_buffer(tmp_path: Path) -> DiskBuffer:
+    return DiskBuffer(tmp_path / "kept", batch=60, journal=tmp_path / "memory")
 
 
 def read(store: Store, *numbers: int) -> None:
@@ -71,10 +71,10 @@ def drain(store: Store) -> Iterator[tuple[int, float]]:
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("behind", [50 * YEAR, 3600 * 10**9])
 def test_readings_from_before_the_clock_was_set_get_their_time(
-    behind: int, killed: bool, keep: Keep, wall_clock: SkewedWallClock, caplog: Any
+    behind: int, killed: bool, disk_buffer: DiskBuffer, wall_clock: SkewedWallClock, caplog: Any
 ) -> None:
     began, wall_clock.behind_ns = time.time_ns() + wall_clock.behind_ns, behind
-    store = Store(keep)
+    store = Store(disk_buffer)
     read(store, 1)
     store.commit()
     read(store, 2)  # is in no request yet when the clock is set
@@ -85,8 +85,11 @@ def test_readings_from_before_the_clock_was_set_get_their_time(
     store.commit()
     if killed:
         store.places.claim.release()
-        store = Store(keep)
-    exported = [decode_points(each) for each in requests(keep.folder, "metrics", keep.journal)]
+        store = Store(disk_buffer)
+    exported = [
+        decode_points(each)
+        for each in requests(disk_buffer.directory, "metrics", disk_buffer.journal)
+    ]
     found = dict(drain(store))
     store.close()
 
@@ -97,9 +100,9 @@ def test_readings_from_before_the_clock_was_set_get_their_time(
 
 
 def test_data_is_held_back_while_the_clock_says_1970(
-    keep: Keep, wall_clock: SkewedWallClock
+    disk_buffer: DiskBuffer, wall_clock: SkewedWallClock
 ) -> None:
-    store = Store(keep)
+    store = Store(disk_buffer)
     nudged: list[None] = []
     store.on_put("metrics", lambda: nudged.append(None))
     read(store, 1)
@@ -118,15 +121,18 @@ def test_data_is_held_back_while_the_clock_says_1970(
 
 
 def test_times_that_nothing_can_correct_are_reported(
-    keep: Keep, wall_clock: SkewedWallClock, monkeypatch: pytest.MonkeyPatch, caplog: Any
+    disk_buffer: DiskBuffer,
+    wall_clock: SkewedWallClock,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: Any,
 ) -> None:
-    store = Store(keep)
+    store = Store(disk_buffer)
     read(store, 1)
     store.close()
     monkeypatch.setattr(clock, "BOOT_ID", b"the next")
     wall_clock.behind_ns = 0
 
-    store = Store(keep)
+    store = Store(disk_buffer)
 
     (line,) = caplog.messages
     assert line.endswith(

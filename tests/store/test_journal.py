@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.store import Keep, Store
+from heliograph.store import DiskBuffer, Store
 from heliograph.store.inspection import inspect_buffer, requests
 from heliograph.store.journal import MAX_BATCH_ITEMS, Batch, Journal, read_journals
 from tests.store.gauge_points import GAUGE_FRAME, decode_points, encode_attributes, encode_point
@@ -167,12 +167,12 @@ def test_without_a_folder_it_works_in_the_process(tmp_path: Path) -> None:
 KILLED = """
     import itertools, os, sys, threading, time
     from heliograph._util.files import filesystems as _mounts
-    from heliograph.store import Keep, Store, segment_files
+    from heliograph.store import DiskBuffer, Store, segment_files
     from tests.store.gauge_points import GAUGE_FRAME, encode_attributes, encode_point
 
     segment_files.MAX_DIRTY_AGE_S = float(sys.argv[4])
     _mounts.filesystem = lambda _: sys.argv[5]
-    store = Store(Keep(sys.argv[1], batch=0.02, journal=sys.argv[1] + "/memory"))
+    store = Store(DiskBuffer(sys.argv[1], batch=0.02, journal=sys.argv[1] + "/memory"))
     devices = ("boiler", "pump")
     series = [store.journal.series(GAUGE_FRAME, encode_attributes(name)) for name in devices]
     out = os.open(sys.argv[2], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
@@ -218,7 +218,7 @@ def test_a_killed_process_loses_nothing_that_was_added(tmp_path: Path, old: str,
         each.waiting["metrics"].items for each in inspect_buffer(folder, folder / "memory")
     ) == len(seen)
 
-    store = Store(Keep(folder, journal=folder / "memory"))
+    store = Store(DiskBuffer(folder, journal=folder / "memory"))
     found = [point for request in deliver_requests(store) for point in decode_points(request)]
     store.close()
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.store import Frame, Keep, Store
+from heliograph.store import DiskBuffer, Frame, Store
 from heliograph.store.journal import Journal, read_journals
 from tests.store.support import deliver_requests
 
@@ -67,7 +67,7 @@ def test_a_power_cut_costs_one_batch_at_most(
     tmp_path: Path, journal: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     device, kept = Device(monkeypatch), tmp_path / "kept"
-    store = Store(Keep(kept, batch=60, sync=0, journal=journal))
+    store = Store(DiskBuffer(kept, batch=60, sync=0, journal=journal))
     store.interrupt("metrics", broken=True)  # the collector is away
     series = store.journal.series(FRAME, b"")
     for batch in range(10):
@@ -79,7 +79,7 @@ def test_a_power_cut_costs_one_batch_at_most(
     store.close()
 
     for batch in range(11):
-        left = Store(Keep(tmp_path / f"{batch}", journal=tmp_path / f"memory-{batch}"))
+        left = Store(DiskBuffer(tmp_path / f"{batch}", journal=tmp_path / f"memory-{batch}"))
         found = []
         for request in deliver_requests(left):
             found += re.findall(rb"<(\d+)>", request)

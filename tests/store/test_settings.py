@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.store import Keep, Store, directories
+from heliograph.store import DiskBuffer, Store, directories
 from heliograph.store.directories import staging_directory
 from heliograph.store.inspection import requests
 
@@ -19,7 +19,7 @@ from heliograph.store.inspection import requests
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({"folder": ""}, "`folder` is empty; specify a directory"),
+        ({"directory": ""}, "`directory` is empty; specify a directory"),
         ({"size": 1000}, "`size` is 1000; pass a number of at least 1.04858e+06"),
         ({"age": "7 days"}, "`age` is '7 days'; pass a number"),
         ({"sync": True}, "`sync` is True; pass a number"),
@@ -30,7 +30,7 @@ from heliograph.store.inspection import requests
 )
 def test_invalid_settings_are_rejected(settings: dict[str, Any], message: str) -> None:
     with pytest.raises((TypeError, ValueError)) as raised:
-        Keep(**{"folder": "kept", **settings})
+        DiskBuffer(**{"directory": "kept", **settings})
     assert str(raised.value) == message
 
 
@@ -79,7 +79,7 @@ def test_any_container_is_known_by_its_processes(
 
 
 def keep_one(folder: Path) -> Store:
-    store = Store(Keep(folder, sync=60))
+    store = Store(DiskBuffer(folder, sync=60))
     store.put("logs", b"request", 3, time.time_ns())
     return store
 
@@ -93,7 +93,7 @@ def test_staged_data_is_found_in_any_environment(
     monkeypatch.delenv("RUNTIME_DIRECTORY")
 
     assert list(requests(kept, "logs")) == [b"request"]
-    store = Store(Keep(kept, sync=60))
+    store = Store(DiskBuffer(kept, sync=60))
     assert store.places.memory is not None
     assert store.places.memory.parent.parent == machine / "shm"
     assert store.waiting("logs").items == 3

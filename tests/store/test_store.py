@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.store import Frame, Keep, Store, Waiting, locations, retention
+from heliograph.store import DiskBuffer, Frame, Store, Waiting, locations, retention
 from heliograph.store import clock_correction as clock
 from heliograph.store import segment as segments
 from heliograph.store import store as stores
@@ -40,8 +40,10 @@ def open_store(folder: Path) -> Iterator[Open]:
     opened: list[Store] = []
 
     def make(**settings: Any) -> Store:
-        keep = Keep(folder, **{"batch": 60, "journal": folder.parent / "memory", **settings})
-        opened.append(Store(keep))
+        disk_buffer = DiskBuffer(
+            folder, **{"batch": 60, "journal": folder.parent / "memory", **settings}
+        )
+        opened.append(Store(disk_buffer))
         return opened[-1]
 
     yield make
@@ -118,9 +120,11 @@ def test_files_that_are_used_again_keep_the_order(open_store: Open, memory: Path
     put_requests(store, 10)
     store.places.claim.release()  # as if it had been killed
 
-    waiting = [int(each.split()[0]) for each in requests(store.keep.folder, "metrics", memory)]
+    waiting = [
+        int(each.split()[0]) for each in requests(store.settings.directory, "metrics", memory)
+    ]
     assert waiting == [*range(1, 11)]
-    (contents,) = inspect_buffer(store.keep.folder, memory)
+    (contents,) = inspect_buffer(store.settings.directory, memory)
     assert contents.waiting["metrics"] == store.waiting("metrics")
     store = open_store(journal=memory, sync=60)
     put_requests(store, 11)
@@ -232,20 +236,20 @@ def test_expired_data_is_dropped_and_counted(
     assert (store.dropped("metrics"), store.dropped("logs")) == ({"too_old": 2}, {})
 
 
-@pytest.mark.parametrize("again", [0, 30])
+@pytest.mark.parametrize("resend_window", [0, 30])
 def test_after_a_kill_what_was_delivered_last_is_sent_again_if_wanted(
-    again: float, open_store: Open
+    resend_window: float, open_store: Open
 ) -> None:
-    store = open_store(again=again)
+    store = open_store(resend_window=resend_window)
     put_requests(store, 1, 2, 3)
     assert drain(store, live=True, max_requests=2) == [1, 2]
     store.places.claim.release()  # as if it had been killed
 
-    store = open_store(again=again)
-    assert drain(store) == ([1, 2, 3] if again else [3])
+    store = open_store(resend_window=resend_window)
+    assert drain(store) == ([1, 2, 3] if resend_window else [3])
     store.close()
 
-    store = open_store(again=again)  # ended by itself: the collector had answered
+    store = open_store(resend_window=resend_window)  # ended by itself: the collector had answered
     assert drain(store) == []
 
 
@@ -362,13 +366,13 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
         """
         import os, signal, sys
         from pathlib import Path
-        from heliograph.store import Keep, Store, locations
+        from heliograph.store import DiskBuffer, Store, locations
         from tests.store.support import drain, put_requests
 
         disk, memory = Path(sys.argv[1]), sys.argv[2]
-        keep = Keep(disk / "kept", journal=memory, batch=60, sync=0)
+        disk_buffer = DiskBuffer(disk / "kept", journal=memory, batch=60, sync=0)
         if os.fork() == 0:
-            store = Store(keep)
+            store = Store(disk_buffer)
             put_requests(store, *range(10), size=50_000)
             store.commit()
             assert store.problem is None
@@ -385,7 +389,7 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
         os.wait()
 
         locations._DISK_RETRY_DELAY_S = 0
-        store = Store(keep)
+        store = Store(disk_buffer)
         assert store.waiting("metrics").items == 2 * 55
         assert drain(store) == list(range(20))
         store.commit()  # removes what is delivered
@@ -405,14 +409,14 @@ def test_readings_outlive_a_kill_once_a_full_disk_has_room(tmp_path: Path) -> No
         """
         import os, signal, sys
         from pathlib import Path
-        from heliograph.store import Frame, Keep, Store, locations
+        from heliograph.store import Frame, DiskBuffer, Store, locations
 
         locations._DISK_RETRY_DELAY_S = 0
         disk = Path(sys.argv[1])
-        keep = Keep(disk / "kept", journal=disk, batch=60)  # as in a container
+        disk_buffer = DiskBuffer(disk / "kept", journal=disk, batch=60)  # as in a container
         if os.fork() == 0:
             (disk / "other").write_bytes(bytes(os.statvfs(disk).f_bavail * 4096))
-            store = Store(keep)
+            store = Store(disk_buffer)
             assert "No space left on device" in store.problem, store.problem
             series = store.journal.series(Frame(((1, b""),), 1), b"")
             store.away.add("metrics")
@@ -424,7 +428,7 @@ def test_readings_outlive_a_kill_once_a_full_disk_has_room(tmp_path: Path) -> No
             store.journal.add(series, b"")
             os.kill(os.getpid(), signal.SIGKILL)
         os.wait()
-        store = Store(keep)
+        store = Store(disk_buffer)
         assert store.waiting("metrics").items == 3, store.waiting("metrics")
         store.close()
         """,
@@ -439,19 +443,19 @@ def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
         """
         import subprocess, sys
         from pathlib import Path
-        from heliograph.store import Keep, Store, locations
+        from heliograph.store import DiskBuffer, Store, locations
         from tests.store.support import drain, put_requests
 
         def mount(how):
             subprocess.run(["mount", "-o", f"remount,{how}", sys.argv[1]], check=True)
 
         locations._DISK_RETRY_DELAY_S = 0
-        keep = Keep(Path(sys.argv[1]) / "kept", journal=sys.argv[2], batch=60)
-        store = Store(keep)
+        disk_buffer = DiskBuffer(Path(sys.argv[1]) / "kept", journal=sys.argv[2], batch=60)
+        store = Store(disk_buffer)
         put_requests(store, 1, 2)
         store.close()
         mount("ro")
-        store = Store(keep)
+        store = Store(disk_buffer)
         put_requests(store, 3, 4)
         assert "Read-only file system" in store.problem, store.problem
         assert drain(store) == [1, 2]
@@ -460,7 +464,7 @@ def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
         store.commit()
         store.close()
         mount("rw")
-        store = Store(keep)
+        store = Store(disk_buffer)
         assert sorted(drain(store)) == [1, 2, 5]  # nobody could note that two were delivered
         put_requests(store, 6)
         assert store.problem is None
@@ -672,7 +676,7 @@ def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_pat
         """
         import logging, os, sys
         from pathlib import Path
-        from heliograph.store import Keep, Store, locations
+        from heliograph.store import DiskBuffer, Store, locations
         from heliograph.store import store as stores
         from tests.store.support import drain, put_requests
         from tests.support.waiting import wait_until
@@ -681,7 +685,7 @@ def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_pat
         locations._DISK_RETRY_DELAY_S = 0
         stores._STEPS_PER_ROTATION = 1000
         folder = Path(sys.argv[1], "kept")
-        store = Store(Keep(folder, journal=sys.argv[1] + "/memory", batch=60, sync=0))
+        store = Store(DiskBuffer(folder, journal=sys.argv[1] + "/memory", batch=60, sync=0))
         put_requests(store, 1)
         store.commit()
         os.chmod(folder, 0)

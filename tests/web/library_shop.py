@@ -19,8 +19,8 @@ otel.configure(
     os.environ["COLLECTOR_ENDPOINT"],
     service_name="shop",
     catalogs="heliograph",
-    everything=True,
-    workers=os.environ["DATA_DIRECTORY"],
+    auto_instrument=True,
+    multiprocess_dir=os.environ["DATA_DIRECTORY"],
     metric_interval=0.5,
     exit_timeout=30,
 )

@@ -13,7 +13,7 @@ otel.configure(
     os.environ["COLLECTOR_ENDPOINT"],
     service_name="shop",
     catalogs=Path(__file__).with_name("shop.yaml"),
-    workers=os.environ["DATA_DIRECTORY"],
+    multiprocess_dir=os.environ["DATA_DIRECTORY"],
     metric_interval=600,
     exit_timeout=120,
 )

@@ -81,9 +81,9 @@ from heliograph import otel, web
 from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
 
-web.wsgi(page=web.Page(folder=sys.argv[3]))
+web.wsgi(page=web.Page(directory=sys.argv[3]))
 attributes = {"cloud.zones": ["a", "b"], "half": "\\udcff"}
-options = {"catalogs": "heliograph", "workers": sys.argv[1] or None}
+options = {"catalogs": "heliograph", "multiprocess_dir": sys.argv[1] or None}
 with otel.configure("none", service_name="shop", resource_attributes=attributes, **options):
     heliograph.execute("heliograph.catalog.violation", {"count": 1}, {"event_name": "x"})
     page = show_metrics(WebRequest("GET", "/metrics", headers={"accept": sys.argv[2]}))

@@ -196,7 +196,7 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
         assert failed.status == "failed"
         for signal in QUEUED:
             state = health.signals[signal]
-            assert state.away
+            assert state.unavailable
             assert state.error
             assert state.dropped["queue_full"] + state.queued == len(during)
             assert queue_size <= state.queued <= queue_size + 20  # a batch may be on its way
@@ -219,7 +219,7 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
         assert set(before) | set(after) <= set(found)
         assert health.signals[signal].exported == len(found)
         assert health.signals[signal].queued == 0
-        assert not health.signals[signal].away
+        assert not health.signals[signal].unavailable
         assert dropped[signal] == sent - len(found)
 
 

@@ -38,7 +38,9 @@ def test_a_folder_for_data_gets_no_readings(tmp_path: Path) -> None:
         metrics: {plant.level: {brief: Level, unit: m, instrument: last_value, event: plant.read,
             measurement: level, readings: true}}}"""
     telemetry, plant = Telemetry(), Catalog([load_text(text)])
-    with otel.configure("none", catalogs=plant, telemetry=telemetry, keep=tmp_path) as bridge:
+    with otel.configure(
+        "none", catalogs=plant, telemetry=telemetry, disk_buffer=tmp_path
+    ) as bridge:
         for _ in range(100):
             telemetry.execute("plant.read", {"level": 1.5}, {})
         assert bridge.flush().status == "ok"

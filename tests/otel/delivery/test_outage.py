@@ -224,7 +224,7 @@ class TestAnswers:
         busy = (grpc.StatusCode.UNAVAILABLE, "busy", (info,))
         over_grpc = when == "empty"
         with serve_otlp_grpc(errors=[busy] * 3) if over_grpc else serve_otlp_http() as receiver:
-            options: dict[str, Any] = {"keep": tmp_path} if keeps else {}
+            options: dict[str, Any] = {"disk_buffer": tmp_path} if keeps else {}
             bridge = start(
                 receiver.port,
                 protocol="grpc" if over_grpc else "http/protobuf",
@@ -532,7 +532,7 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
     bake(telemetry, 150)
     assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
     away = bridge.health().signals["traces"]
-    assert (away.queued, away.dropped, away.away) == (100, {"queue_full": 50}, True)
+    assert (away.queued, away.dropped, away.unavailable) == (100, {"queue_full": 50}, True)
 
     with serve(port=receiver.port, receiver=receiver):
         receiver.wait_until(lambda: len(receiver.accepted("traces")) == 120)
@@ -542,7 +542,7 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
 
     back = bridge.health().signals["traces"]
     assert (back.queued, back.exported, back.dropped) == (0, 150, {"queue_full": 50})
-    assert not back.away
+    assert not back.unavailable
     assert len({span.span_id for span in receiver.accepted("traces")}) == 150
     assert len(lines(caplog, logging.WARNING)) == 1
     (recovered,) = lines(caplog, logging.INFO)

@@ -12,7 +12,7 @@ from heliograph import otel
 from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
 
-otel.configure("none", service_name="shop", everything=True)
+otel.configure("none", service_name="shop", auto_instrument=True)
 
 from prometheus_client import (  # noqa: E402 - as usual in Django, where wsgi.py configures
     REGISTRY,

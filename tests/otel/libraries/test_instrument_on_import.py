@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`everything=True` instruments a library when the application imports it, and no earlier."""
+"""`auto_instrument=True` instruments a library when the application imports it, and no earlier."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.thorough
 CONFIGURE = """
 import sys
 from heliograph import otel
-otel.configure(everything=True, signals=["traces"])
+otel.configure(auto_instrument=True, signals=["traces"])
 """
 
 IMPORTED_LATER = """

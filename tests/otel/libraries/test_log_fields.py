@@ -34,7 +34,7 @@ log.info("before")
 assert taken() == ["0|0|False||before"], taken()
 log.handlers[:] = [waiting]
 log.info("early")
-otel.configure("none", service_name="shop", catalogs="heliograph", everything=EVERYTHING)
+otel.configure("none", service_name="shop", catalogs="heliograph", auto_instrument=AUTO_INSTRUMENT)
 waiting.flush()
 assert taken()[0].endswith("|early")
 log.handlers[:] = [handler]
@@ -45,7 +45,7 @@ assert taken() == ["0|0|False|shop|outside"]
 with trace.get_tracer("x").start_as_current_span("x") as span:
     context = span.get_span_context()
     ids = f"{context.trace_id:032x}|{context.span_id:016x}|True|shop"
-    ids = ids if EVERYTHING else "0|0|False|shop"
+    ids = ids if AUTO_INSTRUMENT else "0|0|False|shop"
     log.info("inside")
     assert taken() == [f"{ids}|inside"]
 
@@ -80,9 +80,9 @@ assert "Formatting field not found" in sys.stderr.getvalue() and taken() == []
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("everything", [True, False])
-def test_formats_with_the_trace_never_break_a_line(everything: bool, tmp_path: Path) -> None:
-    said = run_script(PROGRAM.replace("EVERYTHING", str(everything)), cwd=tmp_path).stderr
+@pytest.mark.parametrize("auto_instrument", [True, False])
+def test_formats_with_the_trace_never_break_a_line(auto_instrument: bool, tmp_path: Path) -> None:
+    said = run_script(PROGRAM.replace("AUTO_INSTRUMENT", str(auto_instrument)), cwd=tmp_path).stderr
 
     assert "Logging error" not in said
 
@@ -90,7 +90,7 @@ def test_formats_with_the_trace_never_break_a_line(everything: bool, tmp_path: P
 CORRELATED = """
 import logging
 from heliograph import otel
-otel.configure("none", service_name="shop", catalogs="heliograph", everything=True)
+otel.configure("none", service_name="shop", catalogs="heliograph", auto_instrument=True)
 logging.getLogger("shop").info("placed")
 """
 

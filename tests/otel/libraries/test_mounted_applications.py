@@ -16,7 +16,7 @@ from opentelemetry.instrumentation.asgi import OpenTelemetryMiddleware
 
 from heliograph import otel, web
 
-otel.configure("none", everything=True)
+otel.configure("none", auto_instrument=True)
 
 async def page(scope, receive, send):
     await send({"type": "http.response.start", "status": 200, "headers": []})
@@ -74,7 +74,7 @@ app = FastAPI()
 gc.freeze()
 warnings = []
 logging.getLogger("heliograph.otel").addFilter(lambda record: warnings.append(record.getMessage()))
-otel.configure(service_name="shop", everything=True)
+otel.configure(service_name="shop", auto_instrument=True)
 assert any("before gc.freeze() are not instrumented" in each for each in warnings), warnings
 """
 

@@ -101,7 +101,7 @@ def test_metrics_that_are_not_exported_are_shown(variables):
 def test_four_workers_have_the_series_of_prometheus_client(tmp_path):
     (tmp_path / "theirs").mkdir()
     folders = {
-        "HELIOGRAPH_WORKERS": str(tmp_path / "ours"),
+        "HELIOGRAPH_MULTIPROCESS_DIR": str(tmp_path / "ours"),
         "PROMETHEUS_MULTIPROC_DIR": str(tmp_path / "theirs"),
     }
     services = [Service(**folders) for _ in range(4)]

@@ -15,7 +15,7 @@ from heliograph import otel
 from opentelemetry import trace
 from opentelemetry.trace import Link, SpanContext, SpanKind, TraceFlags
 
-bridge = otel.configure(service_name="hotel", everything=True)
+bridge = otel.configure(service_name="hotel", auto_instrument=True)
 app, tracer = FastAPI(), trace.get_tracer("agency")
 
 @app.middleware("http")
@@ -107,7 +107,7 @@ urlpatterns = [path("room", room), path("missing", missing), path("broken", brok
 settings.configure(
     ROOT_URLCONF=__name__, MIDDLEWARE=[__name__ + ".greet"], ALLOWED_HOSTS=["*"], SECRET_KEY="x"
 )
-bridge = otel.configure(service_name="hotel", everything=True)
+bridge = otel.configure(service_name="hotel", auto_instrument=True)
 django.setup()
 client = Client(raise_request_exception=False)
 for path, status in ("/room", 200), ("/missing", 404), ("/broken", 500):

@@ -18,7 +18,7 @@ from contextlib import suppress
 import grpc, sqlalchemy
 from heliograph import otel
 
-bridge = otel.configure(service_name="till", everything=True)
+bridge = otel.configure(service_name="till", auto_instrument=True)
 
 with sqlalchemy.create_engine("sqlite://").connect() as connection:
     connection.execute(sqlalchemy.text("select 1"))
@@ -90,7 +90,7 @@ from contextlib import suppress
 from opentelemetry import trace
 from heliograph import otel
 
-bridge = otel.configure(service_name="till", everything=True)
+bridge = otel.configure(service_name="till", auto_instrument=True)
 
 import sqlalchemy
 
@@ -124,7 +124,7 @@ from contextlib import suppress
 import grpc
 from heliograph import otel
 
-bridge = otel.configure(service_name="till", everything=True)
+bridge = otel.configure(service_name="till", auto_instrument=True)
 
 
 async def main():
@@ -181,7 +181,7 @@ import heliograph
 from heliograph import otel, web
 
 os.environ["OTEL_SEMCONV_STABILITY_OPT_IN"] = "http"  # selects FastAPI's built-in telemetry
-bridge = otel.configure(service_name="till", everything=True)
+bridge = otel.configure(service_name="till", auto_instrument=True)
 
 from fastapi import FastAPI
 from fastapi.responses import StreamingResponse

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What `everything=True` exports of a service: what its requests did, and little else."""
+"""What `auto_instrument=True` exports of a service: what its requests did, and little else."""
 
 from __future__ import annotations
 
@@ -60,7 +60,9 @@ bridge.shutdown(60)
 
 def run_service(collector, **variables):
     """Run the service, and return the sorted names of its spans, and its stderr."""
-    completed = run_script(SERVICE, export_to=collector, HELIOGRAPH_EVERYTHING="true", **variables)
+    completed = run_script(
+        SERVICE, export_to=collector, HELIOGRAPH_AUTO_INSTRUMENT="true", **variables
+    )
     return sorted(span.name for span in collector.spans), completed.stderr
 
 

@@ -13,7 +13,7 @@ from heliograph import otel
 otel.configure(
     os.environ["COLLECTOR"],
     catalogs="heliograph",
-    everything=True,
+    auto_instrument=True,
     delay=600,
     metric_interval=600,
     exit_timeout=120,

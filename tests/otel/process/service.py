@@ -22,7 +22,7 @@ otel.configure(
     os.environ["COLLECTOR"],
     service_name="shop",
     catalogs=Path(__file__).with_name("shop.yaml"),
-    everything=True,
+    auto_instrument=True,
     delay=600,
     metric_interval=600,
     exit_timeout=120,

@@ -76,7 +76,7 @@ before = snapshot(loaded)
 
 from heliograph import otel  # noqa: E402 - importing it is part of the change
 
-otel.configure("none", everything=True, disabled_hooks=sys.argv[1:], exit_timeout=0)
+otel.configure("none", auto_instrument=True, disabled_hooks=sys.argv[1:], exit_timeout=0)
 after = snapshot(loaded)
 changes.update(key for key in before | after if before.get(key) is not after.get(key))
 sys.stdout.write(json.dumps(sorted(changes)))

@@ -258,7 +258,7 @@ from opentelemetry import metrics, trace
 
 HELD, HOW = sys.argv[2:]
 exit_timeout = 1 if HELD == "callback" else 0.2  # only the first case exports anything
-otel.configure(sys.argv[1], everything=True, metric_interval=0.1, exit_timeout=exit_timeout)
+otel.configure(sys.argv[1], auto_instrument=True, metric_interval=0.1, exit_timeout=exit_timeout)
 reached, never = threading.Event(), threading.Event()
 
 def hang(_options=None):
@@ -354,7 +354,7 @@ def observe(_options):
         return [metrics.Observation(1)]
 
 os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
-otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
+otel.configure(sys.argv[1], auto_instrument=True, metric_interval=600, exit_timeout=30)
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [observe])
 with lock:
     os.kill(os.getpid(), signal.SIGTERM)
@@ -446,7 +446,7 @@ def terminate(_options):
     return [metrics.Observation(1)]
 
 os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
-otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
+otel.configure(sys.argv[1], auto_instrument=True, metric_interval=600, exit_timeout=30)
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [terminate])
 """
     schemas(receiver, BEGIN + EXITS_AT_SIGTERM + again)
@@ -522,7 +522,7 @@ def replace(_options):
     return []
 
 os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
-otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
+otel.configure(sys.argv[1], auto_instrument=True, metric_interval=600, exit_timeout=30)
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [replace])
 os.kill(os.getpid(), signal.SIGTERM)
 threading.Event().wait()
@@ -558,7 +558,7 @@ def observe(_options):
     return []
 
 os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
-otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
+otel.configure(sys.argv[1], auto_instrument=True, metric_interval=600, exit_timeout=30)
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [observe])
 threading.Thread(target=fork, daemon=True).start()
 """

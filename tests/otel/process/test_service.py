@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`configure(workers=FOLDER)`: one worker exports the metrics of all, as one service."""
+"""`configure(multiprocess_dir=...)`: one worker exports the metrics of all, as one service."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def orders(receiver: ScriptedCollector) -> list[int]:
 def test_the_service_is_one_resource_and_its_processes_are_many(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
-    bridge = start(service_name="shop", workers=tmp_path)
+    bridge = start(service_name="shop", multiprocess_dir=tmp_path)
     sell(bridge)
     assert bridge.flush(WAIT_TIMEOUT_S)
 
@@ -80,7 +80,7 @@ def test_the_service_is_one_resource_and_its_processes_are_many(
 def test_the_instance_that_a_user_has_named_stays(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
-    bridge = start(workers=tmp_path, resource_attributes={"service.instance.id": "till-1"})
+    bridge = start(multiprocess_dir=tmp_path, resource_attributes={"service.instance.id": "till-1"})
     sell(bridge)
     assert bridge.flush(WAIT_TIMEOUT_S)
 
@@ -120,7 +120,7 @@ def test_killed_leader_is_replaced_immediately(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     with another_worker(lambda: Workers(tmp_path, "shop").exports()) as kill:
-        bridge = start(service_name="shop", workers=tmp_path)
+        bridge = start(service_name="shop", multiprocess_dir=tmp_path)
         sell(bridge)
         before = orders(receiver)
         kill()
@@ -136,7 +136,14 @@ def test_only_one_worker_exports_per_interval(
     telemetry, rounds = Telemetry(), threading.Semaphore(0)
     telemetry.attach("rounds", PROCESS_MEMORY.name, lambda *_: rounds.release())
     with another_worker(lambda: Workers(tmp_path, "shop").exports()) as kill:
-        sell(start(workers=tmp_path, service_name="shop", telemetry=telemetry, metric_interval=0.1))
+        sell(
+            start(
+                multiprocess_dir=tmp_path,
+                service_name="shop",
+                telemetry=telemetry,
+                metric_interval=0.1,
+            )
+        )
         for _ in range(3):
             assert rounds.acquire(timeout=WAIT_TIMEOUT_S)
         meanwhile = orders(receiver)
@@ -154,7 +161,7 @@ def test_worker_takes_over_when_a_preloading_master_dies(
     reading, writing = os.pipe()
 
     def master() -> bool:  # pragma: no cover - runs in a child
-        bridge = start(service_name="shop", workers=tmp_path)
+        bridge = start(service_name="shop", multiprocess_dir=tmp_path)
         sell(bridge)
         ticker: Any = bridge._parts.ticker
         wait_until(lambda: ticker._task._leader_pid)  # it exports once it has become the leader
@@ -185,7 +192,7 @@ def test_the_workers_make_the_folder_and_not_the_server_that_forks_them(
 ) -> None:
     """Its user may be another one, such as root."""
     folder = tmp_path / "metrics"
-    bridge = start(service_name="shop", workers=folder)
+    bridge = start(service_name="shop", multiprocess_dir=folder)
     ticker: Any = bridge._parts.ticker
     ticker._task()
     assert bridge.flush(WAIT_TIMEOUT_S)
@@ -196,7 +203,7 @@ def test_the_workers_make_the_folder_and_not_the_server_that_forks_them(
 
 
 def test_a_worker_that_exports_nothing_leaves_it_to_the_others(tmp_path: Path) -> None:
-    options: Any = {"catalogs": SHOP, "telemetry": Telemetry(), "workers": tmp_path}
+    options: Any = {"catalogs": SHOP, "telemetry": Telemetry(), "multiprocess_dir": tmp_path}
     with configure("none", service_name="shop", **options) as bridge:
         sell(bridge)
         ticker: Any = bridge._parts.ticker
@@ -211,7 +218,7 @@ def test_a_worker_that_does_not_export_for_all_does_so_when_it_is_flushed_and_wh
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     with another_worker(lambda: Workers(tmp_path, "shop").exports()):
-        bridge = start(service_name="shop", workers=tmp_path)
+        bridge = start(service_name="shop", multiprocess_dir=tmp_path)
         sell(bridge)
         assert bridge.flush(WAIT_TIMEOUT_S)
         flushed = orders(receiver)
@@ -225,7 +232,7 @@ def test_a_worker_waits_while_another_one_exports(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     with another_worker(lambda: Workers(tmp_path, "shop").take_turn(0)) as kill:
-        bridge = start(service_name="shop", workers=tmp_path)
+        bridge = start(service_name="shop", multiprocess_dir=tmp_path)
         sell(bridge)
         assert bridge.flush(0.2).status == "timed out"
         assert orders(receiver) == []
@@ -239,7 +246,7 @@ def test_a_worker_waits_while_another_one_exports(
 def test_no_total_goes_back_whichever_workers_export(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
-    bridge = start(service_name="shop", workers=tmp_path)
+    bridge = start(service_name="shop", multiprocess_dir=tmp_path)
 
     def work() -> None:  # pragma: no cover - runs in a child
         for _ in range(10):
@@ -265,7 +272,7 @@ def test_a_folder_that_can_not_be_shared_does_not_keep_the_service_from_starting
     start: Start, receiver: ScriptedCollector, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "file").touch()
-    bridge = start(workers=tmp_path / "file")
+    bridge = start(multiprocess_dir=tmp_path / "file")
     sell(bridge)
     assert bridge.flush(WAIT_TIMEOUT_S)
 
@@ -278,7 +285,7 @@ def test_the_variable_names_the_folder_too(
     start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Prometheus may be the only one that asks: then nothing is exported, and all is counted."""
-    monkeypatch.setenv("HELIOGRAPH_WORKERS", str(tmp_path / "metrics"))
+    monkeypatch.setenv("HELIOGRAPH_MULTIPROCESS_DIR", str(tmp_path / "metrics"))
     bridge = start(signals=["traces"])
     sell(bridge)
 
@@ -291,11 +298,17 @@ def test_the_variable_names_the_folder_too(
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        ({"workers": ""}, "workers is ''; specify a directory, such as '/run/shop'"),
-        ({"workers": 3}, "workers is 3; specify a directory, such as '/run/shop'"),
         (
-            {"workers": "/run/shop", "temporality": "delta"},
-            "workers requires cumulative temporality, but delta temporality is selected;",
+            {"multiprocess_dir": ""},
+            "multiprocess_dir is ''; specify a directory, such as '/run/shop'",
+        ),
+        (
+            {"multiprocess_dir": 3},
+            "multiprocess_dir is 3; specify a directory, such as '/run/shop'",
+        ),
+        (
+            {"multiprocess_dir": "/run/shop", "temporality": "delta"},
+            "multiprocess_dir requires cumulative temporality, but delta temporality is selected;",
         ),
     ],
 )

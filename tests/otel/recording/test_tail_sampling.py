@@ -69,7 +69,7 @@ def bake(telemetry, *, fails=False):
 
 
 def test_failed_traces_are_whole_and_of_the_rest_a_share_that_says_so():
-    with bridged(tail_sampling=TailSampling(rest=0.25)) as (telemetry, found):
+    with bridged(tail_sampling=TailSampling(sample_ratio=0.25)) as (telemetry, found):
         for number in range(400):
             bake(telemetry, fails=number % 100 == 0)
     states = [span.trace_state for span in found]
@@ -82,10 +82,10 @@ def test_failed_traces_are_whole_and_of_the_rest_a_share_that_says_so():
 
 @pytest.mark.medium
 def test_slow_traces_are_kept():
-    with bridged(tail_sampling=TailSampling(rest=0, slow=0)) as (telemetry, found):
+    with bridged(tail_sampling=TailSampling(sample_ratio=0, slow=0)) as (telemetry, found):
         bake(telemetry)
     assert len(found) == 2
-    with bridged(tail_sampling=TailSampling(rest=0, slow=600)) as (telemetry, found):
+    with bridged(tail_sampling=TailSampling(sample_ratio=0, slow=600)) as (telemetry, found):
         bake(telemetry)
     assert found == []
 
@@ -94,7 +94,7 @@ def test_slow_traces_are_kept():
 def test_span_buffer_is_bounded_and_released_at_shutdown(monkeypatch):
     monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
     monkeypatch.setattr(tail_sampling, "_MAX_TRACKED_TRACES", 5)
-    with bridged(tail_sampling=TailSampling(rest=1)) as (telemetry, found):
+    with bridged(tail_sampling=TailSampling(sample_ratio=1)) as (telemetry, found):
         for _ in range(20):
             bake(telemetry)
         with telemetry.span("bakery.bake"):
@@ -103,7 +103,7 @@ def test_span_buffer_is_bounded_and_released_at_shutdown(monkeypatch):
                     pass
     assert len(found) == 2 * 20 + 26
     # The process ends while an operation is under way.
-    with bridged(tail_sampling=TailSampling(rest=1)) as (telemetry, found):
+    with bridged(tail_sampling=TailSampling(sample_ratio=1)) as (telemetry, found):
         telemetry.span("bakery.bake").__enter__()
         with telemetry.span("bakery.knead"):
             pass
@@ -118,7 +118,7 @@ def test_failure_after_the_request_exports_the_whole_trace():
         task.run(bake, telemetry, fails=fails)
         task.run(bake, telemetry)
 
-    with bridged(tail_sampling=TailSampling(rest=0)) as (telemetry, found):
+    with bridged(tail_sampling=TailSampling(sample_ratio=0)) as (telemetry, found):
         request(telemetry, fails=False)
         assert not found
         request(telemetry, fails=True)
@@ -130,7 +130,7 @@ def test_failure_after_the_request_exports_the_whole_trace():
 
 def test_unsampled_traces_are_evicted_first(monkeypatch):
     monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
-    rule = TailSampling(rest=0)
+    rule = TailSampling(sample_ratio=0)
     with bridged(tail_sampling=rule) as (telemetry, found), telemetry.span("bakery.bake"):
         for _ in range(20):
             contextvars.Context().run(bake, telemetry)
@@ -142,7 +142,7 @@ def test_unsampled_traces_are_evicted_first(monkeypatch):
 @pytest.mark.medium
 def test_sampling_rate_holds_behind_a_sampler_without_threshold():
     sampler = ParentBasedTraceIdRatio(0.1)
-    rule = TailSampling(rest=0.5)
+    rule = TailSampling(sample_ratio=0.5)
     with bridged(tail_sampling=rule, sampler=sampler) as (telemetry, found):
         for _ in range(2000):
             bake(telemetry)
@@ -166,7 +166,7 @@ def test_sampling_rate_holds_behind_a_sampler_without_threshold():
 def test_a_trace_stands_for_as_many_as_its_sender_and_its_own_share_say(sent, exported):
     chance = random.Random(3)
     states = set()
-    with bridged(tail_sampling=TailSampling(rest=0.5)) as (telemetry, found):
+    with bridged(tail_sampling=TailSampling(sample_ratio=0.5)) as (telemetry, found):
         for _ in range(400):
             # What the sender's sampler has let through is in the upper half.
             given = f"{chance.getrandbits(55) | 1 << 55:014x}"
@@ -184,7 +184,7 @@ def test_a_trace_stands_for_as_many_as_its_sender_and_its_own_share_say(sent, ex
 
 def test_a_sender_that_breaks_its_own_threshold_is_not_counted():
     headers = {"traceparent": f"00-{1:032x}-{1:016x}-01", "tracestate": "ot=th:8"}
-    rule = TailSampling(rest=0.5)
+    rule = TailSampling(sample_ratio=0.5)
     with bridged(tail_sampling=rule) as (telemetry, found), telemetry.propagator.extract(headers):
         bake(telemetry, fails=True)
     assert [span.trace_state for span in found] == ["", ""]
@@ -193,7 +193,7 @@ def test_a_sender_that_breaks_its_own_threshold_is_not_counted():
 @pytest.mark.medium
 def test_the_next_service_chooses_the_same_traces():
     headers = []
-    rule = TailSampling(rest=0.25)
+    rule = TailSampling(sample_ratio=0.25)
     with bridged(tail_sampling=rule) as (telemetry, first):
         for _ in range(200):
             with telemetry.span("bakery.bake"):
@@ -229,7 +229,9 @@ def test_threshold_is_reported_where_the_sampler_allows():
     assert threshold(Consistent(0.5), nothing, TraceState([("ot", "th:8")])) == 8 << 52
 
 
-@pytest.mark.parametrize(("name", "value"), [("rest", 1.5), ("rest", -1), ("slow", -1.0)])
+@pytest.mark.parametrize(
+    ("name", "value"), [("sample_ratio", 1.5), ("sample_ratio", -1), ("slow", -1.0)]
+)
 def test_wrong_numbers_are_named(name, value):
     with pytest.raises(ValueError, match=f"TailSampling: {name} must be .*, got {value}"):
         TailSampling(**{name: value})

@@ -13,7 +13,7 @@ import heliograph
 from heliograph import otel
 
 headers = {}
-with otel.configure(everything=True, exit_timeout=60), heliograph.span("modboss.read"):
+with otel.configure(auto_instrument=True, exit_timeout=60), heliograph.span("modboss.read"):
     heliograph.propagator().inject(headers)
 print("it runs, and sends", *headers)
 """

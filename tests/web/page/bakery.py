@@ -14,10 +14,10 @@ from fastapi.responses import StreamingResponse
 import heliograph
 from heliograph import otel, web
 
-otel.configure("none", service_name="bakery", everything=True)
+otel.configure("none", service_name="bakery", auto_instrument=True)
 logging.basicConfig()
 app = FastAPI()
-app.mount("/telemetry", web.asgi(page=web.Page(folder=os.environ["DATA_DIRECTORY"], slow=3600)))
+app.mount("/telemetry", web.asgi(page=web.Page(directory=os.environ["DATA_DIRECTORY"], slow=3600)))
 
 
 @app.get("/prices")

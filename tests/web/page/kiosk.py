@@ -23,7 +23,7 @@ otel.configure(
     service_name="kiosk",
     catalogs=Catalog([load_text(CATALOG, "kiosk.yaml")]),
 )
-PAGE = web.wsgi(page=web.Page(folder=os.environ["DATA_DIRECTORY"]))
+PAGE = web.wsgi(page=web.Page(directory=os.environ["DATA_DIRECTORY"]))
 
 
 def app(environ: dict[str, Any], start_response: Any) -> Iterable[bytes]:

@@ -11,7 +11,7 @@ from werkzeug.middleware.dispatcher import DispatcherMiddleware
 
 from heliograph import otel, web
 
-otel.configure("none", everything=True, service_name="shop")
+otel.configure("none", auto_instrument=True, service_name="shop")
 SETTINGS = {
     "/default": {},
     "/token": {"token": "correct+horse/battery=staple"},
@@ -19,7 +19,7 @@ SETTINGS = {
     "/authenticated": {"authenticated": True},
 }
 PAGES = {
-    path: web.Page(folder=os.environ["DATA_DIRECTORY"], **settings)
+    path: web.Page(directory=os.environ["DATA_DIRECTORY"], **settings)
     for path, settings in SETTINGS.items()
 }
 

@@ -26,8 +26,8 @@ def order(_: Any, number: int) -> HttpResponse:
 
 urlpatterns = [path("orders/<int:number>", order)]
 settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["127.0.0.1"])
-otel.configure("none", service_name="shop", everything=True)
-page = web.asgi(page=web.Page(folder=os.environ["DATA_DIRECTORY"]))
+otel.configure("none", service_name="shop", auto_instrument=True)
+page = web.asgi(page=web.Page(directory=os.environ["DATA_DIRECTORY"]))
 django = get_asgi_application()
 app = Starlette(
     routes=[

@@ -10,9 +10,9 @@ from fastapi import FastAPI
 
 from heliograph import otel, web
 
-otel.configure(everything=True, service_name="shop")
+otel.configure(auto_instrument=True, service_name="shop")
 app = FastAPI()
-app.mount("/ops/telemetry", web.asgi(page=web.Page(folder=os.environ["DATA_DIRECTORY"])))
+app.mount("/ops/telemetry", web.asgi(page=web.Page(directory=os.environ["DATA_DIRECTORY"])))
 
 
 @app.get("/orders/{number}")

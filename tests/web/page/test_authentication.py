@@ -25,7 +25,7 @@ def mount(tmp_path):
     """Create a WSGI page, and return a function that sends it a request."""
 
     def create(**settings):
-        client = Client(web.wsgi(page=web.Page(folder=tmp_path, **settings)), use_cookies=False)
+        client = Client(web.wsgi(page=web.Page(directory=tmp_path, **settings)), use_cookies=False)
 
         def request(path="/latest", headers=None, base="http://localhost/ops", peer="127.0.0.1"):
             return client.get(path, base, headers=headers, environ_base={"REMOTE_ADDR": peer})
@@ -140,7 +140,7 @@ def test_cookie_is_bound_to_token_path_service_and_time(mount, monkeypatch):
 def test_http2_cookie_fields_are_joined(mount, tmp_path):
     cookie = log_in(mount(token=TOKEN)).partition(";")[0]
     headers = [(b"cookie", cookie.encode()), (b"cookie", b"other=1")]
-    app = web.asgi(page=web.Page(folder=tmp_path, token=TOKEN))
+    app = web.asgi(page=web.Page(directory=tmp_path, token=TOKEN))
     assert call_asgi(app, http_scope("/ops/latest", "/ops", headers=headers))[0] == 200
 
 
@@ -148,7 +148,7 @@ def test_header_capture_does_not_export_the_token(tmp_path):
     provider, exporter = TracerProvider(shutdown_on_exit=False), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     app = OpenTelemetryMiddleware(
-        web.asgi(page=web.Page(folder=tmp_path, token=TOKEN)),
+        web.asgi(page=web.Page(directory=tmp_path, token=TOKEN)),
         tracer_provider=provider,
         http_capture_headers_server_request=[".*"],
     )
@@ -175,7 +175,7 @@ def test_authorize_must_return_true(mount, tmp_path, caplog, result):
 
     statuses = {mount(authorize=authorize)().status_code}
     for callback in (authorize, authorize_async):
-        app = web.asgi(page=web.Page(folder=tmp_path, authorize=callback))
+        app = web.asgi(page=web.Page(directory=tmp_path, authorize=callback))
         statuses.add(call_asgi(app, http_scope("/latest"))[0])
     assert statuses == {200 if result is True else 403}
     assert ("no session" in caplog.text) == isinstance(result, Exception)
@@ -185,7 +185,7 @@ def test_scrapes_do_not_call_authorize(mount, tmp_path):
     calls = []
     mount(authorize=calls.append)("/metrics")
     call_asgi(
-        web.asgi(page=web.Page(folder=tmp_path, authorize=calls.append)), http_scope("/metrics")
+        web.asgi(page=web.Page(directory=tmp_path, authorize=calls.append)), http_scope("/metrics")
     )
     assert calls == []
 

@@ -33,7 +33,7 @@ def ask(routes: Routes, path: str, **query: str) -> Any:
 
 @pytest.mark.thorough
 def test_service_catalogs_come_first(tmp_path: Path) -> None:
-    routes = live_page(Page(folder=tmp_path, authenticated=True))
+    routes = live_page(Page(directory=tmp_path, authenticated=True))
     assert "stall" not in [each["name"] for each in ask(routes, "catalogs.json")["catalogs"]]
 
     catalog = Catalog([load_text(STALL, "stall.yaml")])
@@ -50,7 +50,7 @@ def test_service_catalogs_come_first(tmp_path: Path) -> None:
 
 @pytest.mark.medium
 def test_conflicting_catalog_is_shown_with_its_error(tmp_path: Path) -> None:
-    routes = live_page(Page(folder=tmp_path, authenticated=True))
+    routes = live_page(Page(directory=tmp_path, authenticated=True))
     events = "events: {heliograph.catalog.violation: {brief: Mine}}"
     text = f"catalog: mine\nversion: 1.0.0\nbrief: Mine\n{events}\n"
     catalog = Catalog([load_text(text, "mine.yaml")])

@@ -28,7 +28,7 @@ def get(routes: Routes, name: str) -> Response:
 
 def test_a_file_in_the_place_of_the_folder(tmp_path: Path) -> None:
     folder = tmp_path / "page"
-    routes = live_page(Page(folder=folder, authenticated=True))
+    routes = live_page(Page(directory=folder, authenticated=True))
     assert get(routes, "latest").status == 200
 
     shutil.rmtree(folder)

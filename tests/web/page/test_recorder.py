@@ -184,7 +184,7 @@ def test_spans_that_no_catalog_declares_are_there(history: History, recording: R
 
 @pytest.mark.medium
 def test_a_framework_s_redirect_to_the_page_is_no_request(tmp_path: Path) -> None:
-    routes = live.live_page(Page(folder=tmp_path, authenticated=True))
+    routes = live.live_page(Page(directory=tmp_path, authenticated=True))
     history, recording = live._recorders[tmp_path.resolve()]
     routes["latest"](WebRequest("GET", "/latest", "/telemetry"))
     tracer = TracerProvider(shutdown_on_exit=False).get_tracer("framework")

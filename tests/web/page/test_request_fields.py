@@ -82,7 +82,7 @@ def test_celery_attributes_are_not_offered_as_filters(tmp_path):
 
 
 def test_a_page_names_further_fields(tmp_path: Path) -> None:
-    live_page(Page(folder=tmp_path, fields=["http.route", "row", "absent"]))
+    live_page(Page(directory=tmp_path, fields=["http.route", "row", "absent"]))
     history, _ = _recorders[tmp_path.resolve()]
     fill(history)
     names = {each["name"] for each in history.choices()}

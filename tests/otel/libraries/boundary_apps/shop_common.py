@@ -18,7 +18,7 @@ tracer = trace.get_tracer("shop")
 def configure():
     """Start the export, unless the test leaves that to `heliograph collect`."""
     if "SHOP_CONFIGURES" in os.environ:
-        otel.configure(service_name="shop", everything=True)
+        otel.configure(service_name="shop", auto_instrument=True)
 
 
 def emit_span_and_log(name):

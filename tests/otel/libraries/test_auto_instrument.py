@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`configure(everything=True)`: the telemetry of other libraries leaves through our pipeline."""
+"""`configure(auto_instrument=True)`: other libraries' telemetry is exported by our pipeline."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ from heliograph import otel
 from heliograph.otel.recording.sdk_names import get_logger_provider
 
 trace.set_tracer_provider(theirs := TracerProvider())
-otel.configure(everything=True, catalogs="heliograph", exit_timeout=120)
+otel.configure(auto_instrument=True, catalogs="heliograph", exit_timeout=120)
 assert trace.get_tracer_provider() is theirs
 trace.get_tracer("library").start_span("theirs").end()
 get_logger_provider().get_logger("library").emit(body="by the API")
@@ -98,7 +98,7 @@ from opentelemetry import metrics, trace
 from heliograph import otel
 from heliograph.otel.recording.sdk_names import get_logger_provider
 
-otel.configure(everything=True)
+otel.configure(auto_instrument=True)
 metrics.get_meter("quay").create_counter("boxes").add(12)
 assert metrics.get_meter_provider().force_flush() is True
 trace.get_tracer("quay").start_span("unload").end()
@@ -126,7 +126,7 @@ from heliograph import otel
 tracer = trace.get_tracer("library")  # as libraries do when they are imported
 
 def span(name, **settings):
-    settings |= {"everything": True, "catalogs": "heliograph", "exit_timeout": 120}
+    settings |= {"auto_instrument": True, "catalogs": "heliograph", "exit_timeout": 120}
     with otel.configure(**settings) as bridge:
         # OpenTelemetry's own launcher does this: all is exported already.
         assert otel.instrument("heliograph") is bridge
@@ -161,7 +161,7 @@ import heliograph
 from heliograph import otel
 from heliograph.handlers import LogLine
 
-bridge = otel.configure(everything=True, catalogs="heliograph", exit_timeout=120)
+bridge = otel.configure(auto_instrument=True, catalogs="heliograph", exit_timeout=120)
 logging.warning("before" * 10)  # calls basicConfig, which has to find no handler
 assert len(logging.getLogger().handlers) == 1
 logging.getLogger().setLevel(logging.DEBUG)  # also urllib3's records of each export
@@ -212,7 +212,7 @@ import os
 from opentelemetry import metrics, trace
 from heliograph import otel
 
-bridge = otel.configure(everything=True, catalogs="heliograph",
+bridge = otel.configure(auto_instrument=True, catalogs="heliograph",
                         delay=600, metric_interval=600, exit_timeout=120)
 counter = metrics.get_meter("library").create_counter("counted")
 tracer = trace.get_tracer("library")
@@ -252,7 +252,7 @@ from itertools import count
 from opentelemetry import metrics
 from heliograph import otel
 
-otel.configure("none", everything=True, catalogs="heliograph")
+otel.configure("none", auto_instrument=True, catalogs="heliograph")
 meter, numbers = metrics.get_meter("library"), count()
 make = lambda: meter.create_counter(f"counted.{next(numbers)}").add(1)
 threading.Thread(target=lambda: [make() for _ in iter(int, 1)], daemon=True).start()
@@ -279,8 +279,8 @@ import logging, os
 from opentelemetry import metrics, trace
 from heliograph import otel
 
-otel.configure(everything=True, catalogs="heliograph",
-               keep=os.environ["FOLDER"], exit_timeout=float(os.environ["SECONDS"]))
+otel.configure(auto_instrument=True, catalogs="heliograph",
+               disk_buffer=os.environ["FOLDER"], exit_timeout=float(os.environ["SECONDS"]))
 name = os.environ["NAME"]
 trace.get_tracer("library").start_span(name).end()
 metrics.get_meter("library").create_counter(name).add(1)
@@ -345,7 +345,7 @@ import heliograph
 from heliograph import otel
 
 heliograph.execute("heliograph.catalog.violation", {"count": 1}, {"event_name": "x"})
-bridge = otel.configure(os.environ["COLLECTOR"], service_name="code", everything=True)
+bridge = otel.configure(os.environ["COLLECTOR"], service_name="code", auto_instrument=True)
 metrics.get_meter("library").create_counter("library.calls").add(1)
 with early.start_as_current_span("theirs"), heliograph.span("modboss.read", {"names": ["a"]}):
     logging.getLogger("shop").warning("logged")
@@ -396,7 +396,7 @@ from heliograph import otel
 from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
 
-options = {"everything": True, "catalogs": "heliograph", "exit_timeout": 30}
+options = {"auto_instrument": True, "catalogs": "heliograph", "exit_timeout": 30}
 bridge = otel.configure(**options)
 meter = metrics.get_meter("shop", "1.0")
 with trace.get_tracer("shop").start_as_current_span("order"):
@@ -437,8 +437,8 @@ from heliograph import otel
 from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
 
-options = {"everything": True, "catalogs": "heliograph", "signals": ["traces"]}
-bridge = otel.configure(workers="metrics", **options)
+options = {"auto_instrument": True, "catalogs": "heliograph", "signals": ["traces"]}
+bridge = otel.configure(multiprocess_dir="metrics", **options)
 metrics.get_meter("shop").create_counter("shop.orders").add(2)
 metrics.get_meter("shop").create_observable_gauge("shop.queue", [lambda _: [Observation(7)]])
 bridge.report()
@@ -469,7 +469,7 @@ def scrape():
 
 if os.environ["FIRST"] == "web":
     app = web.wsgi()
-bridge = otel.configure(everything=True, catalogs="heliograph", temporality="delta")
+bridge = otel.configure(auto_instrument=True, catalogs="heliograph", temporality="delta")
 if os.environ["FIRST"] == "otel":
     app = web.wsgi()
 counter = metrics.get_meter("shop").create_counter("shop.orders")

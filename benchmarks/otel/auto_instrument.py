@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measure a third-party library's span under auto-instrumentation (`everything=True`).
+"""Measure a third-party library's span under auto-instrumentation (`auto_instrument=True`).
 
 Each repetition calls `start_as_current_span()` of the OpenTelemetry API and sets three attributes.
 The case uses heliograph's global tracer provider, and the baseline uses the SDK's provider with a
@@ -54,7 +54,7 @@ def cases() -> Iterator[Case]:
     ours, theirs = trace.get_tracer("library"), tracer_provider().get_tracer("library")
     baselines = [Baseline("SDK with BatchSpanProcessor", _span_loop(theirs), 0.6)]
     yield Case(
-        "OpenTelemetry API span, configure(everything=True)",
+        "OpenTelemetry API span, configure(auto_instrument=True)",
         _span_loop(ours),
         baselines,
         times=1000,

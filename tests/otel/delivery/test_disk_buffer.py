@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`configure(keep=...)`: what is accepted arrives or is counted, whatever the collector answers."""
+"""With a disk buffer, data arrives or is counted as dropped, however the collector responds."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from google.rpc.error_details_pb2 import RetryInfo  # type: ignore[import-untype
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge
 from heliograph.otel.delivery.delivery_policy import DeliveryPolicy
-from heliograph.store import Keep
+from heliograph.store import DiskBuffer
 from heliograph.store.inspection import inspect_buffer
 from heliograph.testing import capture
 from tests.support.plant import (
@@ -45,8 +45,8 @@ def start(start_export: Start, tmp_path: Path) -> Start:
     """Export the plant's events through a disk buffer to a local port, and retry quickly."""
 
     def start(port: int, **options: Any) -> Bridge:
-        keep = Keep(tmp_path / "kept", batch=0.05, journal=tmp_path / "memory")
-        defaults = {"delay": 0.05, "backoff": Backoff(0.05, 0.1), "keep": keep}
+        disk_buffer = DiskBuffer(tmp_path / "kept", batch=0.05, journal=tmp_path / "memory")
+        defaults = {"delay": 0.05, "backoff": Backoff(0.05, 0.1), "disk_buffer": disk_buffer}
         return start_export(f"http://localhost:{port}", PLANT_YAML, **defaults | options)
 
     return start
@@ -108,7 +108,7 @@ def test_a_backlog_that_is_due_a_moment_after_the_sender_has_looked_is_sent(
 @pytest.mark.medium
 def test_without_a_folder_readings_wait_in_memory(start: Start, telemetry: Telemetry) -> None:
     with serve_otlp_http() as receiver:
-        bridge = start(receiver.port, keep=None)
+        bridge = start(receiver.port, disk_buffer=None)
         assert bridge.store is None
         emit_numbered(telemetry, *range(100))
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
@@ -218,7 +218,9 @@ def test_invalid_items_are_isolated_and_set_aside(
     status: int, start: Start, telemetry: Telemetry, tmp_path: Path
 ) -> None:
     with serve_otlp_http(receiver=Judge(Response(status), 13, 77)) as receiver:
-        bridge = start(receiver.port, signals=["metrics"], keep=Keep(tmp_path / "kept", batch=60))
+        bridge = start(
+            receiver.port, signals=["metrics"], disk_buffer=DiskBuffer(tmp_path / "kept", batch=60)
+        )
         emit_numbered(telemetry, *range(100))
         bridge.flush(WAIT_TIMEOUT_S)
 
@@ -331,9 +333,9 @@ def test_grpc_is_understood_as_well(start: Start, telemetry: Telemetry) -> None:
 def test_live_data_come_first_and_the_backlog_in_its_order(
     start: Start, telemetry: Telemetry, tmp_path: Path
 ) -> None:
-    keep = Keep(tmp_path / "kept", batch=60, rate=20)
+    disk_buffer = DiskBuffer(tmp_path / "kept", batch=60, rate=20)
     port = free_port()
-    bridge = start(port, signals=["metrics"], keep=keep)
+    bridge = start(port, signals=["metrics"], disk_buffer=disk_buffer)
     for number in range(0, 20, 2):
         emit_numbered(telemetry, number, number + 1)
         bridge.flush(WAIT_TIMEOUT_S)
@@ -357,8 +359,8 @@ def test_recent_deliveries_are_resent_after_a_connection_failure_if_enabled(
     start: Start, telemetry: Telemetry, tmp_path: Path
 ) -> None:
     with serve_otlp_http() as receiver:
-        keep = Keep(tmp_path / "kept", again=30)
-        bridge = start(receiver.port, signals=["metrics"], keep=keep)
+        disk_buffer = DiskBuffer(tmp_path / "kept", resend_window=30)
+        bridge = start(receiver.port, signals=["metrics"], disk_buffer=disk_buffer)
         emit_numbered(telemetry, 1, 2)
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
     emit_numbered(telemetry, 3)
@@ -378,7 +380,7 @@ def test_the_child_of_a_fork_has_a_store_of_its_own(
     """It is in the parent's folder, also after a change of the working directory."""
     port = free_port()
     monkeypatch.chdir(tmp_path)
-    bridge = start(port, keep=Keep("kept", batch=0.05, journal="memory"))
+    bridge = start(port, disk_buffer=DiskBuffer("kept", batch=0.05, journal="memory"))
     emit_numbered(telemetry, 1, 2)
     bridge.flush(WAIT_TIMEOUT_S)
     (tmp_path / "other").mkdir()

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.store import Keep
+from heliograph.store import DiskBuffer
 from tests.support.collectors import FakeCollector, Rotel
 from tests.support.exporting import exporting, running_app
 from tests.support.plant import (
@@ -25,13 +25,13 @@ PROGRAM = """
     from heliograph import default
     from heliograph.catalog import Catalog, load_text
     from heliograph.otel import Backoff, configure
-    from heliograph.store import Keep
+    from heliograph.store import DiskBuffer
 
     catalog, folder, notes, url, first = sys.argv[1:]
     configure(
         url,
         catalogs=Catalog([load_text(catalog)]),
-        keep=Keep(folder + "/kept", batch=0.05, again=30, journal=folder),
+        disk_buffer=DiskBuffer(folder + "/kept", batch=0.05, resend_window=30, journal=folder),
         backoff=Backoff(0.02, 0.1),
     )
     read, out = default().event("plant.read"), os.open(notes, os.O_WRONLY | os.O_APPEND)
@@ -70,7 +70,9 @@ def test_every_reading_arrives_whoever_is_killed(tmp_path: Path) -> None:
         run_and_kill(tmp_path, notes, url, rotel.kill)
         run_and_kill(tmp_path, notes, url, lambda: None)  # the collector is away all the time
         run_and_kill(tmp_path, notes, url, rotel.start)
-        with exporting(url, PLANT_YAML, keep=Keep(tmp_path / "kept", journal=tmp_path)) as app:
+        with exporting(
+            url, PLANT_YAML, disk_buffer=DiskBuffer(tmp_path / "kept", journal=tmp_path)
+        ) as app:
             app.flush()
             health = app.bridge.health().signals["metrics"]
         noted = {int(each) for each in notes.read_text().split()}
