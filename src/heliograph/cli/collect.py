@@ -395,14 +395,14 @@ def _live_page(
         return
     from heliograph.apps.collect.receiver import Address
     from heliograph.apps.page import ReceivedPage
-    from heliograph.metrics.shared.folder import FolderError
+    from heliograph.metrics.shared.directory import DirectoryError
     from heliograph.web.panels.application_packages import register_command
 
     register_command(command)
     with ExitStack() as opened:
         try:
             page = opened.enter_context(ReceivedPage(Address.parse(listen, 0)))
-        except (OSError, ValueError, FolderError) as error:
+        except (OSError, ValueError, DirectoryError) as error:
             reason = getattr(error, "strerror", None) or str(error)
             raise click.BadParameter(reason, param_hint="--web") from error
         output.note(f"The page is at {page.url}")

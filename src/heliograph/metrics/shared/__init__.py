@@ -12,7 +12,7 @@ slots and aggregate them, so workers never contact each other and nothing needs 
 A new worker takes over the first free slot and continues from its totals. The number of slots
 therefore never exceeds the peak number of workers, and totals never decrease.
 
-`folder` validates the directory and manages the locks, `slot_files` reads and writes a slot's two
-files, `mirror` copies a table's rows to cells, and `worker_totals` aggregates all slots. `workers`
-is the interface that `Aggregate` uses.
+`directory` validates the directory and manages the locks, `slot_files` reads and writes a slot's
+two files, `mirror` copies a table's rows to cells, and `worker_totals` aggregates all slots.
+`workers` is the interface that `Aggregate` uses.
 """

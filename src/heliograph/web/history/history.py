@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.catalog.redaction import Secrets
-from heliograph.metrics.shared.folder import FolderError
+from heliograph.metrics.shared.directory import DirectoryError
 from heliograph.web.history.common_values import in_common
 from heliograph.web.history.database import connected, recover
 from heliograph.web.history.deploys import changes, count_requests
@@ -171,7 +171,7 @@ class History:
         """The path of the database.
 
         Raises:
-            FolderError: There is no usable directory that the workers can share.
+            DirectoryError: There is no usable directory that the workers can share.
         """
         return self._file() if callable(self._file) else self._file
 
@@ -179,7 +179,7 @@ class History:
         """Describe an error that this object raised, and reset the database if it is corrupt."""
         try:
             return recover(self.file, error)
-        except FolderError as cause:
+        except DirectoryError as cause:
             return str(cause)
 
     # -- Writing ----------------------------------------------------------------------------------

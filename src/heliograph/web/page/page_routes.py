@@ -9,7 +9,7 @@ import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.metrics.shared.folder import FolderError
+from heliograph.metrics.shared.directory import DirectoryError
 from heliograph.web.history.deploys import has_exited
 from heliograph.web.panels import versioned_file_routes
 from heliograph.web.panels.display_data import failed_code
@@ -118,7 +118,7 @@ def _handle_storage_errors(route: Route, history: History) -> Route:
         try:
             _ = history.file
             return route(request)
-        except (sqlite3.Error, FolderError) as error:
+        except (sqlite3.Error, DirectoryError) as error:
             message = f"The live page is off: {history.recover(error)}\n"
             return Response(message.encode(), status=503, headers={**HEADERS, "Refresh": "5"})
 

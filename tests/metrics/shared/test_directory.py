@@ -10,21 +10,25 @@ from pathlib import Path
 import pytest
 
 from heliograph._util.files import filesystems as _mounts
-from heliograph.metrics.shared import folder as module
-from heliograph.metrics.shared.folder import FolderError, _describe_wrong_owner, open_folder
+from heliograph.metrics.shared import directory as module
+from heliograph.metrics.shared.directory import (
+    DirectoryError,
+    _describe_wrong_owner,
+    open_directory,
+)
 
 
 def test_a_missing_folder_is_made_for_its_user_alone(tmp_path: Path) -> None:
-    made = open_folder(tmp_path / "a" / "b", "shop")
+    made = open_directory(tmp_path / "a" / "b", "shop")
 
     assert made.path.stat().st_mode & 0o777 == 0o700
     assert made.exists()
-    assert open_folder(tmp_path / "a" / "b", "shop") is made
+    assert open_directory(tmp_path / "a" / "b", "shop") is made
 
 
 def refused(path: Path, service: str = "shop") -> str:
-    with pytest.raises(FolderError) as failure:
-        open_folder(path, service)
+    with pytest.raises(DirectoryError) as failure:
+        open_directory(path, service)
     return str(failure.value)
 
 
@@ -75,9 +79,9 @@ def test_a_network_file_system(kind: str, tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(_mounts, "MOUNTS", mounts)
 
     assert f"is on a network file system ({kind})" in refused(tmp_path / "with space" / "metrics")
-    assert open_folder(tmp_path / "without", "shop")
+    assert open_directory(tmp_path / "without", "shop")
     monkeypatch.setattr(_mounts, "MOUNTS", tmp_path / "none")  # as on macOS
-    assert open_folder(tmp_path / "with space", "shop")
+    assert open_directory(tmp_path / "with space", "shop")
 
 
 def test_a_file_system_on_which_a_full_disk_ends_workers(
@@ -116,22 +120,22 @@ def test_a_folder_of_something_else(written: str, said: str, tmp_path: Path) -> 
 
 def test_the_first_name_of_a_service_is_that_of_its_folder(tmp_path: Path) -> None:
     # `opentelemetry-instrument` begins before the program says how it is called.
-    unnamed = module.open_folder(tmp_path, "unknown_service:python3.11").instance
+    unnamed = module.open_directory(tmp_path, "unknown_service:python3.11").instance
 
-    assert module.open_folder(tmp_path, "shop").instance == unnamed
+    assert module.open_directory(tmp_path, "shop").instance == unnamed
     assert "belongs to the service 'shop'" in refused(tmp_path, "bakery")
 
 
 def test_an_empty_file_from_the_time_of_a_full_disk_is_as_good_as_none(tmp_path: Path) -> None:
     (tmp_path / "service.json").touch()
 
-    one = module.open_folder(tmp_path, "shop").instance
+    one = module.open_directory(tmp_path, "shop").instance
     assert one
     assert json.loads((tmp_path / "service.json").read_text())["instance"] == one
 
 
 def test_a_slot_belongs_to_one_at_a_time(tmp_path: Path) -> None:
-    folder = open_folder(tmp_path, "shop")
+    folder = open_directory(tmp_path, "shop")
 
     assert folder.take(3)
     assert not folder.take(3)

@@ -13,7 +13,7 @@ import uuid
 from pathlib import Path
 from typing import Final
 
-if sys.platform != "win32":  # `open_folder` raises an error on Windows
+if sys.platform != "win32":  # `open_directory` raises an error on Windows
     import fcntl
 
 from heliograph._util.files.filesystems import REMOTE, filesystem, overwrites_in_place
@@ -40,11 +40,11 @@ _FLOCK_FORMAT, _FLOCK_FIELDS = (
 )
 
 
-class FolderError(Exception):
+class DirectoryError(Exception):
     """The directory can't be shared. The message names it, the problem and the fix."""
 
 
-class Folder:
+class SharedDirectory:
     """Manages the slot locks, which the kernel releases however their process exits.
 
     They are POSIX record locks, so a forked child does not inherit them. Closing any descriptor of
@@ -114,31 +114,31 @@ def _lock(file: int, offset: int) -> bool:
     return True
 
 
-_folders: Final[dict[tuple[int, int], Folder]] = {}
+_directories: Final[dict[tuple[int, int], SharedDirectory]] = {}
 _open_lock: Final = threading.RLock()
 hold_during_fork("folders", lambda: (_open_lock,))
 
 
-def open_folder(path: Path, service: str) -> Folder:
+def open_directory(path: Path, service: str) -> SharedDirectory:
     """Open a service's directory, creating it if necessary.
 
     Raises:
-        FolderError: The directory can't be shared.
+        DirectoryError: The directory can't be shared.
     """
     if sys.platform == "win32":
-        raise FolderError("multiprocess metrics need POSIX file locks, which Windows lacks")
+        raise DirectoryError("multiprocess metrics need POSIX file locks, which Windows lacks")
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        check_folder(path)
+        check_directory(path)
         if not overwrites_in_place(path):
-            raise FolderError(
+            raise DirectoryError(
                 f"{path} is on {filesystem(path)}, where a full disk would crash the workers; "
                 "use an in-memory directory, for example in /run or /dev/shm"
             )
         with _open_lock:
             return _open(path, service)
     except OSError as failure:
-        raise FolderError(describe_error(path, failure)) from failure
+        raise DirectoryError(describe_error(path, failure)) from failure
 
 
 def describe_error(path: Path, failure: OSError) -> str:
@@ -153,18 +153,18 @@ def describe_error(path: Path, failure: OSError) -> str:
     return f"{path}: {failure.strerror}; {fix}"
 
 
-def check_folder(path: Path) -> None:
+def check_directory(path: Path) -> None:
     """Verify that workers can share the directory, and that other users can't write to it."""
     if sys.platform == "win32":
         return  # POSIX ownership and permissions don't apply
     found = path.stat()
     if found.st_uid != os.geteuid():
-        raise FolderError(_describe_wrong_owner(path, found.st_uid, os.geteuid()))
+        raise DirectoryError(_describe_wrong_owner(path, found.st_uid, os.geteuid()))
     if found.st_mode & 0o002:
-        raise FolderError(f"every user can write to {path}; use a subdirectory of it")
+        raise DirectoryError(f"every user can write to {path}; use a subdirectory of it")
     kind = filesystem(path)
     if REMOTE.fullmatch(kind):
-        raise FolderError(
+        raise DirectoryError(
             f"{path} is on a network file system ({kind}), where locks and memory maps are "
             "unreliable; use a local directory, for example in /run or /dev/shm"
         )
@@ -178,13 +178,13 @@ def _describe_wrong_owner(path: Path, owner: int, own: int) -> str:
     return f"{path} belongs to user {owner}, but this process runs as user {own}; {fix}"
 
 
-def _open(path: Path, service: str) -> Folder:
+def _open(path: Path, service: str) -> SharedDirectory:
     locks = path / "locks"
-    known = _folders.get(_get_file_identity(locks)) if locks.exists() else None
+    known = _directories.get(_get_file_identity(locks)) if locks.exists() else None
     if known is None:
         file = os.open(locks, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        known = Folder(path, file, "")
-        _folders[_get_file_identity(locks)] = known
+        known = SharedDirectory(path, file, "")
+        _directories[_get_file_identity(locks)] = known
     fcntl.lockf(known._file, fcntl.LOCK_EX, 1, _SERVICE_FILE_LOCK)
     try:
         known.instance = _load_instance_id(path / "service.json", service)
@@ -211,11 +211,11 @@ def _load_instance_id(file: Path, service: str) -> str:
         found = json.loads(written)
         version, owner, instance = found["format"], found["service"], str(found["instance"])
     except (ValueError, KeyError, TypeError) as failure:
-        raise FolderError(
+        raise DirectoryError(
             f"{file} is corrupt; stop the service, delete {file.parent} and start it again"
         ) from failure
     if version != FORMAT_VERSION:
-        raise FolderError(
+        raise DirectoryError(
             f"another version of heliograph uses {file.parent}; use another directory, or stop the "
             "service and delete this one"
         )
@@ -223,7 +223,7 @@ def _load_instance_id(file: Path, service: str) -> str:
         # `opentelemetry-instrument` may open the directory before the application sets its name.
         write_bytes(file, json.dumps({**found, "service": service}).encode())
     elif owner != service:
-        raise FolderError(
+        raise DirectoryError(
             f"{file.parent} belongs to the service {owner!r}, not {service!r}; use a separate "
             "directory for each service"
         )
