@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measure the overhead of the disk buffer: `python -m benchmarks.gateway.cost [--rounds 6]`.
 
-Two gateways poll the same devices, one with the disk buffer (`keep`) and one without, and export to
+Two gateways poll the same devices, one with the disk buffer and one without, and export to
 a collector that is always available. They run in alternating rounds: while one is measured, the
 other is suspended with SIGSTOP. CPU use is the median of the rounds, and memory is the RSS after
 the last round. The CPU speed of a shared machine varies by more than the overhead, so check the
@@ -37,9 +37,9 @@ CATCH_UP_S = 3.0
 class Gateway:
     """A gateway process that is suspended except during its own rounds."""
 
-    def __init__(self, folder: Path, ports: list[str], endpoint: str, *, keep: bool) -> None:
+    def __init__(self, folder: Path, ports: list[str], endpoint: str, *, disk_buffer: bool) -> None:
         folder.mkdir()
-        path = write_files(folder, ports, endpoint, keep=keep)
+        path = write_files(folder, ports, endpoint, disk_buffer=disk_buffer)
         environment = {key: text for key, text in os.environ.items() if not key.startswith("OTEL_")}
         self._log = folder / "log"
         with self._log.open("wb") as log:
@@ -80,14 +80,16 @@ class Gateway:
 
 
 def measure(rounds: int, seconds: float, devices: int) -> tuple[Gateway, Gateway]:
-    """Measure two gateways in alternating rounds. Return the one without `keep` first."""
+    """Measure two gateways in alternating rounds. Return the one without the disk buffer first."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="heliograph-cost-")))
         ports = stack.enter_context(plant(devices))
         receiver = stack.enter_context(Receiver(lambda _: None))
         gateways: list[Gateway] = []
-        for name, keep in (("without", False), ("with", True)):
-            gateway = Gateway(folder / name, ports, f"http://{receiver.http}", keep=keep)
+        for name, disk_buffer in (("without", False), ("with", True)):
+            gateway = Gateway(
+                folder / name, ports, f"http://{receiver.http}", disk_buffer=disk_buffer
+            )
             stack.callback(gateway.kill)
             gateways.append(gateway)
         for number in range(rounds):
@@ -112,8 +114,8 @@ def main(arguments: list[str] | None = None) -> int:
     load = ", ".join(f"{each:.1f}" for each in os.getloadavg())
     print(f"{options.devices} devices x {MAPPINGS} registers at 1 Hz; load average: {load}")
     print("\n| | CPU (% of one core) | memory (RSS) |\n| --- | ---: | ---: |")
-    print(f"| without `keep` | {cpu_shares[0]:.1%} | {memory[0]:.0f} MiB |")
-    print(f"| with `keep` | {cpu_shares[1]:.1%} | {memory[1]:.0f} MiB |")
+    print(f"| without the disk buffer | {cpu_shares[0]:.1%} | {memory[0]:.0f} MiB |")
+    print(f"| with the disk buffer | {cpu_shares[1]:.1%} | {memory[1]:.0f} MiB |")
     overhead = cpu_shares[1] - cpu_shares[0], memory[1] - memory[0]
     print(f"| difference | {overhead[0]:+.1%} | {overhead[1]:+.0f} MiB |")
     print(f"| ratio | {cpu_shares[1] / cpu_shares[0]:.2f} | {memory[1] / memory[0]:.2f} |")

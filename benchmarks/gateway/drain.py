@@ -112,7 +112,11 @@ def fill(endpoint: str, folder: Path, count: int, until: int) -> None:
     """Leave `count` readings in a disk buffer, with timestamps before `until` (nanoseconds)."""
     telemetry = Telemetry()
     bridge = otel.configure(
-        endpoint, keep=folder, telemetry=telemetry, signals=["metrics"], service_name="gateway"
+        endpoint,
+        disk_buffer=folder,
+        telemetry=telemetry,
+        signals=["metrics"],
+        service_name="gateway",
     )
     series = [
         {"device": f"old-{device:03}", "mapping": f"value_{value:02}", "unit": "Cel"}

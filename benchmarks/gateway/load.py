@@ -197,7 +197,7 @@ def _baseline(devices: int, environment: dict[str, str]) -> Iterator[int]:
                 process.kill()
 
 
-def write_files(folder: Path, ports: list[str], endpoint: str, *, keep: bool = True) -> Path:
+def write_files(folder: Path, ports: list[str], endpoint: str, *, disk_buffer: bool = True) -> Path:
     """Write the gateway configuration and the device schema. Return the configuration's path."""
     mappings = {
         f"value_{number:02}": {"address": number, "codec": "int16", "unit": "Cel", "scale": 0.1}
@@ -216,9 +216,9 @@ def write_files(folder: Path, ports: list[str], endpoint: str, *, keep: bool = T
             }
             for number, port in enumerate(ports)
         },
-        "cluster": {"name": "g1@127.0.0.1", "listen": "127.0.0.1:0", "patience": 0.1},
+        "cluster": {"name": "g1@127.0.0.1", "listen": "127.0.0.1:0", "startup_timeout": 0.1},
         "otlp": {"endpoint": endpoint, "metric_interval": 10},
-        "keep": keep,
+        "disk_buffer": disk_buffer,
         "health": "127.0.0.1:0",
     }
     path = folder / "gateway.yaml"

@@ -144,8 +144,10 @@ def run(
     with tempfile.TemporaryDirectory(prefix="heliograph-outage-") as name:
         directory = Path(name)
         # The journal is on another file system, so a kill loses nothing while the disk is full.
-        keep = True if disk is None else {"folder": str(disk / "kept"), "journal": f"{name}/memory"}
-        with Rig(directory, devices, 1.0, keep, mappings=VALUES_PER_DEVICE) as rig:
+        disk_buffer = (
+            True if disk is None else {"directory": str(disk / "kept"), "journal": f"{name}/memory"}
+        )
+        with Rig(directory, devices, 1.0, disk_buffer, mappings=VALUES_PER_DEVICE) as rig:
             scenario = _Scenario(rig, disk)
             # Delay since the previous step as a fraction of the duration, description, action.
             plan: list[tuple[float, str, Callable[[], object]]] = [

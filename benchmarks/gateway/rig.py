@@ -64,7 +64,7 @@ class Rig:
         folder: Directory for all files.
         devices: Number of devices.
         every: Polling interval, in seconds.
-        keep: Disk buffer settings (the `keep` section of the gateway's configuration).
+        disk_buffer: The `disk_buffer` section of the gateway's configuration.
         mappings: Number of values per device.
         interval: Export interval of the gateway's own metrics, in seconds.
         database: Database to export to. By default, one is created in `folder`.
@@ -75,7 +75,7 @@ class Rig:
         folder: Path,
         devices: int,
         every: float,
-        keep: Mapping[str, Any] | bool = True,
+        disk_buffer: Mapping[str, Any] | bool = True,
         mappings: int = MAPPINGS,
         interval: float = 10.0,
         database: Database | None = None,
@@ -87,7 +87,7 @@ class Rig:
         self.log = folder / "gateway.log"
         self._reading_log = folder / "taken"
         self._devices, self._every, self._mappings = devices, every, mappings
-        self._keep = keep
+        self._disk_buffer = disk_buffer
         self._interval = interval
         self._stack = ExitStack()
 
@@ -119,7 +119,7 @@ class Rig:
                 for number, port in enumerate(ports)
             },
             "otlp": {"endpoint": self.database.endpoint, "metric_interval": self._interval},
-            "keep": self._keep,
+            "disk_buffer": self._disk_buffer,
             "health": f"127.0.0.1:{self.port}",
             "handlers": [
                 {
@@ -186,10 +186,10 @@ class Rig:
 
     def waiting(self) -> Counter[Reading]:
         """Return the readings in the disk buffer. The gateway must be stopped."""
-        if isinstance(self._keep, bool):
+        if isinstance(self._disk_buffer, bool):
             return buffered_readings(self.folder / "gateway.kept")
         return buffered_readings(
-            self.folder / self._keep["folder"], self.folder / self._keep["journal"]
+            self.folder / self._disk_buffer["directory"], self.folder / self._disk_buffer["journal"]
         )
 
     def find(self) -> ReadingCounts:

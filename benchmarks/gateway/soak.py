@@ -162,7 +162,7 @@ class Soak:
                 "metric_interval": 5,
             },
             # Don't resend delivered data, because duplicates would mask losses in the counts.
-            "keep": {"again": 0},
+            "disk_buffer": {"resend_window": 0},
             "handlers": [
                 {
                     "id": "event_recorder",

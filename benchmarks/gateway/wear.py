@@ -141,12 +141,12 @@ def run(
         for name in locations:
             mount_point = stack.enter_context(disk(folder, name))
             (folder / f"{name}-files").mkdir()
-            keep = {
-                "folder": str(mount_point / "kept"),
+            disk_buffer = {
+                "directory": str(mount_point / "kept"),
                 "journal": memory if name == "memory" else str(mount_point / "journal"),
             }
             files = folder / f"{name}-files"
-            rig = Rig(files, rate // values, 1.0, keep, mappings=values, interval=60.0)
+            rig = Rig(files, rate // values, 1.0, disk_buffer, mappings=values, interval=60.0)
             rigs[name] = (stack.enter_context(rig), mount_point)
             if collector_up:
                 rig.database.start()

@@ -332,7 +332,7 @@ def test_a_gateway_exports_the_events_of_nodes_beside_its_devices(start, shop, c
 def test_a_killed_export_leaves_its_spans_to_the_next(start, shop, collector, tmp_path) -> None:
     received, endpoint = collector
     file = tmp_path / "nodes.yaml"
-    text = f"keep: kept\nnodes: {{{shop.name}: {{catalogs: [finch], cookie_file: {shop.cookie_file}}}}}"
+    text = f"disk_buffer: kept\nnodes: {{{shop.name}: {{catalogs: [finch], cookie_file: {shop.cookie_file}}}}}"
     file.write_text(f"endpoint: http://127.0.0.1:{free_port()}\n{text}")
     exporting = start("beam", "export", "--file", str(file))
     exporting.until("shop@127.0.0.1 is observed: finch")
@@ -350,16 +350,16 @@ def test_a_killed_export_leaves_its_spans_to_the_next(start, shop, collector, tm
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("keep", ["keep: kept", ""])
+@pytest.mark.parametrize("disk_buffer", ["disk_buffer: kept", ""])
 def test_unexported_events_of_a_killed_exporter_are_reported(
-    start, shop, collector, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, keep: str
+    start, shop, collector, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, disk_buffer: str
 ) -> None:
     monkeypatch.setenv("OTEL_BLRP_SCHEDULE_DELAY", "3600000")  # nothing is stored or sent before
     received, endpoint = collector
     file = tmp_path / "nodes.yaml"
     node = f"{{catalogs: [{SOAK}], events: [soak.step], cookie_file: {shop.cookie_file}}}"
     file.write_text(
-        f"endpoint: {endpoint}\nhealth: 127.0.0.1:0\n{keep}\nnodes: {{{shop.name}: {node}}}\n"
+        f"endpoint: {endpoint}\nhealth: 127.0.0.1:0\n{disk_buffer}\nnodes: {{{shop.name}: {node}}}\n"
     )
     step = "[telemetry:execute([soak, step], #{{}}, #{{number => N}}) || N <- {}]"
 
@@ -528,7 +528,7 @@ def test_bad_arguments_get_one_message(
         ("{catalogs: [vm], events: [vm.memori]}", "no event matches 'vm.memori'; did you mean"),
         ("{catalogs: [vm], names: {my.memory: vm.memori}}", "no event matches 'vm.memori'"),
         ("{catalogs: [ecto], names: {shop.query: ecto.query}}", None),
-        ("{tls: {authority: none.pem}}", "No such file"),
+        ("{tls: {ca_file: none.pem}}", "No such file"),
     ],
 )
 def test_a_file_is_checked_without_its_nodes(
@@ -551,13 +551,13 @@ def test_the_default_file_is_sound_and_a_faulty_one_is_located(tmp_path: Path) -
     config = load(path)
 
     assert list(config.nodes) == ["shop@127.0.0.1", "jobs@127.0.0.1"]
-    assert config.keep == tmp_path / "kept"
+    assert config.disk_buffer == tmp_path / "kept"
     assert config.nodes["jobs@127.0.0.1"].catalogs == ("oban", "vm")
     assert config.nodes["jobs@127.0.0.1"].cookie_file == tmp_path / "cookie"
     for text, said in (
         ("nodes: {shop: {}}", "nodes.yaml:1:9"),
         ("endpoint: x", "no nodes are configured"),
-        ("nodes: {a@b: {tls: {key: x}}}", "authority"),
+        ("nodes: {a@b: {tls: {key: x}}}", "ca_file"),
     ):
         path.write_text(text)
         with pytest.raises(ConfigError, match=said):

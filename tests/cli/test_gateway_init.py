@@ -168,9 +168,12 @@ health: "127.0.0.1:8080"
     [
         (OLD, OLD.replace("        # or sunspec/1\n", "        # or sunspec/1\nNEW")),
         (OLD.replace("\n", "\r\n"), None),
-        ("devices: {}   # none yet\nkeep: false", "devices:   # none yet\nNEWkeep: false"),
-        ("devices: {}\nkeep: false", "devices:\nNEWkeep: false"),
-        ('{"devices": {}, "keep": false}', None),
+        (
+            "devices: {}   # none yet\ndisk_buffer: false",
+            "devices:   # none yet\nNEWdisk_buffer: false",
+        ),
+        ("devices: {}\nkeep: false", "devices:\nNEWkeep: false"),  # a former key is preserved
+        ('{"devices": {}, "disk_buffer": false}', None),
         ('{"devices": {"a": {"address": "tcp://127.0.0.1:9", "schema": "sunspec"}}}', None),
         ("devices: {a: {address: 'tcp://127.0.0.1:9', schema: sunspec},\n}", None),
         ("devices:\n  a: {address: 'tcp://127.0.0.1:9', schema: sunspec}", None),

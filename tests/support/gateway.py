@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 Config = dict[str, Any]
 """The contents of a gateway file, or of one of its sections."""
 
-_DEFAULT_CONFIG = {"health": "127.0.0.1:0", "prometheus": True, "stop_within": 5}
+_DEFAULT_CONFIG = {"health": "127.0.0.1:0", "prometheus": True, "shutdown_timeout": 5}
 _DEVICE_POLL_INTERVAL_S = 0.1
 _RETRY_INTERVAL_S = 0.05
 _VIRTUAL_RETRY_INTERVAL_S = 0.5

@@ -49,7 +49,7 @@ def doctor(ctx: click.Context, file: str | None, timeout: float, output: Output)
     rows = []
     for finding in examine(file, timeout=timeout):
         found.append(finding)
-        fix = "" if not finding.mend or finding.status == "ok" else f"; {finding.mend}"
+        fix = "" if not finding.fix or finding.status == "ok" else f"; {finding.fix}"
         rows.append(
             (_MARKS[finding.status], finding.topic, finding.subject, f"{finding.text}{fix}")
         )

@@ -30,7 +30,7 @@ from heliograph.modboss.profiles import profile
 from heliograph.modboss.virtual import Delay, Silence, VirtualDevice, VirtualServer
 from heliograph.partisan import Node
 from heliograph.partisan.addresses import parse_address
-from heliograph.store import Keep, Store
+from heliograph.store import DiskBuffer, Store
 from tests.apps.gateway.fleet import Fleet
 from tests.support.cli import RunCli, run_cli, run_cli_json, workdir
 from tests.support.ports import free_port
@@ -136,7 +136,7 @@ class TestDevices:
             found = look(devices=devices)["device"]
 
         assert (found.status, found.text.partition(":")[0]) == ("failed", "frequency is 500 Hz")
-        assert "device file" in found.mend
+        assert "device file" in found.fix
 
     @pytest.mark.medium
     def test_slow_device_is_checked_with_its_own_timeout(self, look: Look) -> None:
@@ -183,7 +183,7 @@ class TestDevices:
                 found = await check_boiler(tmp_path, server.url, timeout_s=0.3)
 
         assert (found.status, found.text) == ("failed", "no response within 0.3 s")
-        assert "unit ID" in found.mend
+        assert "unit ID" in found.fix
 
     @pytest.mark.parametrize(("wrong", "right"), [("tcp", "rtu+tcp"), ("rtu+tcp", "tcp")])
     @virtual_time
@@ -197,7 +197,7 @@ class TestDevices:
 
         assert found.status == "failed"
         assert found.text == f"responds to {right}://, not to {wrong}://"
-        assert found.mend == f"write its address as {right}://{address}"
+        assert found.fix == f"write its address as {right}://{address}"
         assert {request.function for request in virtual.requests} == {1}
 
     @pytest.mark.medium
@@ -206,7 +206,7 @@ class TestDevices:
 
         assert found.status == "failed"
         assert "no connection" in found.text
-        assert found.mend
+        assert found.fix
 
     @pytest.mark.medium
     def test_write_only_device(self, look: Look, tmp_path: Path) -> None:
@@ -283,18 +283,18 @@ class TestCollector:
 
         assert found.status == "failed"
         assert found.text.startswith("logs: ")
-        assert "start the collector" in found.mend
+        assert "start the collector" in found.fix
 
     @pytest.mark.medium
     @pytest.mark.parametrize(
-        ("status", "text", "mend"),
+        ("status", "text", "fix"),
         [
             (401, "logs: HTTP status 401 Unauthorized", "set credentials"),
             (200, "logs: the response is a web page", "correct otlp.endpoint"),
         ],
     )
     def test_collector_that_rejects_all_signals(
-        self, look: Look, status: int, text: str, mend: str
+        self, look: Look, status: int, text: str, fix: str
     ) -> None:
         class Refusing(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
@@ -316,7 +316,7 @@ class TestCollector:
             thread.join()
 
         assert (found.status, found.text) == ("failed", text)
-        assert found.mend.startswith(mend)
+        assert found.fix.startswith(fix)
 
     @pytest.mark.medium
     def test_disabled_export_is_not_an_error(self, look: Look) -> None:
@@ -349,7 +349,7 @@ class TestCluster:
             assert (taken.status, taken.text) == ("absent", "is in use")
         gone = look(cluster=cluster)["peer"]
         assert gone.status == "failed"
-        assert "start it" in gone.mend
+        assert "start it" in gone.fix
 
     @pytest.mark.medium
     def test_a_peer_that_is_another_node(self, look: Look) -> None:
@@ -357,7 +357,7 @@ class TestCluster:
             found = look(cluster=self.cluster(port))["peer"]
 
         assert (found.status, found.text) == ("failed", "g3@127.0.0.1 listens there")
-        assert found.mend == "correct its name or its address in cluster.seeds"
+        assert found.fix == "correct its name or its address in cluster.seeds"
 
     @pytest.mark.medium
     def test_a_peer_that_says_nothing(self, look: Look) -> None:
@@ -365,26 +365,26 @@ class TestCluster:
             found = look(cluster=self.cluster(peer.getsockname()[1]), timeout=0.1)["peer"]
 
         assert (found.status, found.text) == ("failed", "no response within 0.1 s")
-        assert "what listens there" in found.mend
+        assert "what listens there" in found.fix
 
     @pytest.mark.medium
     def test_an_address_that_is_not_this_machines(self, look: Look) -> None:
         found = look(health="192.0.2.1:80")["port"]
 
         assert found.status == "failed"
-        assert "use an address of this machine" in found.mend
+        assert "use an address of this machine" in found.fix
 
     @pytest.mark.medium
     def test_a_peer_of_another_authority(self, look: Look, tmp_path: Path) -> None:
         ours, others = trustme.CA(), trustme.CA()
         issued = ours.issue_cert("g1@127.0.0.1")
         issued.private_key_and_cert_chain_pem.write_to_path(tmp_path / "g1.pem")
-        ours.cert_pem.write_to_path(tmp_path / "authority.pem")
+        ours.cert_pem.write_to_path(tmp_path / "ca.pem")
         import ssl
 
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         others.issue_cert("g2@127.0.0.1").configure_cert(context)
-        tls = {"certificate": "g1.pem", "authority": "authority.pem"}
+        tls = {"certificate": "g1.pem", "ca_file": "ca.pem"}
 
         def answer(listening: socket.socket) -> None:
             connection, _ = listening.accept()
@@ -398,28 +398,28 @@ class TestCluster:
             thread.join()
 
         assert found.status == "failed"
-        assert found.mend == "use certificates from the same CA on both sides"
+        assert found.fix == "use certificates from the same CA on both sides"
 
     @pytest.mark.medium
     def test_certificates_that_are_not_there(self, look: Look, tmp_path: Path) -> None:
         ca = trustme.CA()
         issued = ca.issue_cert("g1@127.0.0.1")
         issued.private_key_and_cert_chain_pem.write_to_path(tmp_path / "g1.pem")
-        tls = {"certificate": "g1.pem", "authority": "authority.pem"}
+        tls = {"certificate": "g1.pem", "ca_file": "ca.pem"}
 
         missing = look(cluster=self.cluster(free_port(), tls=tls))
-        (tmp_path / "authority.pem").write_text("junk")
+        (tmp_path / "ca.pem").write_text("junk")
         wrong = look(cluster=self.cluster(free_port(), tls=tls))
-        ca.cert_pem.write_to_path(tmp_path / "authority.pem")
+        ca.cert_pem.write_to_path(tmp_path / "ca.pem")
         right = look(cluster=self.cluster(free_port(), tls=tls))
 
         assert missing["certificate"].status == wrong["certificate"].status == "failed"
-        assert missing["certificate"].subject == str(tmp_path / "authority.pem")
+        assert missing["certificate"].subject == str(tmp_path / "ca.pem")
         assert missing["certificate"].text == "No such file or directory"
-        assert "authority.pem: not certificates in PEM" in wrong["certificate"].text
+        assert "ca.pem: not certificates in PEM" in wrong["certificate"].text
         assert right["certificate"].status == "ok"
         # What the gateway itself lacks is no fault of the other one.
-        assert all("start it" in each["peer"].mend for each in (missing, wrong, right))
+        assert all("start it" in each["peer"].fix for each in (missing, wrong, right))
 
     @pytest.mark.medium
     def test_a_folder_for_the_state(self, look: Look, tmp_path: Path) -> None:
@@ -427,7 +427,7 @@ class TestCluster:
 
         found = look(cluster=self.cluster(1, state="missing/state"))["state"]
         assert (found.status, found.text) == ("failed", "cannot be written")
-        assert str(tmp_path / "missing") in found.mend
+        assert str(tmp_path / "missing") in found.fix
 
 
 class TestStore:
@@ -445,10 +445,10 @@ class TestStore:
     def test_buffer_path_that_is_a_file(self, look: Look, tmp_path: Path) -> None:
         (tmp_path / "taken").write_text("x")
 
-        found = look(otlp=self.OTLP, keep={"folder": "taken"})["store"]
+        found = look(otlp=self.OTLP, disk_buffer={"directory": "taken"})["store"]
 
         assert (found.status, found.text) == ("failed", "cannot be written: Not a directory")
-        assert "keep.folder" in found.mend
+        assert "disk_buffer.directory" in found.fix
 
     @pytest.mark.medium
     def test_a_full_disk(self, look: Look, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -458,17 +458,17 @@ class TestStore:
         monkeypatch.setattr(gateway_checks, "check_free_space", full)
         found = look(otlp=self.OTLP)["store"]
 
-        assert (found.status, found.mend) == ("failed", "free disk space")
+        assert (found.status, found.fix) == ("failed", "free disk space")
         assert "No space left on device" in found.text
 
     @pytest.mark.medium
     def test_none(self, look: Look) -> None:
-        assert look(otlp=self.OTLP, keep=False)["store"].status == "absent"
+        assert look(otlp=self.OTLP, disk_buffer=False)["store"].status == "absent"
         assert "store" not in look(), "nothing is exported"
 
     @pytest.mark.medium
     def test_old_backlog(self, look: Look, tmp_path: Path) -> None:
-        store = Store(Keep(tmp_path / "gateway.kept"))
+        store = Store(DiskBuffer(tmp_path / "gateway.kept"))
         store.put("metrics", b"request", 5000, time.time_ns() - 3600 * 10**9)
         store.close()
 

@@ -28,7 +28,7 @@ def test_packages_whose_versions_do_not_fit_are_found(monkeypatch: pytest.Monkey
     sdk, api = version("opentelemetry-sdk"), version("opentelemetry-api")
     assert failed.subject == "opentelemetry-sdk"
     assert failed.text == f"{sdk} needs opentelemetry-api 1.0.1, not {api}"
-    assert 'pip install "heliograph[otel]"' in failed.mend
+    assert 'pip install "heliograph[otel]"' in failed.fix
 
 
 def test_extras_are_all_checked() -> None:
@@ -60,4 +60,4 @@ def test_an_extra_is_complete_if_all_it_needs_is_there(requirements: list[str], 
     assert found["wanted"].text == text
     complete = text == "complete"
     assert found["wanted"].status == ("ok" if complete else "absent")
-    assert found["wanted"].mend == ("" if complete else 'pip install "heliograph[wanted]"')
+    assert found["wanted"].fix == ("" if complete else 'pip install "heliograph[wanted]"')

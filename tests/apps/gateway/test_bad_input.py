@@ -41,7 +41,7 @@ def fleet(tmp_path: Path) -> Iterator[Fleet]:
 def alone(fleet: Fleet) -> dict[str, Any]:
     """What a gateway's file holds that waits for nobody."""
     document = fleet.config(ME)
-    document["cluster"]["patience"] = 0.1
+    document["cluster"]["startup_timeout"] = 0.1
     document["cluster"]["seeds"] = {}
     return document
 
@@ -62,7 +62,12 @@ def go_on(fleet: Fleet) -> None:
 @virtual_time
 async def test_a_peer_that_cannot_be_reached(tmp_path: Path) -> None:
     peer, address, part = GATEWAY_NAMES[1], f"127.0.0.1:{free_port()}", {"part": "peer"}
-    cluster = {"name": ME, "listen": "127.0.0.1:0", "seeds": {peer: address}, "patience": 0.1}
+    cluster = {
+        "name": ME,
+        "listen": "127.0.0.1:0",
+        "seeds": {peer: address},
+        "startup_timeout": 0.1,
+    }
     (tmp_path / "peer").mkdir()
     with capture("gateway.part.*") as events:
         async with (
@@ -129,7 +134,7 @@ def test_a_folder_that_takes_no_readings(fleet: Fleet) -> None:
     (fleet.directory / "taken").write_text("a file")
     document = alone(fleet)
     document["otlp"] = {"endpoint": f"http://127.0.0.1:{free_port()}"}
-    document["keep"] = {"folder": "taken"}
+    document["disk_buffer"] = {"directory": "taken"}
 
     process = fleet.start_gateway(ME, document)
 

@@ -28,7 +28,7 @@ from heliograph.apps.gateway.mqtt.latest_values import DeviceValues
 from heliograph.apps.gateway.mqtt.offline_buffer import OfflineBuffer
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from heliograph.store import Keep
+from heliograph.store import DiskBuffer
 from heliograph.testing import capture
 from tests.support.gateway import RunningGateway, run_gateway
 from tests.support.mqtt import Broker, Subscriber
@@ -271,7 +271,7 @@ def test_reload_applies_some_settings_and_warns_about_the_rest(
                 file["devices"]["pump"]["writes"] = {"speed": {"maximum": 100}}
                 del file["devices"]["old"]
                 file["mqtt"] |= {"topic": "barn", "user": "gateway"}
-                file["keep"] = {"size": "1 GB"}
+                file["disk_buffer"] = {"size": "1 GB"}
                 (tmp_path / "gateway.yaml").write_text(json.dumps(file))
                 gateway.gateway.reload()
                 await events.until("gateway.reloaded")
@@ -290,9 +290,9 @@ def test_reload_applies_some_settings_and_warns_about_the_rest(
     [said] = [each.getMessage() for each in caplog.records if "restart" in each.getMessage()]
     keys = said.partition("changes to ")[2].split(", ")
     assert (
-        {"mqtt.topic", "mqtt.user", "keep.size"}
+        {"mqtt.topic", "mqtt.user", "disk_buffer.size"}
         <= {*keys}
-        <= {"mqtt.topic", "mqtt.user", "keep.size", "health", "prometheus"}
+        <= {"mqtt.topic", "mqtt.user", "disk_buffer.size", "health", "prometheus"}
     )
 
 
@@ -452,7 +452,7 @@ def left(missed: OfflineBuffer) -> list[int]:
 def test_missed_readings_come_once_and_in_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    missed = OfflineBuffer(Keep(tmp_path))
+    missed = OfflineBuffer(DiskBuffer(tmp_path))
 
     def add(number: int) -> None:
         missed.add("boiler", {"time": "", "values": {"energy": number}})
@@ -477,7 +477,7 @@ def test_missed_readings_come_once_and_in_order(
     add(6)
 
     # A killed gateway has saved nothing at its end, and the next one has everything.
-    missed = OfflineBuffer(Keep(tmp_path))
+    missed = OfflineBuffer(DiskBuffer(tmp_path))
 
     # The broker has confirmed the first of three when the connection ends.
     [first, *_] = [missed.next() for _ in range(1)]
@@ -487,9 +487,9 @@ def test_missed_readings_come_once_and_in_order(
     assert not [*(tmp_path / "mqtt").iterdir()]
 
 
-@pytest.mark.parametrize("keep", [True, False])
+@pytest.mark.parametrize("disk_buffer", [True, False])
 def test_a_connection_that_ends_amid_missed_readings_leaves_the_rest(
-    tmp_path: Path, foreign_tool: Any, monkeypatch: pytest.MonkeyPatch, *, keep: bool
+    tmp_path: Path, foreign_tool: Any, monkeypatch: pytest.MonkeyPatch, *, disk_buffer: bool
 ) -> None:
     monkeypatch.setattr(publisher, "_REPLAY_DELAY_S", 0)
     monkeypatch.setattr(publisher, "_MAX_REPLAY_IN_FLIGHT", 0)
@@ -497,7 +497,9 @@ def test_a_connection_that_ends_amid_missed_readings_leaves_the_rest(
     settings = "allow_anonymous true\nmax_packet_size 1000"
     broker = Broker(foreign_tool("mosquitto", "mosquitto"), tmp_path, settings)
     file = tmp_path / "gateway.yaml"
-    file.write_text(json.dumps({"devices": {}, "keep": keep, "mqtt": {"broker": broker.url}}))
+    file.write_text(
+        json.dumps({"devices": {}, "disk_buffer": disk_buffer, "mqtt": {"broker": broker.url}})
+    )
     config = load(file)
 
     async def main(subscriber: Subscriber) -> None:
@@ -521,7 +523,7 @@ def test_a_connection_that_ends_amid_missed_readings_leaves_the_rest(
 
 
 def test_missed_readings_whose_folder_was_removed_are_counted_as_lost(tmp_path: Path) -> None:
-    missed = OfflineBuffer(Keep(tmp_path))
+    missed = OfflineBuffer(DiskBuffer(tmp_path))
     for energy in range(3):
         missed.add("boiler", {"time": "", "values": {"energy": energy}})
     path, readings = missed.next()
@@ -541,21 +543,21 @@ def test_missed_readings_of_a_deleted_file_are_counted_before_their_turn(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("heliograph.apps.gateway.mqtt.offline_buffer._MAX_FILE_READINGS", 2)
-    missed = OfflineBuffer(Keep(tmp_path))
+    missed = OfflineBuffer(DiskBuffer(tmp_path))
     for energy in range(5):
         if energy == 4:
             min((tmp_path / "mqtt").iterdir()).unlink()
         missed.add("boiler", {"time": "", "values": {"energy": energy}})
     assert (missed.waiting, missed.lost, missed.has_previous_run) == (3, 2, False)
 
-    restarted = OfflineBuffer(Keep(tmp_path))
+    restarted = OfflineBuffer(DiskBuffer(tmp_path))
     assert restarted.has_previous_run
     assert (left(restarted), restarted.has_previous_run) == ([2, 3, 4], False)
 
 
 def test_missed_readings_from_before_a_restart_are_lost_without_a_count(tmp_path: Path) -> None:
     for _ in range(2):
-        missed = OfflineBuffer(Keep(tmp_path))
+        missed = OfflineBuffer(DiskBuffer(tmp_path))
         missed.add("boiler", {"time": "", "values": {"energy": 1}})
     shutil.rmtree(tmp_path / "mqtt")
     missed.save()
@@ -568,7 +570,7 @@ def test_missed_readings_on_a_disk_that_became_read_only_come_once(
     def refuse(_: Path) -> None:
         raise OSError(errno.EROFS, "Read-only file system")
 
-    missed = OfflineBuffer(Keep(tmp_path))
+    missed = OfflineBuffer(DiskBuffer(tmp_path))
     missed.add("boiler", {"time": "", "values": {"energy": 1}})
     path, readings = missed.next()
     with monkeypatch.context() as patched:

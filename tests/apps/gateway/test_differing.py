@@ -27,7 +27,7 @@ def two(directory: Path, *devices: dict[str, Any]) -> AbstractAsyncContextManage
     for name, own in zip(NAMES, devices, strict=True):
         (directory / name).mkdir()
         (directory / name / "room.yaml").write_text(SCHEMA)
-        configs[name] = {"devices": own, "cluster": {"settle": 0.1}, "prometheus": False}
+        configs[name] = {"devices": own, "cluster": {"takeover_delay": 0.1}, "prometheus": False}
     return run_cluster(directory, configs)
 
 

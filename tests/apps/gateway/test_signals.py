@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 FILE = """\
 devices:
   boiler: {address: "tcp://127.0.0.1:PORT", schema: "heliograph.modboss.sample:Boiler"}
-stop_within: 2
+shutdown_timeout: 2
 """
 
 

@@ -95,10 +95,14 @@ class Exporter:
     def observe(self, config: ExportConfig) -> None:
         """Apply a configuration while running: start, restart and stop nodes as needed."""
         old = self._config
-        same = (config.endpoint, config.keep, config.otlp) == (old.endpoint, old.keep, old.otlp)
+        same_export = (
+            config.endpoint == old.endpoint
+            and config.disk_buffer == old.disk_buffer
+            and config.otlp == old.otlp
+        )
         self._config = config
         for name, (node, task) in [*self._nodes.items()]:
-            if not same or config.nodes.get(name) != node.config:
+            if not same_export or config.nodes.get(name) != node.config:
                 task.cancel()
                 del self._nodes[name]
         for name, node_config in config.nodes.items():
@@ -107,8 +111,8 @@ class Exporter:
                 from heliograph.apps.beam.observed_node import ObservedNode
 
                 otlp = {**config.otlp}
-                if config.keep is not None:
-                    otlp = _with_disk_buffer(config.keep / name, node_config.service, otlp)
+                if config.disk_buffer is not None:
+                    otlp = _with_disk_buffer(config.disk_buffer / name, node_config.service, otlp)
                 node = ObservedNode(
                     node_config, config.endpoint, otlp, cumulative=_is_cumulative(otlp)
                 )
@@ -118,12 +122,15 @@ class Exporter:
 
 def _with_disk_buffer(directory: Path, service: str, otlp: Mapping[str, Any]) -> dict[str, Any]:
     """Add the export settings that minimize data loss if the process is killed."""
-    defaults: dict[str, Any] = {"keep": directory}
+    defaults: dict[str, Any] = {}
+    # `otlp` overrides a default under its former name too, and `configure` rejects both names.
+    if "keep" not in otlp:
+        defaults["disk_buffer"] = directory
     if not any(map(os.environ.get, _DELAY_ENV_VARS)):
         defaults["delay"] = _DISK_FLUSH_DELAY_S
-    if _is_cumulative(otlp):
+    if _is_cumulative(otlp) and "workers" not in otlp:
         # File-backed metrics let the next process continue this one's cumulative totals.
-        defaults["workers"] = directory / f"metrics-{quote(service, safe='')}"
+        defaults["multiprocess_dir"] = directory / f"metrics-{quote(service, safe='')}"
     return {**defaults, **otlp}
 
 

@@ -2,7 +2,7 @@
 """Diagnostics for the installation and for a gateway's connectivity.
 
     for finding in examine("gateway.yaml"):
-        print(finding.status, finding.text, finding.mend)
+        print(finding.status, finding.text, finding.fix)
 
 `heliograph doctor` prints these findings. The installation checks only need the standard library;
 checking a gateway configuration requires the `gateway` extra.

@@ -44,7 +44,7 @@ def _check_libraries() -> Iterator[Finding]:
     except ImportError:  # without the extra, nothing is exported
         return
     for library, package in missing_instrumentations.missing_installed_packages():
-        text = "not observed by everything=True"
+        text = "not observed by auto_instrument=True"
         yield Finding(
             "library", library, "absent", text, f'pip install "heliograph[otel]" {package}'
         )

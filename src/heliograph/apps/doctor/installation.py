@@ -15,10 +15,13 @@ from dataclasses import asdict, dataclass
 from importlib.metadata import PackageNotFoundError, metadata, requires, version
 from typing import Any, Final, Literal, TypeAlias
 
+from heliograph._util.aliases import alias, resolve_aliases
+
 Status: TypeAlias = Literal["ok", "absent", "failed"]
 """`absent` marks something optional that is missing, such as an extra, or an unchecked device."""
 
 
+@resolve_aliases
 @dataclass(frozen=True, slots=True)
 class Finding:
     """The result of one check.
@@ -30,18 +33,21 @@ class Finding:
         subject: The item that was checked.
         status: The outcome of the check.
         text: A one-line description of the result.
-        mend: The suggested fix, or empty if there is no problem.
+        fix: The suggested fix, or empty if there is no problem.
     """
 
     topic: str
     subject: str
     status: Status
     text: str
-    mend: str = ""
+    fix: str = ""
+    mend: str = alias("fix")
 
     def document(self) -> dict[str, Any]:
-        """Return the finding as a JSON-serializable dict."""
-        return asdict(self)
+        """Return the finding as a JSON-serializable dict, in which `fix` has the key `mend`."""
+        document = asdict(self)
+        document["mend"] = document.pop("fix")
+        return document
 
 
 def one_line(error: BaseException) -> str:

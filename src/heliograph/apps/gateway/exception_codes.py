@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 from heliograph.modboss import (
     ExceptionReplyError,
     LinkClosedError,
-    OtherValueError,
     UnreachableError,
     VerifyError,
+    WriteMismatchError,
 )
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def to_client_exception(error: DeviceError) -> RefusedError:
     """Map an error between the gateway and a device to the exception code for the client."""
     if isinstance(error, ExceptionReplyError):
         return RefusedError(error.code, str(error))
-    if isinstance(error, OtherValueError | VerifyError):
+    if isinstance(error, WriteMismatchError | VerifyError):
         return RefusedError(ILLEGAL_VALUE, str(error))
     unreachable = isinstance(error, UnreachableError | LinkClosedError)
     return RefusedError(

@@ -39,7 +39,8 @@ class Fleet:
         self._name = config.name
         self.node: Node | None = None if cluster is None else make_node(cluster)
         self.peers: Peers | None = None
-        self._sharing = Sharing(self._name, 0 if cluster is None else round(cluster.settle * 1e9))
+        takeover_delay_ns = 0 if cluster is None else round(cluster.takeover_delay * 1e9)
+        self._sharing = Sharing(self._name, takeover_delay_ns)
         self._identities = identities(config)
         self._differing_count: int | None = None
         self._rebalance_event = asyncio.Event()
@@ -68,10 +69,10 @@ class Fleet:
         await stack.enter_async_context(self.node)
 
     async def wait_for_peers(self) -> None:
-        """Wait up to `cluster.patience` for the other gateways, to avoid polling a device twice."""
+        """Wait up to `startup_timeout` for the other gateways, to avoid polling a device twice."""
         if self.peers is not None and self._cluster is not None:
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._cluster.patience):
+                async with asyncio.timeout(self._cluster.startup_timeout):
                     await self.peers.handshake_done.wait()
 
     def reloaded(self, config: GatewayConfig) -> None:
@@ -175,9 +176,9 @@ class Fleet:
 
     def save_errors(self) -> dict[str, Exception]:
         """Return the error that prevents saving the membership, if any, keyed by its file."""
-        if self.node is None or self._cluster is None or self.node.unsaved is None:
+        if self.node is None or self._cluster is None or self.node.save_error is None:
             return {}
-        return {str(self._cluster.state): self.node.unsaved}
+        return {str(self._cluster.state): self.node.save_error}
 
     def report(self) -> None:
         """Emit the number of gateways with a different configuration, if it has changed."""

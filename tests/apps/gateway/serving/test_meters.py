@@ -58,7 +58,7 @@ async def emulated_meters(directory, source, values, *kinds, unit=30, device_tim
 async def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
     kinds = "eastron/sdm630", "carlo-gavazzi/em24-ethernet", "sunspec/213"
 
-    async with emulated_meters(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30) as (
+    async with emulated_meters(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, cache_ttl=30) as (
         _,
         eastron,
         gavazzi,
@@ -79,7 +79,7 @@ async def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
 @virtual_time
 async def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path):
     kinds = "eastron/sdm630", "carlo-gavazzi/em24-ethernet"
-    async with emulated_meters(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30) as (
+    async with emulated_meters(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, cache_ttl=30) as (
         _,
         eastron,
         gavazzi,
@@ -99,7 +99,9 @@ async def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path
 async def test_single_phase_device_is_served_as_phase_one(tmp_path):
     values = {"active_power": 460, "voltage": 230, "current": 2}
     async with (
-        emulated_meters(tmp_path, "eastron/sdm120", values, "eastron/sdm630", unit=1, fresh=30) as (
+        emulated_meters(
+            tmp_path, "eastron/sdm120", values, "eastron/sdm630", unit=1, cache_ttl=30
+        ) as (
             _,
             port,
         ),
@@ -118,7 +120,10 @@ async def test_single_phase_device_is_served_as_phase_one(tmp_path):
 async def test_an_old_value_is_not_given_out(tmp_path, device_timeout, served_at, refused_at):
     meter = "victron/gx-grid-meter", VALUES, "eastron/sdm630"
     async with (
-        emulated_meters(tmp_path, *meter, device_timeout=device_timeout, fresh=1) as (device, port),
+        emulated_meters(tmp_path, *meter, device_timeout=device_timeout, cache_ttl=1) as (
+            device,
+            port,
+        ),
         modbus_client(port) as client,
     ):
         with device.inject(Silence()):

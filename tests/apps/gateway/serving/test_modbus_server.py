@@ -49,7 +49,7 @@ async def serving(directory, plant, *, more=None, otlp=None, **serve):
         "schema": "inverter.yaml",
         "groups": {"all": {"every": 3600}},
         "attempts": 1,
-        "serve": [proxy_entry(**{"fresh": 60, **serve})],
+        "serve": [proxy_entry(**{"cache_ttl": 60, **serve})],
         **(more or {}),
     }
     config = {"devices": {"inverter": device}, **({"otlp": otlp} if otlp else {})}
@@ -79,8 +79,8 @@ async def test_many_clients_cost_the_device_one_request(tmp_path, plant):
 
 
 @virtual_time
-async def test_cached_response_is_never_older_than_fresh(tmp_path, plant):
-    async with serving(tmp_path, plant, fresh=0) as (port, _), modbus_client(port) as client:
+async def test_cached_response_is_never_older_than_the_ttl(tmp_path, plant):
+    async with serving(tmp_path, plant, cache_ttl=0) as (port, _), modbus_client(port) as client:
         for requests in (2, 3):
             assert (await client.read_coils(0, count=3)).bits[:3] == [1, 0, 1]
             assert len(plant.device.requests) == requests

@@ -27,7 +27,7 @@ def retry_policy(config: DeviceConfig) -> RetryPolicy | None:
     """Return the policy for a device's requests, or None if they are not retried."""
     if config.attempts == 1:
         return None
-    return RetryPolicy(config.attempts, first_pause=_RETRY_DELAY_S, retry_on=is_transient)
+    return RetryPolicy(config.attempts, initial_delay=_RETRY_DELAY_S, retry_on=is_transient)
 
 
 def create_device(config: DeviceConfig, link: Link) -> AsyncDevice[Any]:

@@ -74,7 +74,7 @@ class BrokerConnection:
         if settings.user is not None:
             client.username_pw_set(settings.user, settings.password)
         if settings.encrypted:
-            client.tls_set(settings.authority, settings.certificate, settings.key)
+            client.tls_set(settings.ca_file, settings.certificate, settings.key)
         client.on_connect = self._on_connect
         client.on_disconnect = self._on_disconnect
         client.on_message = self._on_message

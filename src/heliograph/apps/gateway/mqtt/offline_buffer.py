@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from heliograph.apps.gateway.events import READINGS_DROPPED
 
 if TYPE_CHECKING:
-    from heliograph.store import Keep
+    from heliograph.store import DiskBuffer
 
 _MAX_FILE_READINGS: Final = 2000
 """The maximum number of readings per file. It exceeds ten seconds of data from 100 devices."""
@@ -29,14 +29,14 @@ Reading: TypeAlias = tuple[str, dict[str, Any]]
 
 
 class OfflineBuffer:
-    """A directory of JSON Lines files with one reading per line, bounded by the `keep` limits.
+    """A directory of JSON Lines files with one reading per line, bounded by `disk_buffer`.
 
-    Without `keep`, only the most recent readings are buffered, in memory.
+    Without a disk buffer, only the most recent readings are buffered, in memory.
     """
 
-    def __init__(self, keep: Keep | None) -> None:
-        self._keep = keep
-        self._directory = None if keep is None else Path(keep.folder) / "mqtt"
+    def __init__(self, settings: DiskBuffer | None) -> None:
+        self._settings = settings
+        self._directory = None if settings is None else Path(settings.directory) / "mqtt"
         self.lost: int = 0
         """The number of dropped readings."""
         self._saved: Counter[str] = Counter()
@@ -78,7 +78,7 @@ class OfflineBuffer:
         self._check_directory()
         if not self._lines:
             return
-        if self._directory is None or self._keep is None:
+        if self._directory is None or self._settings is None:
             self._trim_memory("the in-memory buffer is full")
             return
         now = time.monotonic()
@@ -88,7 +88,7 @@ class OfflineBuffer:
                 or self._written >= _MAX_FILE_READINGS
                 or now - self._since > _ROTATE_AFTER_S
             ):
-                self._evict(self._directory, self._keep)
+                self._evict(self._directory, self._settings)
                 # Keep the names in order even if the clock was set back.
                 self._latest = max(time.time_ns(), self._latest + 1)
                 self._path = self._directory / f"{self._latest:020}{_SUFFIX}"
@@ -162,19 +162,19 @@ class OfflineBuffer:
         found = () if self._directory is None else self._directory.glob(f"*{_SUFFIX}")
         return sorted({*found} - self._sent)
 
-    def _evict(self, directory: Path, keep: Keep) -> None:
-        oldest = f"{max(0, time.time_ns() - round(keep.age * 1e9)):020}"
+    def _evict(self, directory: Path, settings: DiskBuffer) -> None:
+        oldest = f"{max(0, time.time_ns() - round(settings.age * 1e9)):020}"
         size = dropped = 0
         files = sorted(directory.glob(f"*{_SUFFIX}"), reverse=True)
         self._check_files(files)
         for path in files:
             size += path.stat().st_size
-            if size > keep.size or path.name < oldest:
+            if size > settings.size or path.name < oldest:
                 dropped += path.read_bytes().count(b"\n")
                 path.unlink()
                 del self._saved[path.name]
         if dropped:
-            self._report_dropped(dropped, "the limits of `keep` are reached")
+            self._report_dropped(dropped, "the disk buffer's limits are reached")
 
     def _trim_memory(self, reason: str) -> None:
         """Drop the oldest in-memory readings if there are too many."""

@@ -77,7 +77,7 @@ class ExportStatusReporter:
                 "sent": broker.sent,
                 "lost": broker.missed.lost,
                 "lost_more": broker.missed.lost_previous_run,
-                "kept": self._config.keep is not None,
+                "kept": self._config.disk_buffer is not None,
                 "noun": "reading",
                 "earlier": broker.missed.has_previous_run,
                 "unkept": "they cannot be written to disk" if broker.missed.in_memory else "",
@@ -101,9 +101,9 @@ class ExportStatusReporter:
             "noun": "item",
             "sent": self._sent,
             "lost": sum(sum(each["dropped"].values()) for each in exports.values()),
-            "kept": self._config.keep is not None,
+            "kept": self._config.disk_buffer is not None,
         }
-        if self._config.keep is None:
+        if self._config.disk_buffer is None:
             return {**found, "waiting": sum(each["queued"] for each in exports.values())}
         buffer = self._buffer_state()
         signals = buffer.get("waiting", {}).values()
@@ -116,7 +116,7 @@ class ExportStatusReporter:
         if has_backlog and backlog_age_s > _MIN_ESTIMATE_WINDOW_S and size:
             remaining_s = (buffer["limit"] - size) / size * backlog_age_s
             found["room"] = _format_duration(
-                min(remaining_s, self._config.keep.age - backlog_age_s)
+                min(remaining_s, self._config.disk_buffer.age - backlog_age_s)
             )
         return found
 

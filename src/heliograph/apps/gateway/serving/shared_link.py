@@ -135,15 +135,15 @@ class SharedDevice:
         return None
 
     async def read(
-        self, function: int, address: int, count: int, fresh: float
+        self, function: int, address: int, count: int, max_age: float
     ) -> tuple[Sequence[int], Source]:
-        """Return registers or bits that are at most `fresh` seconds old.
+        """Return registers or bits that are at most `max_age` seconds old.
 
         Raises:
             RefusedError: The device rejected the request, did not respond, or is overloaded.
         """
         now, key = time.monotonic(), (function, address, count)
-        if (found := self._lookup(key, now - fresh)) is not None:
+        if (found := self._lookup(key, now - max_age)) is not None:
             return found, "memory"
         if self._failed is not None and now < self._reject_until:
             raise RefusedError(self._failed.code)

@@ -162,7 +162,7 @@ export function waits(each) {
   const least = earlier ? "At least " : "";
   if (!away && !unkept) return `${least}${counted(each, waiting, "is", "are")} being sent.`;
   const all = least + counted(each, waiting, "is queued", "are queued");
-  if (kept === false) return `${all} in memory, which only holds the most recent. Set \`keep\` to buffer them on disk.`;
+  if (kept === false) return `${all} in memory, which only holds the most recent. Enable \`disk_buffer\` to buffer them on disk.`;
   if (unkept) return `${all}, and some may be lost: ${unkept}.`;
   return `${all} on disk${room ? `, with capacity for ${room}` : ""}.${lost || earlier ? "" : " Nothing has been lost."}`;
 }

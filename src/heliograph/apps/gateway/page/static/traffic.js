@@ -128,7 +128,7 @@ export function writesPanel(plant, writes = plant.writes) {
 
 function sent(plant, each) {
   const since = plant.gateways.find((gateway) => gateway.name === each.gateway)?.since ?? plant.since;
-  // With the disk buffer (`keep`), data that is only briefly queued isn't counted.
+  // With the disk buffer, data that is only briefly queued isn't counted.
   const nothing = each.away ? "" : each.earlier ? "Readings from before the last start may still be queued." : "No backlog.";
   return [each.waiting ? waits(each) : nothing, `${counted(each, each.sent, "was", "were")} sent since ${clock(since, plant.now)}.`, losses(each)].filter(Boolean).join(" ");
 }
