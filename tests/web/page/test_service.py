@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.apps.demo.browser import Browser
+from tests.docs.page_runner import CODE_BLOCK, PageRunner
 from tests.support.processes import REPOSITORY
 from tests.support.waiting import wait_until
 from tests.web.page.layout_checks import text_is_visible, wait_across_reload
@@ -180,8 +181,12 @@ def test_an_address_may_have_a_user_and_a_password(service: PageServer, chromium
 @pytest.mark.slow
 def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser) -> None:
     guide = REPOSITORY / "docs" / "applications" / "live-page.md"
-    _, _, program = guide.read_text("utf-8").partition("```python\n# shop.py\n")
-    (tmp_path / "shop.py").write_text(program.partition("```")[0], "utf-8")
+    runner = PageRunner(tmp_path)
+    for language, block in CODE_BLOCK.findall(guide.read_text("utf-8")):
+        if block.startswith("# shop.py\n"):
+            runner.write("shop.py", block)
+        elif language == "diff":
+            runner.edit(block)
     command = ["uvicorn", "shop:app", "--workers", "2", "--port", "0"]
     with PageServer(
         tmp_path,
@@ -197,6 +202,7 @@ def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser) -> None:
             wait_across_reload(page, "document.querySelector('#waterfall .span.failed')")
             assert "LookupError: order 7 has no customer" in page.text("#trouble-list")
             page.wait(text_is_visible("#waterfall .stack .code", "raise LookupError"))
+    assert list((tmp_path / "page-data").iterdir())
 
 
 @pytest.mark.slow
