@@ -1,0 +1,20 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Limits on the number and age of unfinished spans."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class OpenSpanLimits:
+    """Limits for spans that have started but not ended.
+
+    Attributes:
+        size: The maximum number of open spans across all catalogs. At the limit, each new span
+            evicts the oldest one.
+        age: The age in seconds at which open spans expire, but only if the table is full.
+    """
+
+    size: int = 10_000
+    age: float = 3600.0
