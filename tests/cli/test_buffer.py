@@ -208,6 +208,11 @@ def test_send_does_not_join_the_service_of_its_container(
     monkeypatch.setenv("HELIOGRAPH_MULTIPROCESS_DIR", str(workdir / "workers"))
     with exporting("none", PLANT_YAML) as app:
         emit_numbered(app.telemetry, 1)
+    # Under their former names too, even if the values conflict.
+    monkeypatch.setenv("HELIOGRAPH_EVERYTHING", "TRUE")
+    monkeypatch.setenv("HELIOGRAPH_WORKERS", str(workdir / "workers"))
+    monkeypatch.setenv("HELIOGRAPH_DISK_BUFFER", str(workdir / "new"))
+    monkeypatch.setenv("HELIOGRAPH_KEEP", str(workdir / "old"))
     with serve_otlp_http() as receiver:
         url = receiver.endpoint()
         result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
