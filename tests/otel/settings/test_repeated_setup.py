@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import dataclasses
+from functools import partial
 
 import pytest
 from opentelemetry.metrics import MeterProvider as AnyMeterProvider
@@ -13,7 +14,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from heliograph.otel import Bridge, ConfigurationError, configure, instrument
+from heliograph.otel import Bridge, ConfigurationError, OpenSpanLimits, configure, instrument
 from heliograph.otel.process import bridge_registry
 from tests.support.bakery import bakery_catalog
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -46,6 +47,14 @@ def test_the_same_settings_give_the_same_bridge(telemetry, receiver):
 
     assert bridges[0] is bridges[1] is bridges[2]
     assert counted(receiver) == (1, 1)
+
+
+@pytest.mark.parametrize("start", [partial(configure, "none"), instrument])
+def test_former_and_current_argument_names_return_the_same_bridge(start, telemetry):
+    common = {"catalogs": bakery_catalog(), "telemetry": telemetry}
+    bridge = start(open_spans=OpenSpanLimits(size=5), **common)
+
+    assert start(open_span_limits=OpenSpanLimits(size=5), **common) is bridge
 
 
 @pytest.mark.parametrize("more", [{"service_name": "b"}, {"delay": 7}, {"headers": {"a": "b"}}])

@@ -20,20 +20,19 @@ from multiprocessing import context, process
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.catalog import Catalog
 from heliograph.otel.process.hooks import hook
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
 _log: Final = logging.getLogger("heliograph.otel")
 
 
 class _InheritedSettings:
-    """The arguments of `configure`. Unpickling an instance calls `configure` with them."""
+    """A call of `configure`, with its arguments. Unpickling an instance repeats the call."""
 
-    def __init__(self, arguments: Mapping[str, Any], directory: str) -> None:
-        self._arguments = arguments
+    def __init__(self, configure: Callable[[], object], directory: str) -> None:
+        self._configure = configure
         self._directory = directory
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -41,7 +40,7 @@ class _InheritedSettings:
         popen = context.get_spawning_popen()
         if popen is not None:
             try:
-                pickled = pickle.dumps(self._arguments)
+                pickled = pickle.dumps(self._configure)
             except Exception as failure:  # noqa: BLE001 - an argument may be anything
                 _log.warning(
                     "The arguments of `configure` can't be passed to a child process, so call it "
@@ -72,30 +71,25 @@ def _configure_child(
         for name in _telemetry_environment().keys() - variables.keys():
             del os.environ[name]
         os.environ.update(variables)
-    from heliograph.otel import configure  # avoids a circular import
-
     try:
-        arguments = pickle.loads(pickled)  # noqa: S301 - from the parent, like the process object
+        configure = pickle.loads(pickled)  # noqa: S301 - from the parent, like the process object
         with ExitStack() as stack:
             with suppress(OSError):  # the directory was deleted, but the settings may not need it
                 stack.enter_context(chdir(directory))
-            configure(**arguments)
+            configure()
     except Exception:  # noqa: BLE001 - the child must still do its own work
         _log.exception("A child process can't export its events")
         return None
-    return _InheritedSettings(arguments, directory)
+    return _InheritedSettings(configure, directory)
 
 
 @hook("spawn")
-def pass_settings_to_children(number: int, arguments: Mapping[str, Any]) -> None:
-    """Make child processes call `configure` with the same arguments as bridge `number`."""
-    catalogs = arguments["catalogs"]
-    if isinstance(catalogs, Catalog):
-        arguments = {**arguments, "catalogs": [each.file for each in catalogs.documents]}
+def pass_settings_to_children(number: int, configure: Callable[[], object]) -> None:
+    """Make child processes call `configure`, which starts a bridge like bridge `number`."""
     directory = os.curdir
     with suppress(OSError):  # the working directory has been deleted
         directory = str(Path.cwd())
-    _inherited_config()[f"heliograph.otel.{number}"] = _InheritedSettings(arguments, directory)
+    _inherited_config()[f"heliograph.otel.{number}"] = _InheritedSettings(configure, directory)
 
 
 def stop_passing_settings(number: int) -> None:
