@@ -27,9 +27,9 @@ WHERE = Where("shop.yaml", 3, 5, "events.shop.order")
 @pytest.mark.parametrize(
     ("fault", "text"),
     [
-        (Fault("broken", WHERE, "mend it"), "shop.yaml:3:5: broken in events.shop.order; mend it"),
+        (Fault("broken", WHERE, "fix it"), "shop.yaml:3:5: broken in events.shop.order; fix it"),
         (Fault("broken", Where("shop.yaml", 1, 1, "")), "shop.yaml:1:1: broken"),
-        (Fault("broken", mend="mend it"), "broken; mend it"),
+        (Fault("broken", fix="fix it"), "broken; fix it"),
     ],
 )
 def test_a_fault_is_one_line(fault: Fault, text: str) -> None:

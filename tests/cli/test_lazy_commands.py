@@ -52,10 +52,10 @@ Make = Callable[[BaseException | None], RootGroup]
         (None, 0, ""),
         (
             CatalogError(
-                [Fault("bad", Where("a.yaml", 3, 7, "events"), "mend it"), Fault("worse")]
+                [Fault("bad", Where("a.yaml", 3, 7, "events"), "fix it"), Fault("worse")]
             ),
             3,
-            "heliograph: a.yaml:3:7: bad in events; mend it\nheliograph: worse\n",
+            "heliograph: a.yaml:3:7: bad in events; fix it\nheliograph: worse\n",
         ),
         (
             ProjectError("pyproject.toml: bad\npyproject.toml: worse"),
