@@ -9,6 +9,8 @@ from difflib import get_close_matches
 from itertools import islice
 from typing import Final, NoReturn
 
+from heliograph._util.aliases import alias, resolve_aliases
+
 
 @dataclass(frozen=True, slots=True)
 class Where:
@@ -59,6 +61,7 @@ def did_you_mean(word: str, candidates: Iterable[str], otherwise: str = "") -> s
     return f"did you mean {', '.join(leading)} or {last}?" if leading else f"did you mean {last}?"
 
 
+@resolve_aliases
 @dataclass(frozen=True, slots=True)
 class FileProblem:
     """A validation error, with its location and a suggested fix."""
@@ -66,13 +69,9 @@ class FileProblem:
     message: str
     where: Where | None = None
     """None if the problem is not in a file, for example if a catalog is not installed."""
-    mend: str = ""
-    """The same as `fix`, under its original name."""
-
-    @property
-    def fix(self) -> str:
-        """How to fix the problem, or "" if the message already explains that."""
-        return self.mend
+    fix: str = ""
+    """How to fix the problem, or "" if the message already explains that."""
+    mend: str = alias("fix")
 
     @property
     def file(self) -> str | None:

@@ -85,7 +85,8 @@ def fault(found: FileProblem) -> dict[str, Any]:
     """Serialize a validation error."""
     return {
         **_serialize_location(found.where),
-        **_serialize_attributes(found, "path", "message", "mend"),
+        **_serialize_attributes(found, "path", "message"),
+        "mend": found.fix,
     }
 
 
