@@ -339,9 +339,7 @@ def apply_renames(
         has_alias = old_name in new and new[old_name].kind is Parameter.KEYWORD_ONLY
         if has_alias and new_name not in old:
             renames[old_name] = new_name
-    renamed = [
-        parameter.replace(name=renames.get(name, name)) for name, parameter in old.items()
-    ]
+    renamed = [parameter.replace(name=renames.get(name, name)) for name, parameter in old.items()]
     return {parameter.name: parameter for parameter in renamed}
 
 
