@@ -7,7 +7,7 @@ decisions and have no thresholds, so `make bench` doesn't include them.
 *   Late response: a simulated device responds to a read after the client has given up. The client
     then reads another register, and the benchmark counts what that second read returns.
 *   Encoding: the same SDK spans are encoded by heliograph and by the OTLP exporter's encoder.
-*   Imports: a new interpreter imports what heliograph needs anyway, and then one library.
+*   Imports: a new interpreter imports the code that heliograph has for a job, and then a library.
 
 Times are CPU times, so that other processes affect them less. The sides run in alternating rounds,
 and each figure is the median of those rounds.
