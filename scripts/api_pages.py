@@ -1,9 +1,30 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pages of the API reference, and the modules that each one documents."""
+"""The contents of the API reference: what users call, grouped by task.
+
+An exception is only listed if it has attributes or guides link to it, because the page on
+exceptions shows all of them.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A documented name.
+
+    Attributes:
+        module: The module that users import it from. Its `__all__` must list the name.
+        name: The name.
+        members: The methods and properties to show, or None for all that have a docstring.
+        constructor: Whether users create instances themselves, if the name is a class.
+    """
+
+    module: str
+    name: str
+    members: tuple[str, ...] | None = None
+    constructor: bool = True
 
 
 @dataclass(frozen=True)
@@ -13,86 +34,434 @@ class Page:
     Attributes:
         title: Its heading.
         extra: The extra that its modules require, if any.
-        modules: Module names relative to `heliograph`, separated by whitespace. The top-level
-            package is written as ".".
+        module: The module whose docstring introduces the page, if any.
+        sections: The entries under each heading.
     """
 
     title: str
     extra: str | None
-    modules: str
+    module: str | None
+    sections: dict[str, list[Entry]]
 
     @property
-    def module_names(self) -> list[str]:
-        """The absolute names of the modules."""
-        return [f"heliograph.{name}".rstrip(".") for name in self.modules.split()]
+    def entries(self) -> list[Entry]:
+        """The entries of all sections."""
+        return [entry for entries in self.sections.values() for entry in entries]
 
 
-def _within(package: str, modules: str) -> str:
-    return " ".join(f"{package}.{module}" for module in modules.split()) + " "
+def called(module: str, names: str, *, members: str | None = None) -> list[Entry]:
+    """List functions, constants, and classes that users instantiate or subclass."""
+    return [Entry(module, name, _split(members)) for name in names.split()]
 
 
-# A name that several modules export is documented on the first page that has it.
+def returned(module: str, names: str, *, members: str | None = None) -> list[Entry]:
+    """List classes whose instances only heliograph creates."""
+    return [Entry(module, name, _split(members), constructor=False) for name in names.split()]
+
+
+def _split(members: str | None) -> tuple[str, ...] | None:
+    return None if members is None else tuple(members.split())
+
+
+CORE = "heliograph"
+BEAM = "heliograph.beam"
+CATALOG = "heliograph.catalog"
+COLLECT = "heliograph.apps.collect"
+DISCOVERY = "heliograph.partisan.discovery"
+ERLANG = "heliograph.erlang"
+METRICS = "heliograph.metrics"
+MODBOSS = "heliograph.modboss"
+OTEL = "heliograph.otel"
+OVERLAY = "heliograph.partisan.protocol.overlay.interface"
+PARTISAN = "heliograph.partisan"
+POLLER = "heliograph.poller"
+PROFILES = "heliograph.modboss.profiles"
+SIMULATOR = "heliograph.partisan.simulator"
+SUNSPEC = "heliograph.modboss.sunspec"
+TESTING = "heliograph.testing"
+VIRTUAL = "heliograph.modboss.virtual"
+
 PAGES = {
-    "core": Page("Core", None, ". typing"),
-    "handlers": Page("Handlers and streams", None, "handlers stream"),
-    "poller": Page("Poller", None, "poller process"),
-    "testing": Page("Testing", None, "testing"),
-    "catalog": Page("Catalogs", "catalog", "catalog"),
-    "metrics": Page("Metrics", "catalog", "metrics testing.reporters"),
-    "otel": Page("OTLP bridge and disk buffer", "otel", "otel otel_context store"),
-    "web": Page("Live page and /metrics", "otel", "web"),
-    "collect": Page("OTLP receiver", "otel", "apps apps.collect apps.collect.intake"),
+    "core": Page(
+        "Core",
+        None,
+        CORE,
+        {
+            "Emitting and handling events": called(
+                CORE, "execute span attach attach_many on detach"
+            ),
+            "Instrumenting a library": [
+                *returned(CORE, "ActiveSpan"),
+                *called(CORE, "traced Ok Error Event Span declare EMPTY"),
+            ],
+            "Binding fields to a context": [
+                *called(CORE, "bind bound"),
+                *returned(CORE, "Binding"),
+            ],
+            "Managing handlers": [
+                *called(CORE, "list_handlers release observe"),
+                *returned(CORE, "HandlerInfo Observation"),
+                *returned("heliograph.typing", "Handler Observer OnFailure"),
+            ],
+            "Using a separate dispatcher": [
+                *called(CORE, "Telemetry", members="event spanning"),
+                *called(CORE, "default"),
+            ],
+            "Propagating trace context": called(CORE, "Propagator propagator set_propagator"),
+        },
+    ),
+    "handlers": Page(
+        "Handlers and streams",
+        None,
+        "heliograph.handlers",
+        {
+            "Printing and logging events": called(
+                "heliograph.handlers", "Console console_line LogLine log_line add_context"
+            ),
+            "Writing events to a file": [
+                *called("heliograph.handlers", "JsonLines", members="dropped close"),
+                *called("heliograph.handlers", "json_line"),
+            ],
+            "Consuming events asynchronously": [
+                *called("heliograph.stream", "events"),
+                *returned("heliograph.stream", "Stream Snapshot"),
+            ],
+        },
+    ),
+    "poller": Page(
+        "Periodic measurements",
+        None,
+        POLLER,
+        {
+            "Polling your own values": [
+                *called(POLLER, "Poller Clock"),
+                *returned(POLLER, "MeasurementInfo"),
+            ],
+            "Measuring the process": called(
+                "heliograph.process",
+                "add_process_measurements memory files threads GarbageCollection LoopLag loop_lag",
+            ),
+        },
+    ),
+    "testing": Page(
+        "Testing",
+        None,
+        TESTING,
+        {
+            "Capturing events": [
+                *called(TESTING, "capture"),
+                *returned(TESTING, "Captured CapturedSpan"),
+            ],
+            "Controlling time": called(TESTING, "frozen_clock FrozenClock"),
+        },
+    ),
+    "catalog": Page(
+        "Catalogs",
+        "catalog",
+        CATALOG,
+        {
+            "Loading catalogs and attaching handlers": [
+                *called(CATALOG, "load Catalog attach_from_config load_document load_text"),
+                *returned(CATALOG, "Attachment"),
+            ],
+            "Inspecting declarations": returned(
+                CATALOG,
+                "Document EventSpec SpanSpec MetricSpec FieldSpec Use Condition Alert Deprecation",
+            ),
+            "Handling errors": returned(
+                CATALOG, "CatalogError FileProblem Where ConformanceError Violation PatternError"
+            ),
+        },
+    ),
+    "metrics": Page(
+        "Metrics",
+        "catalog",
+        METRICS,
+        {
+            "Defining metrics": [
+                *called(METRICS, "counter sum last_value histogram summary from_catalog"),
+                *called(METRICS, "DEFAULT_BUCKETS"),
+            ],
+            "Aggregating events": [
+                *called(METRICS, "Aggregate", members="attach detach collect clear series skipped"),
+                *called("heliograph.otel.metrics", "MeterBridge", members="attach detach"),
+                *returned(
+                    METRICS, "MetricPoints NumberPoint HistogramPoint ExponentialPoint Exemplar"
+                ),
+            ],
+            "Writing a reporter": [
+                *returned(METRICS, "Definition Tag Condition Scope"),
+                *returned(f"{TESTING}.reporters", "ReporterConformance", members="make_reporter"),
+                *called(f"{TESTING}.reporters", "Reporter Reported Distribution reported"),
+            ],
+        },
+    ),
+    "otel": Page(
+        "OTLP export",
+        "otel",
+        OTEL,
+        {
+            "Starting and stopping the export": [
+                *called(OTEL, "configure instrument"),
+                *returned(OTEL, "Bridge", members="flush shutdown detach health"),
+            ],
+            "Tuning the export": [
+                *called("heliograph.store", "DiskBuffer"),
+                *called(OTEL, "TailSampling AttributeLimits OpenSpanLimits Backoff", members=""),
+                *called(OTEL, "OtelPropagator", members=""),
+            ],
+            "Checking the export": [
+                *returned(OTEL, "FlushResult Health SignalHealth"),
+                *returned("heliograph.store", "Waiting"),
+                *returned(OTEL, "ConfigurationError Fault"),
+            ],
+        },
+    ),
+    "web": Page(
+        "Live page and /metrics",
+        "otel",
+        "heliograph.web",
+        {"Mounting the pages": called("heliograph.web", "asgi wsgi Page", members="")},
+    ),
+    "collect": Page(
+        "OTLP receiver",
+        "otel",
+        COLLECT,
+        {
+            "Receiving requests": [
+                *called(COLLECT, "Receiver Address decode"),
+                *returned(COLLECT, "Batch"),
+            ],
+            "Reading the data": returned(
+                COLLECT,
+                "Span SpanEvent SpanLink Log Metric NumberPoint HistogramPoint ExponentialPoint "
+                "SummaryPoint Source Scope",
+            ),
+        },
+    ),
     "modboss": Page(
         "Modbus",
         "modbus",
-        "modboss "
-        + _within("modboss", "operations device polling link transports faults errors fields")
-        + _within("modboss", "schemas.settings codecs"),
+        MODBOSS,
+        {
+            "Declaring a schema": [
+                *called(MODBOSS, "Schema holding_register input_register coil discrete_input"),
+                *returned(f"{MODBOSS}.fields", "FieldOptions"),
+                *returned(f"{MODBOSS}.schemas.settings", "Connection"),
+                *returned(MODBOSS, "Mapping", members="end_address addresses readable writable"),
+                *called(MODBOSS, "ObjectType Mode"),
+            ],
+            "Reading and writing a device": [
+                *called(MODBOSS, "Device AsyncDevice RetryPolicy is_transient"),
+                *called(MODBOSS, "Ignore", members=""),
+                *returned(MODBOSS, "Reading"),
+            ],
+            "Connecting": [
+                *called(MODBOSS, "transport_from_url Tcp Tls Udp RtuOverTcp Serial", members=""),
+                *called(MODBOSS, "Link", members="unit connect disconnect close connected"),
+                *returned(MODBOSS, "Unit", members="read write change_bits"),
+                *called(MODBOSS, "Client", members=""),
+            ],
+            "Polling devices": [
+                *called(MODBOSS, "Polling"),
+                *returned(MODBOSS, "Update"),
+                *returned(MODBOSS, "PollGroup", members=""),
+            ],
+            "Using your own transport": [
+                *called(MODBOSS, "read write aread awrite encode"),
+                *called(MODBOSS, "Refusals", members="forget"),
+                *returned(MODBOSS, "Refusal"),
+            ],
+            "Handling errors": returned(
+                MODBOSS,
+                "DeviceError ExceptionReplyError WriteMismatchError VerifyError MappingValueError "
+                "SchemaError Fault",
+            ),
+        },
     ),
     "modboss-profiles": Page(
         "Modbus profiles and SunSpec",
         "modbus",
-        _within("modboss", "profiles profiles.vocabulary sunspec"),
+        PROFILES,
+        {
+            "Using a profile": [
+                *called(PROFILES, "profile profiles named_schema"),
+                *returned(PROFILES, "Profile"),
+            ],
+            "Identifying a device": [
+                *called(PROFILES, "identify find_devices implausible"),
+                *returned(PROFILES, "Identification Candidate"),
+            ],
+            "Reading a SunSpec device": [
+                *returned(SUNSPEC, "SunSpec", members=""),
+                *returned(SUNSPEC, "SunSpecDevice AsyncSunSpecDevice", members="models notes"),
+                *called(SUNSPEC, "find_unit"),
+            ],
+        },
     ),
     "modboss-virtual": Page(
-        "Modbus simulator", "modbus", _within("modboss", "virtual snapshot pytest_plugin")
+        "Modbus simulator",
+        "modbus",
+        VIRTUAL,
+        {
+            "Simulating a device": [
+                *called(
+                    VIRTUAL,
+                    "VirtualDevice",
+                    members="raw set_raw remove restart inject requests written clear_log "
+                    "wait_for_requests await_requests",
+                ),
+                *called(VIRTUAL, "VirtualServer"),
+                *returned(VIRTUAL, "Request"),
+                *returned(f"{MODBOSS}.pytest_plugin", "ServeModbus"),
+            ],
+            "Scripting values": called(VIRTUAL, "sine ramp steps Script"),
+            "Injecting faults": [
+                *called(
+                    VIRTUAL,
+                    "Refuse Delay Silence Early Close Reset Cut Corrupt Garbage WrongCount "
+                    "WrongTransaction WrongUnit",
+                ),
+                *returned(VIRTUAL, "FaultPlan", members="rules inject clear"),
+                *returned(VIRTUAL, "Rule", members="active lift"),
+            ],
+            "Saving and comparing dumps": [
+                *called(f"{MODBOSS}.snapshot", "dump adump diff"),
+                *returned(f"{MODBOSS}.snapshot", "Snapshot Change"),
+            ],
+        },
     ),
-    "partisan": Page("Cluster nodes", "cluster", "partisan partisan.discovery partisan.faults"),
-    "partisan-overlays": Page(
-        "Overlays and broadcast trees",
+    "partisan": Page(
+        "Cluster nodes",
         "cluster",
-        "partisan.protocol.overlay "
-        + _within("partisan.protocol.overlay", "interface hyparview views history probes")
-        + _within("partisan.protocol.overlay", "islands sampling settings xbot scamp star")
-        + _within("partisan.protocol", "plumtree broadcast_handlers relay causal"),
-    ),
-    "partisan-protocol": Page(
-        "Sans-I/O cluster protocol",
-        "cluster",
-        "partisan.protocol "
-        + _within("partisan.protocol", "core base_core mesh overlay_core broadcast_trees inputs")
-        + _within("partisan.protocol", "effects config membership peers connection node_states")
-        + _within("partisan.protocol", "counter_changes failure_detection witnesses")
-        + _within("partisan.protocol", "failure_detection_driver heliograph_marks streams_by_peer")
-        + _within("partisan.protocol", "acknowledged_messages monitors_and_calls"),
+        PARTISAN,
+        {
+            "Running a node": [
+                *called(PARTISAN, "Node"),
+                *called(PARTISAN, "BlockingNode", members="run"),
+                *called(PARTISAN, "Channel Tls Admission Limits", members=""),
+            ],
+            "Receiving messages": [
+                *returned(PARTISAN, "Inbox BlockingInbox Request Subscription Gap Overflow"),
+                *returned(PARTISAN, "CallError RemoteRef", members=""),
+            ],
+            "Watching the membership": returned(
+                PARTISAN,
+                "Member Connection Changes Change ChangeKind NodeMonitor NodeDown NodeDownReason "
+                "Monitor",
+            ),
+            "Discovering nodes": [
+                *called(
+                    DISCOVERY,
+                    "ListSource FileSource DnsSource SrvSource KubernetesSource DiscoveryConfig",
+                    members="",
+                ),
+                *called(DISCOVERY, "parse_source"),
+            ],
+            "Choosing a topology": [
+                *called(
+                    PARTISAN, "FullMesh HyParView ClientServer Static ScampV1 ScampV2", members=""
+                ),
+                *called(PARTISAN, "HyParViewConfig XBotConfig ScampConfig", members=""),
+            ],
+            "Tuning the protocol": [
+                *called(PARTISAN, "ProtocolConfig"),
+                *called(
+                    PARTISAN,
+                    "DetectionConfig DeliveryConfig PlumtreeConfig RelayConfig CausalConfig",
+                    members="",
+                ),
+            ],
+            "Injecting faults": [
+                *called(f"{PARTISAN}.faults", "Faults", members="from_file from_table"),
+                *called(f"{PARTISAN}.faults", "Fault FaultKind", members=""),
+            ],
+        },
     ),
     "partisan-simulator": Page(
         "Cluster simulator",
         "cluster",
-        "partisan.simulator "
-        + _within("partisan.simulator", "network schedules scenario experiments scale graphs")
-        + _within("partisan.simulator", "places report plots"),
+        SIMULATOR,
+        {
+            "Simulating a network": [
+                *called(SIMULATOR, "Network NetworkConditions run_schedule"),
+                *returned(SIMULATOR, "SimulatedNode Outcome"),
+            ],
+            "Writing a scenario": called(f"{SIMULATOR}.scenario", "Scenario Overlay Tree"),
+        },
     ),
     "erlang": Page(
         "Erlang terms",
         None,
-        "erlang " + _within("erlang", "terms decode encode limits order frames errors text"),
+        ERLANG,
+        {
+            "Encoding and decoding": called(ERLANG, "encode decode Limits"),
+            "Representing terms": called(
+                ERLANG, "Term Atom TermMap Pid Port Reference ImproperList BitString Export Fun"
+            ),
+            "Comparing terms": called(ERLANG, "same compare order_key"),
+        },
     ),
-    "partisan-wire": Page(
-        "Partisan's wire format",
-        "cluster",
-        "partisan.wire " + _within("partisan.wire", "specs refs messages"),
+    "beam": Page(
+        "BEAM observer",
+        "beam",
+        BEAM,
+        {
+            "Observing a node": [
+                *called(BEAM, "connect through"),
+                *returned(BEAM, "Node SeenEvent"),
+                *returned(BEAM, "Observation", members="counts"),
+                *called(BEAM, "Progress"),
+            ]
+        },
     ),
-    "beam": Page("BEAM observer", "beam", "beam apps.beam"),
-    "gateway": Page("Gateway", "gateway", "apps.gateway apps.doctor"),
+    "gateway": Page(
+        "Gateway",
+        "gateway",
+        "heliograph.apps.gateway",
+        {
+            "Running a gateway in your program": [
+                *called("heliograph.apps.gateway", "load"),
+                *called(
+                    "heliograph.apps.gateway",
+                    "Gateway",
+                    members="run stop reload health_port page_port listen_addrs",
+                ),
+            ],
+            "Diagnosing a gateway": [
+                *called("heliograph.apps.doctor", "examine"),
+                *returned("heliograph.apps.doctor", "Finding", members=""),
+            ],
+        },
+    ),
+    "extending": Page(
+        "Custom codecs and overlays",
+        None,
+        None,
+        {
+            "Writing a Modbus codec": [
+                *returned(f"{MODBOSS}.codecs", "Codec", members="encode decode"),
+                *returned(f"{MODBOSS}.codecs", "RegisterCodec", members="to_bytes from_bytes"),
+                *returned(MODBOSS, "Metadata"),
+                *called(f"{MODBOSS}.codecs", "codec"),
+                *called(MODBOSS, "CodecError CodecInputError"),
+            ],
+            "Writing a discovery source": called(DISCOVERY, "Source Found"),
+            "Writing a broadcast handler": called(PARTISAN, "BroadcastHandler"),
+            "Writing an overlay": [
+                *called(PARTISAN, "CustomOverlay", members=""),
+                *called(OVERLAY, "Overlay"),
+                *called(OVERLAY, "Custom", members="of"),
+                *called(f"{PARTISAN}.wire", "NodeSpec ListenAddr", members=""),
+            ],
+            "An overlay's inputs": returned(
+                OVERLAY, "Start Join Leave Met Received Lost Peeked Fired"
+            ),
+            "An overlay's effects": called(
+                OVERLAY,
+                "Send Connect Peek Hangup Check NeighborUp NeighborDown SetTimer CancelTimer Left "
+                "Dropped",
+            ),
+        },
+    ),
 }

@@ -11,12 +11,13 @@ import textwrap
 from collections.abc import Iterator
 from functools import cache, cached_property
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal, get_args, get_origin
 
+from heliograph._util.aliases import REQUIRED, Alias
 from scripts.api_pages import PAGES
 
 if TYPE_CHECKING:
-    from scripts.api_pages import Page
+    from scripts.api_pages import Entry, Page
 
 NOTICE = "<!-- Generated from the docstrings by `make generated`. Do not edit. -->"
 SECTIONS = ("Args:", "Attributes:", "Raises:", "Returns:", "Yields:")
@@ -26,93 +27,121 @@ VARIADIC_PREFIXES = {inspect.Parameter.VAR_POSITIONAL: "*", inspect.Parameter.VA
 
 def render_pages() -> dict[str, str]:
     """Return the contents of each page by file name."""
-    documented: set[tuple[str, int]] = set()
-    pages = {f"{name}.md": _render_page(page, documented) for name, page in PAGES.items()}
+    pages = {f"{name}.md": _render_page(page) for name, page in PAGES.items()}
     rows = "".join(
-        f"| [{page.title}]({name}.md) | `{page.module_names[0]}` |\n"
+        f"| [{page.title}]({name}.md) | {', '.join(_list_tasks(page))} |\n"
         for name, page in PAGES.items()
     )
     pages["index.md"] = (
         f"# Python API\n\n{NOTICE}\n\n"
-        "[Compatibility](../compatibility.md) defines which names are public, and "
-        "[Exceptions](../exceptions.md) shows the exception hierarchy.\n\n"
-        f"| Page | Main module |\n| --- | --- |\n{rows}"
+        "Start with [`execute`](core.md#execute), [`span`](core.md#span) and "
+        "[`attach`](core.md#attach). "
+        "[Exceptions](../exceptions.md) shows the exception hierarchy, and "
+        "[Compatibility](../compatibility.md) covers the names of earlier releases.\n\n"
+        f"| Page | Contents |\n| --- | --- |\n{rows}"
     )
     return pages
 
 
-def _render_page(page: Page, documented: set[tuple[str, int]]) -> str:
+def _list_tasks(page: Page) -> list[str]:
+    first, *others = page.sections
+    return [first, *(heading[0].lower() + heading[1:] for heading in others)]
+
+
+def _render_page(page: Page) -> str:
     blocks = [f"# {page.title}", NOTICE]
+    if page.module is not None:
+        blocks += _markdown(inspect.getdoc(importlib.import_module(page.module)))
     if page.extra:
         blocks.append(f"Requires the `{page.extra}` [extra](../../start/install.md).")
-    for module_name in page.module_names:
-        module = importlib.import_module(module_name)
-        blocks += [f"## `{module_name}`", *_markdown(inspect.getdoc(module))]
-        for name in sorted(_public_names(module), key=str.lower):
-            value = getattr(module, name)
-            if not inspect.ismodule(value) and (name, id(value)) not in documented:
-                documented.add((name, id(value)))
-                blocks += _render_name(module_name, name, value)
+    for heading, entries in page.sections.items():
+        blocks.append(f"## {heading}")
+        for entry in entries:
+            blocks += _render_entry(entry)
     return "\n\n".join(blocks) + "\n"
 
 
-def _public_names(module: Any) -> list[str]:
-    defined = [
-        name
-        for name, value in vars(module).items()
-        if getattr(value, "__module__", None) == module.__name__ and not name.startswith("_")
-    ]
-    return list(getattr(module, "__all__", defined))
+def _render_entry(entry: Entry) -> Iterator[str]:
+    module = importlib.import_module(entry.module)
+    if entry.name not in getattr(module, "__all__", ()):
+        raise ValueError(f"{entry.name} is in the API reference; add it to {entry.module}.__all__")
+    value = getattr(module, entry.name)
+    qualified_name = f"{entry.module}.{entry.name}"
 
-
-def _render_name(module_name: str, name: str, value: Any) -> Iterator[str]:
-    yield f"### `{name}`"
-    if not (inspect.isclass(value) or inspect.isroutine(value)):
-        yield from _markdown(_constant_doc(module_name, name))
-        return
-    yield from _signature(name, value)
-    yield from _markdown(inspect.getdoc(value))
+    yield f"### `{entry.name}`"
     if inspect.isclass(value):
-        yield from _render_members(name, value)
+        signature = _signature(qualified_name, value) if entry.constructor else None
+        yield _python_block(signature or f"class {qualified_name}")
+        yield from _markdown(inspect.getdoc(value))
+        yield from _render_members(entry, value)
+    elif inspect.isroutine(value):
+        yield _python_block(_signature(qualified_name, value) or qualified_name)
+        yield from _markdown(inspect.getdoc(value))
+    else:
+        yield _python_block(_describe_constant(qualified_name, value))
+        yield from _markdown(_constant_doc(entry.module, entry.name))
 
 
-def _render_members(class_name: str, cls: type) -> Iterator[str]:
+def _describe_constant(name: str, value: Any) -> str:
+    """Return a constant's name, with its choices or its signature if it has them."""
+    if get_origin(value) is Literal:
+        return f"{name} = Literal[{', '.join(map(repr, get_args(value)))}]"
+    if callable(value) and type(value).__module__.startswith("heliograph"):
+        return _signature(name, value) or name
+    return name
+
+
+def _render_members(entry: Entry, cls: type) -> Iterator[str]:
     bases = [base for base in cls.__mro__ if base.__module__.startswith("heliograph")]
     initializer = next((vars(base)["__init__"] for base in bases if "__init__" in vars(base)), None)
-    if initializer is not None and initializer is not object.__init__:
+    if entry.constructor and initializer is not None and initializer is not object.__init__:
         yield from _markdown(inspect.cleandoc(initializer.__doc__ or ""))
 
-    attributes: dict[str, str] = {}
+    fields: dict[str, str] = {}
+    properties: dict[str, str] = {}
     methods: dict[str, Any] = {}
     for base in reversed(bases):
-        attributes |= _attribute_docs(base)
+        fields |= _attribute_docs(base)
         for name, member in vars(base).items():
             if isinstance(member, property | cached_property):
-                attributes[name] = inspect.getdoc(member) or ""
+                properties[name] = inspect.getdoc(member) or ""
             elif inspect.isfunction(member) or isinstance(member, classmethod | staticmethod):
                 methods[name] = getattr(cls, name)
+    if entry.members is not None:
+        if unknown := set(entry.members) - fields.keys() - properties.keys() - methods.keys():
+            raise ValueError(f"{entry.name} has no documented member {min(unknown)}")
+        properties = {name: properties[name] for name in entry.members if name in properties}
+        methods = {name: methods[name] for name in entry.members if name in methods}
+
+    attributes = fields | properties
     items = [f"- `{name}`: {_inline(doc)}" for name, doc in attributes.items() if _show(name, doc)]
     if items:
         yield "\n".join(items)
-    for name, method in sorted(methods.items()):
-        if _show(name, doc := inspect.getdoc(method)):
-            yield f"#### `{class_name}.{name}`"
-            yield from _signature(name, method)
+    for name, method in methods.items():
+        doc = inspect.getdoc(method)
+        if _show(name, doc):
+            yield f"#### `{entry.name}.{name}`"
+            yield _python_block(_signature(name, method) or name)
             yield from _markdown(doc)
+
+
+def _python_block(code: str) -> str:
+    # The page tests run `python` blocks. `py` is highlighted in the same way, but isn't run.
+    return f"```py\n{code}\n```"
 
 
 def _show(name: str, doc: str | None) -> bool:
     return bool(doc) and not name.startswith("_") and ":meta private:" not in str(doc)
 
 
-def _signature(name: str, value: Any) -> Iterator[str]:
-    """Yield a code block with the signature, unless it isn't meant to be called."""
+def _signature(name: str, value: Any) -> str | None:
+    """Return the signature without its aliases, or None if it isn't meant to be called."""
     if getattr(value, "_is_protocol", False) or hasattr(value, "__members__"):
-        return
+        return None
     try:
         signature = inspect.signature(value)
     except (TypeError, ValueError):
-        return
+        return None
     kinds = [parameter.kind for parameter in signature.parameters.values()]
     if inspect.isclass(value) and kinds == list(VARIADIC_PREFIXES):
         # The class passes all its arguments on to a base class.
@@ -122,6 +151,8 @@ def _signature(name: str, value: Any) -> Iterator[str]:
     parameters: list[str] = []
     for parameter in signature.parameters.values():
         if parameter.name == "self" or parameter.name.startswith("_"):
+            continue
+        if isinstance(parameter.default, Alias):
             continue
         if parameter.kind is parameter.KEYWORD_ONLY and not any(p[0] == "*" for p in parameters):
             parameters.append("*")
@@ -134,14 +165,14 @@ def _signature(name: str, value: Any) -> Iterator[str]:
     text = head + ", ".join(parameters) + tail
     if len(text) > MAX_SIGNATURE_WIDTH:
         text = head + "\n" + "".join(f"    {parameter},\n" for parameter in parameters) + tail
-    yield f"```py\n{text}\n```"
+    return text
 
 
 def _parameter(parameter: inspect.Parameter) -> str:
     text = VARIADIC_PREFIXES.get(parameter.kind, "") + parameter.name
     if isinstance(parameter.annotation, str):
         text += f": {parameter.annotation}"
-    if parameter.default is not parameter.empty:
+    if parameter.default is not parameter.empty and parameter.default is not REQUIRED:
         is_literal = type(parameter.default) in {bool, int, float, str, bytes, type(None)}
         text += f" = {parameter.default!r}" if is_literal or parameter.default == () else " = ..."
     return text
@@ -161,9 +192,17 @@ def _markdown(docstring: str | None) -> Iterator[str]:
                 lines = [re.sub(r"^([\w*.]+):", r"`\1`:", _inline(item)) for item in items]
                 yield f"**{first}**\n\n" + "\n".join(f"- {line}" for line in lines)
         elif first.startswith(" "):
-            yield f"```text\n{textwrap.dedent(block).strip(chr(10))}\n```"
+            yield _example_block(textwrap.dedent(block).strip("\n"))
         else:
             yield block.rstrip()
+
+
+def _example_block(example: str) -> str:
+    try:
+        ast.parse(example)
+    except SyntaxError:  # a diagram or sample output
+        return f"```text\n{example}\n```"
+    return _python_block(example)
 
 
 def _inline(text: str) -> str:
@@ -179,7 +218,7 @@ def _attribute_docs(cls: type) -> dict[str, str]:
 
 def _constant_doc(module_name: str, name: str) -> str:
     """Return the string below a constant, following imports to the module that defines it."""
-    for statement in _parse(module_name):
+    for statement in ast.walk(ast.Module(_parse(module_name), [])):
         if isinstance(statement, ast.ImportFrom) and statement.module:
             for alias in statement.names:
                 if (alias.asname or alias.name) == name:

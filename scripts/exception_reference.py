@@ -37,7 +37,7 @@ def render_page() -> str:
 
 def _modules() -> list[str]:
     """Return the documented modules and their packages, outermost first."""
-    named = {module for page in PAGES.values() for module in page.module_names}
+    named = {entry.module for page in PAGES.values() for entry in page.entries}
     packages = {each.rpartition(".")[0] for each in named} - {""}
     return sorted(named | packages, key=lambda each: (each.count("."), each))
 

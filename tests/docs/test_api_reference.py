@@ -3,15 +3,32 @@
 
 from __future__ import annotations
 
+import importlib
 import re
 from pathlib import Path
 
+import pytest
+
 import heliograph
 from scripts import api_reference, exception_reference
-from scripts.api_pages import PAGES
+from scripts.api_pages import PAGES, Entry
 from tests.support.processes import REPOSITORY
 
 REFERENCE = REPOSITORY / "docs" / "reference"
+ENTRIES = [entry for page in PAGES.values() for entry in page.entries]
+
+# The modules that most users import from, and their released names that new code doesn't need.
+UNLISTED = {
+    "heliograph": set(),
+    "heliograph.catalog": {"format_reference", "json_schema"},
+    "heliograph.handlers": set(),
+    "heliograph.metrics": set(),
+    "heliograph.modboss": {"DEFAULT_RETRY", "Field", "Transport"},
+    "heliograph.otel": set(),
+    "heliograph.partisan": {"Manager"},
+    "heliograph.testing": set(),
+    "heliograph.web": set(),
+}
 
 
 def outline(page: str) -> list[str]:
@@ -44,6 +61,7 @@ def test_exception_page_has_the_current_hierarchy():
 def test_every_public_top_level_module_has_a_page():
     # These are re-exported by the core, or documented on the pages for events and commands.
     elsewhere = {"spans", "telemetry", "propagation", "values", "events", "cli", "plain"}
+    elsewhere.add("otel_context")  # an entry point, which an environment variable selects
     public = {
         f"heliograph.{path.stem}"
         for path in Path(heliograph.__file__).parent.iterdir()
@@ -52,7 +70,47 @@ def test_every_public_top_level_module_has_a_page():
         and path.stem not in elsewhere
     }
 
-    assert public <= {module for page in PAGES.values() for module in page.module_names}
+    documented = {".".join(entry.module.split(".")[:2]) for entry in ENTRIES}
+
+    assert public <= documented
+
+
+@pytest.mark.parametrize("module_name", UNLISTED)
+def test_main_modules_export_only_documented_names(module_name):
+    module = importlib.import_module(module_name)
+    documented = [getattr(importlib.import_module(entry.module), entry.name) for entry in ENTRIES]
+
+    unlisted = set()
+    for name in module.__all__:
+        value = getattr(module, name)
+        is_exception = isinstance(value, type) and issubclass(value, Exception)
+        if not is_exception and not any(value is other for other in documented):
+            unlisted.add(name)
+
+    assert unlisted == UNLISTED[module_name], "add new public names to scripts/api_pages.py"
+
+
+def test_every_entry_has_a_description():
+    # The first two blocks are the heading and the signature.
+    assert [
+        entry.name for entry in ENTRIES if len(list(api_reference._render_entry(entry))) < 3
+    ] == []
+
+
+def test_documented_module_needs_all():
+    entry = Entry("heliograph.partisan.protocol.plumtree", "PlumtreeConfig")
+
+    with pytest.raises(ValueError, match="__all__"):
+        list(api_reference._render_entry(entry))
+
+
+def test_reference_starts_with_the_core_and_omits_former_names():
+    core = (REFERENCE / "api" / "core.md").read_text("utf-8")
+    export = (REFERENCE / "api" / "otel.md").read_text("utf-8")
+
+    assert re.findall(r"(?m)^### `(\w+)`", core)[:3] == ["execute", "span", "attach"]
+    assert "auto_instrument: bool" in export
+    assert "everything: bool" not in export
 
 
 def test_docstring_sections_and_examples_become_markdown():
@@ -63,7 +121,7 @@ def test_docstring_sections_and_examples_become_markdown():
 
     assert list(api_reference._markdown(docstring)) == [
         "Add two numbers.",
-        "```text\nadd(1, 2)\n\nadd(3, 4)\n```",
+        "```py\nadd(1, 2)\n\nadd(3, 4)\n```",
         "**Args:**\n\n- `a`: The first number.\n- `*b`: More.",
         "**Returns:** The sum.",
     ]

@@ -18,7 +18,6 @@ class Rename(NamedTuple):
 
 
 GATEWAY_CONFIG = "apps.gateway.config.gateway_config"
-OVERLAY = "partisan.protocol.overlay"
 
 CLASSES = [
     Rename("metrics", "Test", "Condition"),
@@ -57,8 +56,8 @@ FIELDS = [
     Rename("partisan.Tls", "authority", "ca_file"),
     Rename("partisan.discovery.DiscoveryConfig", "at_once", "concurrency"),
     Rename("partisan.discovery.DiscoveryConfig", "found", "max_addresses"),
-    Rename(f"{OVERLAY}.scamp.ScampConfig", "as_original", "emulate_erlang"),
-    Rename(f"{OVERLAY}.settings.HyParViewConfig", "as_original", "emulate_erlang"),
+    Rename("partisan.ScampConfig", "as_original", "emulate_erlang"),
+    Rename("partisan.HyParViewConfig", "as_original", "emulate_erlang"),
     Rename("partisan.simulator.Network", "weather", "conditions"),
     Rename("store.DiskBuffer", "again", "resend_window"),
     Rename("store.DiskBuffer", "folder", "directory"),

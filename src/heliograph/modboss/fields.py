@@ -117,13 +117,18 @@ class BitFields:
 
 
 holding_register: Final = RegisterFields("holding_register")
-"""Creates a field of one or more holding registers (16-bit, read-write)."""
+"""Create a field of one or more holding registers (16-bit, read-write).
+
+    setpoint = holding_register(2, "int16", scale="0.1", unit="Cel", mode="rw")
+
+The options are those of `FieldOptions` and of the codec.
+"""
 
 input_register: Final = RegisterFields("input_register")
-"""Creates a field of one or more input registers (16-bit, read-only)."""
+"""Create a field of one or more input registers (16-bit, read-only)."""
 
 coil: Final = BitFields("coil")
-"""Creates a field of one or more coils (single-bit, read-write)."""
+"""Create a field of one or more coils (single-bit, read-write)."""
 
 discrete_input: Final = BitFields("discrete_input")
-"""Creates a field of one or more discrete inputs (single-bit, read-only)."""
+"""Create a field of one or more discrete inputs (single-bit, read-only)."""

@@ -1,9 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A cluster node that implements the wire protocol of Erlang's Partisan 5.
 
-Start with `Node`. `heliograph.partisan.events` contains the typed events generated from
-`catalogs/partisan.yaml`, `heliograph.partisan.wire` defines Erlang terms and protocol messages,
-and `heliograph.partisan.protocol` implements the protocol without I/O (sans-I/O).
+Start with `Node`. `heliograph.partisan.events` has a typed handle for each event that it emits.
 """
 
 from heliograph._util.import_errors import Extra
@@ -56,8 +54,14 @@ with Extra("cluster", "heliograph.partisan"):
     )
     from heliograph.partisan.node import BlockingNode, Node
     from heliograph.partisan.protocol import ProtocolConfig
+    from heliograph.partisan.protocol.acknowledged_messages import DeliveryConfig
     from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler
+    from heliograph.partisan.protocol.causal import CausalConfig
     from heliograph.partisan.protocol.failure_detection import DetectionConfig
+    from heliograph.partisan.protocol.overlay.scamp import ScampConfig
+    from heliograph.partisan.protocol.overlay.settings import HyParViewConfig, XBotConfig
+    from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+    from heliograph.partisan.protocol.relay import RelayConfig
     from heliograph.partisan.services.blocking import BlockingInbox
     from heliograph.partisan.services.members import Connection, Member
     from heliograph.partisan.services.processes import Monitor, Request
@@ -73,6 +77,7 @@ __all__ = [
     "BlockingNode",
     "BroadcastHandler",
     "CallError",
+    "CausalConfig",
     "Change",
     "ChangeKind",
     "Changes",
@@ -81,12 +86,14 @@ __all__ = [
     "Connection",
     "CustomOverlay",
     "DecodeError",
+    "DeliveryConfig",
     "DetectionConfig",
     "EncodeError",
     "FrameError",
     "FullMesh",
     "Gap",
     "HyParView",
+    "HyParViewConfig",
     "Inbox",
     "InboxClosedError",
     "InboxEmpty",
@@ -110,11 +117,14 @@ __all__ = [
     "Own",
     "PartisanError",
     "PlaintextWarning",
+    "PlumtreeConfig",
     "ProtocolConfig",
     "QueueFullError",
+    "RelayConfig",
     "RemoteError",
     "RemoteRef",
     "Request",
+    "ScampConfig",
     "ScampV1",
     "ScampV2",
     "StateError",
@@ -123,4 +133,5 @@ __all__ = [
     "Tls",
     "UnknownHandlerError",
     "UnknownNodeError",
+    "XBotConfig",
 ]

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 __all__ = ["Fault", "FaultKind", "Faults", "Way"]
 
 FaultKind: TypeAlias = Literal["drop", "duplicate", "delay", "reorder", "partition"]
+"""The kind of a `Fault`."""
 
 _KINDS: Final = ("drop", "duplicate", "delay", "reorder", "partition")
 _NS_PER_S: Final = 1_000_000_000

@@ -26,6 +26,7 @@ ChangeKind: TypeAlias = Literal[
     "neighbor_up",
     "neighbor_down",
 ]
+"""The kind of a `Change`."""
 
 NodeDownReason: TypeAlias = Literal[
     "leave",

@@ -20,6 +20,16 @@ if TYPE_CHECKING:
 
     from heliograph._util.files.scalar_shapes import Shape
 
+__all__ = [
+    "KINDS",
+    "Overlay",
+    "Scenario",
+    "ScenarioError",
+    "Tree",
+    "load",
+    "parse",
+]
+
 KINDS: Final = {
     "broadcast": "broadcasts without failures, and what they cost",
     "degree": "active view sizes after joining, for several seeds",

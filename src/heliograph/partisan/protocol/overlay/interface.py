@@ -25,6 +25,33 @@ if TYPE_CHECKING:
 
     from heliograph.partisan.wire import NodeSpec, Term
 
+__all__ = [
+    "CancelTimer",
+    "Check",
+    "Connect",
+    "Custom",
+    "Dropped",
+    "Effect",
+    "Fired",
+    "Hangup",
+    "Input",
+    "Join",
+    "Leave",
+    "Left",
+    "Lost",
+    "Met",
+    "NeighborDown",
+    "NeighborUp",
+    "Overlay",
+    "Peek",
+    "Peeked",
+    "Received",
+    "Send",
+    "SetTimer",
+    "Start",
+    "kind_of",
+]
+
 _FORWARD: Final = Atom("forward_message")
 _STRATEGY: Final = Atom("membership_strategy")
 _CAPITAL: Final = re.compile(r"(?<!^)(?=[A-Z])")
