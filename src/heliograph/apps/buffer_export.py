@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
@@ -17,7 +16,8 @@ from heliograph.catalog import Catalog
 from heliograph.otel import configure
 from heliograph.otel.delivery.protobuf import REQUESTS
 from heliograph.otel.settings.configuration import Options, resolve_settings
-from heliograph.store import Keep
+from heliograph.otel.settings.variable_parsing import unset_variable
+from heliograph.store import DiskBuffer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -46,15 +46,18 @@ def export_buffer(
         The result of the last flush and the exporter's health, or None if the SDK is disabled.
     """
     # A container may set these for its service, but this process must not add its own telemetry.
-    for name in ("HELIOGRAPH_EVERYTHING", "HELIOGRAPH_WORKERS"):
-        os.environ.pop(name, None)
-    resolve_settings(Options(endpoint=endpoint, headers=headers or None), strict=True)
+    unset_variable("HELIOGRAPH_AUTO_INSTRUMENT")
+    unset_variable("HELIOGRAPH_MULTIPROCESS_DIR")
+    disk_buffer = DiskBuffer(directory, size=2**60, age=1e12, journal=journal)  # never evict data
+    resolve_settings(
+        Options(endpoint=endpoint, headers=headers or None, disk_buffer=disk_buffer), strict=True
+    )
     bridge = configure(
         endpoint,
         headers=headers or None,
         catalogs=Catalog([]),
         telemetry=Telemetry(),
-        keep=Keep(directory, size=2**60, age=1e12, journal=journal),  # never evict anything
+        disk_buffer=disk_buffer,
         exit_timeout=0.0,
     )
     if bridge.store is None:
@@ -63,7 +66,7 @@ def export_buffer(
         bridge.store.inherit()
         result = bridge.flush(_PROGRESS_INTERVAL_S)
         while not result:
-            unreachable = any(each.away for each in bridge.health().signals.values())
+            unreachable = any(each.unavailable for each in bridge.health().signals.values())
             if not (_wait_for_recovery(bridge) if unreachable else result.status == "timed out"):
                 break
             waiting(sum(result.queued.values()))
@@ -80,7 +83,7 @@ def _wait_for_recovery(bridge: Bridge) -> bool:
     exported, retry_after_s, progress_at = 0, 0.0, time.monotonic()
     while True:
         signals = bridge.health().signals.values()
-        if not any(each.away for each in signals):
+        if not any(each.unavailable for each in signals):
             return True
         before, exported = exported, sum(each.exported for each in signals)
         retry_after_s = max(retry_after_s, *(each.retry_after for each in signals))

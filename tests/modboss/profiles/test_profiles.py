@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from heliograph.modboss import Device
-from heliograph.modboss.profiles import format_reference, named_schema, profile, profiles
+from heliograph.modboss.profiles import Profile, format_reference, named_schema, profile, profiles
 from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
@@ -138,7 +138,7 @@ def test_a_profile_names_its_sources_and_what_it_was_tried_on(name):
     assert found.sources
     assert all(each.startswith("https://") for each in found.sources)
     # A colon makes a mapping of what stands without quotation marks.
-    assert all(isinstance(each, str) for each in (*found.doubts, *found.sources, *found.also))
+    assert all(isinstance(each, str) for each in (*found.doubts, *found.sources, *found.aliases))
     assert found.kind in {"meter", "inverter", "battery", "system"}
     assert (found.tried_on is not None) == any(each["schema"] == name for each in DUMPS.values())
 
@@ -157,6 +157,14 @@ def test_a_profile_is_found_by_its_names_and_its_kind():
     assert named_schema("boiler.yaml") is None
     assert named_schema("devices/boiler.yaml") is None
     assert named_schema("package.module:Class") is None
+
+
+@pytest.mark.parametrize("key", ["aliases", "also"])
+def test_profile_aliases_are_read_from_the_current_and_the_former_key(key, tmp_path):
+    path = tmp_path / "m1.yaml"
+    path.write_text(f"about: {{{key}: [acme/m2]}}\ninput_registers: {{voltage: 0}}\n", "utf-8")
+
+    assert Profile("acme/m1", path).aliases == ("acme/m2",)
 
 
 def test_a_name_that_is_nearly_right_is_suggested():
