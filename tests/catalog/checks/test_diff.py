@@ -95,8 +95,8 @@ def test_identical_catalogs_have_no_changes() -> None:
         ),
         ('unit: "{euro}"', 'unit: "{cent}"', "breaking", "fields.amount", "change meaning"),
         (ORDER, ORDER.replace("{", "{attribute: shop.o, "), "breaking", "fields.order", "shop.o"),
-        ("attribute: none", "attribute: shop.s", "additive", "fields.secret", "None is now shop.s"),
-        ("sensitivity: sensitive", "note: x", "additive", "fields.secret", "may be exported"),
+        ("attribute: none", "attribute: shop.s", "breaking", "fields.secret", "as shop.s"),
+        ("sensitivity: sensitive", "note: x", "breaking", "fields.secret", "no longer sensitive"),
         (ORDER, ORDER.replace("{", "{sensitivity: sensitive, "), "breaking", "fields.order", ""),
         (
             ORDER,
@@ -334,7 +334,7 @@ def test_the_impact_of_one_change(
     ), result.changes
 
 
-def test_keeping_exception_texts_in_breaks_their_readers() -> None:
+def test_changing_the_redaction_of_exceptions_is_breaking() -> None:
     spoken = SHOP.replace("stability: beta", "stability: beta\nexceptions: text")
     silent = spoken.replace("exceptions: text", "exceptions: class")
 
@@ -344,7 +344,7 @@ def test_keeping_exception_texts_in_breaks_their_readers() -> None:
     assert "exception messages and stack traces are now redacted" in {
         c.reason for c in found.changes
     }
-    assert diff(document(silent), document(spoken)).impact == "additive"
+    assert diff(document(silent), document(spoken)).impact == "breaking"
 
 
 def test_a_field_that_nothing_uses_does_not_count() -> None:
@@ -532,10 +532,11 @@ def test_a_bound_field_that_is_lost_breaks_others(old: str, new: str, reason: st
     assert reason in change.reason
 
 
-def test_an_added_bound_field_is_additive() -> None:
-    less = BOUND.replace(TENANT, "")
+@pytest.mark.parametrize("context", ["local", "baggage"])
+def test_new_bound_field_is_additive(context: str) -> None:
+    old = BOUND.replace(TENANT, "")
 
-    assert diff(document(less), document(BOUND)).impact == "additive"
+    assert diff(document(old), document(BOUND.replace("baggage", context))).impact == "additive"
 
 
 def test_an_added_span_is_told_once() -> None:
@@ -706,3 +707,56 @@ def test_a_new_tag_splits_the_sum_that_an_alert_compares(metric: str, impact: Im
     assert impact == "additive" or result.changes[0].reason == (
         "is now evaluated separately for each method, so it may stop firing"
     )
+
+
+PRIVATE = """
+catalog: shop
+version: 1.0.0
+brief: A shop
+exceptions: class
+fields:
+  card: {type: string, brief: Card, sensitivity: sensitive}
+  note: {type: string, brief: Note, attribute: none}
+  user: {type: string, brief: User, context: local}
+  region: {type: string, brief: Region}
+  email: {type: string, brief: Unused, attribute: user.email, sensitivity: sensitive}
+events:
+  shop.paid: {brief: Paid, metadata: [card, note, region]}
+"""
+
+
+@pytest.mark.parametrize(
+    "replacements",
+    [
+        pytest.param({"Card, sensitivity: sensitive": "Card"}, id="public field"),
+        pytest.param(
+            {
+                "  card: {type: string, brief: Card, sensitivity: sensitive}": (
+                    "  number: {type: string, brief: Card, key: card}"
+                ),
+                "[card,": "[number,",
+            },
+            id="public field with the same key",
+        ),
+        pytest.param({", attribute: none": ""}, id="exported attribute"),
+        pytest.param({"exceptions: class": ""}, id="exception messages"),
+        pytest.param({"brief: Paid": "brief: Paid, exceptions: text"}, id="one event's messages"),
+        pytest.param({"context: local": "context: baggage"}, id="bound field as baggage"),
+        pytest.param({"brief: Region": "brief: Region, context: baggage"}, id="field as baggage"),
+        pytest.param({"email, sensitivity: sensitive": "email"}, id="public unused field"),
+        pytest.param({"  email:": "#"}, id="removed unused field"),
+        pytest.param({"user.email": "user.name"}, id="other attribute of an unused field"),
+    ],
+)
+def test_loss_of_privacy_is_breaking(replacements: dict[str, str]) -> None:
+    text = PRIVATE
+    for old, new in replacements.items():
+        text = text.replace(old, new)
+
+    assert diff(document(PRIVATE), document(text)).impact == "breaking"
+
+
+def test_renaming_an_unused_sensitive_field_changes_nothing() -> None:
+    renamed = PRIVATE.replace("  email: {", "  address: {key: email, ")
+
+    assert diff(document(PRIVATE), document(renamed)).changes == ()

@@ -245,7 +245,10 @@ class TestDiff:
                 "2.0.0",
                 ["--strict"],
                 1,
-                "1 breaking; version 2.0.0 covers these changes\n",
+                (
+                    "1 breaking; version 2.0.0 covers these changes\n"
+                    "To accept the breaking changes, pass --allow-versioned-breaks.\n"
+                ),
             ),
             (
                 ("events:\n", "events:\n  shop.x: {brief: X}\n"),
@@ -292,6 +295,17 @@ class TestDiff:
 
         assert result.exit_code == code
         assert result.stderr == verdict
+
+    @pytest.mark.parametrize(("version", "code"), [("2.0.0", 0), ("1.1.0", 1), ("1.0.0", 1)])
+    def test_allow_versioned_breaks_requires_a_major_version(
+        self, run_cli: RunCli, edit: Edit, version: str, code: int
+    ) -> None:
+        edit("new.yaml", ("metadata: [order]", "metadata: []"), ("1.0.0", version))
+
+        result = run_cli("catalog", "diff", "shop.yaml", "new.yaml", "--allow-versioned-breaks")
+
+        assert result.exit_code == code
+        assert result.stdout.startswith("breaking: ")
 
     def test_every_change_has_its_reason(self, run_cli: RunCli, edit: Edit) -> None:
         edit(

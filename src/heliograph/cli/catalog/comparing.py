@@ -29,6 +29,7 @@ Examples:
   heliograph catalog diff published.yaml shop.yaml
   heliograph catalog diff <(git show v1.0:shop.yaml) shop.yaml
   heliograph catalog diff --against main --below .
+  heliograph catalog diff --against main --allow-versioned-breaks
 """
 
 
@@ -42,6 +43,11 @@ Examples:
     "base with HEAD is used.",
 )
 @below_option
+@click.option(
+    "--allow-versioned-breaks",
+    is_flag=True,
+    help="Accept breaking changes if NEW's version bump is large enough for them.",
+)
 @strict_option("Also exit with 1 if NEW's version bump is too small for the changes.")
 @json_option
 @click.pass_context
@@ -51,14 +57,15 @@ def diff(
     new: str | None,
     against: str | None,
     below: Path | None,
+    allow_versioned_breaks: bool,
     strict: bool,
     output: Output,
 ) -> None:
     """Compare two versions of a catalog and classify changes as breaking, additive or patch.
 
     Reports whether NEW's version is a large enough bump for the changes, and suggests a version if
-    not. Exits with 1 if a change is breaking. An empty file represents a catalog that doesn't
-    exist.
+    not. Exits with 1 if a change is breaking, which includes any loss of privacy. An empty file
+    represents a catalog that doesn't exist.
     """
     notes: list[str] = []
     if against is not None and old is None:
@@ -68,18 +75,25 @@ def diff(
     else:
         msg = "specify either OLD and NEW, or --against COMMIT (optionally with --below)"
         raise click.UsageError(msg, ctx)
+    has_versioned_break = any(
+        result.impact == "breaking" and result.version_fits for _, result in results
+    )
+    has_insufficient_version = any(
+        not result.version_fits and (strict or result.impact == "breaking") for _, result in results
+    )
+    rejects_versioned_break = has_versioned_break and not allow_versioned_breaks
     if output.json:
-        found = [{"catalog": name, **_to_json(result)} for name, result in results]
-        output.document({"catalogs": found} if against is not None else _to_json(results[0][1]))
+        entries = [{"catalog": name, **_to_json(result)} for name, result in results]
+        output.document({"catalogs": entries} if against is not None else _to_json(results[0][1]))
     else:
         for name, result in results:
             _print(output, name, result)
         for note in notes:
             output.note(note)
-    failing = any(
-        result.impact == "breaking" or (strict and not result.version_fits) for _, result in results
-    )
-    ctx.exit(ExitCode.FINDINGS if failing else ExitCode.OK)
+        if rejects_versioned_break and not has_insufficient_version:
+            output.note("To accept the breaking changes, pass --allow-versioned-breaks.")
+    failed = rejects_versioned_break or has_insufficient_version
+    ctx.exit(ExitCode.FINDINGS if failed else ExitCode.OK)
 
 
 def _print(output: Output, name: str, result: Diff) -> None:
