@@ -242,6 +242,8 @@ def test_a_slip_in_the_syntax_is_located(text: str, place: str, parser: str) -> 
 
 
 NO_KEY = "a line without a key; write 'key: value', with a space after the colon"
+BRACKET = "bracket in an unquoted string"
+NO_BREAK = "no-break space (U+00A0) used as whitespace; replace it with an ordinary space"
 
 
 @pytest.mark.parametrize(
@@ -256,6 +258,15 @@ NO_KEY = "a line without a key; write 'key: value', with a space after the colon
         ),
         ("a: 1\n\x85b", f"3:1: invalid YAML: {NO_KEY}"),
         ("a:\n  b\n\n  c: 1\n", f"2:3: invalid YAML: {NO_KEY}"),
+        ("a: {type: string[], b: 1}\n", f'1:11: invalid YAML: {BRACKET}; quote it: "string[]"'),
+        ("a: {b: 1,\n  type: int[]}\n", f'2:9: invalid YAML: {BRACKET}; quote it: "int[]"'),
+        ("a: [per {item}]\n", f'1:5: invalid YAML: {BRACKET}; quote it: "per {{item}}"'),
+        ("a:\n\xa0\xa0b: 1\n  c: 2\n", f"2:1: {NO_BREAK}"),
+        ("a:\n  b: 1\n \xa0c: 2\n", f"3:2: invalid YAML: {NO_BREAK}"),
+        ("a:\n  \xa0b: 1\n", f"2:3: {NO_BREAK}"),
+        ("a:\n  b:\xa01\n  c: 2\n", f"2:5: invalid YAML: {NO_BREAK}"),
+        ("a: 1\nb:\xa02\nc: 3\n", f"2:3: invalid YAML: {NO_BREAK}"),
+        ("a: 1 # Note:\xa0b\nb\n", f"2:1: invalid YAML: {NO_KEY}"),
     ],
 )
 def test_syntax_errors_are_explained(text: str, expected: str, parser: str) -> None:

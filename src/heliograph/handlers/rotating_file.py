@@ -83,7 +83,13 @@ class RotatingFile:
         """Describe an error for this file, with a fix if one is known."""
         directory = os.path.dirname(_resolve(self._path)[0])  # noqa: PTH120
         if isinstance(error, FileNotFoundError) and not os.path.isdir(directory):  # noqa: PTH112
-            return f"can't write {self._path}: directory {directory} does not exist; create it"
+            has_variable = "$" in directory
+            fix = (
+                "environment variables are not expanded"
+                if has_variable
+                else "create it"
+            )
+            return f"can't write {self._path}: directory {directory} does not exist; {fix}"
         return f"can't write {self._path}: {error.strerror}"
 
     def _get_descriptor(self, length: int) -> int:

@@ -66,7 +66,8 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "catalog: My Shop\nversion: 1.0.0\nbrief: A shop\n",
-            "shop.yaml:1:1: 'My Shop' is not a name in catalog; use a value like shop",
+            "shop.yaml:1:1: 'My Shop' is not a catalog name in catalog; "
+            "use lowercase letters and underscores: my_shop",
             id="a catalog's name with a blank",
         ),
         pytest.param(
@@ -124,7 +125,7 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         pytest.param(
             "fields:\n  Amount: {type: int, brief: A}\n",
             "shop.yaml:5:3: 'Amount' is not a field name in fields.Amount; "
-            "use a value like order_id",
+            "use lowercase letters and underscores: amount",
             id="a field name in capitals",
         ),
         pytest.param(
@@ -312,8 +313,8 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
         pytest.param(
             "shop.old:",
             "shop.Old:",
-            "shop.yaml:20:3: 'shop.Old' is not a dotted name in events.shop.Old; use a "
-            "value like shop.order.placed",
+            "shop.yaml:20:3: 'shop.Old' is not a dotted name in events.shop.Old; "
+            "use lowercase letters and underscores: shop.old",
             id="an event's name in capitals",
         ),
         pytest.param(
@@ -547,3 +548,19 @@ def test_a_name_that_is_no_name_is_not_unknown_where_it_is_used() -> None:
     [only] = load_error(text).splitlines()
 
     assert "'shop.orderPlaced' is not a dotted name" in only
+
+
+@pytest.mark.parametrize("key", ["description", "summary", "doc", "help"])
+def test_synonym_of_brief_is_one_error_that_suggests_brief(key: str) -> None:
+    text = f"{{catalog: shop, version: 1.0.0, brief: B, events: {{shop.sold: {{{key}: Sold}}}}}}"
+
+    [error] = load_error(text).splitlines()
+
+    assert error.endswith("did you mean 'brief'?")
+
+
+@pytest.mark.parametrize("name", ["my-shop", "My Shop", "myShop"])
+def test_invalid_catalog_name_gets_a_valid_spelling(name: str) -> None:
+    error = load_error(f"{{catalog: {name}, version: 1.0.0, brief: B}}")
+
+    assert error.endswith("use lowercase letters and underscores: my_shop")

@@ -76,6 +76,8 @@ def _plain(value: Any) -> Any:
     return tuple([_plain(cell.value) for cell in value]) if isinstance(value, tuple) else value
 
 
+_WORD_BOUNDARY: Final = re.compile(r"[- ]+|(?<=[a-z0-9])(?=[A-Z])")
+
 NOWHERE: Final = Where("", 0, 0, "")
 BROKEN: Final = Cell(None, NOWHERE)
 """The result of validating an invalid value. The problem has already been reported."""
@@ -135,6 +137,8 @@ class Text(Shape):
     """Whether the string may span several lines."""
     numbers: bool = False
     """Whether to accept an integer as a string, as in `unit: 1`."""
+    snake_case: bool = False
+    """Whether to suggest the snake_case spelling of a string that doesn't match the pattern."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if self.numbers and isinstance(node, Scalar) and type(node.value) is int:
@@ -154,7 +158,12 @@ class Text(Shape):
             problems.add(f"{self.name} spans several lines", where, "make it one line")
             return BROKEN
         if self.pattern is not None and not re.fullmatch(self.pattern, text):
-            problems.add(f"{shorten(text)!r} is not {self.name}", where, self._fix())
+            snake_case = _WORD_BOUNDARY.sub("_", text).lower()
+            if self.snake_case and re.fullmatch(self.pattern, snake_case):
+                fix = f"use lowercase letters and underscores: {shorten(snake_case)}"
+            else:
+                fix = self._fix()
+            problems.add(f"{shorten(text)!r} is not {self.name}", where, fix)
             return BROKEN
         return Cell(text, where)
 

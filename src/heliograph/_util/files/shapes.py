@@ -174,6 +174,8 @@ class Key:
     """The default value, which is filled in if the key is omitted."""
     alias: str | None = None
     """The key's former name, which is still accepted but not documented."""
+    synonyms: tuple[str, ...] = ()
+    """Names that users often write instead. They are rejected, and this key is suggested."""
 
     @property
     def otherwise(self) -> str:
@@ -270,6 +272,11 @@ class Record(Shape):
 
         The caller uses that to suppress follow-on errors, such as the intended key being missing.
         """
+        message = f"unknown key {shorten(member.key)!r}"
+        for key in self.keys:
+            if member.key in key.synonyms and key.name not in node.members:
+                problems.add(message, _key_location(where, member), f"did you mean {key.name!r}?")
+                return {key.name}
         known = [key.name for key in self.keys if key.name not in node.members]
         near = nearest(member.key, known)[:1] or (
             [likely_section.name] if likely_section is not None else []
@@ -278,7 +285,7 @@ class Record(Shape):
         if likely_section is not None:
             otherwise = f"indent it, if it belongs to {likely_section.name!r}"
         fix = did_you_mean(member.key, known, otherwise)
-        problems.add(f"unknown key {shorten(member.key)!r}", _key_location(where, member), fix)
+        problems.add(message, _key_location(where, member), fix)
         return set(near)
 
     def schema(self) -> dict[str, Any]:

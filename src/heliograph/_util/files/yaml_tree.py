@@ -184,6 +184,10 @@ _UNPRINTABLE: Final = re.compile(
     "[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufefe\uff00-\ufffd\U00010000-\U0010ffff]"
 )
 
+_NO_BREAK_SPACE: Final = "\xa0"
+_NO_BREAK_MESSAGE: Final = "no-break space (U+00A0) used as whitespace"
+_NO_BREAK_FIX: Final = "replace it with an ordinary space"
+
 _NODE_DESCRIPTIONS: Final[dict[type, str]] = {
     Scalar: "a single value",
     Items: "a list",
@@ -333,6 +337,10 @@ class _TreeBuilder:
             )
             self.problems.add(what, where, "write a name before the colon")
             return None
+        if node.text.startswith(_NO_BREAK_SPACE):
+            # YAML doesn't count it as indentation, so the rest of the tree would be misplaced.
+            position = Where(self.file, line, column, "")
+            self.problems.stop(_NO_BREAK_MESSAGE, position, _NO_BREAK_FIX)
         if node.text == "<<" and not self._merge_keys:
             fix = "list the keys explicitly; merging hides where a key came from"
             self.problems.add("merge key '<<'", where, fix)
@@ -400,6 +408,11 @@ def _position(file: str, before: str) -> Where:
 _LINE_END: Final = re.compile("\r\n|[\r\n\x85\u2028\u2029]")  # PyYAML's line breaks
 _KEY_SEPARATOR: Final = re.compile(r":(\s|$)")
 _EXPECTED_ENTRY: Final = re.compile("expected (key|<block end>|'-' indicator)")
+# A no-break space in the indentation, or after a list's dash or the first key's colon.
+_MISPLACED_NO_BREAK_SPACE: Final = re.compile(r" *(- *)?([\w.-]+:)?\xa0")
+# An unquoted string within braces or brackets, up to where the parser stops reading it.
+_FLOW_SCALAR_START: Final = re.compile(r"""(?:^|[\[{,]|:\s)\s*(\w[^\[\]{},:"']*)$""")
+_BRACKETED: Final = re.compile(r"\[[^\[\]]*\]|\{[^{}]*\}")
 _QUOTE_FIX: Final = "quote the whole string"
 _KEY_VALUE_FIX: Final = "write 'key: value', with a space after the colon"
 
@@ -419,6 +432,14 @@ def explain_syntax_error(failure: Any, text: str) -> tuple[int, int, str, str]:
     line = lines[row]
     if line[column : column + 1] == "\t":
         return row, column, "tab used as whitespace", "indent with spaces"
+    for number in (opened.line, _previous_row(lines, row), row):
+        if match := _MISPLACED_NO_BREAK_SPACE.match(lines[number]):
+            return number, match.end() - 1, _NO_BREAK_MESSAGE, _NO_BREAK_FIX
+    start = _FLOW_SCALAR_START.search(line[:column])
+    bracketed = _BRACKETED.match(line, column)
+    if "flow" in context and start and bracketed:
+        fix = f'quote it: "{shorten(start[1] + bracketed[0])}"'
+        return row, start.start(1), "bracket in an unquoted string", fix
     if "quoted" in context and "end of stream" in problem:
         return opened.line, opened.column, "unclosed quote", "close it"
     if "flow" in context and opened.line < row:
@@ -445,11 +466,16 @@ def explain_syntax_error(failure: Any, text: str) -> tuple[int, int, str, str]:
 
 def _explain_continuation(lines: list[str], row: int) -> tuple[int, int, str, str]:
     """Explain a key that the parser mistook for a continuation of the previous line's scalar."""
-    above = max((number for number in range(row) if lines[number].strip()), default=row)
+    above = _previous_row(lines, row)
     if _KEY_SEPARATOR.search(lines[above]):
         fix = "indent both lines equally"
         return row, _indentation(lines[row]), "indented deeper than the line above", fix
     return above, _indentation(lines[above]), "a line without a key", _KEY_VALUE_FIX
+
+
+def _previous_row(lines: list[str], row: int) -> int:
+    """Return the nearest row above `row` that isn't blank, or else `row`."""
+    return max((number for number in range(row) if lines[number].strip()), default=row)
 
 
 def _indentation(line: str) -> int:
