@@ -347,6 +347,12 @@ SHOP = Path(__file__).parents[2].joinpath("data", "catalogs", "shop.yaml").read_
             id="a period in words",
         ),
         pytest.param(
+            "instrument: counter, event: shop.order, alert: {above: 1, over: 0m0s}",
+            "shop.yaml:25:87: the time window is empty in metrics.shop.m.alert.over; "
+            "use a value like 5m",
+            id="a window of zero",
+        ),
+        pytest.param(
             "instrument: counter, event: shop.order, alert: {above: high}",
             "shop.yaml:25:77: expected a finite number, got the string 'high' in "
             "metrics.shop.m.alert.above; use a finite number",
