@@ -23,6 +23,8 @@ def test_the_names_taken_state_their_source_and_version() -> None:
         ("server.port", "int"),
         ("http.request.header", "string[]"),
         ("http.request.header.accept", "string[]"),
+        ("container.label.com.docker.compose.project", "string"),
+        ("server.address.city", None),
         ("server.rack", None),
         ("server", None),
     ],

@@ -27,7 +27,7 @@ class SemanticConventions:
     attributes: Mapping[str, str]
     """Types by attribute name: string, int, double, boolean, any, string[] or int[]."""
     templates: Mapping[str, str]
-    """Types by prefix, for template attributes, whose last segment is chosen by the user."""
+    """Types by prefix, for template attributes, which end in a user-defined, dotted key."""
     deprecated_attributes: Mapping[str, str]
     """The replacement for each deprecated attribute, or an empty string if there is none."""
     metrics: frozenset[str]
@@ -36,10 +36,13 @@ class SemanticConventions:
     """The first segments of all these names."""
 
     def attribute_type(self, name: str) -> str | None:
-        exact = self.attributes.get(name) or self.templates.get(name)
-        if exact is not None:
-            return exact
-        return self.templates.get(name.rpartition(".")[0])
+        """Return an attribute's type, or None if the conventions don't define the attribute."""
+        if name in self.attributes:
+            return self.attributes[name]
+        prefix = name
+        while prefix and prefix not in self.templates:
+            prefix = prefix.rpartition(".")[0]
+        return self.templates.get(prefix)
 
 
 @cache

@@ -24,7 +24,7 @@ from heliograph.catalog.exported import attribute_type
 from heliograph.catalog.model import STANDARD_MEASUREMENTS
 from heliograph.catalog.shared_attributes import attribute_conflicts
 from heliograph.catalog.span_names import name_template_errors
-from heliograph.catalog.units import conversion, suggest_ucum_code
+from heliograph.catalog.units import conversion, is_count, singular, suggest_ucum_code
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -146,27 +146,38 @@ _RawFinding: TypeAlias = "tuple[str, str, str, Where | None]"
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*(?:[._][a-z0-9]+)*")
 _MAX_METRIC_NAME_LENGTH: Final = 255  # OpenTelemetry API, instrument name syntax
 
-_UNIT_WORDS: Final = frozenset(
-    re.findall(
-        r"\w+",
-        """
-        ns us ms sec secs second seconds minute minutes hour hours day days
-        millis millisecond milliseconds micros microsecond microseconds
-        nanos nanosecond nanoseconds byte bytes bit bits kb kib mb mib gb gib
-        kilobytes megabytes gigabytes percent percentage hertz hz celsius kelvin
-        volt volts ampere amperes watt watts joule joules meter meters metre metres gram grams
-        """,
-    )
+_UNIT_WORDS: Final = MappingProxyType(
+    {
+        word: unit
+        for unit, words in {
+            "s": "ns us ms sec secs second seconds minute minutes hour hours day days millis "
+            "millisecond milliseconds micros microsecond microseconds nanos nanosecond nanoseconds",
+            "By": "byte bytes kb kib mb mib gb gib kilobytes megabytes gigabytes",
+            "bit": "bit bits",
+            "%": "percent percentage",
+            "Hz": "hertz hz",
+            "Cel": "celsius",
+            "K": "kelvin",
+            "V": "volt volts",
+            "A": "ampere amperes",
+            "W": "watt watts",
+            "J": "joule joules",
+            "m": "meter meters metre metres",
+            "g": "gram grams",
+        }.items()
+        for word in words.split()
+    }
 )
+"""Maps the words that name a unit to a unit of the same dimension."""
 
 _BASE_UNITS: Final = MappingProxyType(
     {
         **dict.fromkeys(("ns", "us", "ms", "min", "h", "d", "wk", "mo", "a"), "s"),
         **dict.fromkeys(("kBy", "MBy", "GBy", "TBy", "KiBy", "MiBy", "GiBy", "TiBy"), "By"),
         **dict.fromkeys(("B", "b", "byte", "bytes"), "By"),
-        **dict.fromkeys(("sec", "S", "seconds"), "s"),
+        **dict.fromkeys(("sec", "seconds"), "s"),
         **dict.fromkeys(("%", "percent"), "1"),
-        **dict.fromkeys(("C", "celsius", "degC"), "Cel"),
+        **dict.fromkeys(("celsius", "degC"), "Cel"),
         **dict.fromkeys(("mV", "kV"), "V"),
         **dict.fromkeys(("mA", "kA"), "A"),
         **dict.fromkeys(("mW", "kW"), "W"),
@@ -574,24 +585,29 @@ def _lint_metric_name(document: Document, metric: MetricSpec) -> Iterator[_RawFi
     if "total" in words:
         message = f"metric {name!r} contains 'total', which exporters add; remove it"
         yield "metric-total", name, message, where
-    repeated = sorted(_UNIT_WORDS.intersection(words[1:]))
+    repeated = _find_unit_words(words[1:], metric.unit)
     if repeated:
         message = (
             f"metric {name!r} has a unit in its name ({', '.join(repeated)}); "
             f"the unit is {metric.unit!r} and belongs only in 'unit'"
         )
         yield "metric-unit-in-name", name, message, where
-    if metric.instrument == "sum" and not metric.monotonic and _is_plural(words[-1]):
+    if metric.instrument == "sum" and not metric.monotonic and singular(name) != name:
         message = (
             f"metric {name!r} is an up-down counter, so its name should not be plural; "
-            f"try '{name.removesuffix('s')}.count'"
+            f"try '{singular(name)}.count'"
         )
         yield "metric-plural", name, message, where
 
 
-def _is_plural(word: str) -> bool:
-    singular = ("ss", "us", "is", "os", "as")  # access, status, basis, chaos, alias
-    return word.endswith("s") and not word.endswith(singular) and word != "series"
+def _find_unit_words(words: Sequence[str], unit: str) -> list[str]:
+    """Return the words of a metric's name that state its unit, unlike `meter` in `meter.reads`."""
+    unit_words = {
+        word for word in words if word in _UNIT_WORDS and conversion(_UNIT_WORDS[word], unit)
+    }
+    if is_count(unit):  # a name such as `wait_ms` may stand in for a missing unit
+        unit_words.update(word for word in words[-1:] if word in _UNIT_WORDS)
+    return sorted(unit_words)
 
 
 def _lint_metric_unit(metric: MetricSpec) -> Iterator[_RawFinding]:
@@ -609,11 +625,8 @@ def _lint_metric_unit(metric: MetricSpec) -> Iterator[_RawFinding]:
         message = f"metric {name!r} is exported in {unit!r}; use {fix}"
         yield "metric-unit", name, message, where
     annotation = re.fullmatch(r"\{([^{}]+)\}", unit)
-    if annotation is not None and _is_plural(annotation[1]):
-        singular = annotation[1].removesuffix("s")
-        message = (
-            f"metric {name!r}: units in braces should be singular; use 'unit: \"{{{singular}}}\"'"
-        )
+    if annotation is not None and (noun := singular(annotation[1])) != annotation[1]:
+        message = f"metric {name!r}: units in braces should be singular; use 'unit: \"{{{noun}}}\"'"
         yield "metric-unit", name, message, where
 
 
