@@ -210,7 +210,8 @@ def test_pollers(project: Project, source: str, expected: list[tuple[str, bool]]
         ("async def f():\n  async for n in x: execute(n)", ["*"]),
         ("with open(x) as N: execute(N)", ["*"]),
         ("with open(x): execute('a.b')", ["a.b"]),
-        ("N = 'a'\nN += '.b'\nexecute(N)", ["*", "a"]),
+        ("N = 'a'\nN += '.b'\nexecute(N)", ["*"]),
+        ("class C:\n  n = 'a'\n  def f(self): self.n += '.b'; execute(self.n)", ["*"]),
         ("N = N + '.b'\nexecute(N)", ["*.b"]),
         ("N = 'a.b'\ndef f(N): execute(N)", ["*"]),
         ("N = 'a.b'\ndef f(*, x=N, y): execute(x); execute(N)", ["*", "a.b"]),
@@ -635,3 +636,13 @@ def test_handlers_of_what_may_be_executed_are_left_alone(project: Project) -> No
     ]
 
     assert found == ["shop.order.plaaced"]
+
+
+def test_imports_resolve_in_a_namespace_package_below_src(tmp_path: Path) -> None:
+    package = tmp_path / "src" / "acme" / "shop"
+    package.mkdir(parents=True)
+    (package / "__init__.py").touch()
+    (package / "events.py").write_text("import heliograph\nSOLD = heliograph.Event('shop.sold')")
+    (package / "app.py").write_text("from acme.shop.events import SOLD\nSOLD.execute({})")
+
+    assert names(tmp_path) == ["shop.sold"]

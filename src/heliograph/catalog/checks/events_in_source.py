@@ -325,6 +325,8 @@ class _Evaluator:
             self._cache[key] = None  # stops recursion on self-references such as `x = x + ".a"`
             values = [self._evaluate_binding(each, scope) for each in scope.bindings.get(name, ())]
             value = _merge_alternatives(values)
+            if name in scope.modified and isinstance(value, _PossibleStrings):
+                value = _PossibleStrings(_ANYTHING)
             if value is None and name in scope.annotations:
                 value = self._evaluate_annotation(scope.annotations[name], scope)
             self._cache[key] = value

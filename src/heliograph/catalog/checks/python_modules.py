@@ -53,6 +53,8 @@ class Scope:
     """The names of a class and its base classes."""
     bindings: dict[str, list[Binding]] = field(default_factory=dict)
     """All the values that each name is bound to anywhere in the scope."""
+    modified: set[str] = field(default_factory=set)
+    """The names that are changed in place, as with `+=`, so their bindings may be partial."""
     annotations: dict[str, ast.expr] = field(default_factory=dict)
     stars: list[Import] = field(default_factory=list)
     """The scope's `from x import *` statements."""
@@ -102,9 +104,11 @@ class Module:
         while (package / "__init__.py").exists():
             package = package.parent
         parts = [*path.parent.parts, *(() if path.stem == "__init__" else (path.stem,))]
+        # Any directory above the outermost regular package may be a namespace package.
+        outer_directories = [parent for parent in package.parents if parent.is_relative_to(root)]
         self.names: set[str] = {
             ".".join(parts[len(base.parts) :])
-            for base in (package, root, root.parent)
+            for base in (package, *outer_directories, root, root.parent)
             if path.is_relative_to(base)
         }
 
@@ -235,7 +239,10 @@ class _Binder(ast.NodeVisitor):
             self.visit(node.value)
 
     def visit_AugAssign(self, node: ast.AugAssign) -> None:
-        self._bind(node.target, None)
+        if (variable := self._find_variable(node.target)) is not None:
+            scope, name = variable
+            scope.bind(name, None)
+            scope.modified.add(name)
         self.visit(node.value)
 
     def visit_NamedExpr(self, node: ast.NamedExpr) -> None:
@@ -327,21 +334,30 @@ class _Binder(ast.NodeVisitor):
         else:
             self._bind(target, None)
 
-    def _bind(self, target: ast.expr, value: ast.expr | None) -> None:
+    def _find_variable(self, target: ast.expr) -> tuple[Scope, str] | None:
+        """Return the scope and name of `x` or `self.x`. Other targets are not tracked."""
         match target:
             case ast.Name(id=name):
-                self._scope.bind(name, value)
+                return self._scope, name
             case ast.Attribute(value=ast.Name(id=owner), attr=name) if owner == self._self_name:
                 enclosing = self._scope.enclosing_class()
                 assert enclosing is not None  # `_self_name` is only set inside methods
-                enclosing.bind(name, value and Local(value, self._scope))
-            case ast.Tuple(elts=targets) | ast.List(elts=targets):
-                values: list[ast.expr | None] = [None] * len(targets)
-                if isinstance(value, ast.Tuple | ast.List) and len(value.elts) == len(targets):
-                    values = list(value.elts)
-                for each, element in zip(targets, values, strict=True):
-                    self._bind(each, element)
-            case ast.Starred(value=starred):
-                self._bind(starred, None)
+                return enclosing, name
             case _:
-                pass  # subscripts and attributes of other objects are not tracked
+                return None
+
+    def _bind(self, target: ast.expr, value: ast.expr | None) -> None:
+        if (variable := self._find_variable(target)) is not None:
+            scope, name = variable
+            if value is None or scope is self._scope:
+                scope.bind(name, value)
+            else:
+                scope.bind(name, Local(value, self._scope))
+        elif isinstance(target, ast.Tuple | ast.List):
+            values: list[ast.expr | None] = [None] * len(target.elts)
+            if isinstance(value, ast.Tuple | ast.List) and len(value.elts) == len(target.elts):
+                values = list(value.elts)
+            for inner_target, inner_value in zip(target.elts, values, strict=True):
+                self._bind(inner_target, inner_value)
+        elif isinstance(target, ast.Starred):
+            self._bind(target.value, None)
