@@ -12,6 +12,7 @@ import logging
 from collections.abc import Mapping
 from decimal import Decimal
 from itertools import count
+from numbers import Integral, Real
 from traceback import StackSummary
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, get_args
@@ -48,11 +49,11 @@ _log = logging.getLogger(__name__)
 
 
 def _is_int(value: Any) -> bool:
-    return isinstance(value, int) and not isinstance(value, bool)
+    return isinstance(value, (int, Integral)) and not isinstance(value, bool)
 
 
 def _is_number(value: Any) -> bool:
-    return isinstance(value, int | float | Decimal) and not isinstance(value, bool)
+    return isinstance(value, (int, float, Decimal, Real)) and not isinstance(value, bool)
 
 
 SCALAR_CHECKS: Final[Mapping[str, Callable[[Any], bool]]] = MappingProxyType(
@@ -60,7 +61,7 @@ SCALAR_CHECKS: Final[Mapping[str, Callable[[Any], bool]]] = MappingProxyType(
         "string": lambda value: isinstance(value, str),
         "int": _is_int,
         # An int is accepted as a float, as in type checkers, and so are NaN and infinity. A
-        # Decimal, such as a price, is accepted because it is exported as a number.
+        # Decimal or a NumPy scalar is accepted because it is exported as a number.
         "float": _is_number,
         "number": _is_number,
         "bool": lambda value: isinstance(value, bool),

@@ -8,11 +8,14 @@ import random
 from contextlib import suppress
 from datetime import date
 from decimal import Decimal
+from fractions import Fraction
+from numbers import Integral
 from types import SimpleNamespace
 
 import pytest
 
 from heliograph import Error, Ok, Telemetry
+from heliograph.catalog import Catalog
 from heliograph.catalog.checks.lint import lint
 from heliograph.catalog.loading.loader import load_document, load_text
 from heliograph.catalog.new import draft
@@ -343,3 +346,58 @@ def test_duration_metric_is_not_confused_by_an_event_with_the_name_of_the_span()
     metric = drafted(emit).metrics["shop.checkout.duration"]
 
     assert metric.events == ("shop.checkout.stop", "shop.checkout.exception")
+
+
+def draft_with_common(tmp_path, metadata):
+    """Draft `shop.sent` with the shared catalog `COMMON`, and return its fields by key."""
+    (tmp_path / "common.yaml").write_text(COMMON)
+    recorder = Draft(shared={"common.yaml": load_document(tmp_path / "common.yaml")})
+    recorder.record("shop.sent", {}, metadata)
+    document = load_text(recorder.catalogs()["shop"], beside=tmp_path / "shop.yaml")
+    return {use.key: use.field for use in document.events["shop.sent"].metadata}
+
+
+def test_secret_value_is_not_declared_with_a_public_shared_field(tmp_path):
+    fields = draft_with_common(tmp_path, {"order_id": "postgres://shop:hunter2@localhost/shop"})
+
+    assert fields["order_id"].sensitive
+
+
+def test_key_called_from_does_not_replace_the_import(tmp_path):
+    fields = draft_with_common(tmp_path, {"order_id": "A-17", "from": "depot"})
+
+    assert fields["order_id"].catalog == "common"
+    assert fields["from"].attribute == "shop.from"
+
+
+@Integral.register
+class Int64:
+    """An integer that is not an `int`, like NumPy's."""
+
+    def __int__(self):
+        return 3
+
+
+@pytest.mark.parametrize(
+    ("measurements", "metadata"),
+    [
+        pytest.param({}, {"duration": 30}, id="metadata called duration"),
+        pytest.param({"kind": 1}, {}, id="measurement called kind"),
+        pytest.param({"items": Int64(), "share": Fraction(1, 3)}, {"row": Int64()}, id="numbers"),
+    ],
+)
+@pytest.mark.parametrize("fails", [False, True])
+def test_span_conforms_to_its_draft(measurements, metadata, fails):
+    def emit(telemetry):
+        with suppress(TimeoutError), telemetry.span("shop.ban", dict(metadata)) as span:
+            span.measurements.update(measurements)
+            if fails:
+                raise TimeoutError
+
+    catalog = Catalog([drafted(emit)])
+    telemetry = Telemetry()
+    violations = []
+    with telemetry.observe(lambda *event: violations.extend(catalog.check(*event))):
+        emit(telemetry)
+
+    assert violations == []
