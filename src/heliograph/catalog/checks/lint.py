@@ -11,26 +11,33 @@ OpenTelemetry specification. `heliograph.catalog.semconv` lists the reserved nam
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 from heliograph._util.files.problems import did_you_mean, listing
 from heliograph.catalog import semconv
-from heliograph.catalog.checks.alert_lint import lint_alert
 from heliograph.catalog.checks.expected_exceptions import unknown_exceptions
+from heliograph.catalog.checks.lint_common import (
+    VALID_NAME,
+    describe_invalid_name,
+    is_more_stable,
+)
+from heliograph.catalog.checks.metric_lint import find_metric_collisions, lint_metrics
 from heliograph.catalog.exported import attribute_type
 from heliograph.catalog.model import STANDARD_MEASUREMENTS
 from heliograph.catalog.shared_attributes import attribute_conflicts
 from heliograph.catalog.span_names import name_template_errors
-from heliograph.catalog.units import conversion, is_count, singular, suggest_ucum_code
+from heliograph.catalog.units import suggest_ucum_code
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
     from heliograph._util.files.problems import Where
-    from heliograph.catalog.model import Document, EventSpec, FieldSpec, MetricSpec, Use
+    from heliograph.catalog.checks.lint_common import (
+        RawFinding,
+    )
+    from heliograph.catalog.model import Document, EventSpec, FieldSpec, Use
 
 Level: TypeAlias = Literal["error", "warning", "info"]
 
@@ -139,55 +146,6 @@ RULES: Final = _collect_rules(
 )
 """All lint rules by name."""
 
-_RawFinding: TypeAlias = "tuple[str, str, str, Where | None]"
-"""A finding as (rule, subject, message, location)."""
-
-# Lowercase, starting with a letter, without repeated or trailing delimiters.
-_NAME: Final = re.compile(r"[a-z][a-z0-9]*(?:[._][a-z0-9]+)*")
-_MAX_METRIC_NAME_LENGTH: Final = 255  # OpenTelemetry API, instrument name syntax
-
-_UNIT_WORDS: Final = MappingProxyType(
-    {
-        word: unit
-        for unit, words in {
-            "s": "ns us ms sec secs second seconds minute minutes hour hours day days millis "
-            "millisecond milliseconds micros microsecond microseconds nanos nanosecond nanoseconds",
-            "By": "byte bytes kb kib mb mib gb gib kilobytes megabytes gigabytes",
-            "bit": "bit bits",
-            "%": "percent percentage",
-            "Hz": "hertz hz",
-            "Cel": "celsius",
-            "K": "kelvin",
-            "V": "volt volts",
-            "A": "ampere amperes",
-            "W": "watt watts",
-            "J": "joule joules",
-            "m": "meter meters metre metres",
-            "g": "gram grams",
-        }.items()
-        for word in words.split()
-    }
-)
-"""Maps the words that name a unit to a unit of the same dimension."""
-
-_BASE_UNITS: Final = MappingProxyType(
-    {
-        **dict.fromkeys(("ns", "us", "ms", "min", "h", "d", "wk", "mo", "a"), "s"),
-        **dict.fromkeys(("kBy", "MBy", "GBy", "TBy", "KiBy", "MiBy", "GiBy", "TiBy"), "By"),
-        **dict.fromkeys(("B", "b", "byte", "bytes"), "By"),
-        **dict.fromkeys(("sec", "seconds"), "s"),
-        **dict.fromkeys(("%", "percent"), "1"),
-        **dict.fromkeys(("celsius", "degC"), "Cel"),
-        **dict.fromkeys(("mV", "kV"), "V"),
-        **dict.fromkeys(("mA", "kA"), "A"),
-        **dict.fromkeys(("mW", "kW"), "W"),
-    }
-)
-"""Maps units to the base unit in which they should be exported."""
-
-_STABILITIES: Final = ("development", "alpha", "beta", "release_candidate", "stable")
-"""Least stable first."""
-
 
 def lint(
     document: Document, ignore: Iterable[str] = (), others: Iterable[Document] = ()
@@ -206,7 +164,7 @@ def lint(
         *_lint_fields(document, others),
         *_lint_deprecated_fields(document),
         *_lint_events(document),
-        *_lint_metrics(document),
+        *lint_metrics(document),
     )
 
 
@@ -214,19 +172,19 @@ def lint_together(
     documents: Sequence[Document], ignore: Iterable[str] = (), known: Iterable[LintFinding] = ()
 ) -> tuple[LintFinding, ...]:
     """Return the conflicts between several catalogs, except those already listed in `known`."""
-    fields = [field for each in documents for field in each.fields.values()]
-    metrics = [metric for each in documents for metric in each.metrics.values()]
-    reported = {(each.rule, each.subject) for each in known}
-    found = _collect_findings(
+    fields = [field for document in documents for field in document.fields.values()]
+    metrics = [metric for document in documents for metric in document.metrics.values()]
+    reported = {(finding.rule, finding.subject) for finding in known}
+    findings = _collect_findings(
         ignore,
         *_attribute_collisions(fields),
         *_different_values(fields),
-        *_metric_collisions(metrics),
+        *find_metric_collisions(metrics),
     )
-    return tuple(each for each in found if (each.rule, each.subject) not in reported)
+    return tuple(finding for finding in findings if (finding.rule, finding.subject) not in reported)
 
 
-def _collect_findings(ignore: Iterable[str], *raw: _RawFinding) -> tuple[LintFinding, ...]:
+def _collect_findings(ignore: Iterable[str], *raw: RawFinding) -> tuple[LintFinding, ...]:
     ignored = frozenset(ignore)
     check_rule_names(ignored, RULES)
     findings = [
@@ -259,10 +217,10 @@ def _iter_field_uses(document: Document) -> Iterator[tuple[EventSpec, Use]]:
             yield event, use
 
 
-def _lint_briefs(document: Document) -> Iterator[_RawFinding]:
+def _lint_briefs(document: Document) -> Iterator[RawFinding]:
     """Report all TODO briefs as one finding, so that they don't bury a draft's other findings."""
     entries = (document.own_fields, document.events, document.spans, document.metrics)
-    todo = [each for part in entries for each in part.values() if each.brief == TODO]
+    todo = [entry for section in entries for entry in section.values() if entry.brief == TODO]
     if document.brief == TODO or todo:
         where = todo[0].where if todo else None
         message = "a brief is still TODO; replace every TODO with a one-line description"
@@ -272,7 +230,7 @@ def _lint_briefs(document: Document) -> Iterator[_RawFinding]:
 # --- attributes ---
 
 
-def _lint_attributes(document: Document) -> Iterator[_RawFinding]:
+def _lint_attributes(document: Document) -> Iterator[RawFinding]:
     for field in document.own_fields.values():
         if field.attribute is not None and attribute_type(field) is not None:
             yield from _lint_attribute(document, field, field.attribute)
@@ -282,23 +240,23 @@ def _lint_attributes(document: Document) -> Iterator[_RawFinding]:
             yield from _collisions_in_event(event)
 
 
-def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator[_RawFinding]:
+def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator[RawFinding]:
     conventions = semconv.load()
     where = field.where
     namespace, dot, _ = name.partition(".")
-    known = conventions.attribute_type(name)
-    if not _NAME.fullmatch(name):
-        yield "attribute-name", name, _name_problem("attribute", name), where
-    elif known is not None:
+    standard_type = conventions.attribute_type(name)
+    if not VALID_NAME.fullmatch(name):
+        yield "attribute-name", name, describe_invalid_name("attribute", name), where
+    elif standard_type is not None:
         replacement = conventions.deprecated_attributes.get(name)
         if replacement is not None:
             fix = f"use {replacement}" if replacement else "it has no replacement"
             message = f"the semantic conventions deprecated the attribute {name!r}; {fix}"
             yield "attribute-deprecated", name, message, where
         exported = attribute_type(field)
-        if known not in {"any", exported}:
+        if standard_type not in {"any", exported}:
             message = (
-                f"{name!r} is of type {known} in the semantic conventions and field "
+                f"{name!r} is of type {standard_type} in the semantic conventions and field "
                 f"{field.name!r} would be exported as {exported}; change the field's type, or "
                 f"name the attribute '{document.name}.{field.key}'"
             )
@@ -327,19 +285,7 @@ def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator
         yield "attribute-foreign", name, message, where
 
 
-def _name_problem(noun: str, name: str) -> str:
-    fixed = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", name).lower()
-    fixed = re.sub(r"[^a-z0-9._]+", "_", fixed)
-    fixed = re.sub(r"[._]*\.[._]*", ".", fixed)
-    fixed = re.sub(r"_+", "_", fixed).strip("._").lstrip("0123456789._")
-    fix = f"; try {fixed!r}" if fixed and _NAME.fullmatch(fixed) else ""
-    return (
-        f"{noun} name {name!r} violates OpenTelemetry's naming rules: expected lowercase words "
-        f"joined by single dots or underscores, starting with a letter{fix}"
-    )
-
-
-def _attribute_collisions(fields: Collection[FieldSpec]) -> Iterator[_RawFinding]:
+def _attribute_collisions(fields: Collection[FieldSpec]) -> Iterator[RawFinding]:
     """Find attribute names that collide.
 
     A collision is a name whose fields conflict, a name that is also the namespace of another, or
@@ -364,13 +310,13 @@ def _attribute_collisions(fields: Collection[FieldSpec]) -> Iterator[_RawFinding
             yield "attribute-collision", name, message, field.where
 
 
-def _different_values(fields: Iterable[FieldSpec]) -> Iterator[_RawFinding]:
+def _different_values(fields: Iterable[FieldSpec]) -> Iterator[RawFinding]:
     """Find attributes whose allowed values differ between catalogs.
 
     Within one catalog, two fields may legitimately allow different subsets of an attribute's
     values.
     """
-    listed = [each for each in fields if each.values and attribute_type(each) is not None]
+    listed = [field for field in fields if field.values and attribute_type(field) is not None]
     first: dict[str | None, FieldSpec] = {}
     for field in listed:
         other = first.setdefault(field.attribute, field)
@@ -388,7 +334,7 @@ def _iter_prefixes(name: str) -> Iterator[str]:
         yield ".".join(segments[:length])
 
 
-def _collisions_in_event(event: EventSpec) -> Iterator[_RawFinding]:
+def _collisions_in_event(event: EventSpec) -> Iterator[RawFinding]:
     carriers: dict[str, Use] = {}
     for use in (*event.metadata, *event.measurements):
         name = use.field.attribute
@@ -413,11 +359,14 @@ def _used_field_names(documents: Iterable[Document], catalog: str) -> set[str]:
         fields += [use.field for _, use in _iter_field_uses(document)]
         fields += [field for field in document.fields.values() if field.context]
         for metric in document.metrics.values():
-            fields += [*metric.tags, *[each.field for each in (*metric.keep, *metric.drop)]]
+            fields += [
+                *metric.tags,
+                *[condition.field for condition in (*metric.keep, *metric.drop)],
+            ]
     return {field.name for field in fields if field.catalog in {catalog, ""}}
 
 
-def _lint_fields(document: Document, others: Iterable[Document]) -> Iterator[_RawFinding]:
+def _lint_fields(document: Document, others: Iterable[Document]) -> Iterator[RawFinding]:
     used = _used_field_names((document, *others), document.name)
     measured = {use.field.name for event in document.events.values() for use in event.measurements}
     for name, field in document.own_fields.items():
@@ -449,7 +398,7 @@ def _lint_fields(document: Document, others: Iterable[Document]) -> Iterator[_Ra
             yield "measurement-unit", name, message, field.where
 
 
-def _lint_deprecated_fields(document: Document) -> Iterator[_RawFinding]:
+def _lint_deprecated_fields(document: Document) -> Iterator[RawFinding]:
     """Find uses of deprecated fields, which `heliograph collect` would report at run time.
 
     An event that carries both the old field and its replacement is accepted, because that lets
@@ -473,7 +422,7 @@ def _lint_deprecated_fields(document: Document) -> Iterator[_RawFinding]:
 # --- events ---
 
 
-def _lint_events(document: Document) -> Iterator[_RawFinding]:
+def _lint_events(document: Document) -> Iterator[RawFinding]:
     for name, event in document.events.items():
         prefix, _, last = name.rpartition(".")
         stop = document.events.get(f"{prefix}.stop")
@@ -501,174 +450,9 @@ def _lint_events(document: Document) -> Iterator[_RawFinding]:
                 )
                 yield "span-start", span.name, message, span.where
     for event, use in _iter_field_uses(document):
-        if event.alias_of is None and _is_more_stable(event.stability, use.field):
+        if event.alias_of is None and is_more_stable(event.stability, use.field):
             message = (
                 f"event {event.name!r} is {event.stability}, but its field {use.field.name!r} is "
                 f"{use.field.stability}; raise the field's stability or lower the event's"
             )
             yield "stability", event.name, message, event.where
-
-
-def _is_more_stable(stability: str, field: FieldSpec) -> bool:
-    return _STABILITIES.index(stability) > _STABILITIES.index(field.stability)
-
-
-# --- metrics ---
-
-
-def _metric_collisions(metrics: Iterable[MetricSpec]) -> Iterator[_RawFinding]:
-    flat: dict[str, MetricSpec] = {}
-    for metric in metrics:
-        other = flat.setdefault(metric.name.replace(".", "_"), metric)
-        if other.name != metric.name:
-            message = (
-                f"metrics {other.name!r} and {metric.name!r} differ only in their delimiters; "
-                f"they have the same name in Prometheus"
-            )
-            yield "metric-collision", metric.name, message, metric.where
-        elif (other.instrument, other.unit) != (metric.instrument, metric.unit):
-            message = (
-                f"metric {metric.name!r} is a {metric.instrument} in {metric.unit!r}, but a "
-                f"{other.instrument} in {other.unit!r} in the catalog {other.catalog}; rename one"
-            )
-            yield "metric-collision", metric.name, message, metric.where
-
-
-def _lint_metrics(document: Document) -> Iterator[_RawFinding]:
-    yield from _metric_collisions(document.metrics.values())
-    for metric in document.metrics.values():
-        yield from _lint_metric_name(document, metric)
-        yield from _lint_metric_unit(metric)
-        yield from _lint_metric_parts(document, metric)
-        yield from _lint_missed_exceptions(document, metric)
-
-
-def _lint_missed_exceptions(document: Document, metric: MetricSpec) -> Iterator[_RawFinding]:
-    if not metric.error_type:
-        return
-    for event in map(document.find_event, metric.events):
-        if event.kind == "stop" and f"{event.span}.exception" not in metric.events:
-            message = (
-                f"metric {metric.name!r} is tagged with error.type, but misses the operations "
-                f"that raise; replace {event.name} with {event.span}"
-            )
-            yield "metric-exceptions", metric.name, message, metric.where
-
-
-def _lint_metric_name(document: Document, metric: MetricSpec) -> Iterator[_RawFinding]:
-    conventions = semconv.load()
-    name, where = metric.name, metric.where
-    if not _NAME.fullmatch(name):
-        yield "metric-name", name, _name_problem("metric", name), where
-        return
-    if len(name) > _MAX_METRIC_NAME_LENGTH:
-        message = (
-            f"a metric name may have at most {_MAX_METRIC_NAME_LENGTH} characters, got {len(name)}"
-        )
-        yield "metric-name", name, message, where
-    if name in conventions.metrics:
-        replacement = conventions.deprecated_metrics.get(name)
-        if replacement is not None:
-            fix = f"use {replacement}" if replacement else "it has no replacement"
-            message = f"the semantic conventions deprecated the metric {name!r}; {fix}"
-            yield "metric-deprecated", name, message, where
-        # A name defined by the semantic conventions is exempt from the remaining rules.
-        return
-    namespace = name.split(".", 1)[0]
-    if namespace in conventions.namespaces and namespace != document.name:
-        message = (
-            f"metric {name!r} extends the namespace {namespace}.* of the semantic conventions, "
-            f"which do not define it; start its name with '{document.name}.'"
-        )
-        yield "metric-namespace", name, message, where
-    words = re.split(r"[._]", name)
-    if "total" in words:
-        message = f"metric {name!r} contains 'total', which exporters add; remove it"
-        yield "metric-total", name, message, where
-    repeated = _find_unit_words(words[1:], metric.unit)
-    if repeated:
-        message = (
-            f"metric {name!r} has a unit in its name ({', '.join(repeated)}); "
-            f"the unit is {metric.unit!r} and belongs only in 'unit'"
-        )
-        yield "metric-unit-in-name", name, message, where
-    if metric.instrument == "sum" and not metric.monotonic and singular(name) != name:
-        message = (
-            f"metric {name!r} is an up-down counter, so its name should not be plural; "
-            f"try '{singular(name)}.count'"
-        )
-        yield "metric-plural", name, message, where
-
-
-def _find_unit_words(words: Sequence[str], unit: str) -> list[str]:
-    """Return the words of a metric's name that state its unit, unlike `meter` in `meter.reads`."""
-    unit_words = {
-        word for word in words if word in _UNIT_WORDS and conversion(_UNIT_WORDS[word], unit)
-    }
-    if is_count(unit):  # a name such as `wait_ms` may stand in for a missing unit
-        unit_words.update(word for word in words[-1:] if word in _UNIT_WORDS)
-    return sorted(unit_words)
-
-
-def _lint_metric_unit(metric: MetricSpec) -> Iterator[_RawFinding]:
-    name, unit, where = metric.name, metric.unit, metric.where
-    base = _BASE_UNITS.get(unit)
-    if name.endswith(".duration") and (metric.instrument != "histogram" or unit != "s"):
-        message = (
-            f"metric {name!r} is a {metric.instrument} in {unit!r}; durations should be "
-            "histograms in "
-            f"seconds: 'instrument: histogram', {_unit_hint(metric, 's')}"
-        )
-        yield "metric-duration", name, message, where
-    elif base is not None:
-        fix = f"{_unit_hint(metric, base)}, which backends expect"
-        message = f"metric {name!r} is exported in {unit!r}; use {fix}"
-        yield "metric-unit", name, message, where
-    annotation = re.fullmatch(r"\{([^{}]+)\}", unit)
-    if annotation is not None and (noun := singular(annotation[1])) != annotation[1]:
-        message = f"metric {name!r}: units in braces should be singular; use 'unit: \"{{{noun}}}\"'"
-        yield "metric-unit", name, message, where
-
-
-def _unit_hint(metric: MetricSpec, unit: str) -> str:
-    """Suggest setting `unit` on the metric if the measurement converts, or else on the field."""
-    measured = metric.measurement.unit if metric.measurement is not None else None
-    if conversion(measured or "1", unit) is None:
-        return f"'unit: {unit}' on the measurement's field"
-    return f"'unit: \"{unit}\"'" if unit.isdigit() else f"'unit: {unit}'"
-
-
-def _lint_metric_parts(document: Document, metric: MetricSpec) -> Iterator[_RawFinding]:
-    name, where = metric.name, metric.where
-    if metric.instrument == "counter" and metric.measurement is not None:
-        own = metric.measurement.unit or "1"
-        unit = "" if conversion(own, metric.unit) or metric.unit == "{event}" else " without 'unit'"
-        message = (
-            f"metric {name!r} counts events and does not sum {metric.measurement.name!r}; "
-            f"use 'instrument: sum'{unit} to sum it, or remove 'measurement'"
-        )
-        yield "metric-counter", name, message, where
-    if metric.alert is not None:
-        for rule, message in lint_alert(metric, metric.alert):
-            yield rule, name, message, where
-    for tag in metric.tags:
-        if tag.type in {"float", "number"} and not tag.values:
-            message = (
-                f"metric {name!r}: tag {tag.name!r} is of type {tag.type}, which creates a "
-                "series for "
-                f"each of its values; list its values, or use a coarser tag"
-            )
-            yield "metric-tag", name, message, where
-    if metric.deprecated is None:
-        for event_name in metric.events:
-            if document.find_event(event_name).deprecated is not None:
-                message = f"metric {name!r} uses the event {event_name!r}, which is deprecated"
-                yield "metric-deprecated", name, message, where
-    parts = (*metric.tags, *((metric.measurement,) if metric.measurement is not None else ()))
-    for part in parts:
-        if _is_more_stable(metric.stability, part):
-            message = (
-                f"metric {name!r} is {metric.stability}, but its field {part.name!r} is "
-                f"{part.stability}; raise the field's stability or lower the metric's"
-            )
-            yield "stability", name, message, where

@@ -32,8 +32,8 @@ def import_fields(
     state: LoaderState, beside: str, load: Callable[[Source], Document]
 ) -> dict[str, FieldSpec]:
     """Return the imported fields. Paths are relative to the directory of the file `beside`."""
-    own = state.top.entry("fields").cells
-    reference = own.get(_FROM)
+    own_fields = state.top.entry("fields").cells
+    reference = own_fields.get(_FROM)
     if reference is None:
         return {}
     state.incomplete = reference.value is None  # `from` is invalid, which was already reported
@@ -52,7 +52,7 @@ def import_fields(
         state.imports.append(document)
         for name, field in document.fields.items():
             other = imported.setdefault(name, field)
-            if other.where != field.where and name not in own:
+            if other.where != field.where and name not in own_fields:
                 state.ambiguous[name] = f"{document.name} and {other.catalog} both declare {name!r}"
                 if field.context or other.context:  # every event implicitly uses a context field
                     state.problems.add(state.ambiguous[name], cell.where, AMBIGUOUS_FIELD_HINT)
@@ -75,9 +75,9 @@ def _find_source(reference: str, importing_file: str) -> Source:
             problem = FileProblem(f"file not found: {file}", None, "correct the path")
             raise CatalogError([problem])
         return file
-    found = locate(reference, Path(importing_file).parent)
-    if not isinstance(found, Installed):
-        return found
-    if found.path is None or found.fault is not None:
-        raise CatalogError([found.fault] if found.fault is not None else [])
-    return found.path
+    source = locate(reference, Path(importing_file).parent)
+    if not isinstance(source, Installed):
+        return source
+    if source.path is None or source.fault is not None:
+        raise CatalogError([source.fault] if source.fault is not None else [])
+    return source.path

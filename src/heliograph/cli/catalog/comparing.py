@@ -97,11 +97,11 @@ def diff(
 
 
 def _print(output: Output, name: str, result: Diff) -> None:
-    place = f"{name}: " if name else ""
+    prefix = f"{name}: " if name else ""
     for change in result.changes:
-        print_finding(output, place, change.impact, f"{change.path}: {change.reason}")
+        print_finding(output, prefix, change.impact, f"{change.path}: {change.reason}")
     if not name or result.changes or not result.version_fits:
-        output.note(f"{place}{_summary(result)}")
+        output.note(f"{prefix}{_summary(result)}")
 
 
 def _to_json(result: Diff) -> dict[str, Any]:
@@ -113,7 +113,7 @@ def _to_json(result: Diff) -> dict[str, Any]:
         "new_version": result.new_version,
         "suggested_version": result.suggested_version,
         "version_fits": result.version_fits,
-        "changes": [entries.change(each) for each in result.changes],
+        "changes": [entries.change(change) for change in result.changes],
     }
 
 
@@ -183,9 +183,9 @@ def _diff_against(
     from heliograph.catalog.stale_references import reject_stale_references
 
     files = {
-        each.catalog.resolve(): each.catalog
-        for each_project in projects
-        for each in each_project.catalogs
+        listed.catalog.resolve(): listed.catalog
+        for project in projects
+        for listed in project.catalogs
     }
     now = dict(zip(files, find.load_all(files.values()), strict=True))
     reject_stale_references(now.values())
@@ -194,7 +194,9 @@ def _diff_against(
             checkout, _earlier_projects(checkout, projects, below), files
         )
         present = {
-            each.name: each for file, each in now.items() if checkout.map_path(file) not in invalid
+            document.name: document
+            for file, document in now.items()
+            if checkout.map_path(file) not in invalid
         }
     notes = [f"not compared: {checkout.with_git_paths(problem)}" for problem in invalid.values()]
     results = [
@@ -215,8 +217,8 @@ def _earlier_projects(
     if below is not None:
         directory = checkout.map_path(below)
         return project.find_below(directory) if directory.is_dir() else []
-    found = [project.read_project(checkout.map_path(each.file)) for each in projects]
-    return [each for each in found if each is not None]
+    earlier = [project.read_project(checkout.map_path(current.file)) for current in projects]
+    return [settings for settings in earlier if settings is not None]
 
 
 def _load_earlier(
@@ -226,9 +228,10 @@ def _load_earlier(
     from heliograph.catalog.errors import CatalogError
     from heliograph.catalog.loading.loader import load_document
 
-    known = {each.catalog.resolve() for project in projects for each in project.catalogs}
-    found, invalid = {}, {}
-    for path in sorted({*known, *map(checkout.map_path, files)}):
+    listed_files = {listed.catalog.resolve() for project in projects for listed in project.catalogs}
+    documents = {}
+    invalid = {}
+    for path in sorted({*listed_files, *map(checkout.map_path, files)}):
         if path.exists():
             try:
                 # The change under review may be the one that adapts to a library's rename.
@@ -237,5 +240,5 @@ def _load_earlier(
                 # Don't fail, or else the commit that fixes the catalog couldn't pass this check.
                 invalid[path] = str(error)
             else:
-                found[document.name] = document
-    return found, invalid
+                documents[document.name] = document
+    return documents, invalid
