@@ -84,11 +84,7 @@ class RotatingFile:
         directory = os.path.dirname(_resolve(self._path)[0])  # noqa: PTH120
         if isinstance(error, FileNotFoundError) and not os.path.isdir(directory):  # noqa: PTH112
             has_variable = "$" in directory
-            fix = (
-                "environment variables are not expanded"
-                if has_variable
-                else "create it"
-            )
+            fix = "environment variables are not expanded" if has_variable else "create it"
             return f"can't write {self._path}: directory {directory} does not exist; {fix}"
         return f"can't write {self._path}: {error.strerror}"
 

@@ -760,3 +760,11 @@ def test_renaming_an_unused_sensitive_field_changes_nothing() -> None:
     renamed = PRIVATE.replace("  email: {", "  address: {key: email, ")
 
     assert diff(document(PRIVATE), document(renamed)).changes == ()
+
+
+def test_removed_field_is_reported_once_with_its_event() -> None:
+    text = PRIVATE.replace("  card:", "#").replace("[card, ", "[")
+
+    [change] = diff(document(PRIVATE), document(text)).changes
+
+    assert (change.impact, change.path) == ("breaking", "events.shop.paid.metadata.card")

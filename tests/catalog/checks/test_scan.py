@@ -211,6 +211,7 @@ def test_pollers(project: Project, source: str, expected: list[tuple[str, bool]]
         ("with open(x) as N: execute(N)", ["*"]),
         ("with open(x): execute('a.b')", ["a.b"]),
         ("N = 'a'\nN += '.b'\nexecute(N)", ["*"]),
+        ("N = 'a'\ncounts[N] += 1\nexecute(N)", ["a"]),
         ("class C:\n  n = 'a'\n  def f(self): self.n += '.b'; execute(self.n)", ["*"]),
         ("N = N + '.b'\nexecute(N)", ["*.b"]),
         ("N = 'a.b'\ndef f(N): execute(N)", ["*"]),

@@ -206,3 +206,19 @@ def test_export_survives_a_rename_and_a_removal(write_shop: WriteShop, collector
     assert collector.span("shop.request")
     [point] = collector.metric("shop.mail").points
     assert (point.value, point.attributes) == (1, {"mailer.server": "smtp"})
+
+
+def test_missing_field_that_no_metric_uses_disables_nothing(
+    write_shop: WriteShop, caplog: pytest.LogCaptureFixture
+) -> None:
+    path = write_shop(
+        COUNTER, "fields: {from: mailer.yaml}\nevents: {shop.sent: {brief: S, metadata: [sender]}}"
+    )
+
+    assert list(load(path).metrics) == ["shop.requests", "shop.mail"]
+    [warning] = caplog.messages
+    assert "disabled" not in warning
+
+
+def test_strict_loading_accepts_current_references(write_shop: WriteShop) -> None:
+    assert "shop.mail" in load_one(str(write_shop(COUNTER))).metrics
