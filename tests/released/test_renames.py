@@ -22,6 +22,7 @@ from heliograph.apps.gateway import GATEWAY
 from heliograph.cli.root import root
 from heliograph.modboss import RetryPolicy
 from heliograph.otel.settings.variable_parsing import Environment
+from heliograph.partisan import CausalConfig
 from heliograph.store import DiskBuffer
 from tests.released.renames import (
     ALL_RENAMES,
@@ -173,6 +174,10 @@ def test_replace_accepts_a_former_field_name():
 
     assert policy == RetryPolicy(attempts=5, initial_delay=0.25)
     assert policy.first_pause == 0.25
+
+
+def test_in_seconds_converts_a_duration_under_its_former_name():
+    assert CausalConfig.in_seconds(patience=2).max_wait == 2_000_000_000
 
 
 @pytest.mark.medium

@@ -31,7 +31,7 @@ Run = Callable[[Main], Any]
 IssueCertificate = Callable[..., Tls]
 """The type of the `issue_certificate` fixture."""
 
-SHORT_CAUSAL_TIMEOUT = replace(FAST_TIMERS, causal=CausalConfig(patience=50 * MILLISECOND))
+SHORT_CAUSAL_TIMEOUT = replace(FAST_TIMERS, causal=CausalConfig(max_wait=50 * MILLISECOND))
 """Protocol settings with which a message waits 50 ms for its causal predecessors."""
 
 _POLL_PERIOD_S = 0.02

@@ -218,7 +218,7 @@ async def detection() -> None:
         "protocol": replace(
             FAST_TIMERS,
             ping_timeout=50 * MILLISECOND,
-            detection=DetectionConfig(suspicion=50 * MILLISECOND, longest=1, late=10.0),
+            detection=DetectionConfig(suspicion=50 * MILLISECOND, max_multiplier=1, late=10.0),
         ),
         "faults": Faults([Fault("partition", begin=1.0, end=60.0, groups=(("a@127.0.0.1",),))]),
     }

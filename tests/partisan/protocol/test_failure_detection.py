@@ -157,7 +157,7 @@ def test_the_more_confirm_the_sooner_it_ends(
 
 
 def test_a_missed_ping_makes_a_suspect_who_is_told_first() -> None:
-    it = detector(suspicion=4 * SECOND, longest=6)
+    it = detector(suspicion=4 * SECOND, max_multiplier=6)
 
     actions = it.missed(X, [B, X, C], now=10)
 
@@ -181,7 +181,7 @@ def test_suspicions_are_longer_in_larger_clusters() -> None:
 
 
 def test_confirmed_by_others_and_declared_down() -> None:
-    it = detector(suspicion=4 * SECOND, longest=6)
+    it = detector(suspicion=4 * SECOND, max_multiplier=6)
     it.missed(X, [B, C, D, X], now=0)
     it.answered()
 
@@ -194,7 +194,7 @@ def test_confirmed_by_others_and_declared_down() -> None:
 
 
 def test_earlier_suspicions_confirm_unless_stale_or_unsolicited() -> None:
-    it = detector(suspicion=4 * SECOND, longest=6, confirmations=3)
+    it = detector(suspicion=4 * SECOND, max_multiplier=6, confirmations=3)
 
     assert it.told(B, (SUSPECT, X), 0) == [Probe(X)]
     it.told(C, (SUSPECT, X), 90 * SECOND)
@@ -252,7 +252,7 @@ def test_in_a_partial_view_a_suspicion_is_a_question() -> None:
 
 
 def test_a_question_is_answered_by_who_suspects_the_same_or_did_so_lately() -> None:
-    it = detector(suspicion=4 * SECOND, longest=6)
+    it = detector(suspicion=4 * SECOND, max_multiplier=6)
     question = (SUSPECT, X, b"b")
 
     it.missed(X, [C], now=0)
@@ -282,7 +282,7 @@ def test_so_many_that_were_declared_down_are_remembered() -> None:
 
 
 def test_being_heard_by_others_is_the_suspecting_nodes_own_trouble() -> None:
-    it = detector(suspicion=4 * SECOND, longest=6)
+    it = detector(suspicion=4 * SECOND, max_multiplier=6)
     it.missed(X, [B, C, D, X], now=0)
     it.answered()
     it.told(B, (SUSPECT, X), 1)
@@ -325,7 +325,7 @@ def test_nonsense_does_nothing(nonsense: Any) -> None:
     ("name", "value"),
     [
         ("suspicion", 0),
-        ("longest", 0),
+        ("max_multiplier", 0),
         ("confirmations", -1),
         ("witnesses", -1),
         ("health", 0),

@@ -6,6 +6,8 @@ from __future__ import annotations
 from dataclasses import fields
 from typing import Any, Self, TypeAlias
 
+from heliograph._util.aliases import Alias
+
 Nanoseconds: TypeAlias = int
 """Marks the settings that `Timed.in_seconds` takes in seconds."""
 
@@ -29,6 +31,10 @@ class Timed:
             TypeError: A setting is unknown, or a duration is not a number.
         """
         times = {each.name for each in fields(cls) if "Nanoseconds" in str(each.type)}  # type: ignore[arg-type] # each one is a dataclass
+        for name in settings:
+            member = getattr(cls, name, None)
+            if isinstance(member, Alias) and member.current_name in times:
+                times.add(name)
         return cls(
             **{
                 name: round(value * 1e9) if name in times and value is not None else value
