@@ -260,7 +260,7 @@ PAGES = {
                 *called(MODBOSS, "transport_from_url Tcp Tls Udp RtuOverTcp Serial", members=""),
                 *called(MODBOSS, "Link", members="unit connect disconnect close connected"),
                 *returned(MODBOSS, "Unit", members="read write change_bits"),
-                *called(MODBOSS, "Client", members=""),
+                *called(MODBOSS, "Client"),
             ],
             "Polling devices": [
                 *called(MODBOSS, "Polling"),
@@ -359,6 +359,7 @@ PAGES = {
                 *called(DISCOVERY, "parse_source"),
             ],
             "Choosing a topology": [
+                *returned(PARTISAN, "Manager", members=""),
                 *called(
                     PARTISAN, "FullMesh HyParView ClientServer Static ScampV1 ScampV2", members=""
                 ),
@@ -384,7 +385,12 @@ PAGES = {
         SIMULATOR,
         {
             "Simulating a network": [
-                *called(SIMULATOR, "Network NetworkConditions run_schedule"),
+                *called(
+                    SIMULATOR,
+                    "Network",
+                    members="start crash stop partition heal stall cut harm run digest",
+                ),
+                *called(SIMULATOR, "NetworkConditions run_schedule"),
                 *returned(SIMULATOR, "SimulatedNode Outcome"),
             ],
             "Writing a scenario": called(f"{SIMULATOR}.scenario", "Scenario Overlay Tree"),
@@ -422,6 +428,7 @@ PAGES = {
         {
             "Running a gateway in your program": [
                 *called("heliograph.apps.gateway", "load"),
+                *returned("heliograph.apps.gateway", "GatewayConfig", members=""),
                 *called(
                     "heliograph.apps.gateway",
                     "Gateway",
@@ -452,15 +459,17 @@ PAGES = {
                 *called(PARTISAN, "CustomOverlay", members=""),
                 *called(OVERLAY, "Overlay"),
                 *called(OVERLAY, "Custom", members="of"),
-                *called(f"{PARTISAN}.wire", "NodeSpec ListenAddr", members=""),
+                *called(f"{PARTISAN}.wire", "NodeSpec", members="term parse"),
+                *called(f"{PARTISAN}.wire", "ListenAddr ChannelSpec", members=""),
+                *returned(f"{PARTISAN}.wire", "Message", members=""),
             ],
-            "An overlay's inputs": returned(
-                OVERLAY, "Start Join Leave Met Received Lost Peeked Fired"
+            "An overlay's inputs": called(
+                OVERLAY, "Input Start Join Leave Met Received Lost Peeked Fired"
             ),
             "An overlay's effects": called(
                 OVERLAY,
-                "Send Connect Peek Hangup Check NeighborUp NeighborDown SetTimer CancelTimer Left "
-                "Dropped",
+                "Effect Send Connect Peek Hangup Check NeighborUp NeighborDown SetTimer "
+                "CancelTimer Left Dropped",
             ),
         },
     ),

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 NOTICE = "<!-- Generated from the docstrings by `make generated`. Do not edit. -->"
 SECTIONS = ("Args:", "Attributes:", "Raises:", "Returns:", "Yields:")
 MAX_SIGNATURE_WIDTH = 100
+DOCUMENTED_NAMES = {entry.name for page in PAGES.values() for entry in page.entries}
 VARIADIC_PREFIXES = {inspect.Parameter.VAR_POSITIONAL: "*", inspect.Parameter.VAR_KEYWORD: "**"}
 
 
@@ -116,6 +117,8 @@ def _render_members(entry: Entry, cls: type) -> Iterator[str]:
     attributes = fields | properties
     items = [f"- `{name}`: {_inline(doc)}" for name, doc in attributes.items() if _show(name, doc)]
     if items:
+        has_section = "Attributes:" in (inspect.getdoc(cls) or "")
+        yield "**Other attributes:**" if has_section else "**Attributes:**"
         yield "\n".join(items)
     for name, method in methods.items():
         doc = inspect.getdoc(method)
@@ -148,6 +151,7 @@ def _signature(name: str, value: Any) -> str | None:
         candidates = [inspect.signature(base.__init__) for base in value.__mro__]
         signature = max(candidates, key=lambda candidate: len(candidate.parameters))
 
+    module_name = _defining_module(value)
     parameters: list[str] = []
     for parameter in signature.parameters.values():
         if parameter.name == "self" or parameter.name.startswith("_"):
@@ -156,22 +160,67 @@ def _signature(name: str, value: Any) -> str | None:
             continue
         if parameter.kind is parameter.KEYWORD_ONLY and not any(p[0] == "*" for p in parameters):
             parameters.append("*")
-        parameters.append(_parameter(parameter))
+        parameters.append(_parameter(parameter, module_name))
     keyword = "async def" if inspect.iscoroutinefunction(value) else "def"
     head = f"{'class' if inspect.isclass(value) else keyword} {name}("
     tail = ")"
     if isinstance(signature.return_annotation, str) and not inspect.isclass(value):
-        tail += f" -> {signature.return_annotation}"
+        tail += f" -> {_expand_type_aliases(signature.return_annotation, module_name)}"
     text = head + ", ".join(parameters) + tail
     if len(text) > MAX_SIGNATURE_WIDTH:
         text = head + "\n" + "".join(f"    {parameter},\n" for parameter in parameters) + tail
     return text
 
 
-def _parameter(parameter: inspect.Parameter) -> str:
+def _defining_module(value: Any) -> str:
+    """Return the module in which the annotations of a callable were written."""
+    if not inspect.isclass(value):
+        return str(inspect.unwrap(value).__module__)
+    initializers = [base for base in value.__mro__ if "__init__" in vars(base)]
+    with_arguments = max(
+        initializers, key=lambda base: len(inspect.signature(base.__init__).parameters)
+    )
+    return with_arguments.__module__ if with_arguments is not object else value.__module__
+
+
+def _expand_type_aliases(annotation: str, module_name: str) -> str:
+    """Replace the type aliases that have no entry in the reference with their definitions."""
+
+    def expand(match: re.Match[str]) -> str:
+        name = match[0]
+        if name in DOCUMENTED_NAMES or name.startswith("'") or name == "Nanoseconds":
+            return name
+        origin, original_name = _follow_imports(module_name, name)
+        for statement in ast.walk(ast.Module(_parse(origin), [])):
+            match statement:
+                case ast.AnnAssign(ast.Name(target), ast.Name("TypeAlias"), ast.expr() as value):
+                    if target == original_name:
+                        is_quoted = isinstance(value, ast.Constant)
+                        definition = ast.literal_eval(value) if is_quoted else ast.unparse(value)
+                        return _expand_type_aliases(definition, origin)
+        return original_name
+
+    # Match string literals too, so that the words in them are skipped.
+    return re.sub(r"'[^']*'|(?<![\w.])[A-Z]\w*", expand, annotation)
+
+
+def _follow_imports(module_name: str, name: str) -> tuple[str, str]:
+    """Return the module of heliograph that defines a name, and the name that it has there."""
+    for statement in ast.walk(ast.Module(_parse(module_name), [])):
+        if isinstance(statement, ast.ImportFrom) and statement.module:
+            for imported in statement.names:
+                if (imported.asname or imported.name) != name:
+                    continue
+                if statement.module.startswith("heliograph"):
+                    return _follow_imports(statement.module, imported.name)
+                return module_name, imported.name
+    return module_name, name
+
+
+def _parameter(parameter: inspect.Parameter, module_name: str) -> str:
     text = VARIADIC_PREFIXES.get(parameter.kind, "") + parameter.name
     if isinstance(parameter.annotation, str):
-        text += f": {parameter.annotation}"
+        text += f": {_expand_type_aliases(parameter.annotation, module_name)}"
     if parameter.default is not parameter.empty and parameter.default is not REQUIRED:
         is_literal = type(parameter.default) in {bool, int, float, str, bytes, type(None)}
         text += f" = {parameter.default!r}" if is_literal or parameter.default == () else " = ..."
@@ -218,12 +267,8 @@ def _attribute_docs(cls: type) -> dict[str, str]:
 
 def _constant_doc(module_name: str, name: str) -> str:
     """Return the string below a constant, following imports to the module that defines it."""
-    for statement in ast.walk(ast.Module(_parse(module_name), [])):
-        if isinstance(statement, ast.ImportFrom) and statement.module:
-            for alias in statement.names:
-                if (alias.asname or alias.name) == name:
-                    return _constant_doc(statement.module, alias.name)
-    return _assignment_docs(_parse(module_name)).get(name, "")
+    origin, original_name = _follow_imports(module_name, name)
+    return _assignment_docs(_parse(origin)).get(original_name, "")
 
 
 def _assignment_docs(body: list[ast.stmt]) -> dict[str, str]:

@@ -4,6 +4,9 @@
 The hash of a node's name determines its position. A new node introduces itself to one member, and
 each node gossips a newly discovered member to its neighbors once. Every node thus learns about all
 others. `main` starts six nodes, fails one, and prints the ring before and after.
+
+`main` delivers the messages itself. To run the ring on sockets, create each node with
+`Node(name, manager=CustomOverlay(lambda spec, random: Ring(spec)))`.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ UNLISTED = {
     "heliograph.metrics": set(),
     "heliograph.modboss": {"DEFAULT_RETRY", "Field", "Transport"},
     "heliograph.otel": set(),
-    "heliograph.partisan": {"Manager"},
+    "heliograph.partisan": set(),
     "heliograph.testing": set(),
     "heliograph.web": set(),
 }
@@ -95,6 +95,12 @@ def test_every_entry_has_a_description():
     assert [
         entry.name for entry in ENTRIES if len(list(api_reference._render_entry(entry))) < 3
     ] == []
+
+
+def test_signatures_spell_out_type_aliases_that_have_no_entry():
+    export = (REFERENCE / "api" / "otel.md").read_text("utf-8")
+
+    assert "undeclared: Literal['export', 'drop'] | None" in export
 
 
 def test_documented_module_needs_all():

@@ -186,7 +186,9 @@ class Static(Manager):
 @resolve_aliases
 @dataclass(frozen=True, slots=True)
 class CustomOverlay(Manager):
-    """A custom overlay; see `heliograph.partisan.protocol.overlay.interface`.
+    """A topology that your own `Overlay` defines.
+
+        Node("a@127.0.0.1", manager=CustomOverlay(lambda spec, random: Ring(spec)))
 
     Attributes:
         factory: Creates the overlay from the node's `NodeSpec` and a random number generator.

@@ -51,7 +51,22 @@ class Metadata(NamedTuple):
 
 
 class Codec(ABC, Generic[_T]):
-    """Base class of the built-in codecs. A custom codec only needs `encode` and `decode` methods.
+    """Base class of the built-in codecs.
+
+    A custom codec can be any object with `encode` and `decode` methods. If it derives from this
+    class, it must also set `name`:
+
+        class Halves(Codec[float]):
+            name = "halves"
+            registers = 1
+
+            def encode(self, value, metadata):
+                return round(value * 2)
+
+            def decode(self, value, metadata):
+                return value / 2
+
+        level = holding_register(0, Halves())
 
     Attributes:
         name: The codec's name in schemas and error messages.

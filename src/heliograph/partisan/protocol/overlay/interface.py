@@ -125,6 +125,7 @@ class Fired:
 
 
 Input: TypeAlias = Start | Join | Leave | Met | Received | Lost | Peeked | Fired
+"""Anything that an overlay reacts to."""
 
 
 # --- effects ---
@@ -249,6 +250,7 @@ Effect: TypeAlias = (
     | Left
     | Dropped
 )
+"""Anything that an overlay can ask its node to do."""
 
 
 # --- the interface ---
@@ -256,6 +258,11 @@ Effect: TypeAlias = (
 
 class Overlay(ABC):
     """Decides which nodes a node is connected to.
+
+    An overlay is a state machine without I/O: `handle` takes an input and returns effects, which
+    the node carries out in order. The node connects to the peers that the overlay sends to, and
+    stays connected to its neighbors until it returns `NeighborDown` or `Hangup`. A peer's message
+    must never cause an exception; return `Dropped` for an invalid one.
 
     Attributes:
         spec: The node's own spec.
@@ -292,7 +299,7 @@ class Overlay(ABC):
 
     @abstractmethod
     def state(self) -> Term:
-        """Return the state that the node sends in handshakes."""
+        """Return the state that the node sends in handshakes: any term except None."""
 
 
 def kind_of(message: Message) -> str:
