@@ -188,7 +188,11 @@ def test_export_survives_restarts_of_the_node(start, shop, start_node, collector
     store.kill()
     exporting.until("has closed the connection; retrying")
     gone = time.time_ns()
+    # An exporter that finds the node still booting reconnects once its libraries have started, and
+    # would miss a request in between.
+    exporting.process.send_signal(signal.SIGSTOP)
     again = start_node("store")
+    exporting.process.send_signal(signal.SIGCONT)
     exporting.until("is observed: phoenix", 2)
     again.evaluate('web:request(<<"2">>)')
     documents = []
