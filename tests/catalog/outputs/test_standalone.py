@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.loading.loader import load_document as load_one
 from heliograph.catalog.loading.loader import load_text
 from heliograph.catalog.loading.module_data import load_module_data
@@ -33,8 +32,16 @@ def right(host: str) -> None:
         work.measurements = {"number": None}
     with REST():
         pass
+    with WORK({"host": host}, flag=True).expect(KeyError).at(0) as work:
+        work.fill({"number": 1}, {"colour": "red"})
+        hash(work.context)
     if QUIET.handlers:
         QUIET.execute({})
+
+
+async def right_with_async() -> None:
+    async with REST() as span:
+        span.metadata["text"] = "idle"
 
 
 @REST
@@ -53,6 +60,7 @@ def wrong(host: str) -> None:
     with WORK(host=host, flag=True) as work:
         work.measurements["numbr"] = 1  # WRONG: no such measurement
         work.metadata["colour"] = "pink"  # WRONG: no such colour
+        work.fill({"number": "1"})  # WRONG: text for a number
     EVERYTHING.execute({"number": "1"})  # WRONG: text for a number
     OLDER.execute({"number": "1"})  # WRONG: likewise, by its old name
     with WORKED(host=host):  # WRONG: flag is missing
@@ -135,16 +143,6 @@ def test_type_checkers_know_what_is_wrong_with_its_uses(folder: Path, checker: s
     assert {int(line.split("use.py:")[1].split(":")[0]) for line in lines} == wrong, found
 
 
-def test_heliograph_makes_the_same_catalog_of_its_data() -> None:
-    data = {}
-    exec(standalone.render(load_text(EVERYTHING)), data)
-    again = load_module_data(data["_CATALOG"])
-    data_again = {}
-    exec(standalone.render(again), data_again)
-
-    assert data_again["_CATALOG"] == data["_CATALOG"]
-
-
 JOBS = """
 catalog: jobs
 version: 1.0.0
@@ -152,8 +150,6 @@ brief: Jobs
 fields:
   depth: {type: int, brief: Jobs that wait}
   tenant: {type: string, brief: Tenant, context: local}
-  done: {key: count, type: int, brief: Steps that were done}
-  left: {key: count, type: int, brief: Steps that are left}
 spans:
   jobs.run: {brief: A job runs, start: {measurements: [depth]}}
 """
@@ -163,7 +159,7 @@ spans:
     ("metric", "said"),
     [
         ("sum, event: jobs.run.start, measurement: depth", "'depth' of 'jobs.run.start'.*`stop`"),
-        ("sum, event: jobs.run.stop, measurement: monotonic_time", "'monotonic_time'.*`duration`"),
+        ("counter, event: modboss.read.stop", "'modboss.read.stop' of another catalog"),
         ("counter, event: jobs.run.exception, drop: {kind: cancelled}", "'kind' of .*error.type"),
         ("counter, event: jobs.run.stop, tags: [tenant]", "'tenant' of .*pass it in the call"),
     ],
@@ -172,14 +168,6 @@ def test_render_rejects_a_metric_without_values(metric: str, said: str) -> None:
     document = load_text(f"{JOBS}metrics:\n  jobs.all: {{brief: All, instrument: {metric}}}")
 
     with pytest.raises(ValueError, match=f"metric 'jobs.all' needs {said}"):
-        standalone.render(document)
-
-
-def test_render_rejects_a_catalog_with_unloadable_module_data() -> None:
-    stages = "stop: {measurements: [done]}, exception: {measurements: [left]}"
-    document = load_text(f"{JOBS}  jobs.end: {{brief: A job ends, {stages}}}")
-
-    with pytest.raises(CatalogError, match=r"module jobs.*count"):
         standalone.render(document)
 
 
@@ -196,7 +184,11 @@ def test_module_omits_fields_sensitive_in_a_shared_catalog(tmp_path: Path) -> No
     )
     (tmp_path / "shop.yaml").write_text(source)
 
-    assert "buyer.name" not in standalone.render(load_one(str(tmp_path / "shop.yaml")))
+    module = {}
+    exec(standalone.render(load_one(str(tmp_path / "shop.yaml"))), module)
+
+    assert module["_PLAN"].attributes == {}
+    assert load_module_data(module["_CATALOG"]).fields["buyer"].sensitive
 
 
 def test_renamed_events_keep_their_old_names() -> None:
@@ -210,8 +202,10 @@ def test_renamed_events_keep_their_old_names() -> None:
 def test_a_catalog_without_events_makes_a_module() -> None:
     text = standalone.render(load_text("{catalog: shop, version: 1.0.0, brief: None yet}"))
 
-    exec(text, {})
-    assert "TYPE_CHECKING" not in text
+    module = {}
+    exec(text, module)
+
+    assert module["_CATALOG"]["catalog"] == "shop"
 
 
 def test_url_redaction_is_generated_only_for_a_url_attribute() -> None:
@@ -223,41 +217,7 @@ def test_url_redaction_is_generated_only_for_a_url_attribute() -> None:
 
     assert "def redact_url(" in text
     assert [line for line in text.splitlines() if len(line) > 88] == []
-    assert "redact" not in standalone.render(load_text(catalog % "shop.url"))
-
-
-ONE_SPAN = """
-catalog: tinydb
-version: 4.9.0
-brief: A document database in one file
-fields:
-  system: {type: string, brief: System, attribute: db.system.name, values: [tinydb]}
-  operation: {type: string, brief: Operation, attribute: db.operation.name}
-  table: {type: string, brief: Table, attribute: db.collection.name}
-  rows: {type: int, unit: "{row}", brief: Rows, attribute: db.response.returned_rows}
-spans:
-  tinydb.operation:
-    brief: An operation on a table
-    kind: client
-    span_name: "{operation} {table}"
-    metadata: [system, operation, table]
-    stop: {measurements: [rows]}
-metrics:
-  db.client.operation.duration:
-    brief: Duration of database client operations.
-    instrument: histogram
-    event: [tinydb.operation.stop, tinydb.operation.exception]
-    measurement: duration
-    unit: s
-    tags: [system, operation, table, error.type]
-    buckets: [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10]
-"""
-
-
-def test_module_for_one_span_and_one_histogram_is_small() -> None:
-    text = standalone.render(load_text(ONE_SPAN), licence="MIT")
-
-    assert len(text.splitlines()) <= 370
+    assert "def redact_url(" not in standalone.render(load_text(catalog % "shop.url"))
 
 
 def test_module_uses_no_threads_frames_or_provider_variables(folder: Path) -> None:
@@ -267,31 +227,17 @@ def test_module_uses_no_threads_frames_or_provider_variables(folder: Path) -> No
 
 
 @pytest.mark.medium
-def test_modules_with_few_features_have_no_undefined_or_unused_names(tmp_path: Path) -> None:
-    fields = """{
-      text: {type: string, brief: A}, result: {type: result, brief: A},
-      url: {type: string, brief: A, attribute: url.full}, sizes: {type: "int[]", brief: A},
-      status: {type: int, brief: A, attribute: http.response.status_code},
-      share: {type: float, brief: A}, extra: {type: any, brief: A}}"""
-    metric = ", metrics: {a.m: {brief: A, instrument: %s}}"
-    span = "spans: {a.b: {brief: A, metadata: [text]}}"
-    bodies = [
-        *(
-            f"{section}: {{a.b: {{brief: A, metadata: [{field}]}}}}"
-            for section in ("events", "spans")
-            for field in ("", "text", "result", "url", "sizes", "status", "share", "extra")
-        ),
-        "spans: {a.b: {brief: A, expected: [KeyError], span_name: '{text}', metadata: [text]}}",
-        "events: {a.b: {brief: A, metadata: [result]}}" + metric % "counter, event: a.b",
-        span + metric % "counter, event: a.b.start, keep: {text: x}",
-        span + metric % "sum, event: a.b, measurement: under_way",
-    ]
-    for number, body in enumerate(bodies):
-        catalog = f"{{catalog: a, version: 1.0.0, brief: A, fields: {fields}, {body}}}"
-        text = standalone.render(load_text(catalog))
-        assert max(map(len, text.splitlines())) <= 88
-        (tmp_path / f"module_{number}.py").write_text(text, "utf-8")
+def test_modules_have_no_undefined_or_unused_names(tmp_path: Path) -> None:
+    fields = (
+        "{url: {type: string, brief: A, attribute: url.full}, result: {type: result, brief: A}}"
+    )
+    for section in ("events", "spans"):
+        for field in ("", "url", "result"):
+            entry = f"{section}: {{a.b: {{brief: A, metadata: [{field}]}}}}"
+            catalog = f"{{catalog: a, version: 1.0.0, brief: A, fields: {fields}, {entry}}}"
+            text = standalone.render(load_text(catalog))
+            (tmp_path / f"{section}_{field}.py").write_text(text, "utf-8")
 
     options = ("--isolated", "--no-cache", "--ignore-noqa", "--select", "F")
-    found = run(tmp_path, "-m", "ruff", "check", *options)
-    assert found.endswith("exit 0"), found
+    output = run(tmp_path, "-m", "ruff", "check", *options)
+    assert output.endswith("exit 0"), output

@@ -1,91 +1,174 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Convert the data that `outputs.standalone` embeds in a module to the catalog format."""
+"""Read the catalog that is embedded in a standalone module.
+
+A module embeds the values of an ordinary catalog file. Up to heliograph 0.2.0, it embedded an
+abridged format instead, which this module upgrades. That format is frozen. It lacks aliases,
+allowed values and descriptions, and doesn't record which fields are required.
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal, NotRequired, TypedDict, cast
 
 from heliograph.catalog.model import ERROR_TYPE, STANDARD_METADATA, UNDER_WAY
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-_INSTRUMENTS: Final = {"gauge": "last_value", "up_down_counter": "sum", "histogram": "histogram"}
+
+class _LegacyField(TypedDict):
+    """A field. Its other keys are those of a catalog file."""
+
+    type: str
+    attribute: str | None
+    key: NotRequired[str]
+
+
+class _LegacyEvent(TypedDict, total=False):
+    severity: str
+    """In uppercase. Missing if the event has no log record."""
+    measurements: list[str]
+    metadata: list[str]
+    """The names of the declared fields, without the standard ones."""
+    exceptions: Literal["class", "message", "text"]
+    """How much of an exception is exported. Missing if the event has no exception field."""
+    failures: dict[str, str]
+    """Has the keys of the event's results and exceptions."""
+
+
+class _LegacySpan(TypedDict):
+    kind: str
+    """In uppercase."""
+    span_name: str
+    exceptions: Literal["class", "text"]
+    measurements: NotRequired[list[str]]
+    metadata: NotRequired[list[str]]
+    """The names of the declared fields of all three events."""
+    expected: NotRequired[list[str]]
+
+
+class _LegacyMetric(TypedDict):
+    """A metric. Its other keys are those of a catalog file."""
+
+    instrument: Literal["counter", "up_down_counter", "gauge", "histogram"]
+    event: list[str]
+    measurement: NotRequired[str]
+    buckets: NotRequired[list[float]]
+    """Empty for a summary."""
+    exponential: NotRequired[bool]
+    scale: NotRequired[float]
+
+
+class _LegacyCatalog(TypedDict):
+    catalog: str
+    version: str
+    schema_url: str | None
+    fields: dict[str, _LegacyField]
+    events: dict[str, _LegacyEvent]
+    spans: dict[str, _LegacySpan]
+    metrics: dict[str, _LegacyMetric]
+
+
+_RUNTIME_ONLY_METRIC_KEYS: Final = frozenset({"scale", "exponential"})
 
 
 def to_catalog_values(data: Mapping[str, Any]) -> dict[str, Any]:
     """Return a standalone module's embedded catalog as the values of a catalog file."""
-    brief = {"brief": data["catalog"]}
-    return {
-        **{key: data[key] for key in ("catalog", "version", "schema_url") if data[key]},
-        **brief,
+    if "brief" in data:  # a catalog file requires this key, and the legacy format never has it
+        return dict(data)
+    return _upgrade_catalog(cast("_LegacyCatalog", data))
+
+
+def _upgrade_catalog(catalog: _LegacyCatalog) -> dict[str, Any]:
+    brief = catalog["catalog"]  # a placeholder, because every entry requires a description
+    fields = catalog["fields"]
+    values = {
+        "catalog": catalog["catalog"],
+        "version": catalog["version"],
+        "brief": brief,
         "fields": {
-            name: {**field, **brief, "attribute": field["attribute"] or "none"}
-            for name, field in data["fields"].items()
+            name: {**field, "brief": brief, "attribute": field["attribute"] or "none"}
+            for name, field in fields.items()
             if name != ERROR_TYPE
         },
-        "events": {
-            name: {**_serialize_event(event), **brief} for name, event in data["events"].items()
-        },
+        "events": {name: _upgrade_event(event, brief) for name, event in catalog["events"].items()},
         "spans": {
-            name: {**_serialize_span(span, data["fields"]), **brief}
-            for name, span in data["spans"].items()
+            name: _upgrade_span(span, brief, fields) for name, span in catalog["spans"].items()
         },
-        "metrics": {name: _serialize_metric(metric) for name, metric in data["metrics"].items()},
+        "metrics": {name: _upgrade_metric(metric) for name, metric in catalog["metrics"].items()},
     }
+    if schema_url := catalog["schema_url"]:
+        values["schema_url"] = schema_url
+    return values
 
 
 def _mark_optional(names: Iterable[str]) -> list[str]:
     return [f"{name}?" for name in names]
 
 
-def _serialize_event(event: Mapping[str, Any]) -> dict[str, Any]:
-    severity, exceptions = event.get("severity"), event.get("exceptions")
-    standard = {
-        "reason": exceptions and "reason" in event["failures"],
-        "stacktrace": exceptions == "text",
-    }
+def _upgrade_event(event: _LegacyEvent, brief: str) -> dict[str, Any]:
+    detail = event.get("exceptions")
+    metadata = list(event.get("metadata", ()))
+    if detail is not None and "reason" in event["failures"]:
+        metadata.append("reason")
+    if detail == "text":
+        metadata.append("stacktrace")
     return {
-        "log": severity is not None,
-        "severity": (severity or "info").lower(),
+        "brief": brief,
+        "log": "severity" in event,
+        "severity": event.get("severity", "info").lower(),
         "measurements": _mark_optional(event.get("measurements", ())),
-        "metadata": _mark_optional([*event.get("metadata", ()), *filter(standard.get, standard)]),
-        "exceptions": "class" if exceptions == "class" else "text",
+        "metadata": _mark_optional(metadata),
+        "exceptions": "class" if detail == "class" else "text",
     }
 
 
-def _serialize_span(span: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
-    # The exception event reserves the standard keys, so only the start event may redefine them.
-    names = span.get("metadata", ())
-    at_start = [name for name in names if fields[name].get("key") in STANDARD_METADATA]
-    # Declare results on the stop event only. Otherwise metrics would report the result instead of
-    # an exception raised after it was set.
-    results = [name for name in names if fields[name]["type"] == "result"]
-    measurements = span.get("measurements", ())
-    found = {
+def _upgrade_span(
+    span: _LegacySpan, brief: str, fields: Mapping[str, _LegacyField]
+) -> dict[str, Any]:
+    start_metadata: list[str] = []
+    stop_metadata: list[str] = []
+    shared_metadata: list[str] = []
+    for name in span.get("metadata", ()):
+        if fields[name].get("key") in STANDARD_METADATA:
+            # The exception event reserves the standard keys, so only the start may redefine them.
+            start_metadata.append(name)
+        elif fields[name]["type"] == "result":
+            # Otherwise, metrics would report the result instead of an exception raised after it.
+            stop_metadata.append(name)
+        else:
+            shared_metadata.append(name)
+    values = {
+        "brief": brief,
         "kind": span["kind"].lower(),
         "span_name": span["span_name"],
-        "metadata": _mark_optional(name for name in names if name not in {*at_start, *results}),
-        "start": {"metadata": _mark_optional(at_start)},
-        "stop": {"measurements": _mark_optional(measurements), "metadata": _mark_optional(results)},
+        "metadata": _mark_optional(shared_metadata),
+        "start": {"metadata": _mark_optional(start_metadata)},
+        "stop": {
+            "measurements": _mark_optional(span.get("measurements", ())),
+            "metadata": _mark_optional(stop_metadata),
+        },
         "exceptions": span["exceptions"],
     }
     if "expected" in span:
-        found["expected"] = span["expected"]
-    return found
+        values["expected"] = span["expected"]
+    return values
 
 
-def _serialize_metric(metric: Mapping[str, Any]) -> dict[str, Any]:
-    found = {key: value for key, value in metric.items() if key not in {"scale", "exponential"}}
-    kind = metric["instrument"]
-    found["instrument"] = _INSTRUMENTS.get(kind, "sum" if "measurement" in metric else "counter")
-    if kind == "up_down_counter":
-        found["monotonic"] = False
+def _upgrade_metric(metric: _LegacyMetric) -> dict[str, Any]:
+    values = {key: value for key, value in metric.items() if key not in _RUNTIME_ONLY_METRIC_KEYS}
+    instrument = metric["instrument"]
+    if instrument == "gauge":
+        values["instrument"] = "last_value"
+    elif instrument == "up_down_counter":
+        values |= {"instrument": "sum", "monotonic": False}
+    elif instrument == "counter" and "measurement" in metric:
+        values["instrument"] = "sum"
+    elif metric.get("exponential"):
+        values["buckets"] = "exponential"
+    elif instrument == "histogram" and not metric["buckets"]:
+        values["instrument"] = "summary"
+        del values["buckets"]
     if metric.get("measurement") == UNDER_WAY.name:
-        found["event"] = metric["event"][0].removesuffix(".start")
-    if metric.get("exponential"):
-        found["buckets"] = "exponential"
-    elif kind == "histogram" and not metric["buckets"]:
-        found["instrument"] = "summary"
-        del found["buckets"]
-    return found
+        values["event"] = metric["event"][0].removesuffix(".start")
+    return values

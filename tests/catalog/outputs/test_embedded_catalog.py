@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A standalone module's embedded catalog equals the one that the module was generated from."""
+
+from __future__ import annotations
+
+import ast
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from heliograph._util.files.shapes import MapOf, Record
+from heliograph.catalog.loading.grammar import CATALOG
+from heliograph.catalog.loading.loader import (
+    load_document,
+    load_module_data,
+    load_text,
+    load_values,
+)
+from heliograph.catalog.outputs import standalone
+from tests.catalog.outputs.random_catalogs import generate_catalog
+from tests.support.processes import REPOSITORY
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from heliograph._util.files.scalar_shapes import Shape
+    from heliograph.catalog.model import Document
+
+QUICK_SEEDS = range(30)
+
+
+def read_embedded(source: str) -> Document:
+    """Load a module's catalog without importing the module, as heliograph may."""
+    (assignment,) = ast.parse(
+        source[source.index("\n_CATALOG") :].split("\n\n", maxsplit=1)[0]
+    ).body
+    assert isinstance(assignment, ast.AnnAssign)
+    assert assignment.value is not None
+    return load_module_data(ast.literal_eval(assignment.value))
+
+
+def assert_round_trip(document: Document) -> None:
+    embedded = read_embedded(standalone.render(document))
+
+    assert replace(embedded, file=document.file) == document
+    assert list(embedded.events) == list(document.events)
+
+
+@pytest.mark.parametrize("seed", QUICK_SEEDS)
+def test_random_catalog_round_trips(seed: int) -> None:
+    assert_round_trip(load_values(generate_catalog(seed), "random"))
+
+
+@pytest.mark.thorough
+def test_many_random_catalogs_round_trip() -> None:
+    for seed in range(QUICK_SEEDS.stop, 300):
+        assert_round_trip(load_values(generate_catalog(seed), f"seed {seed}"))
+
+
+def find_keys(shape: Shape, value: Any = None) -> Iterator[tuple[str, str]]:
+    """Yield each record and key that `value` uses, or without a value, all that `shape` has."""
+    if isinstance(shape, MapOf):
+        for item in [None] if value is None else value.values():
+            yield from find_keys(shape.value, item)
+    elif isinstance(shape, Record):
+        for key in shape.keys:
+            if value is None or key.name in value:
+                yield shape.name, key.name
+                yield from find_keys(key.shape, None if value is None else value[key.name])
+
+
+def test_random_catalogs_use_every_key_of_the_format() -> None:
+    """When the format gains a key, add it to `random_catalogs` and to `catalog_values`."""
+    used = {key for seed in QUICK_SEEDS for key in find_keys(CATALOG, generate_catalog(seed))}
+
+    assert used == set(find_keys(CATALOG))
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("file", ["tests/data/everything.yaml", "catalogs/modboss.yaml"])
+def test_catalog_file_round_trips(file: str) -> None:
+    assert_round_trip(load_document(REPOSITORY / file))
+
+
+def test_imported_fields_round_trip_without_their_catalog(tmp_path: Path) -> None:
+    common = tmp_path / "common.yaml"
+    common.write_text(
+        "{catalog: common, version: 1.0.0, brief: Shared, stability: stable, fields: {"
+        "tenant: {type: string, brief: Tenant, context: local},"
+        "email: {type: string, brief: Address, sensitivity: sensitive}}}"
+    )
+    shop = "{catalog: shop, version: 1.0.0, brief: Shop, fields: {from: common.yaml}}"
+    document = load_text(shop, beside=common)
+    source = standalone.render(document)
+    common.unlink()
+
+    assert read_embedded(source).fields == document.fields
+
+
+EXAMPLES = (
+    "{catalog: a, version: 1.0.0, brief: A, fields: {x: {type: float, brief: X, examples: %s}}}"
+)
+
+
+def test_infinite_values_round_trip() -> None:
+    assert_round_trip(load_text(EXAMPLES % "[.inf, -.inf]"))
+
+
+def test_nan_is_rejected() -> None:
+    with pytest.raises(ValueError, match="nan"):
+        standalone.render(load_text(EXAMPLES % "[.nan]"))
+
+
+def test_legacy_catalog_is_upgraded() -> None:
+    data = ast.literal_eval((REPOSITORY / "tests/data/legacy_embedded_catalog.txt").read_text())
+
+    document = load_module_data(data)
+
+    instruments = {
+        name: (metric.instrument, metric.monotonic, metric.exponential)
+        for name, metric in document.metrics.items()
+    }
+    assert instruments == {
+        "lib.count": ("counter", True, False),
+        "lib.total": ("sum", True, False),
+        "lib.active": ("sum", False, False),
+        "lib.last": ("last_value", True, False),
+        "lib.sizes": ("histogram", True, False),
+        "lib.spread": ("histogram", True, True),
+        "lib.summary": ("summary", True, False),
+    }
+    assert document.schema_url == "https://example.org/1.0.0"
+    assert document.fields["email"].sensitive
+    assert document.spans["lib.send"].expected == ("KeyError",)
+    assert document.events["lib.hidden"].class_only
+    assert not document.events["lib.sent"].log
+    assert [use.key for use in document.events["lib.failed"].metadata] == ["reason", "stacktrace"]
+    assert "result" not in [use.key for use in document.events["lib.send.start"].metadata]
