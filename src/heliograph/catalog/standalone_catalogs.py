@@ -12,7 +12,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeGuard
 
 from heliograph._core import declared_catalogs
 from heliograph.catalog.installed_catalogs import package_directories
@@ -34,12 +34,12 @@ _HEADER_SIZE_BYTES: Final = 4096
 
 def imported_catalogs() -> dict[str, Embedded]:
     """Return the catalogs of the standalone modules that are already imported, by name."""
-    found = {name: dict(data) for name, data in declared_catalogs.declared.copy().items()}
+    catalogs = {name: dict(data) for name, data in declared_catalogs.declared.copy().items()}
     for module in sys.modules.copy().values():
         # Accessing an attribute of a subclass could trigger a lazy import.
         if type(module) is ModuleType and _is_catalog(data := vars(module).get(_VARIABLE)):
-            found.setdefault(data["catalog"], data)  # type: ignore[index, arg-type]  # validated above
-    return found
+            catalogs.setdefault(data["catalog"], data)
+    return catalogs
 
 
 def find_embedded(name: str) -> Embedded | None:
@@ -54,13 +54,14 @@ def find_embedded(name: str) -> Embedded | None:
     return first
 
 
-def _is_catalog(data: object) -> bool:
+def _is_catalog(data: Any) -> TypeGuard[Embedded]:
     return type(data) is dict and data.keys() >= _KEYS and isinstance(data["catalog"], str)
 
 
 def _search_package(package: str) -> Iterator[Embedded]:
-    is_name = all(part.isidentifier() for part in package.split("."))
-    for directory in (is_name and package_directories(package, modules=False)) or ():
+    if not all(part.isidentifier() for part in package.split(".")):
+        return
+    for directory in package_directories(package, modules=False) or ():
         for file in sorted(islice(Path(directory).rglob("*.py"), MAX_SEARCHED_FILES)):
             with suppress(OSError, SyntaxError, ValueError):  # not a module that heliograph wrote
                 yield from _read_embedded(file)

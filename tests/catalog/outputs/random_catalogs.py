@@ -11,7 +11,7 @@ from heliograph.catalog.model import TYPES, Severity, SpanKind, Stability
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-TEXTS = ["Plain", 'With "quotes"', "It's a back\\slash", "Größe {x} ✓", "word " * 30 + "end"]
+TEXTS = ["Plain", '"Quoted" words', "It's a back\\slash", "Größe {x} ✓", "word " * 30 + "end"]
 SAMPLE_VALUES: dict[str, list[Any]] = {
     "string": ["red", "true", "1", ""],
     "int": [-1, 0, 2**40],

@@ -4,7 +4,9 @@
 from __future__ import annotations
 
 import ast
+import sys
 from dataclasses import replace
+from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -97,6 +99,25 @@ def test_imported_fields_round_trip_without_their_catalog(tmp_path: Path) -> Non
     common.unlink()
 
     assert read_embedded(source).fields == document.fields
+
+
+def test_field_may_be_imported_from_its_catalog_and_from_a_modules_copy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    common = tmp_path / "common.yaml"
+    common.write_text(
+        "{catalog: common, version: 1.0.0, brief: Shared,"
+        " fields: {tenant: {type: string, brief: Tenant, context: local}}}"
+    )
+    importing = "{catalog: %s, version: 1.0.0, brief: Imports, fields: {from: [%s]}}"
+    library = ModuleType("depot")
+    source = standalone.render(load_text(importing % ("depot", "common.yaml"), beside=common))
+    exec(source, vars(library))
+    monkeypatch.setitem(sys.modules, "depot", library)
+
+    application = load_text(importing % ("app", "common.yaml, depot"), beside=common)
+
+    assert list(application.fields) == ["tenant"]
 
 
 EXAMPLES = (

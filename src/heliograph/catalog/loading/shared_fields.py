@@ -52,7 +52,8 @@ def import_fields(
         state.imports.append(document)
         for name, field in document.fields.items():
             other = imported.setdefault(name, field)
-            if other.where != field.where and name not in own_fields:
+            # Equal fields are not ambiguous. A standalone module has copies of those it imports.
+            if other != field and name not in own_fields:
                 state.ambiguous[name] = f"{document.name} and {other.catalog} both declare {name!r}"
                 if field.context or other.context:  # every event implicitly uses a context field
                     state.problems.add(state.ambiguous[name], cell.where, AMBIGUOUS_FIELD_HINT)
