@@ -5,8 +5,13 @@
 
     definitions = [
         metrics.counter("shop.orders", event="shop.order.placed", tags=["country"]),
-        metrics.histogram("shop.checkout.duration", event="shop.checkout.stop", unit="s",
-                          measurement_unit="ns", tags=["error.type"]),
+        metrics.histogram(
+            "shop.checkout.duration",
+            event=["shop.checkout.stop", "shop.checkout.exception"],
+            unit="s",
+            measurement_unit="ns",
+            tags=["error.type"],
+        ),
     ]
 
 Definitions are written in code, as here, or loaded from a catalog with `from_catalog`. `Aggregate`
