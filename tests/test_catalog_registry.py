@@ -215,14 +215,18 @@ def test_handler_takes_no_severity_from_a_catalog_that_it_was_not_given(site, ca
 
 
 @pytest.mark.parametrize("source", ["installed", "project"], indirect=True)
-def test_handler_works_if_catalogs_cannot_be_parsed(source, site, caplog):
+def test_handler_withholds_values_if_catalogs_cannot_be_parsed(source, site, caplog):
     site.monkeypatch.setitem(sys.modules, "heliograph.catalog.loading.loader", None)
     console = io.StringIO()
 
     Console(console)("kiosk.sold", {}, {"till": "north"})
+    Console(console)("larder.query.stop", {}, {"login": SECRET})
 
-    assert "till=north" in console.getvalue()
-    assert ("Can't redact the sensitive fields of" in caplog.text) is (source == "installed")
+    assert "larder.query.stop" in console.getvalue()
+    assert SECRET not in console.getvalue()
+    # Only an installed catalog's name indicates which events it declares.
+    assert ("till=north" in console.getvalue()) is (source == "installed")
+    assert "withheld" in caplog.text
 
 
 @pytest.mark.parametrize("given", ["all", "another", "none"])
@@ -444,13 +448,13 @@ def test_project_catalog_takes_precedence_over_the_module(site):
     assert [each.file for each in load().documents if each.name == "larder"] == ["larder.yaml"]
 
 
-def test_project_whose_catalogs_conflict_is_skipped_with_a_warning(site, caplog):
+def test_second_of_two_conflicting_project_catalogs_is_skipped_with_a_warning(site, caplog):
     site.write("a.yaml", LIBRARY.replace("NAME", "larder"))
     site.write("b.yaml", LIBRARY.replace("NAME", "larder"))
     listed = 'catalogs = [{catalog = "a.yaml"}, {catalog = "b.yaml"}]'
     site.write("pyproject.toml", f"[tool.heliograph]\n{listed}\n")
 
-    assert "larder" not in [each.name for each in load().documents]
+    assert [each.file for each in load().documents if each.name == "larder"] == ["a.yaml"]
     assert "catalog 'larder' is already declared" in caplog.text
 
 

@@ -23,7 +23,7 @@ from typing import (
     overload,
 )
 
-from heliograph import ActiveSpan, Error, Event, Ok, Span
+from heliograph import ActiveSpan, Error, Event, Ok, Span, declare_policy
 
 if TYPE_CHECKING:
     from traceback import StackSummary
@@ -261,3 +261,31 @@ OrderCreatedMeasurements = OrderPlacedMeasurements
 OrderCreatedMetadata = OrderPlacedMetadata
 ORDER_CREATED: Final = ORDER_PLACED
 """Old name of `ORDER_PLACED`."""
+
+declare_policy(
+    {
+        "events": [
+            "shop.order.placed",
+            "shop.order.refused",
+            "shop.order.packed",
+            "shop.order.returned",
+            "shop.order.created",
+            "shop.queue.depth",
+            "shop.checkout.start",
+            "shop.checkout.stop",
+            "shop.checkout.exception",
+            "shop.payment.start",
+            "shop.payment.stop",
+            "shop.payment.exception",
+            "shop.packing.start",
+            "shop.packing.stop",
+            "shop.packing.exception",
+        ],
+        "sensitive_metadata": {
+            "shop.order.placed": ["customer"],
+            "shop.order.packed": ["customer"],
+            "shop.order.created": ["customer"],
+        },
+        "sensitive_attributes": ["shop.customer"],
+    }
+)

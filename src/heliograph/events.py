@@ -14,7 +14,7 @@ measurements.
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final, Literal, NotRequired, TypedDict
 
-from heliograph import Error, Event, Ok
+from heliograph import Error, Event, Ok, declare_policy
 
 if TYPE_CHECKING:
     from traceback import StackSummary
@@ -304,3 +304,31 @@ OTEL_UNUSABLE: Final = Event[OtelUnusableMeasurements, OtelUnusableMetadata](
     "heliograph.otel.unusable"
 )
 """Events could not be fully exported as their catalog declares."""
+
+declare_policy(
+    {
+        "events": [
+            "telemetry.handler.failure",
+            "heliograph.stream.overflow",
+            "heliograph.jsonlines.dropped",
+            "heliograph.catalog.violation",
+            "heliograph.poller.measurement",
+            "heliograph.poller.failure",
+            "heliograph.process.memory",
+            "heliograph.process.files",
+            "heliograph.process.threads",
+            "heliograph.process.gc",
+            "heliograph.process.loop_lag",
+            "heliograph.worker.cpu",
+            "heliograph.otel.export",
+            "heliograph.otel.dropped",
+            "heliograph.otel.queue",
+            "heliograph.otel.kept",
+            "heliograph.otel.spans",
+            "heliograph.otel.unusable",
+        ],
+        "sensitive_metadata": {
+            "telemetry.handler.failure": ["handler_config", "measurements", "metadata"],
+        },
+    }
+)

@@ -31,6 +31,8 @@ from threading import RLock, get_ident
 from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
 
 from heliograph._core.context import with_bound
+from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
+from heliograph._core.policy import record
 from heliograph._core.validation import check_name
 from heliograph._util.async_waiting import pause, signal
 from heliograph.events import STREAM_OVERFLOW
@@ -56,12 +58,13 @@ _stream_ids: Final = count(1)
 _streams: Final[weakref.WeakSet[Stream]] = weakref.WeakSet()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Snapshot:
     """A copy of one event, taken when it was emitted.
 
     The two mappings are copied, along with any lists, dicts and sets directly inside them. All
-    other objects are shared with the emitter.
+    other objects are shared with the emitter. The mappings contain sensitive fields, but the
+    snapshot's `repr` omits them.
 
     Attributes:
         event: The event name.
@@ -83,6 +86,36 @@ class Snapshot:
     ) -> Snapshot:
         """Take a snapshot of an event that is being emitted in the current thread."""
         return cls(event, _copy(measurements), _copy(with_bound(metadata)), get_ident())
+
+    def __repr__(self) -> str:
+        measurements, metadata = printable_values(self)
+        return (
+            f"Snapshot(event={self.event!r}, measurements={measurements!r}, "
+            f"metadata={metadata!r}, thread={self.thread!r}, dropped={self.dropped!r})"
+        )
+
+
+def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
+    """Return a snapshot's measurements and metadata without what the known catalogs hide."""
+    policy, event = record.policy, snapshot.event
+    if policy.withholds(event):
+        return {}, {}
+    measurements = _without(snapshot.measurements, policy.hidden_measurements(event))
+    metadata = _without(snapshot.metadata, policy.hidden_metadata(event) | policy.sensitive_context)
+    if event == FAILURE:  # it contains the values of the event whose handler has failed
+        metadata = _without(metadata, FAILURE_PAYLOAD_KEYS)
+        event = metadata.get("event_name", event)
+    if policy.hides_messages(event):
+        from heliograph.plain import pairs  # slow to import
+
+        metadata = pairs(metadata, without={"stacktrace"}, messages=False)
+    return measurements, metadata
+
+
+def _without(values: Mapping[str, Any], keys: frozenset[str]) -> Mapping[str, Any]:
+    if keys.isdisjoint(values):
+        return values
+    return {key: value for key, value in values.items() if key not in keys}
 
 
 class _Buffer:

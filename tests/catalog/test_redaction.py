@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from heliograph import Telemetry
 from heliograph.catalog import Catalog, load, load_text, redaction, secrets
 from heliograph.catalog.redaction import (
     Secrets,
@@ -209,6 +210,7 @@ def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
     )
     catalog = Catalog([own, *load("modboss").documents])
     monkeypatch.setattr(redaction, "bridges", [SimpleNamespace(catalog=catalog)])
+    catalog.govern(Telemetry())
     assert sensitive_log_fields() == {"iban", "bank.iban"}
 
 

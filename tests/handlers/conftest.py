@@ -30,8 +30,9 @@ spans:
 
 
 @pytest.fixture
-def shop_catalog(tmp_path: Path) -> Path:
+def shop_catalog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The path of a catalog in which `margin` and `card` are sensitive."""
+    monkeypatch.chdir(tmp_path)  # this project has another catalog named `shop`
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP_CATALOG_YAML)
     return path

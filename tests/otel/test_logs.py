@@ -10,6 +10,7 @@ import pytest
 from opentelemetry import trace
 
 from heliograph import Error, Ok
+from heliograph._core.policy import Policy
 from heliograph.otel.recording.sdk_names import LogRecordLimits, SeverityNumber
 from tests.otel.bridge_harness import BridgeHarness
 
@@ -72,7 +73,7 @@ def test_event_with_log_disabled_is_not_logged(harness: BridgeHarness) -> None:
     harness.telemetry.execute("bakery.tick", {"count": 1})
 
     assert not harness.log_records()
-    assert harness.log_bridge.emitter("bakery.tick") is None
+    assert harness.log_bridge.emitter("bakery.tick", Policy()) is None
 
 
 def test_sensitive_and_unexported_fields_never_leave(harness: BridgeHarness) -> None:

@@ -7,6 +7,7 @@ import asyncio
 import math
 import threading
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -144,7 +145,7 @@ class TestCapturing:
 
         assert len(events) == 800
 
-    def test_capture_needs_neither_pyyaml_nor_pytest(self) -> None:
+    def test_capture_needs_neither_pyyaml_nor_pytest(self, tmp_path: Path) -> None:
         program = (
             "import sys; sys.modules.update(yaml=None, pytest=None)\n"
             "import heliograph\n"
@@ -155,7 +156,7 @@ class TestCapturing:
             "try: events.assert_event('a.b.stap')\n"
             "except AssertionError as failure: print(str(failure).splitlines()[0])\n"
         )
-        output = run_python("-c", program)
+        output = run_python("-c", program, cwd=tmp_path)
 
         assert output.startswith("no 'a.b.stap' was captured; did you mean 'a.b.stop'")
 

@@ -110,7 +110,7 @@ class TestUnasked:
         result.assert_outcomes(passed=1)
         assert "telemetry" not in "\n".join(lines(result))
 
-    def test_no_catalog_is_looked_at(self, pytester: pytest.Pytester) -> None:
+    def test_missing_catalog_does_not_fail_the_run(self, pytester: pytest.Pytester) -> None:
         pytester.makefile(".toml", pyproject='[tool.pytest]\ntelemetry_catalogs = ["none.yaml"]')
         pytester.makepyfile("def test(): ...")
 

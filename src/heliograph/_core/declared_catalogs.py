@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from heliograph._core.policy import declare_policy, set_unreadable
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -34,12 +36,47 @@ def declare(catalog: Mapping[str, Any]) -> Sequence[object]:
         A live list of the bridges that export the default dispatcher. While it is empty, the
         module exports through the OpenTelemetry API itself, even if its events have handlers.
     """
+    register_embedded(catalog)
     registered = declared.setdefault(catalog["catalog"], catalog)
     # Notify even if the catalog is already registered. Otherwise, a second copy of the module could
     # emit events while another thread is still running the callbacks for the first.
     for notify in listeners.copy():
         notify(registered)
     return default_bridges
+
+
+def register_embedded(catalog: Mapping[str, Any]) -> None:
+    """Add the catalog of a standalone module to the process-wide policy."""
+    try:
+        declare_policy(catalog.get("policy") or _derive_policy(catalog))
+    except (AttributeError, LookupError, TypeError):  # the module was edited
+        set_unreadable(f"module {catalog['catalog']}", [catalog["catalog"]])
+
+
+def _derive_policy(catalog: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the declarations of a module that was generated before modules contained them."""
+    fields = catalog["fields"]
+    events = dict(catalog["events"])
+    for name, span in catalog["spans"].items():
+        events.update({f"{name}.{stage}": span for stage in ("start", "stop", "exception")})
+
+    def sensitive_keys(part: str) -> dict[str, list[str]]:
+        return {
+            name: [
+                fields[field].get("key", field)
+                for field in event.get(part, ())
+                if fields.get(field, {}).get("sensitivity") == "sensitive"
+            ]
+            for name, event in events.items()
+        }
+
+    return {
+        "events": events,
+        "sensitive_measurements": sensitive_keys("measurements"),
+        "sensitive_metadata": sensitive_keys("metadata"),
+        "class_only": [name for name in events if events[name].get("exceptions") == "class"],
+        "expected": {name: span.get("expected", ()) for name, span in catalog["spans"].items()},
+    }
 
 
 def is_standalone_event(event: str) -> bool:

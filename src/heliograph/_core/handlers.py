@@ -6,6 +6,7 @@ from __future__ import annotations
 from _thread import RLock, _local
 
 from heliograph._core.generics import final
+from heliograph._core.policy import record
 from heliograph._core.spans import now, stacktrace
 from heliograph._core.values import Frozen
 from heliograph._util.forks.locks import hold_during_fork
@@ -36,6 +37,9 @@ if TYPE_CHECKING:
         @property
         def _router(self) -> _Router: ...
 
+
+FAILURE_PAYLOAD_KEYS: Final = frozenset({"handler_config", "measurements", "metadata"})
+"""The metadata of `FAILURE` that may contain the sensitive values of any other event."""
 
 FAILURE: Final = "telemetry.handler.failure"
 """Name of the event that is emitted when a handler raises. It is declared in heliograph.yaml."""
@@ -240,7 +244,7 @@ class AttachedHandler:
         try:
             import logging
 
-            redacted = event in self.telemetry.class_only
+            redacted = event in self.telemetry.class_only or record.policy.hides_messages(event)
             logging.getLogger("heliograph").error(
                 "handler %r failed on %s%s; %s",
                 self.handler_id,

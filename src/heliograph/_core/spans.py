@@ -12,6 +12,7 @@ from time import monotonic_ns
 from time import time_ns as _time_ns
 
 from heliograph._core.generics import SD, SM, SpanTypes
+from heliograph._core.policy import record
 from heliograph._core.values import EMPTY
 from heliograph._util.libraries import find_loaded, is_cancellation, is_successful_exit
 
@@ -264,7 +265,8 @@ class ActiveSpan(SpanTypes[SM, SD]):
         if isinstance(exc, getattr(self, "_expected", ())):
             return True
         # A catalog is data, so it can only refer to exception classes by name.
-        declared = self._span.exception.telemetry.expected.get(self._span.prefix)
+        prefix, telemetry = self._span.prefix, self._span.exception.telemetry
+        declared = telemetry.expected.get(prefix) or record.policy.expected.get(prefix)
         if not declared:
             return False
         classes = type(exc).__mro__

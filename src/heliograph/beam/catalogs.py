@@ -111,7 +111,13 @@ def _without_sensitivity(document: Document) -> Document:
             tuple([replace(use, field=replace(use.field, sensitive=False)) for use in uses])
             for uses in (event.measurements, event.metadata)
         )
-        return replace(event, measurements=measurements, metadata=metadata, class_only=False)
+        return replace(
+            event,
+            measurements=measurements,
+            metadata=metadata,
+            class_only=False,
+            exports_sensitive=True,
+        )
 
     events = {name: unmark(event) for name, event in document.events.items()}
     spans = {

@@ -240,6 +240,7 @@ class _Plan:
     catalog: Catalog
 
     def attach(self, telemetry: core.Telemetry) -> None:
+        self.catalog.govern(telemetry)
         try:
             telemetry.attach_many(
                 self.handler_id,
@@ -250,7 +251,6 @@ class _Plan:
             )
         except (TypeError, ValueError) as failure:  # duplicate ID, or a coroutine function
             raise ConfigError([FileProblem(str(failure), self.where)]) from failure
-        self.catalog.govern(telemetry)
 
 
 def _load_catalogs(top: Entry, directory: Path, problems: FileProblems) -> Catalog:

@@ -16,15 +16,24 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from heliograph._core.declared_catalogs import bridges
+from heliograph._core.policy import record
 from heliograph.catalog.installed_catalogs import builtin_folder, resolve_zip_path
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Collection, Iterable, Mapping
 
-    from heliograph.catalog.catalog import Catalog
+    from heliograph._core.policy import Policy
+    from heliograph.catalog.model import Document, EventSpec
+
+    class Catalog(Protocol):
+        """The part of `heliograph.catalog.Catalog` that is used here. That class imports this."""
+
+        documents: tuple[Document, ...]
+        events: Mapping[str, EventSpec]
+
 
 # Standalone modules that have a URL attribute get a copy of the following section. It must run on
 # Python 3.10, fit in 88 columns, and use only the imports of `outputs/standalone_runtime.py`.
@@ -363,25 +372,38 @@ def sensitive_attributes(catalog: Catalog) -> frozenset[str]:
     )
 
 
-def sensitive_log_fields() -> frozenset[str]:
-    """Return the keys and attribute names that the running bridges' catalogs mark sensitive.
+def sensitive_bindings(names: Collection[str], declared: Collection[str] = ()) -> set[str]:
+    """Return those names of bound fields whose values must not be shown.
 
-    The catalogs that ship with heliograph don't count: their sensitive keys, such as `params` and
-    `context`, mean something else in an application's log records.
+    Args:
+        names: The names of the bound fields.
+        declared: The keys that the consumer's catalogs declare as context fields.
+    """
+    return record.policy.hidden_bindings(names, declared).union(
+        sensitive_log_fields().intersection(names)
+    )
+
+
+def sensitive_log_fields() -> frozenset[str]:
+    """Return the names to redact among values that belong to no event, as in a `logging` record.
+
+    These are the policy's context fields and attributes, and the sensitive keys of the exported
+    catalogs. The catalogs that ship with heliograph don't count as exported: their sensitive keys,
+    such as `params` and `context`, mean something else in an application's log records.
     """
     running: list[Any] = bridges
-    return _sensitive_names(*[bridge.catalog for bridge in running])
+    return _sensitive_names(record.policy, *[bridge.catalog for bridge in running])
 
 
 @lru_cache(1)
-def _sensitive_names(*catalogs: Catalog) -> frozenset[str]:
+def _sensitive_names(policy: Policy, *catalogs: Catalog) -> frozenset[str]:
     built_in = resolve_zip_path(builtin_folder())  # `installed` would scan all entry points
-    return frozenset(
-        name
+    exported_keys = {
+        field.key
         for catalog in catalogs
         for document in catalog.documents
         if not (built_in / f"{document.name}.yaml").is_file()
         for field in document.fields.values()
         if field.sensitive
-        for name in (field.key, field.attribute or field.key)
-    )
+    }
+    return policy.sensitive_context | policy.sensitive_attributes | exported_keys

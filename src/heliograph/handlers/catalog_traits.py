@@ -3,24 +3,24 @@
 
 from __future__ import annotations
 
-import logging
 import os
-import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from heliograph._core import declared_catalogs
-from heliograph._core.context import with_bound
-from heliograph.spans import EMPTY
+from heliograph._core.context import bound, with_bound
+from heliograph._core.handlers import FAILURE_PAYLOAD_KEYS
+from heliograph._core.policy import record
+from heliograph.spans import EMPTY, SPAN_CONTEXT
 from heliograph.telemetry import FAILURE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from heliograph._core.policy import Policy
     from heliograph.catalog.catalog import Catalog
     from heliograph.catalog.model import Document, EventSpec, Severity
 
@@ -28,7 +28,6 @@ _Name: TypeAlias = "str | os.PathLike[str]"
 CatalogLike: TypeAlias = "Catalog | Document | _Name | Iterable[_Name]"
 """A catalog, or the arguments of `heliograph.catalog.load`: one or more names or paths."""
 
-_log: Final = logging.getLogger("heliograph.catalog")
 _DEFAULT_UNITS: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})
 
 
@@ -55,131 +54,180 @@ _UNDECLARED_SPAN_EVENTS: Final = {
     "exception": Traits("error", "exception"),
 }
 # A failing handler's event may be sensitive, even if heliograph's own catalog is not loaded.
-_HANDLER_FAILURE_TRAITS: Final = Traits(
-    "error", "point", hidden_metadata=frozenset({"handler_config", "measurements", "metadata"})
-)
+_HANDLER_FAILURE_TRAITS: Final = Traits("error", "point", hidden_metadata=FAILURE_PAYLOAD_KEYS)
 _TIMESTAMP_KEYS: Final = frozenset({"monotonic_time", "system_time"})
+_STANDARD_MEASUREMENTS: Final = _TIMESTAMP_KEYS | {"duration"}
 
 
 @dataclass(frozen=True, slots=True)
 class _Declarations:
     """What a handler's catalogs declare. It is replaced as a whole, so threads need no lock."""
 
-    module_count: int = 0
+    module_count: int
     """The number of standalone modules whose catalogs are included."""
-    specs: Mapping[str, EventSpec] = field(default_factory=dict)
-    traits: dict[str, Traits] = field(default_factory=dict)
-    sensitive: frozenset[str] = frozenset()
-    url_keys: dict[str, str] = field(default_factory=dict)
-    """The attribute name of each field key that holds a URL or a route."""
-    reports: Mapping[str, str] = field(default_factory=dict)
-    described: frozenset[str] = frozenset()
+    specs: Mapping[str, EventSpec]
+    described: frozenset[str]
     """The events whose severity and units apply. The other `specs` are only used for redaction."""
+    sensitive_keys: frozenset[str]
+    """The keys that are omitted if they are bound."""
+    url_keys: Mapping[str, str]
+    """The attribute name of each field key that holds a URL or a route."""
+    reports: Mapping[str, str]
+    policy: Policy
+    traits: dict[str, Traits] = field(default_factory=dict)
+    """A cache, which is only valid for `policy`."""
 
     @classmethod
-    def of(
-        cls,
-        given: Sequence[Document],
-        discovered: Sequence[Document],
-        embedded: Sequence[Mapping[str, Any]] = (),
-    ) -> _Declarations:
+    def of(cls, given: Sequence[Document], discovered: Sequence[Document]) -> _Declarations:
         from heliograph.catalog.exported import REPORTS, sensitive_keys
         from heliograph.catalog.find import with_standalone
-        from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
-        from heliograph.catalog.shared_attributes import propagate_sensitivity
+        from heliograph.catalog.policy import holds_url
 
-        modules = with_standalone((), embedded) if embedded else []
-        described = frozenset(name for each in (*given, *modules) for name in each.events)
-        names = {each.name for each in given}
-        others = [each for each in discovered if each.name not in names]
-        documents = propagate_sensitivity([*given, *others, *modules])
-        # If two catalogs declare an event, the first one wins.
-        specs = {name: spec for each in reversed(documents) for name, spec in each.events.items()}
-        url_keys = {
-            each.key: each.attribute
-            for document in documents
-            for each in document.fields.values()
-            if each.attribute in URL_ATTRIBUTES or each.attribute == HTTP_ROUTE
-        }
-        traits = {} if FAILURE in described else {FAILURE: _HANDLER_FAILURE_TRAITS}
-        sensitive = sensitive_keys(documents)
-        return cls(len(embedded), specs, traits, sensitive, url_keys, REPORTS, described)
+        embedded = [*declared_catalogs.declared.values()]
+        modules = with_standalone((), embedded)
+        documents = [*given, *discovered, *modules]
+        return cls(
+            module_count=len(embedded),
+            # If two catalogs declare an event, the first one wins.
+            specs={
+                name: spec
+                for document in reversed(documents)
+                for name, spec in document.events.items()
+            },
+            described=frozenset(
+                name for document in (*given, *modules) for name in document.events
+            ),
+            sensitive_keys=sensitive_keys(documents),
+            url_keys={
+                spec.key: spec.attribute
+                for document in documents
+                for spec in document.fields.values()
+                if spec.attribute is not None and holds_url(spec)
+            },
+            reports=REPORTS,
+            policy=record.policy,
+        )
 
 
 class Declared:
     """Looks up event traits in a catalog, and falls back to what the event's name implies.
 
-    The catalogs of standalone modules always apply, even if a module is imported later. With
-    `discover`, the sensitive fields of all installed and application catalogs are redacted too.
+    Severities and units come from `catalog` and from standalone modules. Redaction follows the
+    process-wide policy, so it also covers the catalogs that become known later.
     """
 
     __slots__ = ("_discovered", "_documents", "_latest")
 
-    def __init__(self, catalog: CatalogLike | None = None, *, discover: bool = True) -> None:
-        self._documents: Sequence[Document] = ()
-        self._discovered = _discover_catalogs() if discover else ()
-        if catalog is not None:
-            from heliograph.catalog.model import Document
+    def __init__(self, catalog: CatalogLike | None = None) -> None:
+        from heliograph.catalog.find import discover_catalogs
+        from heliograph.catalog.policy import register
 
-            loaded = _load_catalog(catalog)
-            self._documents = [loaded] if isinstance(loaded, Document) else loaded.documents
-        self._latest = _Declarations.of(self._documents, self._discovered)
+        self._discovered: Sequence[Document] = discover_catalogs()
+        self._documents: Sequence[Document] = () if catalog is None else _load_documents(catalog)
+        register(self._documents)
+        self._latest: _Declarations = _Declarations.of(self._documents, self._discovered)
 
     def _current(self) -> _Declarations:
+        latest = self._latest
         # A standalone module declares its catalog before it emits its first event.
-        if (latest := self._latest).module_count != len(declared_catalogs.declared):
-            embedded = [*declared_catalogs.declared.values()]
-            latest = self._latest = _Declarations.of(self._documents, self._discovered, embedded)
+        if latest.module_count != len(declared_catalogs.declared):
+            latest = self._latest = _Declarations.of(self._documents, self._discovered)
+        elif latest.policy is not record.policy:
+            latest = self._latest = replace(latest, policy=record.policy, traits={})
         return latest
 
-    def prepare_metadata(
-        self, metadata: Mapping[str, Any], others: Iterable[Declared] = ()
-    ) -> Mapping[str, Any]:
-        """Return an event's metadata plus the bound fields, with declared URLs redacted.
+    def prepare(
+        self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+    ) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
+        """Return an event's measurements, and its metadata with bound fields and redacted URLs.
 
-        The declarations of `others` apply in addition to this object's own.
+        The caller must still omit the keys that the event's traits hide.
         """
-        own = self._current()
-        sensitive, url_keys = own.sensitive, own.url_keys
-        for other in map(Declared._current, others):
-            sensitive, url_keys = sensitive | other.sensitive, other.url_keys | url_keys
-        found = with_bound(metadata, lambda name: name not in sensitive)
-        with suppress(Exception):  # the handlers also print metadata that is not a readable mapping
-            if keys := [key for key in url_keys if found.get(key) is not None]:
-                from heliograph.catalog.redaction import redacted_urls
+        declarations = self._current()
+        policy = declarations.policy
+        if policy.withholds(event):
+            return _standard_values(measurements, metadata)
+        if bound_fields := bound():
+            from heliograph.catalog.redaction import sensitive_bindings
 
-                urls = redacted_urls({url_keys[key]: str(found[key]) for key in keys})
-                changed = {key: urls[name] for key in keys if (name := url_keys[key]) in urls}
-                return {**found, **changed}
-        return found
+            hidden = sensitive_bindings(bound_fields) | declarations.sensitive_keys
+            metadata = with_bound(metadata, lambda name: name not in hidden)
+        url_keys = declarations.url_keys
+        if event in policy.url_metadata:
+            url_keys = {**url_keys, **policy.url_metadata[event]}
+        return measurements, _redact_urls(metadata, url_keys) if url_keys else metadata
 
     def of(self, event: str, metadata: object = EMPTY) -> Traits:
-        """Return an event's traits. Nothing is hidden for an undeclared event.
+        """Return an event's traits.
 
         A failure report names the event whose handler failed in its metadata. That event's catalog
         decides how much of the exception may be shown.
         """
-        known = self._current()
-        traits = known.traits.get(event) or _lookup(known, event)
-        if event in known.reports:
+        declarations = self._current()
+        traits = declarations.traits.get(event) or _lookup(declarations, event)
+        if event in declarations.reports:
             from heliograph.catalog.exported import class_only
 
-            if class_only(known.specs, event, metadata):
+            if class_only(declarations.specs, event, metadata):
                 hidden = traits.hidden_metadata | {"stacktrace"}
                 return replace(traits, hidden_metadata=hidden, messages=False)
         return traits
 
 
-def _lookup(known: _Declarations, event: str) -> Traits:
-    spec = known.specs.get(event)
-    if spec is None:
+def _standard_values(
+    measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
+    """Return only an event's times, span context and exception, which no catalog can hide."""
+    try:
+        return (
+            {key: value for key, value in measurements.items() if key in _STANDARD_MEASUREMENTS},
+            {
+                key: value
+                for key, value in metadata.items()
+                if key == SPAN_CONTEXT or isinstance(value, BaseException)
+            },
+        )
+    except Exception:  # noqa: BLE001 - a custom mapping can raise anything
+        return EMPTY, EMPTY
+
+
+def _redact_urls(metadata: Mapping[str, Any], url_keys: Mapping[str, str]) -> Mapping[str, Any]:
+    with suppress(Exception):  # the handlers also print metadata that is not a readable mapping
+        if keys := [key for key in url_keys if metadata.get(key) is not None]:
+            from heliograph.catalog.redaction import redacted_urls
+
+            urls = redacted_urls({url_keys[key]: str(metadata[key]) for key in keys})
+            changed = {key: urls[url_keys[key]] for key in keys if url_keys[key] in urls}
+            return {**metadata, **changed}
+    return metadata
+
+
+def _lookup(declarations: _Declarations, event: str) -> Traits:
+    policy = declarations.policy
+    spec = declarations.specs.get(event)
+    if event == FAILURE and event not in declarations.described:
+        traits = _HANDLER_FAILURE_TRAITS
+    elif spec is not None:
+        from heliograph.catalog.policy import restrict_event
+
+        traits = _build_traits(restrict_event(spec, policy))
+        if event not in declarations.described:
+            inferred = _infer_traits(event)
+            traits = replace(traits, severity=inferred.severity, units=inferred.units)
+    elif event in policy.events:
+        traits = _infer_traits(event)
+    else:
         # Not cached, because the number of undeclared names is unbounded.
-        return _infer_traits(event)
-    traits = _build_traits(spec)
-    if event not in known.described:
-        inferred = _infer_traits(event)
-        traits = replace(traits, severity=inferred.severity, units=inferred.units)
-    known.traits[event] = traits
+        traits = _infer_traits(event)
+        return replace(traits, messages=False) if policy.withholds(event) else traits
+    if spec is None or not spec.exports_sensitive:
+        traits = replace(
+            traits,
+            hidden_measurements=traits.hidden_measurements | policy.hidden_measurements(event),
+            hidden_metadata=traits.hidden_metadata | policy.hidden_metadata(event),
+            messages=traits.messages and event not in policy.class_only,
+        )
+    declarations.traits[event] = traits
     return traits
 
 
@@ -204,36 +252,12 @@ def _build_traits(spec: EventSpec) -> Traits:
     )
 
 
-def _discover_catalogs() -> Sequence[Document]:
-    """Return the application's own and the installed catalogs, or none if PyYAML is missing."""
-    from heliograph.catalog.registry import listed_in_environment
+def _load_documents(catalog: CatalogLike) -> Sequence[Document]:
+    from heliograph.catalog.find import load
+    from heliograph.catalog.model import Document
 
-    directory = ""
-    with suppress(OSError):  # the working directory was deleted
-        directory = os.getcwd()  # noqa: PTH109 - only a cache key
-    return _load_known(directory, *listed_in_environment(), *sys.path)
-
-
-@lru_cache(1)
-def _load_known(*_search_paths: str) -> Sequence[Document]:
-    """Load the known catalogs once for all handlers. The arguments are only the cache key."""
-    from heliograph.catalog.find import OWN, installed, load_known
-
-    try:
-        return load_known().documents
-    except ImportError as failure:
-        if names := [name for name, each in installed().items() if each.origin != OWN]:
-            _log.warning("Can't redact the sensitive fields of %s: %s", ", ".join(names), failure)
-        return ()
-
-
-def _load_catalog(catalog: CatalogLike) -> Catalog | Document:
     if isinstance(catalog, (str, os.PathLike)):
-        from heliograph.catalog.find import load
-
-        return load(catalog)
+        return load(catalog).documents
     if isinstance(catalog, Iterable):
-        from heliograph.catalog.find import load
-
-        return load(*catalog)
-    return catalog
+        return load(*catalog).documents
+    return [catalog] if isinstance(catalog, Document) else catalog.documents

@@ -7,7 +7,6 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from heliograph._core.context import bound
-from heliograph._core.declared_catalogs import bridges
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping
@@ -30,14 +29,14 @@ def add_context(
 
         structlog.configure(processors=[add_context, structlog.processors.JSONRenderer()])
 
-    The line's own fields take precedence. While a bridge is running, bound fields that its catalogs
-    mark sensitive are masked, because the rendered line may be exported.
+    The line's own fields take precedence. Bound fields that a known catalog marks as sensitive
+    are masked, because the rendered line may be exported.
     """
     fields = {**bound()}
-    if fields and bridges:
-        from heliograph.catalog.redaction import REDACTED, sensitive_log_fields  # slow to import
+    if fields:
+        from heliograph.catalog.redaction import REDACTED, sensitive_bindings  # slow to import
 
-        fields |= dict.fromkeys(fields.keys() & sensitive_log_fields(), REDACTED)
+        fields |= dict.fromkeys(sensitive_bindings(fields), REDACTED)
     for name, value in (fields | trace_ids()).items():
         event_dict.setdefault(name, value)
     return event_dict

@@ -23,7 +23,7 @@ from typing import (
     overload,
 )
 
-from heliograph import ActiveSpan, Error, Event, Ok, Span
+from heliograph import ActiveSpan, Error, Event, Ok, Span, declare_policy
 
 if TYPE_CHECKING:
     from traceback import StackSummary
@@ -681,3 +681,50 @@ SERVE: Final = cast("ServeHandle", Span("modboss.serve"))
 """One request handled by a pymodbus server, a simulator or a gateway. The result is `Ok(None)`,
 or an error with the name of the exception response, or `unanswered` if the server sent no
 response."""
+
+declare_policy(
+    {
+        "events": [
+            "modboss.read.start",
+            "modboss.read.stop",
+            "modboss.read.exception",
+            "modboss.write.start",
+            "modboss.write.stop",
+            "modboss.write.exception",
+            "modboss.read_callback.start",
+            "modboss.read_callback.stop",
+            "modboss.read_callback.exception",
+            "modboss.write_callback.start",
+            "modboss.write_callback.stop",
+            "modboss.write_callback.exception",
+            "modboss.serve.start",
+            "modboss.serve.stop",
+            "modboss.serve.exception",
+            "modboss.value.undecoded",
+            "modboss.value.ignored",
+            "modboss.link.connected",
+            "modboss.link.disconnected",
+            "modboss.link.reconnecting",
+            "modboss.link.unreachable",
+            "modboss.link.waited",
+            "modboss.poll.cycle",
+            "modboss.poll.missed",
+            "modboss.poll.value_missing",
+            "modboss.poll.value_returned",
+        ],
+        "sensitive_metadata": {
+            "modboss.read.start": ["context"],
+            "modboss.read.stop": ["context"],
+            "modboss.read.exception": ["context"],
+            "modboss.write.start": ["context"],
+            "modboss.write.stop": ["context"],
+            "modboss.write.exception": ["context"],
+            "modboss.read_callback.start": ["context"],
+            "modboss.read_callback.stop": ["context"],
+            "modboss.read_callback.exception": ["context"],
+            "modboss.write_callback.start": ["context"],
+            "modboss.write_callback.stop": ["context"],
+            "modboss.write_callback.exception": ["context"],
+        },
+    }
+)

@@ -20,6 +20,7 @@ from collections.abc import Mapping
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
+from heliograph._core.policy import record
 from heliograph._core.validation import accepts_arguments, check_name
 from heliograph.events import POLLER_FAILURE, POLLER_MEASUREMENT
 from heliograph.poller.measurements import (
@@ -450,7 +451,8 @@ class Poller:
             )
         # Only the first of several consecutive failures is logged.
         if policy == "remove" or not measurement.failing:
-            redacted = measurement.event.name in self._telemetry.class_only
+            event = measurement.event.name
+            redacted = event in self._telemetry.class_only or record.policy.hides_messages(event)
             _log.error(
                 "measurement %r failed%s; %s",
                 measurement.name,

@@ -390,6 +390,9 @@ def capture(*patterns: str, telemetry: Telemetry | None = None) -> Iterator[Capt
     Events are stored as snapshots, so the application may change its mappings afterward. An event
     whose measurements or metadata are not mappings raises `TypeError` in the emitting code.
 
+    The project's and the installed catalogs apply as they do after `otel.configure()`: expected
+    exceptions don't fail a span, and failure messages omit sensitive fields.
+
     Args:
         *patterns: Capture only events that match one of these patterns. Defaults to all events.
         telemetry: The dispatcher, or None for the default one.
@@ -398,7 +401,10 @@ def capture(*patterns: str, telemetry: Telemetry | None = None) -> Iterator[Capt
         EventNameError: A pattern is malformed.
         TypeError: A pattern is not a string.
     """
+    from heliograph.catalog.find import discover_catalogs  # slow to import
+
     captured = Captured(patterns)
+    discover_catalogs()
     dispatcher = default() if telemetry is None else telemetry
     with dispatcher.observe(captured._record, on_failure="raise"):
         yield captured

@@ -9,6 +9,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._core.validation import EventNameError, check_name
+from heliograph.stream import printable_values
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -65,25 +66,24 @@ class Expectation:
         return self.named(snapshot.event) and not self._list_differences(snapshot)
 
     def _list_differences(self, snapshot: Snapshot) -> list[str]:
-        found = []
+        printable = dict(zip(self._parts, printable_values(snapshot), strict=True))
+        differences = []
         for part, other in (("measurements", "metadata"), ("metadata", "measurements")):
             actual: Mapping[str, Any] = getattr(snapshot, part)
             for key, expected in self._parts[part].items():
-                if key not in actual and key in getattr(snapshot, other):
-                    found.append(
-                        f"{part}.{key}: expected {_format_expected(expected)}; it is in the {other}"
-                    )
-                elif key not in actual:
+                if key in actual and _values_match(expected, actual[key]):
+                    continue
+                expectation = f"{part}.{key}: expected {_format_expected(expected)}"
+                if key in printable[part]:
+                    differences.append(f"{expectation}, got {_short.repr(printable[part][key])}")
+                elif key in actual:
+                    differences.append(f"{part}.{key}: differs; its value is redacted")
+                elif key in getattr(snapshot, other):
+                    differences.append(f"{expectation}; it is in the {other}")
+                else:
                     actual_keys = ", ".join(map(str, actual)) or "nothing"
-                    found.append(
-                        f"{part}.{key}: expected {_format_expected(expected)}; it has {actual_keys}"
-                    )
-                elif not _values_match(expected, actual[key]):
-                    actual_repr = _short.repr(actual[key])
-                    found.append(
-                        f"{part}.{key}: expected {_format_expected(expected)}, got {actual_repr}"
-                    )
-        return found
+                    differences.append(f"{expectation}; it has {actual_keys}")
+        return differences
 
     def describe_unmet(self, snapshots: Sequence[Snapshot], within: str = "") -> str:
         """Describe the unmet expectation, the nearest match and all captured events.
@@ -113,9 +113,9 @@ def listing(snapshots: Sequence[Snapshot]) -> str:
     lines = [f"captured: {total} event{'s' * (total != 1)}"]
     if first:
         lines[0] += f", the last {LISTED_EVENTS} of them"
-    for number, each in enumerate(snapshots[first:], first):
-        measurements, metadata = _short.repr(each.measurements), _short.repr(each.metadata)
-        lines.append(f"  {number}  {each.event}  {measurements}  {metadata}")
+    for number, snapshot in enumerate(snapshots[first:], first):
+        measurements, metadata = map(_short.repr, printable_values(snapshot))
+        lines.append(f"  {number}  {snapshot.event}  {measurements}  {metadata}")
     return "\n".join(lines)
 
 

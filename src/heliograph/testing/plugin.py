@@ -12,7 +12,8 @@ pytest loads it whenever heliograph is installed, but it does nothing until you 
     `--telemetry-fail-under PERCENT` fails the run below a threshold.
 *   `telemetry_catalogs` in pytest's configuration selects the catalogs: installed ones by name, and
     files by their path relative to the root directory. The default is all known catalogs.
-    Events of other libraries are validated against their own catalogs in either case.
+    Events of other libraries are validated against their own catalogs in either case. The
+    catalogs' expected exceptions apply to every test, and failure messages omit sensitive fields.
 *   `@pytest.mark.telemetry_lenient(*patterns, reason=...)` exempts a test's events, or those that
     match the patterns, from validation.
 
@@ -22,6 +23,7 @@ is running, including its fixtures. A violation outside any test, such as on imp
 
 from __future__ import annotations
 
+import logging
 import os
 from contextlib import suppress
 from inspect import signature
@@ -30,6 +32,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from heliograph._core.policy import ALL_NAMESPACES, set_unreadable
 from heliograph.telemetry import default
 from heliograph.testing.capture import capture
 from heliograph.testing.clock import frozen_clock
@@ -42,6 +45,8 @@ if TYPE_CHECKING:
     from heliograph.testing.capture import Captured
     from heliograph.testing.clock import FrozenClock
     from heliograph.testing.coverage import Coverage
+
+_log = logging.getLogger("heliograph.catalog")
 
 _XDIST_OUTPUT_KEY = "heliograph"
 """The key under which a pytest-xdist worker passes its results to the controller."""
@@ -125,6 +130,17 @@ def pytest_configure(config: pytest.Config) -> None:
         if not _HAS_HOOK_WRAPPERS:
             raise pytest.UsageError("the --telemetry options require pluggy 1.2 or later")
         config.pluginmanager.register(_SessionPlugin(config), "heliograph-run")
+    elif catalogs := config.getini("telemetry_catalogs"):
+        _apply_catalogs(config, catalogs)
+
+
+def _apply_catalogs(config: pytest.Config, catalogs: Sequence[str]) -> None:
+    """Make the catalogs known to the process. Nothing is validated, so an error is not fatal."""
+    try:
+        _load(config, catalogs)
+    except pytest.UsageError as failure:
+        set_unreadable("telemetry_catalogs", [ALL_NAMESPACES])
+        _log.warning("Failure messages withhold undeclared values: %s", failure)
 
 
 class _SessionPlugin:
@@ -270,6 +286,7 @@ def _load(config: pytest.Config, catalogs: Sequence[str]) -> tuple[Catalog, Sequ
     """Return all catalogs that events are validated against, and those that are named."""
     from heliograph.catalog import Catalog, CatalogError, load
     from heliograph.catalog.find import load_installed, load_known
+    from heliograph.catalog.policy import register
 
     def resolve(each: str) -> str | Path:
         is_path = each.endswith((".yaml", ".yml")) or "/" in each or os.sep in each
@@ -277,10 +294,12 @@ def _load(config: pytest.Config, catalogs: Sequence[str]) -> tuple[Catalog, Sequ
 
     try:
         if not catalogs:
-            return Catalog(load_known(config.rootpath).documents), ()
+            return Catalog(load_known(config.rootpath)), ()
         # The code under test may use any library, so load all installed catalogs too.
         given = load(*map(resolve, catalogs)).documents
-        return Catalog([*given, *load_installed(given)]), given
+        others = load_installed(given)
+        register(others)
+        return Catalog([*given, *others]), given
     except (CatalogError, ImportError) as failure:
         raise pytest.UsageError(f"telemetry_catalogs: {failure}") from failure
 

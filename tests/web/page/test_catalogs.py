@@ -12,7 +12,7 @@ import pytest
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
 from heliograph.web import Page
-from heliograph.web.page.live_page import live_page, sensitive_names
+from heliograph.web.page.live_page import create_secrets, live_page
 from heliograph.web.routes import Routes, WebRequest
 
 STALL = """
@@ -39,7 +39,7 @@ def test_service_catalogs_come_first(tmp_path: Path) -> None:
     catalog = Catalog([load_text(STALL, "stall.yaml")])
     with otel.configure("none", catalogs=catalog, telemetry=Telemetry()):
         found = ask(routes, "catalogs.json")
-        assert "stall.card" in sensitive_names()
+        assert create_secrets().without({"stall.card": "4111"}) == {}
 
     assert [each["name"] for each in found["catalogs"]][:2] == ["stall", "gateway"]
     entries = [(each["catalog"], each["type"]) for each in found["entries"]]

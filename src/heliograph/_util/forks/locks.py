@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from typing import Any, Final, Literal, TypeAlias
 
     LockLevel: TypeAlias = Literal[
-        "setup", "imports", "instruments", "metrics", "folders", "bridges", "handlers"
+        "setup", "imports", "instruments", "metrics", "folders", "bridges", "handlers", "policy"
     ]
 
 ORDER: Final[tuple[LockLevel, ...]] = (
@@ -30,6 +30,7 @@ ORDER: Final[tuple[LockLevel, ...]] = (
     "folders",
     "bridges",
     "handlers",  # every component attaches handlers while holding its own lock
+    "policy",
 )
 # A fork must not hang if a lock's owner is stuck, for example on disk I/O. Locks that are still
 # held after this total timeout are reinitialized in the child instead.

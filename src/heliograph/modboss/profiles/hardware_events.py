@@ -12,7 +12,7 @@ Energy device values as OpenTelemetry hardware metrics.
 
 from typing import Final, NotRequired, TypedDict
 
-from heliograph import Event
+from heliograph import Event, declare_policy
 
 
 class Nothing(TypedDict):
@@ -79,3 +79,16 @@ ENERGY: Final = Event[EnergyMeasurements, PowerMetadata]("hw.energy")
 """An energy counter increased."""
 ENDED: Final = Event[Nothing, EndedMetadata]("hw.ended")
 """A value is no longer current."""
+
+declare_policy(
+    {
+        "events": [
+            "hw.power",
+            "hw.voltage",
+            "hw.temperature",
+            "hw.battery.charge",
+            "hw.energy",
+            "hw.ended",
+        ],
+    }
+)

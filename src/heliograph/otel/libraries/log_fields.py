@@ -15,7 +15,7 @@ from typing import Any, Final
 from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import bound, ever_bound
-from heliograph.catalog.redaction import REDACTED, sensitive_log_fields
+from heliograph.catalog.redaction import REDACTED, sensitive_bindings
 from heliograph.otel.process.hooks import hook
 from heliograph.otel.recording.exceptions import span_tagged_on
 
@@ -72,8 +72,9 @@ def _add_fields(record: logging.LogRecord) -> None:
     if ever_bound:
         # Any handler may export the record. Sensitive fields are masked rather than omitted,
         # because a format that names a missing field loses the whole line.
-        sensitive = sensitive_log_fields()
-        for name, value in bound().items():
+        bound_fields = bound()
+        sensitive = sensitive_bindings(bound_fields)
+        for name, value in bound_fields.items():
             fields.setdefault(name, REDACTED if name in sensitive else value)
 
 

@@ -7,7 +7,8 @@ settings are therefore passed to the child: `multiprocessing` pickles `current_p
 along with each new process, and unpickling our entry in it calls `configure`.
 
 The working directory and the environment are passed too, because they also select catalogs. Without
-its parent's catalogs, a child would export the fields that they mark as sensitive.
+its parent's catalogs, a child would export the fields that they mark as sensitive. For the same
+reason, it receives the parent's policy, which covers the catalogs that were loaded in code.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from multiprocessing import context, process
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph._core.policy import declare_policy, record
 from heliograph.otel.process.hooks import hook
 
 if TYPE_CHECKING:
@@ -53,6 +55,7 @@ class _InheritedSettings:
             pickled,
             self._directory,
             _telemetry_environment() if stale else None,
+            vars(record.policy),
         )
 
 
@@ -63,8 +66,9 @@ def _telemetry_environment() -> dict[str, str]:
 
 
 def _configure_child(
-    pickled: bytes, directory: str, variables: Mapping[str, str] | None
+    pickled: bytes, directory: str, variables: Mapping[str, str] | None, policy: Mapping[str, Any]
 ) -> _InheritedSettings | None:
+    declare_policy(policy)
     if not pickled:
         return None
     if variables is not None:

@@ -29,6 +29,7 @@ from opentelemetry.propagators.textmap import (
 
 from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bound
 from heliograph.catalog.exported import sensitive_keys
+from heliograph.catalog.redaction import sensitive_bindings
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap
 from heliograph.spans import EMPTY
@@ -123,8 +124,10 @@ class _BoundFieldsPropagator(TextMapPropagator):
         self, carrier: Any, context: Context | None = None, setter: Any = default_setter
     ) -> None:
         declared = frozenset[str]().union(*[user.declared for user in _attached])
-        sensitive = frozenset[str]().union(*[user.sensitive for user in _attached])
-        for name, value in bound_as_baggage(declared).items():
+        fields = bound_as_baggage(declared)
+        sensitive = sensitive_bindings(fields, declared)
+        sensitive.update(*[user.sensitive for user in _attached])
+        for name, value in fields.items():
             if name not in sensitive and (text := _to_baggage_value(name, value)) is not None:
                 context = set_baggage(name, text, get_current() if context is None else context)
         self._inner.inject(carrier, context, _SetterWithoutBaggage(setter))

@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The process-wide record of the known catalogs' sensitive fields and expected exceptions.
+
+Loading a catalog or importing its generated module adds to the record, and every built-in consumer
+reads it. It has these invariants:
+
+*   A declaration is never removed, and catalogs with the same name are merged. The result therefore
+    doesn't depend on the order of imports, and an outdated catalog can't expose a field.
+*   A field is identified by its event and key, or by its exported attribute. A key alone means
+    nothing, because `name` may be sensitive in one library and public in another.
+*   `record.policy` is immutable, and is only replaced if its content changes. Readers need no lock,
+    and may cache what they derive from it for as long as it is the same object.
+"""
+
+from __future__ import annotations
+
+from _thread import RLock
+
+from heliograph._util.forks.locks import hold_during_fork
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping
+    from typing import Any, Final, TypeAlias
+
+    _NamesByKey: TypeAlias = Mapping[str, frozenset[str]]
+
+ALL_NAMESPACES: Final = "*"
+"""Stands for the unknown namespaces of an application's catalog that can't be read."""
+
+_NO_NAMES: Final[frozenset[str]] = frozenset()
+
+
+class Policy:
+    """The merged declarations of some catalogs. Don't modify an instance.
+
+    The attribute names are also the keys of the mapping that `declare_policy` takes. Generated
+    modules contain them, so they must keep their spelling.
+
+    Attributes:
+        events: All declared events, including those that have nothing to redact.
+        sensitive_measurements: The keys of the sensitive measurements, by event.
+        sensitive_metadata: The keys of the sensitive metadata, by event.
+        sensitive_context: The keys of the sensitive context fields, which any event may carry.
+        sensitive_attributes: The attribute names of all sensitive fields.
+        class_only: The events whose exceptions are redacted to their class.
+        url_metadata: The attribute of each metadata key that holds a URL or a route, by event.
+        expected: The class names of the exceptions that are not failures, by span.
+        unreadable: The namespaces of the catalogs that failed to load, by where they are listed.
+    """
+
+    def __init__(self) -> None:
+        self.events: frozenset[str] = _NO_NAMES
+        self.sensitive_measurements: _NamesByKey = {}
+        self.sensitive_metadata: _NamesByKey = {}
+        self.sensitive_context: frozenset[str] = _NO_NAMES
+        self.sensitive_attributes: frozenset[str] = _NO_NAMES
+        self.class_only: frozenset[str] = _NO_NAMES
+        self.url_metadata: Mapping[str, Mapping[str, str]] = {}
+        self.expected: _NamesByKey = {}
+        self.unreadable: _NamesByKey = {}
+
+    def merge(self, declarations: Mapping[str, Any]) -> Policy:
+        """Return a policy that also has `declarations`, or this policy if they add nothing.
+
+        Unknown keys are ignored, because a newer heliograph may have generated the module.
+        """
+        merged = Policy()
+        for name in "events", "sensitive_context", "sensitive_attributes", "class_only":
+            setattr(merged, name, getattr(self, name).union(declarations.get(name, ())))
+        for name in "sensitive_measurements", "sensitive_metadata", "expected":
+            setattr(merged, name, _merge_names(getattr(self, name), declarations.get(name, {})))
+        url_metadata = dict(self.url_metadata)
+        for event, attributes in declarations.get("url_metadata", {}).items():
+            url_metadata[event] = {**attributes, **url_metadata.get(event, {})}
+        merged.url_metadata = url_metadata
+        # Unlike a declaration, a failure is cleared when the same list is loaded again.
+        unreadable = {**self.unreadable, **declarations.get("unreadable", {})}
+        merged.unreadable = {source: names for source, names in unreadable.items() if names}
+        return self if vars(merged) == vars(self) else merged
+
+    def hidden_measurements(self, event: str) -> frozenset[str]:
+        """Return the keys of an event's sensitive measurements."""
+        return self.sensitive_measurements.get(event, _NO_NAMES)
+
+    def hidden_metadata(self, event: str) -> frozenset[str]:
+        """Return the keys of an event's sensitive metadata."""
+        return self.sensitive_metadata.get(event, _NO_NAMES)
+
+    def hides_messages(self, event: str) -> bool:
+        """Return whether only the class of an event's exceptions may be shown."""
+        return event in self.class_only or self.withholds(event)
+
+    def withholds(self, event: str) -> bool:
+        """Return whether an event may belong to an unreadable catalog, so no value may be shown."""
+        if not self.unreadable or event in self.events:
+            return False
+        namespace = event.partition(".")[0]
+        return self.withholds_all or any(namespace in names for names in self.unreadable.values())
+
+    @property
+    def withholds_all(self) -> bool:
+        """Whether an unreadable catalog may declare any event or context field."""
+        return any(ALL_NAMESPACES in names for names in self.unreadable.values())
+
+    def hidden_bindings(self, names: Iterable[str], declared: Collection[str] = ()) -> set[str]:
+        """Return those names of bound fields whose values must not be shown.
+
+        Args:
+            names: The names of the bound fields.
+            declared: The keys that a readable catalog declares as context fields.
+        """
+        if self.unreadable and self.withholds_all:
+            return {
+                name for name in names if name in self.sensitive_context or name not in declared
+            }
+        return {
+            name
+            for name in names
+            if name in self.sensitive_context or name in self.sensitive_attributes
+        }
+
+
+def _merge_names(current: _NamesByKey, added: Mapping[str, Iterable[str]]) -> _NamesByKey:
+    merged = dict(current)
+    for key, names in added.items():
+        merged[key] = merged.get(key, _NO_NAMES).union(names)
+    return merged
+
+
+class _Record:
+    """Holds the process's current policy."""
+
+    __slots__ = ("policy",)
+
+    def __init__(self) -> None:
+        self.policy: Policy = Policy()
+
+
+record: Final = _Record()
+_update_lock: Final = RLock()
+hold_during_fork("policy", lambda: (_update_lock,))
+
+
+def declare_policy(declarations: Mapping[str, Any]) -> None:
+    """Register a catalog's sensitive fields and expected exceptions for the whole process.
+
+    A module generated by `heliograph catalog python` calls this when it is imported, and
+    `heliograph.catalog.load` does the same. Applications don't need to call it.
+
+    Args:
+        declarations: The data that the generator has derived from the catalog.
+    """
+    with _update_lock:
+        record.policy = record.policy.merge(declarations)
+
+
+def set_unreadable(source: str, namespaces: Iterable[str]) -> None:
+    """Record the namespaces of the catalogs that `source` lists and that have failed to load."""
+    declare_policy({"unreadable": {source: frozenset(namespaces)}})

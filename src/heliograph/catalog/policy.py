@@ -1,0 +1,109 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Conversion between catalogs and the process-wide policy in `heliograph._core.policy`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from heliograph._core.policy import declare_policy
+from heliograph.catalog.exported import unexported_keys
+from heliograph.catalog.model import STANDARD_METADATA
+from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from heliograph._core.policy import Policy
+    from heliograph.catalog.model import Document, EventSpec, FieldSpec, SpanSpec, Use
+
+
+def register(documents: Iterable[Document]) -> None:
+    """Add catalogs to the process-wide policy."""
+    for document in documents:
+        declare_policy(declarations_of(document))
+
+
+def declarations_of(document: Document) -> dict[str, Any]:
+    """Return a catalog's argument for `declare_policy`, as plain data without empty entries."""
+    measurements: dict[str, list[str]] = {}
+    metadata: dict[str, list[str]] = {}
+    urls: dict[str, dict[str, str | None]] = {}
+    for name, event in document.events.items():
+        span = document.spans.get(event.span or "")
+        measurements[name], metadata[name] = _sensitive_keys(event, span.events if span else ())
+        fields = [*event.context, *(use.field for use in event.metadata)]
+        urls[name] = {field.key: field.attribute for field in fields if holds_url(field)}
+    sensitive = [field for field in document.fields.values() if field.sensitive]
+    declarations = {
+        "events": list(document.events),
+        "sensitive_measurements": _without_empty(measurements),
+        "sensitive_metadata": _without_empty(metadata),
+        "sensitive_context": sorted({field.key for field in sensitive if field.context}),
+        "sensitive_attributes": sorted({field.attribute for field in sensitive if field.attribute}),
+        "class_only": [name for name, event in document.events.items() if event.class_only],
+        "url_metadata": _without_empty(urls),
+        "expected": {
+            name: list(span.expected) for name, span in document.spans.items() if span.expected
+        },
+    }
+    return _without_empty(declarations)
+
+
+def holds_url(field: FieldSpec) -> bool:
+    """Return whether a field holds a URL, or the route that identifies the secrets in one."""
+    return field.attribute in URL_ATTRIBUTES or field.attribute == HTTP_ROUTE
+
+
+def _sensitive_keys(event: EventSpec, siblings: Sequence[EventSpec]) -> tuple[list[str], list[str]]:
+    """Return the keys of an event's sensitive measurements and metadata.
+
+    A field that only the stop event declares also reaches the exception event if it is set before
+    the block raises. An event therefore inherits the keys that it doesn't declare from `siblings`.
+    """
+    measurements, metadata = unexported_keys(event)
+    declared = {use.key for use in event.metadata}
+    for sibling in siblings:
+        measurements |= unexported_keys(sibling)[0]
+        metadata |= {
+            use.key
+            for use in sibling.metadata
+            if use.field.sensitive
+            and use.key not in declared
+            and use.field.name not in STANDARD_METADATA
+        }
+    return sorted(measurements), sorted(metadata)
+
+
+def _without_empty(entries: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in entries.items() if value}
+
+
+def restrict_event(event: EventSpec, policy: Policy) -> EventSpec:
+    """Return a declaration in which everything that the policy hides is marked as sensitive."""
+    if event.exports_sensitive:
+        return event
+    class_only = event.class_only or event.name in policy.class_only
+
+    def restrict(use: Use, hidden_keys: frozenset[str]) -> Use:
+        is_sensitive = (
+            use.key in hidden_keys
+            or use.field.attribute in policy.sensitive_attributes
+            or (class_only and use.field.type in {"exception", "stacktrace"})
+        )
+        return replace(use, field=replace(use.field, sensitive=True)) if is_sensitive else use
+
+    hidden_measurements = policy.hidden_measurements(event.name)
+    hidden_metadata = policy.hidden_metadata(event.name)
+    return replace(
+        event,
+        measurements=tuple(restrict(use, hidden_measurements) for use in event.measurements),
+        metadata=tuple(restrict(use, hidden_metadata) for use in event.metadata),
+        class_only=class_only,
+    )
+
+
+def restrict_span(span: SpanSpec, policy: Policy) -> SpanSpec:
+    """Apply `restrict_event` to the three events of a span."""
+    start, stop, exception = (restrict_event(event, policy) for event in span.events)
+    return replace(span, start=start, stop=stop, exception=exception)
