@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -325,3 +326,36 @@ def test_errors_of_all_files_are_reported(tmp_path: Path) -> None:
         "cannot be read: No such file or directory",
     ]
     assert not isinstance(caught.value, UnknownCatalogError)
+
+
+@pytest.mark.parametrize(
+    ("method", "core_method"),
+    [(Catalog.attach, Telemetry.attach_many), (Catalog.on, Telemetry.on)],
+    ids=["attach", "on"],
+)
+def test_signature_matches_the_dispatchers(method: Any, core_method: Any) -> None:
+    def describe(function: Any) -> list[tuple[str, object, object]]:
+        return [
+            (name.replace("patterns", "events"), parameter.kind, parameter.default)
+            for name, parameter in inspect.signature(function).parameters.items()
+            if name != "telemetry"
+        ]
+
+    assert describe(method) == describe(core_method)
+
+
+def test_replace_swaps_the_handler_with_the_same_id(catalog: Catalog, telemetry: Telemetry) -> None:
+    calls: list[str] = []
+    options: dict[str, Any] = {"replace": True, "telemetry": telemetry}
+    for run in "first", "second":
+        catalog.attach("a", "shop.order.paid", lambda *args: calls.append(args[3]), run, **options)
+        catalog.on("shop.order.paid", config=run, **options)(lambda *args: calls.append(args[3]))
+
+    telemetry.execute("shop.order.paid", {})
+
+    assert calls == ["second", "second"]
+
+
+def test_on_without_parentheses_is_rejected(catalog: Catalog) -> None:
+    with pytest.raises(TypeError, match="@on"):
+        catalog.on(print)
