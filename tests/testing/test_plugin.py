@@ -599,3 +599,46 @@ class TestWorkers:
         result = shop.runpytest("--telemetry-coverage", "-n1", "--max-worker-restart=0")
 
         assert section(result, "telemetry coverage")[1].split() == ["shop", "2", "0", "0%"]
+
+
+def test_threshold_of_zero_still_reports_coverage(shop: pytest.Pytester) -> None:
+    shop.makepyfile(EMIT_WELL)
+
+    result = shop.runpytest("--telemetry-fail-under", "0")
+
+    assert result.ret == pytest.ExitCode.OK
+    assert "shop.order.lost" in result.stdout.str()
+
+
+@pytest.mark.parametrize("is_lenient", [False, True])
+@pytest.mark.parametrize(
+    "test",
+    [
+        "def test_skipped(orders): pytest.skip()",
+        "def test_skipped(orders, skipping): pass",
+        (
+            "@pytest.mark.usefixtures('orders')\n"
+            "class TestOrders(unittest.TestCase):\n"
+            "    def test_skipped(self): self.skipTest('no')"
+        ),
+    ],
+    ids=["test", "fixture", "unittest"],
+)
+def test_violation_during_a_skipped_test_fails_the_run(
+    shop: pytest.Pytester, test: str, *, is_lenient: bool
+) -> None:
+    shop.makepyfile(
+        "import heliograph, pytest, unittest\n"
+        f"pytestmark = {'pytest.mark.telemetry_lenient' if is_lenient else []}\n"
+        "@pytest.fixture(scope='session')\n"
+        "def orders(): heliograph.execute('shop.order.placed', {'amount': '1'})\n"
+        "@pytest.fixture\n"
+        "def skipping(): pytest.skip()\n"
+        f"{test}\n"
+    )
+
+    result = shop.runpytest("--telemetry-strict")
+
+    result.assert_outcomes(skipped=1)
+    assert result.ret == (pytest.ExitCode.OK if is_lenient else pytest.ExitCode.TESTS_FAILED)
+    assert ("expected int" in result.stdout.str()) is not is_lenient

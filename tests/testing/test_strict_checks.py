@@ -55,7 +55,7 @@ def watch(telemetry: Telemetry) -> RunObserver:
 
 
 def found(watch: RunObserver) -> list[str]:
-    return watch.outside.take().splitlines()
+    return watch.outside.take().report().splitlines()
 
 
 class TestWatch:
@@ -130,7 +130,7 @@ class TestWatch:
         telemetry.execute("a.b", {})
 
         assert found(watch) == []
-        assert "a.b, emitted at" in watch.current.take()
+        assert "a.b, emitted at" in watch.current.take().report()
 
 
 class TestPlaces:
@@ -196,7 +196,7 @@ class TestFindings:
             findings.add("a.b", ["wrong"], "x.py:1")
         findings.add("a.b", ["wrong"], "x.py:2")
 
-        assert findings.take().splitlines() == [
+        assert findings.take().report().splitlines() == [
             "emitted, but not as the catalog declares:",
             "a.b, emitted at x.py:1 (3 times)",
             "  wrong",
@@ -208,21 +208,21 @@ class TestFindings:
         findings = Findings()
         findings.add("a.b", ["wrong"], "x.py:1")
 
-        assert findings.take()
-        assert findings.take() == ""
+        assert findings.take().report()
+        assert findings.take().report() == ""
 
     def test_exempt_events_are_omitted(self) -> None:
         findings = Findings()
         findings.add("a.b", ["wrong"], "x.py:1")
         findings.add("c.d", ["wrong"], "x.py:2")
 
-        assert "a.b" not in findings.take([matcher("a.*"), matcher("x")])
+        assert "a.b" not in findings.take([matcher("a.*"), matcher("x")]).report()
 
     def test_findings_are_bounded_and_the_list_is_truncated(self) -> None:
         findings = Findings()
         for number in range(MAX_FINDINGS + 5):
             findings.add("a.b", ["wrong"], f"x.py:{number}")
 
-        lines = findings.take().splitlines()
+        lines = findings.take().report().splitlines()
         assert len(lines) == 1 + 2 * MAX_LISTED + 1
         assert lines[-1] == f"and {MAX_FINDINGS - MAX_LISTED} more"

@@ -18,7 +18,8 @@ pytest loads it whenever heliograph is installed, but it does nothing until you 
     match the patterns, from validation.
 
 The plugin observes the default dispatcher in every thread. An event is attributed to the test that
-is running, including its fixtures. A violation outside any test, such as on import, fails the run.
+is running, including its fixtures. A violation outside any test, such as on import, or in a test
+that is skipped, fails the run.
 """
 
 from __future__ import annotations
@@ -122,11 +123,15 @@ def pytest_configure(config: pytest.Config) -> None:
         "telemetry_lenient(*patterns, reason=None): let the test emit events that match one of "
         "the patterns, or any event, despite --telemetry-strict",
     )
-    options = ("strict", "coverage", "coverage_json", "fail_under")
     if (path := config.getoption("telemetry_coverage_json")) is not None:
         with suppress(OSError):  # writing the report fails later, and reports the error
             (config.invocation_params.dir / path).parent.mkdir(parents=True, exist_ok=True)
-    if any(config.getoption(f"telemetry_{option}") not in (False, None) for option in options):
+    if (
+        config.getoption("telemetry_strict")
+        or config.getoption("telemetry_coverage")
+        or path is not None
+        or config.getoption("telemetry_fail_under") is not None
+    ):
         if not _HAS_HOOK_WRAPPERS:
             raise pytest.UsageError("the --telemetry options require pluggy 1.2 or later")
         config.pluginmanager.register(_SessionPlugin(config), "heliograph-run")
@@ -154,6 +159,7 @@ class _SessionPlugin:
         self._observer = RunObserver(self._catalog, strict=strict, root=config.rootpath)
         self._new_findings: Callable[[], Findings] = Findings
         self._outside = Findings()
+        self._latest = Findings()  # those of the latest phase of a test
         self._errors: list[str] = []
         self._coverage: Coverage | None = None
         self._observation = default().observe(self._observer.observe)
@@ -190,6 +196,15 @@ class _SessionPlugin:
     def pytest_runtest_teardown(self, item: pytest.Item) -> Generator[None, None, None]:
         yield from self._run_phase(item, "teardown")
 
+    @_hook_wrapper
+    def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        report = yield
+        # A skipped test can't fail, and a shared fixture that it has set up doesn't run again.
+        latest = self._latest.take()
+        if report.skipped and not hasattr(report, "wasxfail"):
+            self._outside.merge(latest.found)
+        return report
+
     def _run_phase(self, item: pytest.Item, when: str) -> Generator[None, None, None]:
         try:
             yield
@@ -215,7 +230,8 @@ class _SessionPlugin:
             lenient = _get_lenient_matchers(item)
         except (TypeError, ValueError) as failure:
             return f"telemetry_lenient: {failure}"
-        return self._observer.current.take(lenient)
+        self._latest = self._observer.current.take(lenient)
+        return self._latest.report()
 
     # -- End of the session -----------------------------------------------------------------------
 
@@ -271,7 +287,7 @@ class _SessionPlugin:
             self._errors.append(f"telemetry coverage could not be written: {failure}")
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        if text := self._outside.take():
+        if text := self._outside.report():
             terminalreporter.write_sep("=", "telemetry outside of tests", red=True)
             terminalreporter.write_line(text)
         if self._coverage is not None:

@@ -61,17 +61,20 @@ class Findings:
             {_StrictFinding(e, tuple(p), location): times for e, p, location, times in dumped}
         )
 
-    def take(self, lenient: Sequence[Callable[[str], bool]] = ()) -> str:
-        """Return a report of the findings, or an empty string if there are none, and clear them.
-
-        Events for which a predicate in `lenient` returns true are ignored.
-        """
+    def take(self, lenient: Sequence[Callable[[str], bool]] = ()) -> Findings:
+        """Remove all findings, and return those whose event no predicate in `lenient` accepts."""
         found, self.found = self.found, {}
-        counted = [
-            (finding, times)
-            for finding, times in found.items()
-            if not any(allows(finding.event) for allows in lenient)
-        ]
+        return Findings(
+            {
+                finding: times
+                for finding, times in found.items()
+                if not any(allows(finding.event) for allows in lenient)
+            }
+        )
+
+    def report(self) -> str:
+        """Return a report of the findings, or an empty string if there are none."""
+        counted = list(self.found.items())
         if not counted:
             return ""
         lines = ["emitted, but not as the catalog declares:"]
