@@ -92,7 +92,7 @@ PAGES = {
             ),
             "Instrumenting a library": [
                 *returned(CORE, "ActiveSpan"),
-                *called(CORE, "traced Ok Error Event Span declare EMPTY"),
+                *called(CORE, "traced Ok Error Event Span declare declare_policy EMPTY"),
             ],
             "Binding fields to a context": [
                 *called(CORE, "bind bound"),
