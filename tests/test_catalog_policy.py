@@ -152,6 +152,13 @@ def by_handler_file(_: pytest.MonkeyPatch) -> None:
     attach_from_config("handlers.yaml").close()
 
 
+def by_module_imported_before_heliograph(monkeypatch: pytest.MonkeyPatch) -> None:
+    source = standalone.render(load_text(VAULT))
+    with monkeypatch.context() as before_import:
+        before_import.delitem(sys.modules, "heliograph")
+        import_generated(source)
+
+
 IN_CODE: dict[str, Supply] = {
     "load": lambda _: load("vault.yaml"),
     "typed module": lambda _: import_generated(python.render(load_text(VAULT))),
@@ -269,6 +276,40 @@ def test_known_catalog_protects_its_fields(supply, consumer, order, monkeypatch)
         emit()
 
     assert_redacted(output.getvalue())
+
+
+@pytest.mark.parametrize("consumer", CONSUMERS)
+def test_module_that_was_imported_before_heliograph_protects_its_fields(consumer, monkeypatch):
+    by_module_imported_before_heliograph(monkeypatch)
+    output = io.StringIO()
+    with CONSUMERS[consumer](output):
+        emit_public()
+        emit()
+
+    assert_redacted(output.getvalue())
+
+
+def test_embedded_catalog_of_an_earlier_release_protects_its_fields():
+    legacy = {
+        "catalog": "vault",
+        "version": "1.0.0",
+        "schema_url": None,
+        "fields": {
+            "owner": {"type": "int", "attribute": None, "sensitivity": "sensitive", "key": "holder"}
+        },
+        "events": {"vault.opened": {"measurements": ["duration", "owner"]}},
+        "spans": {
+            "vault.audit": {"metadata": ["owner"], "exceptions": "class", "expected": ["KeyError"]}
+        },
+        "metrics": {},
+    }
+
+    heliograph.declare(legacy)
+
+    assert record.policy.hidden_measurements("vault.opened") == {"holder"}
+    assert record.policy.hidden_metadata("vault.audit.stop") == {"holder"}
+    assert record.policy.hides_messages("vault.audit.exception")
+    assert record.policy.expected == {"vault.audit": {"KeyError"}}
 
 
 @pytest.mark.parametrize("consumer", [name for name in CONSUMERS if name != "failed assertion"])

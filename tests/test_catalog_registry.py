@@ -577,8 +577,8 @@ def test_bound_field_cannot_expose_another_catalogs_sensitive_key(site):
     site.add_library("installed")
     site.write("kiosk.yaml", APPLICATION.replace("context: local", "context: local, key: login"))
 
-    with pytest.raises(CatalogError, match="has no metadata 'tenant'"):
-        load("kiosk.yaml")
+    assert not load("kiosk.yaml").metrics
+    assert "has no metadata 'tenant'" in command("check", "kiosk.yaml").stdout
 
 
 def test_aggregate_counts_an_event_for_metrics_that_are_added_later():

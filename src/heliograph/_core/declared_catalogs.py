@@ -48,13 +48,14 @@ def declare(catalog: Mapping[str, Any]) -> Sequence[object]:
 def register_embedded(catalog: Mapping[str, Any]) -> None:
     """Add the catalog of a standalone module to the process-wide policy."""
     try:
-        declare_policy(catalog.get("policy") or _derive_policy(catalog))
+        is_legacy = "brief" not in catalog
+        declare_policy(_derive_policy(catalog) if is_legacy else catalog["policy"])
     except (AttributeError, LookupError, TypeError):  # the module was edited
         set_unreadable(f"module {catalog['catalog']}", [catalog["catalog"]])
 
 
 def _derive_policy(catalog: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the declarations of a module that was generated before modules contained them."""
+    """Return the declarations of a module from heliograph 0.2.0 or earlier, which lacks them."""
     fields = catalog["fields"]
     events = dict(catalog["events"])
     for name, span in catalog["spans"].items():

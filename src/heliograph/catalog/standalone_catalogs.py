@@ -42,6 +42,12 @@ def imported_catalogs() -> dict[str, Embedded]:
     return catalogs
 
 
+def register_imported() -> None:
+    """Add the imported modules to the policy, including those imported before heliograph."""
+    for catalog in imported_catalogs().values():
+        declared_catalogs.register_embedded(catalog)
+
+
 def find_embedded(name: str) -> Embedded | None:
     """Return the imported catalog with this name, or else the catalog in the package `name`."""
     if (imported := imported_catalogs().get(name)) is not None:

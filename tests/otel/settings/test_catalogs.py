@@ -98,7 +98,7 @@ def test_a_table_at_fault_does_not_keep_the_program_from_starting(project, caplo
     (project / "pyproject.toml").write_text(TABLE)
 
     assert set(sold()) == {"heliograph.catalog.violation"}
-    assert "Ignoring the project's own catalogs" in caplog.text
+    assert "Ignoring a catalog of the project" in caplog.text
     assert "own.yaml" in caplog.text
 
 

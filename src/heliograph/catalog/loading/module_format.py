@@ -75,7 +75,7 @@ _RUNTIME_ONLY_METRIC_KEYS: Final = frozenset({"scale", "exponential"})
 def to_catalog_values(data: Mapping[str, Any]) -> dict[str, Any]:
     """Return a standalone module's embedded catalog as the values of a catalog file."""
     if "brief" in data:  # a catalog file requires this key, and the legacy format never has it
-        return dict(data)
+        return {key: value for key, value in data.items() if key != "policy"}
     return _upgrade_catalog(cast("_LegacyCatalog", data))
 
 
