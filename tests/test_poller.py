@@ -7,19 +7,21 @@ import asyncio
 import contextvars
 import math
 import random
+import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from functools import cached_property, partial
 from itertools import pairwise
-from types import MappingProxyType
+from types import MappingProxyType, SimpleNamespace
 from typing import Any, Never
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph import EventNameError, Telemetry, default
+from heliograph import EventNameError, Telemetry, bind, default
 from heliograph.events import POLLER_FAILURE, POLLER_MEASUREMENT
 from heliograph.poller import (
     THREAD_NAME,
@@ -28,6 +30,7 @@ from heliograph.poller import (
     Schedule,
 )
 from heliograph.stream import Snapshot, events
+from heliograph.testing import capture
 from tests.support.processes import run_in_child
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import is_virtual, run_in_virtual_time
@@ -308,6 +311,19 @@ class TestWhatIsExecuted:
             ({"duration": 3 * SECOND // 2}, {"name": "a.late", "outcome": "overrun"}),
         ]
 
+    def test_metadata_is_copied_when_the_measurement_is_added(
+        self, poller: Poller, seen: Seen
+    ) -> None:
+        metadata = {"queue": "orders"}
+        poller.add("a.b", measuring({"n": 1}), metadata=metadata)
+        metadata["queue"] = "refunds"
+        poller.poll()
+        assert named(seen, "a.b") == [({"n": 1}, {"queue": "orders"})]
+
+    def test_async_mock_is_accepted(self, poller: Poller) -> None:
+        poller.add("a.b", AsyncMock(return_value={"n": 1}))
+        assert poller.poll() == {"a.b": "ok"}
+
     def test_events_without_handlers_are_not_built(self, poller: Poller) -> None:
         poller.add("a.fails", measuring(ValueError("x")))
         assert poller.poll() == {"a.fails": "error"}
@@ -325,6 +341,19 @@ class TestWhatIsExecuted:
 
 
 class TestTiming:
+    def test_first_run_is_immediate_without_jitter(self, telemetry: Telemetry) -> None:
+        """This uses the default clock, which advances between any two reads."""
+        poller = Poller(60, jitter=0, telemetry=telemetry)
+        poller.add("a.b", measuring())
+
+        async def main() -> None:
+            async with poller:
+                await asyncio.sleep(1)
+
+        with capture("a.b", telemetry=telemetry) as captured:
+            run_in_virtual_time(main)
+        assert len(captured) == 1
+
     def test_measurement_runs_immediately_and_then_once_per_period(
         self, virtual_poller: Poller, clock: VirtualPollerClock
     ) -> None:
@@ -686,6 +715,35 @@ class TestTakingTooLong:
 
 
 class TestRunningInAsyncio:
+    def test_measurement_added_later_has_the_context_of_the_poller(
+        self, virtual_poller: Poller, clock: VirtualPollerClock, telemetry: Telemetry
+    ) -> None:
+        async def main() -> None:
+            with bind(region="eu"):
+                async with virtual_poller:
+                    await clock.sleep(1)
+                    with bind(tenant="acme"):
+                        virtual_poller.add("a.b", measuring())
+                    await clock.sleep(0.5)
+
+        with capture("a.b", telemetry=telemetry) as captured:
+            run_in_virtual_time(main)
+        assert captured.one("a.b").metadata == {"region": "eu"}
+
+    def test_poller_stops_if_canceled_before_it_starts(self, virtual_poller: Poller) -> None:
+        async def serve() -> None:
+            task = asyncio.current_task()
+            assert task is not None
+            task.cancel()
+            async with virtual_poller:
+                pass
+
+        async def main() -> None:
+            await asyncio.gather(serve(), return_exceptions=True)
+
+        run_in_virtual_time(main)
+        assert not virtual_poller.running
+
     def test_run_goes_on_until_it_is_cancelled(
         self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
     ) -> None:
@@ -807,6 +865,29 @@ class TestRunningInAThread:
         assert [*states, poller.running] == [True, False]
         assert {"heliograph-poller", "heliograph-poller:a.plain"} <= set(threads)
 
+    def test_measurement_added_during_a_request_does_not_inherit_its_fields(
+        self, poller: Poller, telemetry: Telemetry
+    ) -> None:
+        poller.add("a.first", measuring(), timeout=math.inf)
+        with capture("a.*", telemetry=telemetry) as captured, poller:
+            captured.wait_for("a.first", timeout=WAIT_TIMEOUT_S)
+            with bind(tenant="acme"):
+                poller.add("a.b", measuring(), timeout=math.inf)
+            assert captured.wait_for("a.b", timeout=WAIT_TIMEOUT_S).metadata == {}
+
+    @pytest.mark.parametrize("is_patched", [True, False])
+    def test_start_warns_if_gevent_has_patched_threading(
+        self,
+        poller: Poller,
+        monkeypatch: pytest.MonkeyPatch,
+        caplog: pytest.LogCaptureFixture,
+        is_patched: bool,
+    ) -> None:
+        monkey = SimpleNamespace(is_module_patched=lambda name: is_patched)
+        monkeypatch.setitem(sys.modules, "gevent.monkey", monkey)
+        with poller:
+            assert ("gevent" in caplog.text) == is_patched
+
     def test_threaded_poller_works_under_trio(self, poller: Poller, telemetry: Telemetry) -> None:
         async def main() -> Snapshot:
             async with events("a.b", telemetry=telemetry) as stream:
@@ -884,6 +965,15 @@ class TestRunningInAThread:
 
 
 class TestPollingOnce:
+    def test_result_of_a_removed_measurement_is_discarded(self, poller: Poller, seen: Seen) -> None:
+        def measure() -> dict[str, int]:
+            poller.remove("a.b")
+            return {"n": 1}
+
+        poller.add("a.b", measure)
+        assert poller.poll() == {}
+        assert seen == []
+
     def test_takes_everything_side_by_side_without_running(
         self, poller: Poller, seen: Seen
     ) -> None:

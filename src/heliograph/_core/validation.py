@@ -190,7 +190,7 @@ def accepts_arguments(function: Any, count: int) -> bool:
     keywords: set[str] = set()
     for _ in range(_MAX_UNWRAP_DEPTH):
         code: CodeType | None = getattr(function, "__code__", None)
-        if code is not None:
+        if code is not None and isinstance(code.co_argcount, int):  # `AsyncMock` has a mock here
             bound += getattr(function, "__self__", None) is not None
             positional = code.co_varnames[: code.co_argcount]
             if bound + count > len(positional) and not code.co_flags & _VARARGS:

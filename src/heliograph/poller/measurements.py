@@ -61,6 +61,11 @@ class PerProcess:
     def clear(self) -> None:
         self._by_pid.pop(os.getpid(), None)
 
+    def release(self, value: object) -> None:
+        """Clear the slot if it still holds `value`."""
+        if self.get() is value:
+            self.clear()
+
 
 @dataclass(frozen=True, slots=True)
 class MeasurementInfo:
@@ -140,10 +145,11 @@ class Measurement:
 class Session:
     """The event loop of a running poller, and the tasks and calls to cancel when it stops."""
 
-    __slots__ = ("calls", "failure", "finished", "loop", "tasks", "thread")
+    __slots__ = ("calls", "context", "failure", "finished", "loop", "tasks", "thread")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop: asyncio.AbstractEventLoop = loop
+        self.context: contextvars.Context = contextvars.copy_context()
         self.finished: asyncio.Event = asyncio.Event()
         self.failure: BaseException | None = None
         self.tasks: dict[Measurement, asyncio.Task[None]] = {}

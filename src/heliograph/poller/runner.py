@@ -15,6 +15,7 @@ import asyncio
 import logging
 import math
 import random
+import sys
 import threading
 from collections.abc import Mapping
 from contextvars import Context
@@ -65,7 +66,9 @@ class Poller:
     functions in the poller's event loop.
 
     Every run emits `heliograph.poller.measurement`. A run that raises, returns an invalid result or
-    times out also emits `heliograph.poller.failure`.
+    times out also emits `heliograph.poller.failure`. The exception is a run that is in progress
+    when the poller stops: a coroutine is canceled, a function's result is discarded, and nothing
+    is emitted.
 
     Args:
         period: Default interval between the runs of a measurement, in seconds.
@@ -74,8 +77,8 @@ class Poller:
         telemetry: The dispatcher to emit through, or None for the default one.
         rng: Random number generator for the jitter. Seed it for reproducible schedules.
         clock: The time source, which tests can replace.
-        grace: Seconds to wait for runs in progress when the poller stops. Runs that take longer
-            are logged and abandoned.
+        grace: Seconds to wait, when the poller stops, for canceled coroutines to clean up and for
+            functions in threads to return. Those that take longer are logged and abandoned.
 
     Raises:
         ValueError: A number is out of range.
@@ -137,8 +140,9 @@ class Poller:
 
         The function can return a mapping of measurements, a `(measurements, metadata)` pair, or a
         list of either to emit several events. It returns None if it emits its own events. A regular
-        function runs in a thread, with a copy of the poller's context. A coroutine function runs
-        in the poller's event loop and must not block.
+        function runs in a thread. A coroutine function runs in the poller's event loop, so it must
+        not block or call `sys.exit`, which stops that loop. Both run in a copy of the poller's
+        context, and don't inherit that of the caller.
 
         Args:
             name: A dotted name, like an event name, that is unique within this poller.
@@ -174,7 +178,7 @@ class Poller:
         if timeout is not None:
             limit = None if timeout == math.inf else _seconds_to_ns(f"timeout of {name!r}", timeout)
         handle = self._telemetry.event(name if event is None else event)
-        added = Measurement(name, handle, measure, metadata, each, limit, on_failure)
+        added = Measurement(name, handle, measure, dict(metadata or EMPTY), each, limit, on_failure)
         if self._measurements.setdefault(name, added) is not added:
             raise ValueError(
                 f"measurement {name!r} already exists; remove it first or choose another name"
@@ -223,7 +227,10 @@ class Poller:
             raise RuntimeError(
                 "no asyncio loop is running here; use `with poller:`, which starts a thread"
             ) from None
-        self._task = loop.create_task(self._serve(self._open_session(loop)), name=THREAD_NAME)
+        session = self._open_session(loop)
+        self._task = loop.create_task(self._serve(session), name=THREAD_NAME)
+        # A task that is canceled before its first step never runs its `finally` clause.
+        self._task.add_done_callback(lambda _: self._running.release(session))
         return self
 
     async def __aexit__(self, *exc: object) -> None:
@@ -235,12 +242,15 @@ class Poller:
     def start(self) -> None:
         """Start taking measurements in a daemon thread with its own asyncio event loop.
 
+        The measurements run in an empty context, without the caller's span or bound fields.
+
         Raises:
             RuntimeError: The poller is already running.
         """
+        _warn_if_threads_are_greenlets()
         loop = asyncio.new_event_loop()
         try:
-            session = self._open_session(loop)
+            session = Context().run(self._open_session, loop)
         except RuntimeError:
             loop.close()
             raise
@@ -290,7 +300,8 @@ class Poller:
         The `on_failure` policies apply as usual.
 
         Returns:
-            The outcomes by measurement name. Measurements already in progress are omitted.
+            The outcomes by measurement name. Measurements that are already in progress, or are
+            removed meanwhile, are omitted.
         """
         loop = asyncio.get_running_loop()
         session = Session(loop)
@@ -369,7 +380,9 @@ class Poller:
         ):
             return
         task = session.loop.create_task(
-            self._run_on_schedule(measurement, session), name=f"{THREAD_NAME}:{measurement.name}"
+            self._run_on_schedule(measurement, session),
+            name=f"{THREAD_NAME}:{measurement.name}",
+            context=session.context.copy(),  # otherwise, it would inherit from the caller of `add`
         )
         session.tasks[measurement] = task
 
@@ -389,7 +402,7 @@ class Poller:
         clock = self._clock
         period = measurement.period
         schedule = Schedule(clock.now(), period, int(period * self._jitter), self._rng.random)
-        due = schedule.next(clock.now())
+        due = schedule.next(schedule.start)
         while self._is_registered(measurement):
             await clock.wait(due)
             await self._run_once(measurement, session)
@@ -400,7 +413,7 @@ class Poller:
             due = max(ready, schedule.next(ready))
 
     async def _run_once(self, measurement: Measurement, session: Session) -> Outcome | None:
-        """Run a measurement and return the outcome, or None if it is already in progress."""
+        """Run a measurement and return the outcome, or None if it was busy or was removed."""
         clock = self._clock
         returned: ResultFuture = session.loop.create_future()
         if not measurement.busy.claim(returned):
@@ -410,6 +423,9 @@ class Poller:
         limit = measurement.timeout
         await clock.wait(None if limit is None else started + limit, returned)
         duration = clock.now() - started
+        if not self._is_registered(measurement):
+            call.cancel()
+            return None
         outcome: Outcome
         failure: BaseException | None
         if returned.done():
@@ -460,6 +476,16 @@ class Poller:
                 "it was removed" if policy == "remove" else "it will run again on schedule",
                 exc_info=None if redacted else failure,
             )
+
+
+def _warn_if_threads_are_greenlets() -> None:
+    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    if is_patched is not None and is_patched("threading"):
+        _log.warning(
+            "under gevent, the poller's event loop shares the application's OS thread, where "
+            "Django's ORM and asyncio.run will now raise; if you need them, use sync or threaded "
+            "workers"
+        )
 
 
 def _exception_kind(failure: BaseException) -> Literal["error", "exit", "cancelled"]:
