@@ -8,6 +8,7 @@ import os
 import resource
 import signal
 import stat
+import sys
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,10 @@ from heliograph._util.files.reading_and_writing import (
     read_bytes,
     write_bytes,
 )
+from tests.support.threads import run_concurrently
+
+SERVICE_ID = 1234
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
 
 
 @pytest.mark.parametrize(
@@ -149,3 +154,93 @@ def test_a_file_that_cannot_be_written_stays_as_it_was(tmp_path: Path) -> None:
         write_bytes(tmp_path / "nowhere" / "state", b"new")
 
     assert [each.name for each in tmp_path.iterdir()] == ["state"]
+
+
+def test_write_leaves_similarly_named_files_alone(tmp_path: Path) -> None:
+    draft = tmp_path / "gateway.yaml.new"
+    draft.write_bytes(b"draft")
+
+    write_bytes(tmp_path / "gateway.yaml", b"new")
+
+    assert draft.read_bytes() == b"draft"
+
+
+def test_concurrent_writes_all_succeed(tmp_path: Path) -> None:
+    path = tmp_path / "site.json"
+
+    def write_repeatedly() -> None:
+        for _ in range(10):
+            write_bytes(path, b"new")
+            assert path.read_bytes() == b"new"
+
+    run_concurrently(write_repeatedly, write_repeatedly)
+
+    assert list(tmp_path.iterdir()) == [path]
+
+
+def test_file_with_the_longest_possible_name_is_written(tmp_path: Path) -> None:
+    path = tmp_path / ("x" * 255)
+
+    write_bytes(path, b"new")
+
+    assert path.read_bytes() == b"new"
+
+
+@pytest.fixture
+def service_file(tmp_path: Path) -> Path:
+    """A file that belongs to another user and group."""
+    path = tmp_path / "gateway.yaml"
+    path.write_bytes(b"old")
+    os.chown(path, SERVICE_ID, SERVICE_ID)
+    return path
+
+
+def deny_chown(*_: object) -> None:
+    raise PermissionError(errno.EPERM, "Operation not permitted")
+
+
+@needs_root
+@pytest.mark.parametrize("may_chown", [True, False])
+def test_write_preserves_owner_and_group(
+    service_file: Path, monkeypatch: pytest.MonkeyPatch, may_chown: bool
+) -> None:
+    if not may_chown:
+        monkeypatch.setattr(os, "fchown", deny_chown)
+
+    write_bytes(service_file, b"new")
+
+    status = service_file.stat()
+    assert (status.st_uid, status.st_gid) == (SERVICE_ID, SERVICE_ID)
+    assert service_file.read_bytes() == b"new"
+
+
+@needs_root
+def test_unwritable_file_of_another_user_is_replaced(
+    service_file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "fchown", deny_chown)
+    monkeypatch.setattr(os, "access", lambda *_: False)
+
+    write_bytes(service_file, b"new")
+
+    assert service_file.read_bytes() == b"new"
+    assert service_file.stat().st_uid == os.geteuid()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_redirected_descriptor_is_appended_to(tmp_path: Path) -> None:
+    log = tmp_path / "job.log"
+    with log.open("ab", buffering=0) as output:
+        output.write(b"before ")
+        write_bytes(f"/dev/fd/{output.fileno()}", b"dump")
+        output.write(b" after")
+
+    assert log.read_bytes() == b"before dump after"
+
+
+def test_named_pipe_is_written_and_not_replaced(tmp_path: Path) -> None:
+    fifo = tmp_path / "fifo"
+    os.mkfifo(fifo)
+    with os.fdopen(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
+        write_bytes(fifo, b"dump")
+        assert reader.read() == b"dump"

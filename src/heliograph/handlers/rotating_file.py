@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import errno
 import os
-import re
 import shutil
 import stat
 import sys
@@ -20,13 +19,12 @@ from contextlib import suppress
 from typing import Final
 
 from heliograph._util.files.appending import lock, open_to_append
+from heliograph._util.files.symlinks import resolve_path
 
 MAX_BYTES: Final = 16 * 2**20
 """The default maximum file size."""
 DEFAULT_BACKUP_COUNT: Final = 3
 """The default number of rotated files to keep."""
-_MAX_SYMLINK_DEPTH: Final = 40  # the same limit as Linux
-_PROC_FD_DIRECTORY: Final = re.compile(r"/proc/(\d+)(?:/task/\d+)?/fd")
 
 
 class RotatingFile:
@@ -69,7 +67,7 @@ class RotatingFile:
 
     def check(self) -> None:
         """Raise `OSError` if the file is not writable, without creating it."""
-        target, descriptor = _resolve(self._path)
+        target, descriptor = resolve_path(self._path)
         try:
             os.close(_open_descriptor(target, descriptor, create=False))
         except FileNotFoundError:
@@ -81,7 +79,7 @@ class RotatingFile:
 
     def describe_error(self, error: OSError) -> str:
         """Describe an error for this file, with a fix if one is known."""
-        directory = os.path.dirname(_resolve(self._path)[0])  # noqa: PTH120
+        directory = os.path.dirname(resolve_path(self._path)[0])  # noqa: PTH120
         if isinstance(error, FileNotFoundError) and not os.path.isdir(directory):  # noqa: PTH112
             has_variable = "$" in directory
             fix = "environment variables are not expanded" if has_variable else "create it"
@@ -109,7 +107,7 @@ class RotatingFile:
         return self.descriptor
 
     def _open(self) -> os.stat_result:
-        self._target, descriptor = _resolve(self._path)
+        self._target, descriptor = resolve_path(self._path)
         self.descriptor = file = _open_descriptor(self._target, descriptor, create=True)
         status = os.fstat(file)
         self._identity = _get_file_identity(status)
@@ -175,23 +173,6 @@ def _open_descriptor(target: str, descriptor: int | None, *, create: bool) -> in
         # would create a separate offset, so that the application's output would overwrite lines.
         return os.dup(descriptor)
     return open_to_append(target, create=create)
-
-
-def _resolve(path: str) -> tuple[str, int | None]:
-    """Resolve symlinks, and return the path plus the descriptor if it is one of this process's."""
-    for _ in range(_MAX_SYMLINK_DEPTH):
-        directory, name = os.path.split(path)
-        directory = os.path.realpath(directory)
-        path = f"{directory.rstrip('/')}/{name}"
-        process = _PROC_FD_DIRECTORY.fullmatch(directory)
-        if process:
-            own = int(process[1]) == os.getpid() and name.isdecimal()
-            return path, int(name) if own else None
-        try:
-            path = os.path.join(directory, os.readlink(path))  # noqa: PTH115, PTH118
-        except OSError:  # not a symlink, or it doesn't exist yet
-            break
-    return path, None
 
 
 def _stat_or_none(path: str) -> os.stat_result | None:

@@ -7,5 +7,6 @@
 *   `problems`: validation errors with their locations and suggested fixes.
 *   `shapes`, `scalar_shapes`: declarative schemas that validate a file and generate its JSON Schema
     and reference page.
-*   `directories`, `filesystems`: finding source files, and detecting the file system type.
+*   `directories`, `filesystems`, `symlinks`: finding source files, detecting the file system type,
+    and resolving paths such as /dev/stdout.
 """

@@ -6,11 +6,14 @@ from __future__ import annotations
 import errno
 import json
 import os
-import shutil
+import stat
+import sys
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
+
+from heliograph._util.files.symlinks import resolve_path
 
 MAX_BYTES: Final = 4 * 1024 * 1024
 """Default maximum file size. This is about 100 times the size of the largest known catalog."""
@@ -49,35 +52,45 @@ def write_bytes(path: str | os.PathLike[str], content: bytes) -> None:
 
     The old file stays intact if the disk is full. The new one is synced before the rename, so that
     a power failure can't leave it empty. Symbolic links are followed rather than replaced, because
-    they may point out of a container. Files that can't be replaced are overwritten in place.
+    they may point out of a container. The mode, owner and group are preserved. A file that can't be
+    replaced, or not without changing its owner, is overwritten in place.
 
     Raises:
         OSError: The file can't be written. The error includes its path.
     """
     target = Path(os.path.realpath(path))
     try:
-        try:
-            if Path(path).exists() and not target.is_file():  # such as a pipe, or /dev/stdout
-                Path(path).write_bytes(content)
-            else:
-                _replace_atomically(target, content)
-        except OSError as error:
-            if error.errno not in _CANNOT_REPLACE_ERRNOS or not target.is_file():
-                raise
-            target.write_bytes(content)
+        _, descriptor = resolve_path(os.fspath(path))
+        if descriptor is not None:  # such as /dev/stdout, which may be redirected to a log file
+            with os.fdopen(descriptor, "wb", closefd=False) as file:
+                file.write(content)
+        elif Path(path).exists() and not target.is_file():  # such as a named pipe
+            Path(path).write_bytes(content)
+        else:
+            _replace_or_overwrite(target, content)
     except OSError as error:
         raise OSError(error.errno, error.strerror, str(path)) from None
 
 
-def _replace_atomically(target: Path, content: bytes) -> None:
-    temporary = target.with_name(f"{target.name}.new")
+def _replace_or_overwrite(target: Path, content: bytes) -> None:
     try:
-        with temporary.open("wb") as file:
+        _replace_atomically(target, content)
+    except OSError as error:
+        if error.errno not in _CANNOT_REPLACE_ERRNOS or not target.is_file():
+            raise
+        target.write_bytes(content)
+
+
+def _replace_atomically(target: Path, content: bytes) -> None:
+    # `tempfile` would ignore the umask, and make a new file readable only by its owner.
+    temporary = target.with_name(f".heliograph-{os.urandom(8).hex()}.tmp")
+    try:
+        with temporary.open("xb") as file:
+            with suppress(FileNotFoundError):
+                _copy_permissions(target, temporary, file.fileno())
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
-        with suppress(FileNotFoundError):
-            shutil.copymode(target, temporary)
         temporary.replace(target)
     finally:
         temporary.unlink(missing_ok=True)
@@ -87,6 +100,23 @@ def _replace_atomically(target: Path, content: bytes) -> None:
             os.fsync(directory)
         finally:
             os.close(directory)
+
+
+def _copy_permissions(target: Path, temporary: Path, descriptor: int) -> None:
+    """Give the open temporary file the owner, group and mode of the file that it will replace.
+
+    Raises:
+        PermissionError: The owner can only be preserved by overwriting the target in place.
+    """
+    old = target.stat()
+    new = os.fstat(descriptor)
+    if sys.platform != "win32" and (old.st_uid, old.st_gid) != (new.st_uid, new.st_gid):
+        try:
+            os.fchown(descriptor, old.st_uid, old.st_gid)
+        except OSError as error:
+            if os.access(target, os.W_OK):
+                raise PermissionError(errno.EPERM, error.strerror) from error
+    temporary.chmod(stat.S_IMODE(old.st_mode))
 
 
 def decoded(raw: bytes) -> str:

@@ -67,7 +67,8 @@ def write(files: Mapping[Path, str]) -> list[Path]:
     """
     changed = []
     for path, text in files.items():
-        if _read(path) != _normalize_newlines(text.encode()):
+        # Only regular files are compared, because reading a pipe such as /dev/stdout would block.
+        if not path.is_file() or _read(path) != _normalize_newlines(text.encode()):
             path.parent.mkdir(parents=True, exist_ok=True)
             write_bytes(path, text.encode())
             changed.append(path)
