@@ -3,24 +3,33 @@
 
 from __future__ import annotations
 
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-_SKIPPED: Final = frozenset({"__pycache__", "node_modules", "site-packages", "build", "dist"})
+_DEPENDENCIES_AND_CACHES: Final = frozenset({"__pycache__", "node_modules", "site-packages"})
+_BUILD_OUTPUT: Final = frozenset({"build", "dist"})
 
 
-def files_below(folder: Path, ending: str) -> Iterator[Path]:
-    """Yield the files under a directory whose names have the given suffix, sorted by path.
+def files_below(directory: Path, pattern: str) -> Iterator[Path]:
+    """Yield the files under a directory whose names match a glob pattern, sorted by path.
 
-    Hidden directories, virtual environments, and installed or built packages are skipped.
+    Hidden files and directories, virtual environments, and installed or built packages are skipped.
     """
-    for entry in sorted(folder.iterdir()):
-        if entry.is_dir():
-            hidden = entry.name.startswith(".") or entry.name in _SKIPPED
-            if not hidden and not (entry / "pyvenv.cfg").exists():
-                yield from files_below(entry, ending)
-        elif entry.name.endswith(ending):
-            yield entry
+    for path in sorted(directory.iterdir()):
+        if path.name.startswith("."):
+            continue
+        if path.is_dir():
+            if _is_source_directory(path):
+                yield from files_below(path, pattern)
+        elif fnmatchcase(path.name, pattern):
+            yield path
+
+
+def _is_source_directory(path: Path) -> bool:
+    if path.name in _BUILD_OUTPUT:  # unless it is a package, or part of one
+        return (path / "__init__.py").exists() or (path.parent / "__init__.py").exists()
+    return path.name not in _DEPENDENCIES_AND_CACHES and not (path / "pyvenv.cfg").exists()

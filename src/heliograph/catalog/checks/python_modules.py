@@ -206,7 +206,7 @@ def _iter_source_files(paths: Iterable[str | Path]) -> Iterator[tuple[Path, Path
     """Yield (root, file) pairs, where `root` is a possible base for the file's module name."""
     for path in map(Path, paths):
         if path.is_dir():
-            for file in files_below(path, ".py"):
+            for file in files_below(path, "*.py"):
                 yield path, file
         elif path.exists():
             yield path.parent, path
