@@ -170,6 +170,13 @@ class TestReading:
         assert [each.event for each in events[:2]] == ["a.b", "a.c"]
         assert events[1] in events
 
+    def test_in_operator_accepts_an_event_name(self, telemetry: Telemetry) -> None:
+        events = executed(telemetry, "a.b")
+
+        assert "a.b" in events
+        assert "a.*" in events
+        assert "a.c" not in events
+
     def test_names_are_in_order_and_repeated(self, telemetry: Telemetry) -> None:
         assert executed(telemetry, "b", "a", "b").names == ["b", "a", "b"]
 
@@ -242,6 +249,15 @@ class TestAssertEvent:
         events.assert_event("a.b", {"all": [1, 2]})
         with pytest.raises(AssertionError, match=r"expected array\(\[1, 3\]\), got array"):
             events.assert_event("a.b", {"all": numpy.array([1, 3])})
+
+    def test_matchers_match_numpy_arrays(self, telemetry: Telemetry) -> None:
+        with capture(telemetry=telemetry) as events:
+            telemetry.execute("a.b", {"weights": numpy.array([0.1 + 0.2, 1])})
+
+        events.assert_event("a.b", {"weights": mock.ANY})
+        events.assert_event("a.b", {"weights": pytest.approx([0.3, 1])})
+        for mismatch in (pytest.approx([0.4, 1]), 1, [1, 2, 3], numpy.array([1, 2, 3]), str):
+            assert failure(events.assert_event, "a.b", {"weights": mismatch})
 
     def test_a_class_is_also_equal_to_itself(self, telemetry: Telemetry) -> None:
         with capture(telemetry=telemetry) as events:
@@ -509,6 +525,14 @@ class TestWaitingInAThread:
 
         assert [each.measurements["n"] for each in waited] == [2]
         assert events._waiters == []
+
+    def test_timeout_can_be_infinite(self, telemetry: Telemetry) -> None:
+        def emit_when_awaited() -> None:
+            wait_until(lambda: events._waiters, interval=0.001)
+            telemetry.execute("a.b", {})
+
+        with capture(telemetry=telemetry) as events:
+            run_concurrently(lambda: events.wait_for("a.b", timeout=math.inf), emit_when_awaited)
 
     def test_the_last_of_so_many_is_given(self, telemetry: Telemetry) -> None:
         events = executed(telemetry, "a.b", "a.b", "a.b")

@@ -46,6 +46,15 @@ def test_a_sound_reporter_passes(pytester: pytest.Pytester) -> None:
     assert outcomes["passed"] > 100
 
 
+@pytest.mark.medium
+def test_order_of_tags_does_not_matter(pytester: pytest.Pytester) -> None:
+    read = (
+        "{name: [(dict(reversed([*tags.items()])), value) for tags, value in series] "
+        "for name, series in reported(self.aggregate.collect()).items()}"
+    )
+    assert "failed" not in run(pytester, reporter(read), "-k", "tags")
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("read", "close"),

@@ -68,7 +68,8 @@ class Captured(Sequence[Snapshot]):
     """The events captured so far, in the order of emission. `capture` yields this object.
 
     Each item is a `heliograph.stream.Snapshot` with `.event`, `.measurements`, `.metadata` and
-    `.thread`. Events are added until the capture ends, and remain readable afterward.
+    `.thread`. Events are added until the capture ends, and remain readable afterward. The `in`
+    operator accepts a snapshot, an event name or a pattern.
 
     In a pattern, `*` matches one segment and `**` any number of segments. Expected measurements
     and metadata may omit keys. An expected value matches if it is equal to the actual value, or if
@@ -109,6 +110,11 @@ class Captured(Sequence[Snapshot]):
 
     def __len__(self) -> int:
         return len(self._snapshots)
+
+    def __contains__(self, item: object) -> bool:
+        if isinstance(item, str):
+            return bool(self.named(item))
+        return item in self._copy()
 
     @property
     def names(self) -> list[str]:
@@ -237,6 +243,9 @@ class Captured(Sequence[Snapshot]):
     def assert_none(self, *patterns: str) -> None:
         """Assert that no event matches any pattern, or that there are no events if none is given.
 
+        Only captured events are checked, so this can't detect one that the patterns of `capture`
+        exclude.
+
         Raises:
             AssertionError: Some events match. The message lists them.
             EventNameError: A pattern is malformed.
@@ -289,7 +298,7 @@ class Captured(Sequence[Snapshot]):
                     return found
                 if time.monotonic() >= deadline:
                     raise AssertionError(failure() + _blocked_loop_hint())
-                arrival.wait(deadline - time.monotonic())
+                arrival.wait(min(deadline - time.monotonic(), threading.TIMEOUT_MAX))
                 arrival.clear()  # the next iteration finds any event added before this point
         finally:
             self._waiters.remove(arrival.set)

@@ -83,6 +83,7 @@ def frozen_clock(
     It applies to every dispatcher and thread in the process, and affects the timestamps of spans
     and failure events, and the backoff of quarantined handlers. Python's own clocks and timeouts
     are not affected. A nested call installs a new clock, and restores the outer one on exit.
+    A span that is open when the block starts or ends, in any thread, gets a meaningless duration.
 
     Args:
         monotonic_ns: The initial value of the monotonic clock, in nanoseconds.

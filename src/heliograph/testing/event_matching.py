@@ -124,7 +124,11 @@ def _values_match(expected: Any, actual: Any) -> bool:
         return True
     numpy = sys.modules.get("numpy")
     if numpy is not None and any(isinstance(each, numpy.ndarray) for each in (expected, actual)):
-        return bool(numpy.array_equal(expected, actual))  # == compares them item by item
+        # For an array, == returns an array. Only a matcher such as `pytest.approx` returns True.
+        may_be_matcher = not isinstance(expected, numpy.ndarray | numpy.generic)
+        if may_be_matcher and type(expected).__eq__(expected, actual) is True:
+            return True
+        return bool(numpy.array_equal(expected, actual))
     is_nan = expected != expected and actual != actual  # noqa: PLR0124 - only NaN differs from itself
     return bool(expected == actual or is_nan)
 
