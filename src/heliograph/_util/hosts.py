@@ -31,9 +31,13 @@ def is_host(text: str) -> bool:
 def is_loopback(text: str) -> bool:
     """Return whether a host is `localhost` or a loopback address."""
     try:
-        return ip_address(text.strip("[]")).is_loopback
+        address = ip_address(text.strip("[]"))
     except ValueError:
         return text.lower() == "localhost"
+    # A dual-stack listener reports an IPv4 client as an address like ::ffff:127.0.0.1.
+    if address.version == 6 and address.ipv4_mapped is not None:
+        return address.ipv4_mapped.is_loopback
+    return address.is_loopback
 
 
 def explain_strict_verification(error: BaseException | None) -> str:
@@ -51,13 +55,13 @@ def explain_strict_verification(error: BaseException | None) -> str:
 # Explanations by OpenSSL verification error, for when we reject the peer's certificate.
 _PEER_CERTIFICATE_ERRORS: Final = {
     9: "its certificate is not valid yet; is a clock wrong?",
-    10: "its certificate has expired",
+    10: "its certificate has expired, or its CA's has",
     **dict.fromkeys((2, 18, 19, 20, 21), "its certificate is signed by an unknown CA"),
     **dict.fromkeys((62, 63, 64), "its certificate is for another host"),
 }
 # Explanations by TLS alert, for when the peer rejects our certificate.
 _LOCAL_CERTIFICATE_ERRORS: Final = {
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the local certificate has expired",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the local certificate has expired, or its CA's has",
     "TLSV1_ALERT_UNKNOWN_CA": "it does not trust the CA of the local certificate",
     "SSLV3_ALERT_BAD_CERTIFICATE": "it rejected the local certificate",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it rejected the local certificate",

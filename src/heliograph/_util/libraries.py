@@ -15,11 +15,14 @@ if TYPE_CHECKING:
 
 
 def is_successful_exit(exc: BaseException) -> bool:
-    """Return whether an exception exits the process with status 0, via `sys.exit` or click."""
+    """Return whether an exception is `SystemExit`, or click's or typer's `Exit`, with status 0."""
     if isinstance(exc, SystemExit):
         return exc.code is None or exc.code == 0
-    click_exit: Any = getattr(sys.modules.get("click.exceptions"), "Exit", None)
-    return click_exit is not None and isinstance(exc, click_exit) and bool(exc.exit_code == 0)
+    for module in ("click.exceptions", "typer"):
+        exit_class: Any = getattr(sys.modules.get(module), "Exit", None)
+        if exit_class is not None and isinstance(exc, exit_class):
+            return bool(exc.exit_code == 0)
+    return False
 
 
 def is_cancellation(exc: BaseException) -> bool:
