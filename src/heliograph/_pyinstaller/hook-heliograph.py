@@ -2,15 +2,21 @@
 """PyInstaller hook that bundles the installed catalogs, which import analysis can't find."""
 
 from importlib.metadata import entry_points
+from pathlib import Path
 
-from PyInstaller.utils.hooks import collect_data_files, copy_metadata  # type: ignore[import-untyped]  # no types
+from PyInstaller.utils import hooks  # type: ignore[import-untyped]  # no types
 
-from heliograph.catalog.find import GROUP, builtin_folder
+from heliograph.catalog.find import GROUP, builtin_folder, installed
 
 datas = [(str(builtin_folder()), "heliograph/catalogs")]
-datas += collect_data_files("heliograph") + copy_metadata("heliograph")
+datas += hooks.collect_data_files("heliograph") + hooks.copy_metadata("heliograph")
 for point in entry_points(group=GROUP):
-    package = point.value.partition(":")[0]
-    datas += collect_data_files(package)
+    module, _, file = point.value.partition(":")
+    if hooks.is_package(module):
+        datas += hooks.collect_data_files(module)
+    elif (catalog := installed()[point.name].path) is not None:
+        # The catalog of a single module is relative to the directory that contains the module.
+        destination = Path(*module.split(".")[:-1], file).parent
+        datas.append((str(catalog), str(destination)))
     if point.dist is not None:
-        datas += copy_metadata(point.dist.name)
+        datas += hooks.copy_metadata(point.dist.name)
