@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from heliograph._util.files.scalar_shapes import Choice, Flag, Integer, Number, Text
 from heliograph._util.files.shapes import Key, Record, check_values
 from heliograph.catalog.errors import Faults
@@ -45,3 +47,18 @@ def test_the_reference_and_the_schema_say_what_applies_if_a_key_is_left_out() ->
     }
     assert PUMP.schema()["properties"]["speed"]["description"] == "Its speed. Default: 0.5."
     assert PUMP.schema()["properties"]["place"]["description"] == "Where it stands."
+
+
+@pytest.mark.parametrize(
+    ("shape", "expected"),
+    [
+        (Number(above=0), "a number greater than 0"),
+        (Number(below=0), "a number less than 0"),
+        (Number(above=0, below=60), "a number greater than 0 and less than 60"),
+    ],
+)
+def test_number_out_of_range_is_reported_with_its_bounds(shape: Number, expected: str) -> None:
+    problems = Faults()
+    check_values({"speed": 0}, Record("pump", "A pump", (Key("speed", shape, "Speed"),)), problems)
+
+    assert [problem.fix for problem in problems] == [f"use {expected}"]

@@ -105,7 +105,7 @@ async def test_an_alarm_waits_and_has_a_hysteresis(tmp_path: Path) -> None:
         ({"temp": {"below": 90}}, "temp: no value is between 90 and 85"),
         ({"temp": {"below": 81, "hysteresis": 3}}, "with a hysteresis of 3 no value clears both"),
         ({"load": {"for": 5}}, "load has no limit that could raise an alarm"),
-        ({"temp": {"for": "5 parsecs"}}, "expected a number between 0 and 86401"),
+        ({"temp": {"for": "5 parsecs"}}, "expected a number greater than 0"),
     ],
 )
 @virtual_time

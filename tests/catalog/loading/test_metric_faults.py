@@ -328,8 +328,9 @@ SHOP = Path(__file__).parents[2].joinpath("data", "catalogs", "shop.yaml").read_
         pytest.param(
             "instrument: histogram, event: shop.order, measurement: took, alert: {above: 1, "
             "quantile: 99}",
-            "shop.yaml:25:108: expected a number between 0 and 1, got the number 99 in "
-            "metrics.shop.m.alert.quantile; use a number between 0 and 1",
+            "shop.yaml:25:108: expected a number greater than 0 and less than 1, "
+            "got the number 99 in "
+            "metrics.shop.m.alert.quantile; use a number greater than 0 and less than 1",
             id="a quantile in percent",
         ),
         pytest.param(

@@ -250,8 +250,13 @@ class Number(Shape):
         return schema
 
     def words(self) -> str:
-        if self.above is not None and self.below is not None:
-            return f"a number between {self.above:g} and {self.below:g}"
+        bounds = []
+        if self.above is not None:
+            bounds.append(f"greater than {self.above:g}")
+        if self.below is not None:
+            bounds.append(f"less than {self.below:g}")
+        if bounds:
+            return f"a number {' and '.join(bounds)}"
         return "a finite number" if self.finite else "a number"
 
 
