@@ -125,8 +125,8 @@ def _values_match(expected: Any, actual: Any) -> bool:
     numpy = sys.modules.get("numpy")
     if numpy is not None and any(isinstance(each, numpy.ndarray) for each in (expected, actual)):
         # For an array, == returns an array. Only a matcher such as `pytest.approx` returns True.
-        may_be_matcher = not isinstance(expected, numpy.ndarray | numpy.generic)
-        if may_be_matcher and type(expected).__eq__(expected, actual) is True:
+        may_be_matcher = not isinstance(expected, type | numpy.ndarray | numpy.generic)
+        if may_be_matcher and expected.__eq__(actual) is True:
             return True
         return bool(numpy.array_equal(expected, actual))
     is_nan = expected != expected and actual != actual  # noqa: PLR0124 - only NaN differs from itself
