@@ -227,7 +227,6 @@ def test_unsupported_yaml_gives_a_one_line_error(
 @pytest.mark.parametrize(
     ("text", "place"),
     [
-        ('a: "\\q"\n', "a.yaml:1"),
         ("%YAML 3.0\n---\na: 1\n", "a.yaml:1"),
         ("a: {b: 1,, c: 2}\n", "a.yaml:1"),
     ],
@@ -242,6 +241,7 @@ def test_a_slip_in_the_syntax_is_located(text: str, place: str, parser: str) -> 
 
 
 NO_KEY = "a line without a key; write 'key: value', with a space after the colon"
+ESCAPE = "invalid escape in double quotes; use single quotes, or double the backslash"
 BRACKET = "bracket in an unquoted string"
 NO_BREAK = "no-break space (U+00A0) used as whitespace; replace it with an ordinary space"
 
@@ -251,6 +251,11 @@ NO_BREAK = "no-break space (U+00A0) used as whitespace; replace it with an ordin
     [
         ("a: [1, 2\nb: 3\n", "1:4: invalid YAML: unclosed bracket; close it"),
         ("a: 'b\nc: 1\n", "1:4: invalid YAML: unclosed quote; close it"),
+        ("a: 'b\nc: 1\nd: 'e'\n", "1:4: invalid YAML: unclosed quote; close it"),
+        ("a: 'b' c\n", "1:8: invalid YAML: text after the end of a value; quote the whole string"),
+        ("a: *.stop\n", "1:4: invalid YAML: '*' cannot start a value; quote the whole string"),
+        ('a: "C:\\Users"\n', f"1:7: invalid YAML: {ESCAPE}"),
+        ('a: "\\q"\n', f"1:5: invalid YAML: {ESCAPE}"),
         ("a: b: c\n", "1:5: invalid YAML: colon in an unquoted string; quote the whole string"),
         (
             "a: 1\n b: 2\n",

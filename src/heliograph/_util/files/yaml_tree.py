@@ -442,6 +442,11 @@ def explain_syntax_error(failure: Any, text: str) -> tuple[int, int, str, str]:
         return row, start.start(1), "bracket in an unquoted string", fix
     if "quoted" in context and "end of stream" in problem:
         return opened.line, opened.column, "unclosed quote", "close it"
+    if "quoted" in context and ("escape" in problem or "hex" in problem):
+        fix = "use single quotes, or double the backslash"
+        return row, line.rfind("\\", 0, column + 1), "invalid escape in double quotes", fix
+    if "scanning an alias" in context:
+        return opened.line, opened.column, "'*' cannot start a value", _QUOTE_FIX
     if "flow" in context and opened.line < row:
         if lines[opened.line].rstrip().endswith((",", "[", "{")):  # intentionally multiline
             fix = f"write it, or close the bracket of line {opened.line + 1}"
@@ -456,6 +461,8 @@ def explain_syntax_error(failure: Any, text: str) -> tuple[int, int, str, str]:
     if "mapping values" in problem:
         return _explain_continuation(lines, row)
     if _EXPECTED_ENTRY.search(problem):
+        if opening_quote := _find_unclosed_quote(lines, row, column):
+            return *opening_quote, "unclosed quote", "close it"
         if line[:column].strip():
             return row, column, "text after the end of a value", _QUOTE_FIX
         fix = "indent it like the entries that it belongs to"
@@ -471,6 +478,16 @@ def _explain_continuation(lines: list[str], row: int) -> tuple[int, int, str, st
         fix = "indent both lines equally"
         return row, _indentation(lines[row]), "indented deeper than the line above", fix
     return above, _indentation(lines[above]), "a line without a key", _KEY_VALUE_FIX
+
+
+def _find_unclosed_quote(lines: list[str], row: int, column: int) -> tuple[int, int] | None:
+    """Return the position of an earlier line's quote that the one before `column` has closed."""
+    before = lines[row][:column].rstrip()
+    quote = before[-1:]
+    if quote not in {"'", '"'} or before.count(quote) > 1:
+        return None
+    above = max((number for number in range(row) if quote in lines[number]), default=row)
+    return above, lines[above].rfind(quote)
 
 
 def _previous_row(lines: list[str], row: int) -> int:
