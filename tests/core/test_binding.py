@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import gc
 import itertools
@@ -11,7 +12,8 @@ import multiprocessing
 import sys
 import threading
 import tracemalloc
-from collections.abc import AsyncIterator, Iterator, Mapping
+import weakref
+from collections.abc import AsyncIterator, Callable, Generator, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -387,7 +389,7 @@ class TestRequests:
         monkeypatch.delitem(sys.modules, "anyio")
         request = HandledRequest()
         heliograph.bind(tenant="acme")
-        assert request.shared == {}
+        assert not request.shares_bindings()
 
 
 async def abandon_generator() -> None:
@@ -440,3 +442,185 @@ def test_field_that_is_bound_again_is_not_evicted_by_the_same_call() -> None:
     assert heliograph.bound()["field_0"] == "again"
     assert "field_1" not in heliograph.bound()
     assert len(heliograph.bound()) == MAX_BOUND_FIELDS
+
+
+def read_rows() -> Generator[str]:
+    with heliograph.bind(file="a.csv"):
+        yield "header"
+        yield "row"
+
+
+def test_closing_a_generator_keeps_the_fields_that_its_consumer_bound() -> None:
+    tenants = []
+    for tenant in "ABC":
+        heliograph.bind(tenant=tenant)
+        reader = read_rows()  # closes the previous generator
+        next(reader)
+        tenants.append(heliograph.bound()["tenant"])
+    reader.close()
+
+    assert tenants == ["A", "B", "C"]
+    assert heliograph.bound() == {"tenant": "C"}
+
+
+def test_exhausting_a_generator_keeps_the_fields_of_its_consumers_block() -> None:
+    reader = read_rows()
+    next(reader)
+    with heliograph.bind(tenant="acme"):
+        list(reader)
+        assert heliograph.bound() == {"tenant": "acme"}
+
+    assert heliograph.bound() == {}
+
+
+def test_suspended_generator_keeps_only_its_own_fields_after_the_consumers_block() -> None:
+    reader = read_rows()
+    with heliograph.bind(request=1):
+        next(reader)
+        heliograph.bind(tenant="acme")
+    assert heliograph.bound() == {"file": "a.csv"}
+
+    reader.close()
+    assert heliograph.bound() == {}
+
+
+def test_block_without_fields_also_unbinds_those_of_a_suspended_generator() -> None:
+    reader = read_rows()
+    with heliograph.bind():
+        next(reader)
+    assert heliograph.bound() == {}
+
+    heliograph.bind(tenant="acme")
+    list(reader)
+    assert heliograph.bound() == {"tenant": "acme"}
+
+
+def test_task_keeps_the_fields_of_a_generator_that_was_closed() -> None:
+    reader = read_rows()
+    next(reader)
+    task = contextvars.copy_context()
+    reader.close()
+
+    assert task.run(heliograph.bound) == {"file": "a.csv"}
+
+
+def test_work_that_reschedules_itself_in_a_block_releases_earlier_values() -> None:
+    class Attempt:
+        pass
+
+    alive: weakref.WeakSet[Attempt] = weakref.WeakSet()
+
+    def poll() -> contextvars.Context:
+        attempt = Attempt()
+        alive.add(attempt)
+        with heliograph.bind(attempt=attempt):
+            return contextvars.copy_context()
+
+    with heliograph.bind(job="poll"):
+        successor = poll()
+    for _ in range(50):
+        successor = successor.run(poll)
+
+    assert len(alive) <= 2
+    assert successor.run(heliograph.bound)["job"] == "poll"
+
+
+def test_bindings_can_be_created_before_they_are_entered() -> None:
+    heliograph.bind(user=1)
+    with contextlib.ExitStack() as stack:
+        for binding in [heliograph.bind(tenant="acme"), heliograph.bind(user=7)]:
+            stack.enter_context(binding)
+        assert heliograph.bound() == {"tenant": "acme", "user": 7}
+
+    assert heliograph.bound() == {"user": 1}
+
+
+def test_binding_can_be_entered_again_after_it_has_exited() -> None:
+    binding = heliograph.bind(tenant="acme")
+    for _ in range(2):
+        with binding:
+            assert heliograph.bound() == {"tenant": "acme"}
+            with pytest.raises(RuntimeError, match="already entered"), binding:
+                pass
+        assert heliograph.bound() == {}
+
+
+def test_block_restores_the_field_that_it_evicted() -> None:
+    fields = {f"field_{number}": number for number in range(MAX_BOUND_FIELDS)}
+    heliograph.bind(fields)
+    with heliograph.bind(extra="new"):
+        assert "field_0" not in heliograph.bound()
+
+    assert heliograph.bound() == fields
+
+
+def test_unbound_names_do_not_evict_a_field() -> None:
+    heliograph.bind(tenant="acme")
+    for number in range(2 * MAX_BOUND_FIELDS):
+        heliograph.bind({f"field_{number}": number})
+        heliograph.bind({f"field_{number}": None})
+
+    assert heliograph.bound() == {"tenant": "acme"}
+
+
+def test_ending_a_request_unbinds_the_fields_of_all_nested_requests() -> None:
+    request = HandledRequest()
+    for depth in range(3):
+        heliograph.bind(depth=depth)
+        HandledRequest()
+    request.end()
+
+    assert heliograph.bound() == {}
+
+
+def fields_after_worker_thread(function: Callable[[], object]) -> Mapping[str, Any]:
+    """Run a function as FastAPI runs a synchronous dependency, and return what is then bound."""
+
+    async def handle() -> Mapping[str, Any]:
+        HandledRequest()
+        await anyio.to_thread.run_sync(function)
+        return heliograph.bound()
+
+    return asyncio.run(handle())
+
+
+def test_block_in_a_worker_thread_restores_the_field_that_it_replaced() -> None:
+    def find_tenant() -> None:
+        heliograph.bind(tenant="acme")
+        with heliograph.bind(tenant="system"):
+            pass
+
+    assert fields_after_worker_thread(find_tenant) == {"tenant": "acme"}
+
+
+def test_block_in_a_worker_thread_undoes_the_bindings_inside_it() -> None:
+    def import_line() -> None:
+        with heliograph.bind():
+            heliograph.bind(line=7)
+
+    assert fields_after_worker_thread(import_line) == {}
+
+
+def test_block_undoes_the_bindings_of_a_worker_thread_that_it_awaited() -> None:
+    async def handle() -> None:
+        HandledRequest()
+        with heliograph.bind(order=17):
+            await anyio.to_thread.run_sync(heliograph.bind, {"line": 7})
+            assert heliograph.bound() == {"order": 17, "line": 7}
+        assert heliograph.bound() == {}
+
+    asyncio.run(handle())
+
+
+def test_blocks_in_concurrent_worker_threads_are_isolated(frequent_thread_switches: None) -> None:
+    def import_line(line: int) -> None:
+        for _ in range(100):
+            with heliograph.bind(line=line):
+                assert heliograph.bound() == {"line": line}
+
+    async def handle() -> None:
+        HandledRequest()
+        await asyncio.gather(*(anyio.to_thread.run_sync(import_line, line) for line in range(4)))
+        assert heliograph.bound() == {}
+
+    asyncio.run(handle())

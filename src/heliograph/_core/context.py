@@ -1,16 +1,28 @@
 # SPDX-License-Identifier: Apache-2.0
 """Context binding: fields that `bind` adds to all events, spans and log records in a context.
 
-One context variable holds an immutable `_State`. Handlers run in the emitter's context and read
-the fields from there, so binding adds no cost to an event that has no handlers.
+Handlers run in the emitter's context and read the fields from a context variable, so binding adds
+no cost to an event that has no handlers.
 
-A state only refers to an earlier one while a `with` block or a `Scope` has to restore it. A task
-can therefore call `bind` indefinitely without leaking memory.
+The variable holds the top of an immutable stack, which has a `_Layer` for each `with bind(...)`
+block or `Scope`. A layer pairs a `_Frame`, which is common to all contexts that inherit the block
+or scope, with the *loose* fields that this context has bound in it without `with`.
+
+The invariants are:
+
+*   The bound fields are computed from the stack, and inner layers take precedence.
+*   A block exits by removing layers rather than by restoring an earlier stack, so that blocks
+    in generators can exit in any order.
+*   A context that inherits a block keeps its fields after the block has exited. The layer is merged
+    into the one below when that context pushes another, so finished blocks don't accumulate.
+*   A context can only affect others by changing a frame, after which it calls `_invalidate_caches`.
 """
 
 from __future__ import annotations
 
+from _thread import get_ident
 from contextvars import ContextVar
+from itertools import count
 from types import MappingProxyType
 
 from heliograph._core.values import EMPTY
@@ -19,7 +31,11 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from contextvars import Token
-    from typing import Any, Final, Self
+    from typing import Any, Final, Self, TypeAlias
+
+    # `(serial, value, baggage)` by name. Later calls have higher serials, and a value of None means
+    # unbound. This is a plain tuple because `bind` and `bound` are hot paths.
+    _Fields: TypeAlias = Mapping[str, tuple[int, Any, bool]]
 
 MAX_BOUND_FIELDS: Final = 128
 """Limits memory use if an application generates field names. The oldest field is evicted."""
@@ -39,36 +55,154 @@ baggage_sources: Final[list[Callable[[], Mapping[str, Any]]]] = []
 """Functions that return the fields received as baggage. Locally bound fields take precedence."""
 
 
-class _State:
-    """The bindings of one context. A state is never modified.
+class _Frame:
+    """A `with bind(...)` block or a scope, as seen by all contexts that have inherited it.
 
     Attributes:
-        fields: The bound values by name.
-        baggage: The names of the fields that are propagated to other services.
-        block: The innermost `with bind(...)` block.
-        scope: The innermost scope.
-        scope_version: The version of the scope's shared fields that `fields` already includes.
+        fields: The fields that the block was opened with.
+        shared: Loose fields that apply to all of these contexts, by the ID of the thread that bound
+            them. A thread only replaces its own item, so no lock is needed.
+        has_ended: Whether the block has exited or the scope has ended, in any context.
     """
 
-    __slots__ = ("baggage", "block", "fields", "scope", "scope_version")
+    __slots__ = ("fields", "has_ended", "shared")
 
-    def __init__(
-        self,
-        fields: Mapping[str, Any],
-        baggage: frozenset[str],
-        block: Binding | None,
-        scope: Scope | None,
-        scope_version: int,
-    ) -> None:
-        self.fields = fields
-        self.baggage = baggage
-        self.block = block
-        self.scope = scope
-        self.scope_version = scope_version
+    def __init__(self, fields: _Fields) -> None:
+        self.fields: _Fields = fields
+        self.shared: dict[int, _Fields] = {}
+        self.has_ended: bool = False
 
 
-_UNBOUND: Final = _State(EMPTY, frozenset(), None, None, 0)
-_state: ContextVar[_State] = ContextVar("heliograph_bound", default=_UNBOUND)
+class Scope(_Frame):
+    """Base class for a unit of work that runs in several contexts and limits its bindings.
+
+    A scope starts when it is created. Contexts that are copied from the current one refer to the
+    same scope, so a subclass can override `on_bind` to see their bindings, and `shares_bindings`
+    to let them see each other's.
+    """
+
+    __slots__ = ()
+
+    def __init__(self) -> None:
+        _Frame.__init__(self, _NO_FIELDS)
+        leave_ended_scopes()
+        _push(_top.get(), self)
+
+    def end(self) -> None:
+        """Leave the scope, and keep new scopes in other contexts from inheriting its bindings."""
+        self.has_ended = True
+        self.leave()
+
+    def leave(self) -> None:
+        """Undo the bindings made in the current context since the scope started."""
+        layer = _top.get().find(self)
+        if layer is not None:
+            _top.set(layer.outer)
+
+    def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any]) -> None:
+        """Handle a `bind` call that adds the `new` fields to the `current` ones."""
+
+    def shares_bindings(self) -> bool:
+        """Return whether a `bind` call applies to all contexts in the innermost block or scope."""
+        raise NotImplementedError
+
+
+class _Layer:
+    """One level of a context's stack. Only its cache ever changes.
+
+    Attributes:
+        outer: The layer below, or `_EMPTY_STACK`.
+        frame: The block or scope that this layer represents.
+        loose: The fields that were bound without `with` while this layer was on top.
+        scope: The innermost scope at or below this layer.
+    """
+
+    __slots__ = ("_cache", "frame", "loose", "outer", "scope")
+
+    def __init__(self, outer: _Layer | None, frame: _Frame, loose: _Fields) -> None:
+        self.outer: _Layer = outer or self
+        self.frame: _Frame = frame
+        self.loose: _Fields = loose
+        self.scope: Scope | None = None
+        self._cache: tuple[object, Mapping[str, Any]] = (None, EMPTY)
+        if outer is not None:
+            self.scope = frame if isinstance(frame, Scope) else outer.scope
+            if not (loose or frame.fields or frame.shared):
+                self._cache = outer._cache
+
+    def find(self, frame: _Frame) -> _Layer | None:
+        """Return the layer of a block or scope, or None if it is not in this stack."""
+        layer = self
+        while layer.frame is not frame:
+            if layer is _EMPTY_STACK:
+                return None
+            layer = layer.outer
+        return layer
+
+    def layers_above(self, frame: _Frame) -> list[_Layer]:
+        """Return the layers above that of `frame`, which must be in this stack, from the bottom."""
+        layers = []
+        layer = self
+        while layer.frame is not frame:
+            layers.append(layer)
+            layer = layer.outer
+        layers.reverse()
+        return layers
+
+    def with_loose(self, fields: _Fields) -> _Layer:
+        """Return a replacement for this layer that has additional loose fields."""
+        return _Layer(self.outer, self.frame, _merge(self.loose, fields))
+
+    def loose_and_shared(self) -> _Fields:
+        """Return the loose fields, plus those shared by other contexts. The latest binding wins."""
+        fields = {**self.loose}
+        for shares in self.frame.shared.copy().values():  # other threads may be binding
+            for name, field in shares.items():
+                serial, _, _ = field
+                current_serial, _, _ = fields.get(name, field)
+                if serial >= current_serial:
+                    fields[name] = field
+        return fields
+
+    def fields(self) -> _Fields:
+        """Return the fields of the whole stack, including those that were unbound."""
+        fields: _Fields = _NO_FIELDS
+        layer = self
+        while layer is not _EMPTY_STACK:
+            frame = layer.frame
+            loose = layer.loose_and_shared() if frame.shared else layer.loose
+            if loose or frame.fields:
+                fields = {**frame.fields, **loose, **fields}
+            layer = layer.outer
+        return fields if len(fields) <= MAX_BOUND_FIELDS else _evict_oldest(fields)
+
+    def values(self) -> Mapping[str, Any]:
+        """Return the bound values of the whole stack by name."""
+        cached_revision, values = self._cache
+        revision = _revision  # read first, because another thread may change a frame meanwhile
+        if cached_revision is not revision:
+            by_name = {}
+            for name, (_, value, _) in self.fields().items():
+                if value is not None:
+                    by_name[name] = value
+            values = MappingProxyType(by_name)
+            self._cache = (revision, values)
+        return values
+
+
+_NO_FIELDS: Final[_Fields] = {}
+_EMPTY_STACK: Final = _Layer(None, _Frame(_NO_FIELDS), _NO_FIELDS)
+# Holds the fields that are bound outside of any block or scope.
+_BASE_FRAME: Final = _Frame(_NO_FIELDS)
+_UNBOUND: Final = _Layer(_EMPTY_STACK, _BASE_FRAME, _NO_FIELDS)
+_top: Final = ContextVar("heliograph_bound", default=_UNBOUND)
+_next_serial: Final = count().__next__
+_revision: object = object()
+
+
+def _invalidate_caches() -> None:
+    global _revision
+    _revision = object()
 
 
 def bind(fields: Mapping[str, Any] = EMPTY, /, *, baggage: bool = False, **more: Any) -> Binding:
@@ -94,7 +228,7 @@ def bind(fields: Mapping[str, Any] = EMPTY, /, *, baggage: bool = False, **more:
         more: Additional fields.
 
     Returns:
-        A context manager that restores the previous fields on exit. Using it is optional.
+        A context manager that unbinds the fields on exit. Using it is optional.
 
     Raises:
         TypeError: `baggage` is not a bool, or a field name is not a string.
@@ -106,30 +240,29 @@ def bind(fields: Mapping[str, Any] = EMPTY, /, *, baggage: bool = False, **more:
         )
     if not ever_bound:
         ever_bound.set()
-    new = {**fields, **more}
-    for name in new:
+    values = {**fields, **more}
+    serial = _next_serial()
+    new_fields = {}
+    for name, value in values.items():
         if not isinstance(name, str):
             raise TypeError(f"field names must be strings, got {name!r}")
-    state = _current_state()
-    merged = _without_unbound({**state.fields, **new})
-    if len(merged) > MAX_BOUND_FIELDS:
-        # A field that this call binds again is among the newest, wherever it is in the dict.
-        oldest_first = sorted(merged, key=new.__contains__)
-        for name in oldest_first[:-MAX_BOUND_FIELDS]:
-            del merged[name]
-    propagated = state.baggage | new.keys() if baggage else state.baggage - new.keys()
-    scope, version = state.scope, state.scope_version
-    if scope is not None:
-        scope.on_bind(state.fields, new, baggage=baggage)
-        version = scope.version
-    _state.set(
-        _State(MappingProxyType(merged), propagated & merged.keys(), state.block, scope, version)
-    )
+        new_fields[name] = (serial, value, baggage)
+
+    # The result may never be entered, so the fields are bound as loose ones for now.
     binding = Binding()
-    binding._fields = new
-    binding._previous = state
-    binding._token = None
-    binding._exited_elsewhere = False
+    binding._fields = new_fields
+    binding._block = binding._replaced_shares = None
+    binding._before = top = _top.get()
+    binding._after = top.with_loose(new_fields)
+    _top.set(binding._after)
+    scope = top.scope
+    if scope is not None:
+        scope.on_bind(top.values(), values)
+        if scope.shares_bindings():
+            shared = top.frame.shared
+            binding._replaced_shares = shared.get(get_ident(), _NO_FIELDS)
+            shared[get_ident()] = _merge(binding._replaced_shares, new_fields)
+            _invalidate_caches()
     return binding
 
 
@@ -141,7 +274,8 @@ def bound() -> Mapping[str, Any]:
         def log_event(event, measurements, metadata, config):
             print(event, {**heliograph.bound(), **metadata})
     """
-    fields = EMPTY if _state.get() is _UNBOUND else _current_state().fields
+    top = _top.get()
+    fields = EMPTY if top is _UNBOUND else top.values()
     for get_received in baggage_sources:
         upstream = get_received()
         if upstream:
@@ -168,122 +302,101 @@ def with_bound(
 
 def bound_as_baggage(declared: frozenset[str] = frozenset()) -> dict[str, Any]:
     """Return the fields to propagate: those bound with `baggage=True` or named in `declared`."""
-    state = _current_state()
     return {
         name: value
-        for name, value in state.fields.items()
-        if name in state.baggage or name in declared
+        for name, (_, value, baggage) in _top.get().fields().items()
+        if value is not None and (baggage or name in declared)
     }
 
 
 class Binding:
     """The context manager returned by `bind`.
 
-    On exit, it undoes that call and any other `bind` calls that were made inside the block. If
-    the block is in an abandoned async generator, only its own fields are undone, because the calls
-    in the block can't be told apart from those that the generator's consumer has made since.
+    On exit, it undoes that call and any other `bind` calls that were made inside the block. There
+    are two exceptions, because a generator's block stays open while its consumer runs:
+
+    *   Other `with bind(...)` blocks that are still open keep their fields, unless this block has
+        no fields of its own.
+    *   If the block's generator is closed early, only the block's own fields are unbound.
     """
 
-    __slots__ = ("_exited_elsewhere", "_fields", "_previous", "_token")
-    _exited_elsewhere: bool
-    _fields: Mapping[str, Any]
-    _previous: _State
-    _token: Token[_State] | None
+    __slots__ = ("_after", "_before", "_block", "_fields", "_replaced_shares")
+    # There is no `__init__`, because `bind` can fill the slots faster itself.
+    _fields: _Fields
+    _before: _Layer  # the top of the stack before the `bind` call
+    _after: _Layer
+    _replaced_shares: _Fields | None  # what this thread had shared before, if the call was shared
+    _block: tuple[_Frame, Token[_Layer]] | None  # set while the block is open
 
     def __enter__(self) -> Self:
-        state = _current_state()
-        scope, version = state.scope, state.scope_version
-        if scope is not None:
-            scope.on_enter_block(version)
-        self._token = _state.set(_State(state.fields, state.baggage, self, scope, version))
+        if self._block is not None:
+            raise RuntimeError("this binding is already entered; call bind() for each block")
+        # Take back the loose fields of the `bind` call, which now belong to the block.
+        origin = self._before.frame
+        if self._replaced_shares is not None:
+            shares = origin.shared.get(get_ident(), _NO_FIELDS)
+            origin.shared[get_ident()] = self._take_back(shares, self._replaced_shares)
+            _invalidate_caches()
+        top = _top.get()
+        if top is self._after:
+            top = self._before
+        elif (layer := top.find(origin)) is not None:
+            loose = self._take_back(layer.loose, self._before.loose)
+            top = _restack(_Layer(layer.outer, origin, loose), top.layers_above(origin))
+        block = _Frame(self._fields)
+        self._block = (block, _push(top, block))
         return self
 
-    def __exit__(self, *exc: object) -> None:
-        token, self._token = self._token, None
-        if token is None:
+    def _take_back(self, current: _Fields, replaced: _Fields) -> _Fields:
+        """Return `current` with this binding's fields reverted, unless they were bound again."""
+        reverted = {**current}
+        for name, field in self._fields.items():
+            if current.get(name) is not field:
+                continue
+            if name in replaced:
+                reverted[name] = replaced[name]
+            else:
+                del reverted[name]
+        return reverted
+
+    def __exit__(self, exc_type: type[BaseException] | None = None, *_: object) -> None:
+        if self._block is None:
             return
-        state = _state.get()
+        block, token = self._block
+        self._block = None
+        block.has_ended = True
+        top = _top.get()
         try:
-            _state.reset(token)
+            _top.reset(token)  # only to find out whether the block was entered in this context
         except ValueError:
-            # The block was entered in another context, which happens when one task closes an async
-            # generator that another abandoned. That context can't be modified from here, so mark
-            # the block for `_current_state` to undo.
-            self._exited_elsewhere = True
+            # A task is closing an async generator that another task abandoned. The stack of that
+            # task can't be changed from here, but the frame can.
+            block.fields = _NO_FIELDS
+            _invalidate_caches()
             return
-        block = state.block
-        while block is not None and block is not self:
-            block = block._previous.block
-        # Blocks in generators can exit out of order. If an outer block has already exited, it has
-        # undone this one too, and restoring `_previous` would bring its fields back.
-        _state.set(state if block is None else self._previous)
-
-
-class Scope:
-    """Base class for a unit of work that runs in several contexts and limits its bindings.
-
-    A scope starts when it is created. Contexts that are copied from the current one refer to the
-    same scope, so a subclass can use the `on_` hooks to see their bindings, and `share` to make
-    a binding visible in all of them.
-
-    Attributes:
-        has_ended: Whether `end` has been called, in any context.
-        version: The number of `share` calls so far.
-        shared: `(version, value, baggage)` of each shared field, by name.
-    """
-
-    __slots__ = ("_previous", "has_ended", "shared", "version")
-
-    def __init__(self) -> None:
-        leave_ended_scopes()
-        self._previous = state = _current_state()
-        self.has_ended: bool = False
-        self.version: int = 0
-        self.shared: dict[str, tuple[int, Any, bool]] = {}
-        _state.set(_State(state.fields, state.baggage, state.block, self, 0))
-
-    def end(self) -> None:
-        """Leave the scope, and keep new scopes in other contexts from inheriting its bindings."""
-        self.has_ended = True
-        self.leave()
-
-    def leave(self) -> None:
-        """Undo the bindings made in the current context since the scope started."""
-        scope = _state.get().scope
-        while scope is not None and scope is not self:
-            scope = scope._previous.scope
-        if scope is not None:
-            _state.set(self._previous)
-
-    def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any], *, baggage: bool) -> None:
-        """Handle a `bind` call that adds the `new` fields to the `current` ones."""
-
-    def on_enter_block(self, version: int) -> None:
-        """Handle the start of a `with bind(...)` block in a context that is at `version`."""
-
-    def share(self, fields: Mapping[str, Any], *, baggage: bool) -> None:
-        """Bind fields in all contexts of this scope."""
-        self.version += 1
-        self.shared |= {name: (self.version, value, baggage) for name, value in fields.items()}
-
-    def unshare(self, version: int) -> None:
-        """Withdraw the fields that were shared at `version`."""
-        # Other threads may be binding. Unlike `copy()`, `list(d.items())` is not atomic, because
-        # allocating the pairs can run the garbage collector, which can switch threads.
-        for name, (shared_at, _, _) in self.shared.copy().items():
-            if shared_at == version:
-                self.shared.pop(name, None)
+        layer = top.find(block)
+        if layer is None:  # an enclosing scope or block has already removed it
+            _top.set(top)
+        elif exc_type is GeneratorExit:
+            # The generator's consumer may have bound the loose fields, so they are kept.
+            outer = layer.outer.with_loose(layer.loose_and_shared())
+            _top.set(_restack(outer, top.layers_above(block)))
+        else:
+            remaining = layer.outer
+            if layer is not top and block.fields:
+                for inner in top.layers_above(block):
+                    if not (inner.frame.has_ended or isinstance(inner.frame, Scope)):
+                        remaining = _Layer(remaining, inner.frame, _NO_FIELDS)
+            _top.set(remaining)
 
 
 def leave_ended_scopes() -> bool:
     """Undo the bindings of scopes that ended in another context. Return whether there were any."""
-    state = found = _state.get()
-    while state.scope is not None and state.scope.has_ended:
-        state = state.scope._previous
-    if state is found:
-        return False
-    _state.set(state)
-    return True
+    has_left = False
+    while (scope := _top.get().scope) is not None and scope.has_ended:
+        scope.leave()
+        has_left = True
+    return has_left
 
 
 class SavedBindings:
@@ -292,68 +405,59 @@ class SavedBindings:
     __slots__ = ("_saved",)
 
     def __init__(self) -> None:
-        self._saved = _state.get()
+        self._saved = _top.get()
 
     def swap(self) -> None:
         """Exchange the saved bindings with the current ones. Call it before and after a step."""
-        current = _state.get()
-        _state.set(self._saved)
+        current = _top.get()
+        _top.set(self._saved)
         self._saved = current
 
 
-def _current_state() -> _State:
-    """Return the current context's state, updated with changes made from other contexts."""
-    state = _state.get()
-    block = state.block
-    while block is not None:
-        if block._exited_elsewhere:
-            state = _without_abandoned_blocks(state)
+def _push(top: _Layer, frame: _Frame) -> Token[_Layer]:
+    """Make a layer for `frame` the top of the current stack, with `top` below it."""
+    layer = top
+    while layer.frame is not _BASE_FRAME:
+        if layer.frame.has_ended:
+            top = _merge_finished_blocks(top)
             break
-        block = block._previous.block
-    scope = state.scope
-    if scope is not None and scope.version > state.scope_version:
-        return _with_shared_fields(state, scope)
-    return state
+        layer = layer.outer
+    return _top.set(_Layer(top, frame, _NO_FIELDS))
 
 
-def _without_abandoned_blocks(state: _State) -> _State:
-    """Return `state` without the fields of the blocks that were exited in another context."""
-    fields = dict(state.fields)
-    baggage = set(state.baggage)
-    innermost_open_block = None
-    rebound_names: set[str] = set()
-    block = state.block
-    while block is not None:
-        previous = block._previous
-        if block._exited_elsewhere:
-            for name, value in block._fields.items():
-                if name not in rebound_names and fields.get(name) is value:
-                    fields[name] = previous.fields.get(name)
-                    baggage.discard(name)
-                    baggage.update(previous.baggage & {name})
+def _merge_finished_blocks(top: _Layer) -> _Layer:
+    """Return an equivalent stack in which the fields of blocks that have exited are loose."""
+    layers = top.layers_above(_BASE_FRAME)
+    merged = layers[0].outer
+    for layer in layers:
+        if layer.frame.has_ended and not isinstance(layer.frame, Scope):
+            merged = merged.with_loose({**layer.frame.fields, **layer.loose_and_shared()})
         else:
-            innermost_open_block = innermost_open_block or block
-            rebound_names.update(block._fields)
-        block = previous.block
-    return _State(
-        MappingProxyType(_without_unbound(fields)),
-        frozenset(baggage),
-        innermost_open_block,
-        state.scope,
-        state.scope_version,
-    )
+            merged = _Layer(merged, layer.frame, layer.loose)
+    return merged
 
 
-def _without_unbound(fields: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in fields.items() if value is not None}
+def _restack(base: _Layer, layers: list[_Layer]) -> _Layer:
+    """Return a stack that has copies of `layers` on top of `base`."""
+    top = base
+    for layer in layers:
+        top = _Layer(top, layer.frame, layer.loose)
+    return top
 
 
-def _with_shared_fields(state: _State, scope: Scope) -> _State:
-    """Return `state` plus the fields that were shared after it was created."""
-    fields, baggage = dict(state.fields), set(state.baggage)
-    for name, (shared_at, value, is_baggage) in scope.shared.copy().items():
-        if shared_at > state.scope_version:
-            fields[name] = value
-            (baggage.add if is_baggage else baggage.discard)(name)
-    fields = _without_unbound(fields)
-    return _State(MappingProxyType(fields), frozenset(baggage), state.block, scope, scope.version)
+def _merge(older: _Fields, newer: _Fields) -> _Fields:
+    merged = {**older, **newer}
+    return merged if len(merged) <= MAX_BOUND_FIELDS else _evict_oldest(merged)
+
+
+def _evict_oldest(fields: _Fields) -> _Fields:
+    """Reduce `fields` to the limit, by removing unbound names first and then the oldest fields."""
+
+    def priority(name: str) -> tuple[bool, int]:
+        serial, value, _ = fields[name]
+        return value is not None, serial
+
+    kept = {**fields}
+    for name in sorted(fields, key=priority)[:-MAX_BOUND_FIELDS]:
+        del kept[name]
+    return kept

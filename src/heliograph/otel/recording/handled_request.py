@@ -37,27 +37,24 @@ class HandledRequest(Scope):
         bound = self._bound.copy()  # other threads may still be binding
         return {k: v for k, v in bound.items() if v is not None and v is not _CONFLICTING}
 
-    def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any], *, baggage: bool) -> None:
-        """Collect the new fields, and share them if a task is awaiting the current thread."""
+    def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any]) -> None:
+        """Collect the new fields for the request's span."""
         if self.has_ended:
             return
         bound = self._bound
         for name, value in new.items():
-            known = bound.get(name)
-            if known is None or known is current.get(name):
+            collected = bound.get(name)
+            if collected is None or collected is current.get(name):
                 bound[name] = value
-            elif value is not None and not _are_equal(known, value):
+            elif value is not None and not _are_equal(collected, value):
                 bound[name] = _CONFLICTING
         if len(bound) > MAX_BOUND_FIELDS:
-            for name in [*bound][:-MAX_BOUND_FIELDS]:  # other threads may evict the same names
+            for name in list(bound)[:-MAX_BOUND_FIELDS]:  # other threads may evict the same names
                 bound.pop(name, None)
-        if _in_anyio_worker_thread():
-            self.share(new, baggage=baggage)
 
-    def on_enter_block(self, version: int) -> None:
-        """Withdraw the fields just shared, because they were only meant for the `with` block."""
-        if self.shared and _in_anyio_worker_thread():
-            self.unshare(version)
+    def shares_bindings(self) -> bool:
+        """Return whether a task of this request is awaiting the current thread."""
+        return not self.has_ended and _in_anyio_worker_thread()
 
 
 def _are_equal(one: object, other: object) -> bool:
