@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import errno
 import gc
 import os
 import resource
@@ -12,11 +14,12 @@ import threading
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import trio
 
-from heliograph import Telemetry, process
+from heliograph import Telemetry, process, stream
 from heliograph.poller import THREAD_NAME, Poller
 from heliograph.process import (
     GarbageCollection,
@@ -27,6 +30,7 @@ from heliograph.process import (
     memory,
     threads,
 )
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 WITHOUT_LOOP = (
     "heliograph.process.memory",
@@ -266,3 +270,67 @@ def test_memory_agrees_with_the_kernel() -> None:
     (line,) = [line for line in status.read_text().splitlines() if line.startswith("VmRSS")]
     assert memory()["rss"] == pytest.approx(int(line.split()[1]) * 1024, rel=0.2)
     assert os.sysconf("SC_PAGE_SIZE") > 0
+
+
+def fail_with_too_many_open_files(_path: Path) -> None:
+    raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+
+def test_files_reports_the_limit_when_no_descriptor_is_left(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "iterdir", fail_with_too_many_open_files)
+        measurements = files()
+
+    assert measurements == {"open": limit, "limit": limit}
+
+
+def test_memory_does_not_report_the_peak_when_no_descriptor_is_left(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", fail_with_too_many_open_files)
+        with pytest.raises(OSError, match="open files"):
+            memory()
+
+
+@pytest.mark.parametrize("in_thread", [False, True], ids=["async with", "with"])
+def test_loop_lag_reports_a_stall_that_is_longer_than_the_period(
+    telemetry: Telemetry, in_thread: bool
+) -> None:
+    async def measure_stall() -> None:
+        poller = Poller(period=0.02, telemetry=telemetry)
+        add_process_measurements(poller)
+        async with contextlib.AsyncExitStack() as stack:
+            lags = await stack.enter_async_context(
+                stream.events("heliograph.process.loop_lag", telemetry=telemetry)
+            )
+            if in_thread:
+                poller.start()
+                stack.push_async_callback(asyncio.to_thread, poller.stop)
+            else:
+                await stack.enter_async_context(poller)
+            await anext(lags)
+            threading.Event().wait(0.4)  # blocks the loop
+            async with asyncio.timeout(WAIT_TIMEOUT_S):
+                while (await anext(lags)).measurements["latency"] < 250_000_000:
+                    pass
+
+    asyncio.run(measure_stall())
+
+
+def test_loop_lag_timer_stops_with_the_poller(telemetry: Telemetry) -> None:
+    async def count_timers_after_stopping() -> int:
+        poller = Poller(period=0.02, telemetry=telemetry)
+        add_process_measurements(poller)
+        lags = stream.events("heliograph.process.loop_lag", telemetry=telemetry)
+        async with lags, poller:
+            await anext(lags)
+        loop = asyncio.get_running_loop()
+        with mock.patch.object(loop, "call_later", wraps=loop.call_later) as call_later:
+            await asyncio.sleep(2 * process._LAG_CHECK_INTERVAL_S)
+        return call_later.call_count
+
+    assert asyncio.run(count_timers_after_stopping()) == 1  # the timer of `sleep`
