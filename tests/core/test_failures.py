@@ -377,3 +377,18 @@ class TestEndOfTheStack:
         assert any(isinstance(error.__cause__, Broken) for error in reached)
         assert [type(data["reason"]) for _, data in failures] == [Broken]
         assert telemetry.list_handlers("a.b") == []
+
+
+def test_failing_handler_of_the_failure_event_does_not_log_a_redacted_message(
+    telemetry: Telemetry, caplog: pytest.LogCaptureFixture
+) -> None:
+    telemetry.class_only.add("a.b.exception")
+    telemetry.attach("audit", "a.b.exception", fail)
+    telemetry.attach("alert", FAILURE, fail)
+    secret = "card-4111"
+
+    with pytest.raises(ValueError, match=secret), telemetry.span("a.b"):
+        raise ValueError(secret)
+
+    assert len(caplog.records) == 2
+    assert secret not in caplog.text

@@ -192,10 +192,13 @@ class AttachedHandler:
         outcome = self._apply_failure_policy()
         if outcome is None:
             return
+        redacted = event in self.telemetry.class_only or record.policy.hides_messages(event)
         if getattr(_thread_state, "reporting", False):
             # A handler of the failure event has failed. Emitting it again could recurse forever.
-            self._log_failure(error, event, outcome)
+            # This error is chained to the one being reported, so it inherits the redaction.
+            self._log_failure(error, event, outcome, redacted=redacted or _thread_state.redacted)
             return
+        _thread_state.redacted = redacted
         _thread_state.reporting = True
         try:
             monotonic_time, system_time = now()
@@ -215,7 +218,7 @@ class AttachedHandler:
                     "on_failure": self.on_failure,
                 },
             )
-            self._log_failure(error, event, outcome)
+            self._log_failure(error, event, outcome, redacted=redacted)
         finally:
             _thread_state.reporting = False
 
@@ -233,7 +236,7 @@ class AttachedHandler:
             remove = router.remove_handler if self.kind == "handler" else router.remove_observer
             return "it was detached" if remove(self) else None
 
-    def _log_failure(self, error: Exception, event: str, outcome: str) -> None:
+    def _log_failure(self, error: Exception, event: str, outcome: str, *, redacted: bool) -> None:
         if self.on_failure == "keep":
             with write_lock:
                 monotonic_time, _ = now()
@@ -244,7 +247,6 @@ class AttachedHandler:
         try:
             import logging
 
-            redacted = event in self.telemetry.class_only or record.policy.hides_messages(event)
             logging.getLogger("heliograph").error(
                 "handler %r failed on %s%s; %s",
                 self.handler_id,
