@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import collections
 import contextlib
 import gc
 import sys
@@ -679,3 +680,21 @@ def test_a_stream_describes_itself(telemetry: Telemetry) -> None:
     assert repr(stream) == "<stream 'mine' of a.b, c.d: closed, 1 dropped>"
     every = events(telemetry=telemetry)
     assert "of every event" in repr(every)
+
+
+def test_snapshot_copies_subclasses_of_containers() -> None:
+    counts = collections.Counter(tea=1)
+    snapshot = Snapshot.take("a.b", {}, {"counts": counts})
+    counts["tea"] += 1
+
+    assert snapshot.metadata == {"counts": {"tea": 1}}
+
+
+def test_snapshot_shares_a_container_that_cannot_be_copied() -> None:
+    class Frozen(dict[str, int]):
+        def __setitem__(self, key: str, value: int) -> None:
+            raise TypeError("immutable")
+
+    counts = Frozen(tea=1)
+
+    assert Snapshot.take("a.b", {}, {"counts": counts}).metadata["counts"] is counts

@@ -25,6 +25,7 @@ import os
 import weakref
 from collections import deque
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass
 from itertools import count
 from threading import RLock, get_ident
@@ -53,6 +54,10 @@ __all__ = ["Snapshot", "Stream", "events"]
 
 # A reader that never has to wait would otherwise starve the other tasks.
 _MAX_READS_WITHOUT_YIELD: Final = 64
+
+# Looking up the exact type is faster than `isinstance`, and covers almost all values.
+_CONTAINERS: Final = frozenset({dict, list, set})
+_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 
 _stream_ids: Final = count(1)
 _streams: Final[weakref.WeakSet[Stream]] = weakref.WeakSet()
@@ -394,7 +399,7 @@ def events(
 
     Raises:
         EventNameError: An event name is malformed.
-        HandlerExistsError: A stream with this name is already open.
+        HandlerExistsError: A stream with this name is already open, and both have event names.
         TypeError: An event name is not a string, or `capacity` is not an integer.
         ValueError: `capacity` is less than 1.
     """
@@ -409,12 +414,13 @@ def _close(buffer: _Buffer, detach: Callable[[], None]) -> None:
 def _copy(mapping: Mapping[str, Any]) -> dict[str, Any]:
     copied = dict(mapping)
     for key, value in copied.items():
-        if value.__class__ in _CONTAINERS:
+        cls = type(value)
+        if cls in _CONTAINERS:
             copied[key] = value.copy()
+        elif cls not in _SCALARS and isinstance(value, (dict, list, set)):
+            with suppress(Exception):  # an immutable subclass may reject being copied
+                copied[key] = copy(value)  # unlike `list.copy`, this preserves a subclass
     return copied
-
-
-_CONTAINERS: Final[frozenset[type[Any]]] = frozenset({dict, list, set})
 
 
 def _close_inherited_streams() -> None:

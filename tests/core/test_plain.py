@@ -30,6 +30,7 @@ from heliograph.plain import (
     NARROW,
     WIDE,
     Limits,
+    digits,
     number_of,
     pairs,
     plain,
@@ -498,3 +499,16 @@ class TestNumbersAndTexts:
 )
 def test_a_float32_has_as_many_digits_as_it_needs(value: float, shortest: float) -> None:
     assert single(value) == shortest
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        (2147483648.0, "2147483648"),
+        (100000008, "100000008"),
+        (234.6999969482422, "234.7"),
+        (3.4028234663852886e38, "3.4028235e+38"),
+    ],
+)
+def test_digits_keeps_whole_numbers_exact_and_hides_float32_noise(value: float, text: str) -> None:
+    assert digits(value) == text
