@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import functools
+import sys
 from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from typing import Any
 from unittest import mock
@@ -508,3 +509,42 @@ def test_swapped_id_and_event_cause_a_warning(
     telemetry.attach(handler_id, event, record)
 
     assert ("swapped" in caplog.text) is warns
+
+
+def test_list_of_event_names_is_not_mistaken_for_segments(telemetry: Telemetry) -> None:
+    names: Any = ["shop.placed", "shop.paid"]
+    with pytest.raises(TypeError, match="separate arguments") as caught:
+        telemetry.on(names)(four)
+
+    assert "shop.placed.shop.paid" not in str(caught.value)
+
+
+def test_on_requires_an_id_for_a_handler_without_a_name(telemetry: Telemetry) -> None:
+    with pytest.raises(TypeError, match="id="):
+        telemetry.on("a.b")(functools.partial(four))
+
+
+def test_mock_with_the_spec_of_a_function_can_be_attached(telemetry: Telemetry) -> None:
+    handler = mock.Mock(spec=four)
+    telemetry.attach("mock", "a.b", handler)
+    telemetry.execute("a.b", {})
+
+    handler.assert_called_once()
+
+
+def test_replacing_a_handler_never_leaves_its_event_without_one(telemetry: Telemetry) -> None:
+    telemetry.attach_many("audit", ["a.b", "a.old"], ignore)
+    event = telemetry.event("a.b")
+    handler_counts = set()
+
+    # The profiler runs at each call and return, where another thread could emit the event.
+    previous_profiler = sys.getprofile()
+    sys.setprofile(lambda *_: handler_counts.add(len(event.handlers)))
+    try:
+        telemetry.attach_many("audit", ["a.b", "a.new"], four, replace=True)
+    finally:
+        sys.setprofile(previous_profiler)
+
+    assert handler_counts == {1}
+    assert not telemetry.event("a.old").handlers
+    assert [info.event for info in telemetry.list_handlers()] == ["a.b", "a.new"]

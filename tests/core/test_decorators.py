@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import inspect
 import sys
@@ -467,3 +468,44 @@ def test_decorator_above_staticmethod_and_classmethod_keeps_their_arguments(
     assert Shop().double(2) == 4
     assert Shop.name() == "Shop"
     assert [ending for ending, _ in seen] == 2 * ["start", "stop"]
+
+
+def pass_through(function: Any) -> Any:
+    @functools.wraps(function)
+    def wrapper(*args: Any) -> Any:
+        return function(*args)
+
+    return wrapper
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        pass_through(pass_through(coroutine)),
+        pass_through(generator),
+        pass_through(async_generator),
+        contextlib.contextmanager(generator),
+        contextlib.asynccontextmanager(async_generator),
+    ],
+    ids=["coroutine", "generator", "async generator", "contextmanager", "asynccontextmanager"],
+)
+def test_decorator_warns_once_if_another_decorator_defers_the_body(
+    decorator: Decorator, caplog: pytest.LogCaptureFixture, function: Any
+) -> None:
+    decorated = decorator(function)
+    for _ in range(2):
+        result = decorated(1)
+        if inspect.iscoroutine(result):
+            result.close()
+
+    (message,) = caplog.messages
+    assert "directly above" in message
+
+
+def test_decorator_does_not_warn_if_another_decorator_runs_the_coroutine(
+    decorator: Decorator, caplog: pytest.LogCaptureFixture
+) -> None:
+    blocking = functools.wraps(coroutine)(lambda number: asyncio.run(coroutine(number)))
+
+    assert decorator(blocking)(1) == (1, "x")
+    assert caplog.messages == []

@@ -224,3 +224,14 @@ class TestManyNames:
         ]
         assert seen == ["job.n3.start", "job.unheard"]
         assert copy.copy(handle).name == "job.n3.start"
+
+
+def test_execute_many_passes_an_iterator_to_every_handler(
+    telemetry: Telemetry, calls: list[Any], record: Any
+) -> None:
+    telemetry.attach("first", "a.b", record, "first")
+    telemetry.attach("second", "a.b", record, "second")
+
+    telemetry.event("a.b").execute_many(({"count": count}, {}) for count in range(2))
+
+    assert [config for *_, config in calls] == ["first", "first", "second", "second"]

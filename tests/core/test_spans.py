@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import enum
 import sys
 import time
 import traceback
@@ -154,7 +155,7 @@ class TestStartAndStop:
                 raise failure
 
         assert active.measurements == {"bytes": 7}
-        assert active.metadata == {"who": "x", "more": 1, CONTEXT: active.context}
+        assert active.metadata == {"who": "x", "more": 1}
 
     def test_spans_nest(self, telemetry: Telemetry, span: OpenSpan, seen: Seen) -> None:
         with span({"who": "outer"}), span({"who": "inner"}):
@@ -173,7 +174,7 @@ class TestStartAndStop:
             active.metadata["more"] = 1
 
         assert active.measurements == {"bytes": 7}
-        assert active.metadata.keys() == {"who", "more", CONTEXT}
+        assert active.metadata.keys() == {"who", "more"}
 
     def test_span_does_not_suppress_exceptions(self, span: OpenSpan) -> None:
         with pytest.raises(LookupError), span():
@@ -227,7 +228,7 @@ class TestMetadata:
     ) -> None:
         given = {"who": "x"}
         with span(given) as active:
-            assert active.metadata == {"who": "x", CONTEXT: active.context}
+            assert active.metadata == {"who": "x"}
             active.metadata["who"] = "y"
             active.metadata["more"] = 1
 
@@ -250,7 +251,7 @@ class TestMetadata:
             active.fill({"items": 2}, {"more": 1})
 
             assert active.measurements == {"items": 2}
-            assert active.metadata == {"who": "x", "more": 1, CONTEXT: active.context}
+            assert active.metadata == {"who": "x", "more": 1}
 
     def test_exception_carries_it_too(self, span: OpenSpan, seen: Seen) -> None:
         with contextlib.suppress(LookupError), span({"who": "x"}) as active:
@@ -334,7 +335,7 @@ class TestContext:
     def test_the_callers_own_is_used(self, span: OpenSpan, seen: Seen) -> None:
         with span({CONTEXT: "mine"}) as active:
             assert active.context == "mine"
-            assert active.metadata == {CONTEXT: "mine"}
+            assert active.metadata == {}
         with contextlib.suppress(LookupError), span({CONTEXT: "mine"}):
             raise LookupError
 
@@ -620,3 +621,70 @@ class TestSources:
 def test_a_malformed_prefix_is_refused_when_the_span_is_opened(telemetry: Telemetry) -> None:
     with pytest.raises(EventNameError, match=r"^span prefix 'A' is malformed"):
         telemetry.span("A")
+
+
+def test_child_opened_with_its_parents_metadata_has_its_own_context(
+    span: OpenSpan, seen: Seen
+) -> None:
+    with span({"order": "A-17"}) as parent:
+        parent.fill({}, {"lines": 1})
+        with span({**parent.metadata, "line": 1}) as child:
+            pass
+
+    assert child.context != parent.context
+    contexts = [metadata[CONTEXT] for metadata in seen.metadata]
+    assert contexts == [parent.context, child.context, child.context, parent.context]
+
+
+def test_none_is_empty_metadata(telemetry: Telemetry, seen: Seen) -> None:
+    missing: Any = None
+    with telemetry.span("a.b", missing), telemetry.spanning("a.b")(missing):
+        pass
+
+    assert [set(metadata) for metadata in seen.metadata] == [{CONTEXT}] * 4
+
+
+def test_prefix_can_be_a_member_of_a_string_enum(telemetry: Telemetry, seen: Seen) -> None:
+    prefixes = enum.Enum("prefixes", {"CHECKOUT": "a.b"}, type=str)
+    with telemetry.span(prefixes.CHECKOUT):
+        pass
+
+    assert seen.events == ["a.b.start", "a.b.stop"]
+
+
+class TestExpectedExceptions:
+    def test_expect_adds_to_earlier_calls(self, span: OpenSpan, seen: Seen) -> None:
+        with pytest.raises(KeyError), span().expect(KeyError).expect(OSError):
+            raise KeyError
+
+        assert seen.events == ["a.b.start", "a.b.stop"]
+
+    def test_exception_group_can_be_expected_by_its_own_class(
+        self, span: OpenSpan, seen: Seen
+    ) -> None:
+        with pytest.raises(ExceptionGroup), span().expect(ExceptionGroup):
+            raise ExceptionGroup("invalid", [KeyError()])
+
+        assert seen.events == ["a.b.start", "a.b.stop"]
+
+    @pytest.mark.parametrize(
+        "expected", [KeyError, [KeyError], (OSError, KeyError), OSError | KeyError], ids=repr
+    )
+    def test_class_or_collection_of_classes_is_accepted(
+        self, telemetry: Telemetry, seen: Seen, expected: Any
+    ) -> None:
+        with pytest.raises(KeyError), telemetry.span("a.b").expect(expected):
+            raise KeyError
+        with pytest.raises(KeyError):
+            telemetry.traced("a.b", expected=expected)({}.pop)("A-17")
+
+        assert seen.events == ["a.b.start", "a.b.stop"] * 2
+
+    @pytest.mark.parametrize("expected", ["KeyError", KeyError(), [int]], ids=repr)
+    def test_other_values_are_rejected_immediately(
+        self, telemetry: Telemetry, expected: Any
+    ) -> None:
+        with pytest.raises(TypeError, match="exception class"):
+            telemetry.span("a.b").expect(expected)
+        with pytest.raises(TypeError, match="exception class"):
+            telemetry.traced("a.b", expected=expected)

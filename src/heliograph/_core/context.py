@@ -201,7 +201,7 @@ _revision: object = object()
 
 
 def _invalidate_caches() -> None:
-    global _revision
+    global _revision  # noqa: PLW0603 - a global is the fastest thing for `bound` to read
     _revision = object()
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import sys
 from functools import wraps
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from heliograph._core.validation import ASYNC_GENERATOR, COROUTINE, GENERATOR, code_flags
 
@@ -14,6 +15,8 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
 _F = TypeVar("_F", bound="Callable[..., Any]")
+
+_MAX_DECORATOR_DEPTH: Final = 16
 
 
 def _start_untracked(inner: AsyncIterator[Any]) -> Awaitable[Any]:
@@ -39,6 +42,47 @@ def _is_marked_as_coroutine_function(function: object) -> bool:
     module = sys.modules.get("inspect" if sys.version_info >= (3, 12) else "asyncio")
     is_coroutine_function = getattr(module, "iscoroutinefunction", None)
     return is_coroutine_function is not None and bool(is_coroutine_function(function))
+
+
+def _wraps_coroutine_or_generator(function: object) -> bool:
+    """Return whether `function` is a decorated coroutine or generator function."""
+    for _ in range(_MAX_DECORATOR_DEPTH):
+        function = getattr(function, "__wrapped__", None)
+        if function is not None and code_flags(function) & (
+            COROUTINE | GENERATOR | ASYNC_GENERATOR
+        ):
+            return True
+    return False
+
+
+def _warn_if_deferred(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap `function` to log a warning if it returns before the function that it decorates has run.
+
+    This is only known after a call, because a decorator can also run a coroutine to completion.
+    """
+    has_warned = False
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        nonlocal has_warned
+        result = function(*args, **kwargs)
+        if not has_warned and _is_deferred(result):
+            import logging
+
+            has_warned = True
+            logging.getLogger("heliograph").warning(
+                "the span of %s ends before the function's body runs, because another decorator "
+                "is between them; put the span's decorator directly above the def",
+                getattr(function, "__qualname__", function),
+            )
+        return result
+
+    return call
+
+
+def _is_deferred(result: object) -> bool:
+    if isinstance(result, CoroutineType | GeneratorType | AsyncGeneratorType):
+        return True
+    return hasattr(type(result), "__enter__") or hasattr(type(result), "__aenter__")
 
 
 def decorate(
@@ -93,10 +137,12 @@ def decorate(
 
         wrapper = run_async_generator
     else:
+        if _wraps_coroutine_or_generator(function):
+            call = _warn_if_deferred(function)
 
         def run(*args: Any, **kwargs: Any) -> Any:
             with span(metadata):
                 return call(*args, **kwargs)
 
         wrapper = run
-    return wraps(call)(wrapper)  # type: ignore[return-value]  # same signature as `function`
+    return wraps(function)(wrapper)  # type: ignore[return-value]  # same signature as `function`

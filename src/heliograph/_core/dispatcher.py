@@ -23,17 +23,19 @@ from heliograph._core.validation import (
     check_callable,
     check_config,
     check_decorator_arguments,
+    check_exception_classes,
     check_handler_id,
     check_name,
     check_names,
     check_policy,
+    default_handler_id,
     warn_if_swapped,
 )
 from heliograph._core.values import EMPTY
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Hashable, Iterable, Mapping
     from typing import Any, Final, Literal, TypeAlias
 
     from typing_extensions import TypeVar
@@ -207,7 +209,7 @@ class Telemetry:
         check_decorator_arguments(events)
 
         def attach(handler: _F) -> _F:
-            handler_id = f"{handler.__module__}.{handler.__qualname__}" if id is None else id
+            handler_id = default_handler_id(handler) if id is None else id
             self.attach_many(
                 handler_id, events, handler, config, on_failure=on_failure, replace=replace
             )
@@ -379,9 +381,12 @@ class Telemetry:
         prefix: str,
         metadata: Mapping[str, Any] = EMPTY,
         *,
-        expected: tuple[type[BaseException], ...] = (),
+        expected: type[BaseException] | tuple[type[BaseException], ...] = (),
     ) -> Callable[[_F], _F]:
         """Decorate a function, coroutine function or generator so that each call is a span.
+
+        Put it directly above the `def`, because other decorators, such as `@contextmanager`, can
+        return before the function's body has run.
 
         Args:
             prefix: The common prefix of the span's event names.
@@ -390,11 +395,13 @@ class Telemetry:
 
         Raises:
             EventNameError: The prefix is malformed.
+            TypeError: `expected` is not an exception class or a tuple of them.
         """
         handle = self.spanning(prefix)
+        expected_classes = check_exception_classes((expected or (),))
 
         def open_expecting(metadata: Mapping[str, Any]) -> ActiveSpan[Any, Any]:
-            return handle(metadata).expect(*expected)
+            return handle(metadata).expect(*expected_classes)
 
         def decorator(function: _F) -> _F:
             from heliograph._core.decorators import decorate
@@ -402,7 +409,7 @@ class Telemetry:
             target: object = function
             if not (callable(target) or isinstance(target, classmethod)):
                 raise TypeError(f"{prefix!r} can only decorate a function, not {function!r}")
-            return decorate(function, open_expecting if expected else handle, metadata)
+            return decorate(function, open_expecting if expected_classes else handle, metadata)
 
         return decorator
 
@@ -442,7 +449,7 @@ class Event(EventTypes[M, D]):
             except Exception as error:  # noqa: BLE001 - isolates the emitter from handlers
                 attached.handle_failure(error, self.name, measurements, metadata)
 
-    def execute_many(self, events: Sequence[tuple[M, D]]) -> None:
+    def execute_many(self, events: Iterable[tuple[M, D]]) -> None:
         """Emit a batch of events, which is faster than calling `execute` in a loop.
 
         Each handler receives the whole batch before the next handler is called. A handler that is
@@ -451,6 +458,8 @@ class Event(EventTypes[M, D]):
         Args:
             events: The `(measurements, metadata)` pairs, in order.
         """
+        if not isinstance(events, (list, tuple)):
+            events = list(events)  # the first handler would exhaust an iterator
         for handler, _, attached in self._entries:
             # Read `__dict__` directly, because a mock or proxy pretends to have every attribute.
             call_batch = getattr(handler, "__dict__", EMPTY).get(BATCH_ATTRIBUTE)
@@ -533,9 +542,9 @@ class Span(SpanTypes[SM, SD]):
             return decorate(metadata, self, EMPTY)
         active: ActiveSpan[SM, SD] = ActiveSpan()
         active._span = self
-        active._initial = metadata
-        active._owns_initial = owns_metadata
-        active._emitted = active._metadata = active._measurements = active._context = None
+        active._base = metadata if metadata is not None else EMPTY
+        active._owns_base = owns_metadata
+        active._metadata = active._measurements = active._context = None
         return active
 
     def opened(self, metadata: dict[str, Any], /) -> ActiveSpan[SM, SD]:
@@ -548,7 +557,7 @@ class Span(SpanTypes[SM, SD]):
             The span, to be entered by `with` or `async with`.
         """
         active = self(metadata)
-        active._owns_initial = True
+        active._owns_base = True
         return active
 
     def __repr__(self) -> str:
@@ -570,9 +579,10 @@ class Spans(_SpansByPrefix):
     def __missing__(self, prefix: str) -> Span[Any, Any]:
         handle: Span[Any, Any] = object.__new__(Span)
         handle.prefix = check_name(prefix, "span prefix")
-        handle.start = self._telemetry.event(f"{prefix}.start")
-        handle.stop = self._telemetry.event(f"{prefix}.stop")
-        handle.exception = self._telemetry.event(f"{prefix}.exception")
+        # An f-string would use the name of a `(str, Enum)` member instead of its value.
+        handle.start = self._telemetry.event(prefix + ".start")
+        handle.stop = self._telemetry.event(prefix + ".stop")
+        handle.exception = self._telemetry.event(prefix + ".exception")
         if isinstance(handle.exception, _UncachedEvent):
             return handle
         return self.setdefault(prefix, handle)  # if threads race, they all get the first handle

@@ -138,9 +138,10 @@ class Router:
         """Add a handler to all of its events, or raise `HandlerExistsError`."""
         handler_id = attached.handler_id
         with write_lock:
-            if replace and handler_id in self.handlers:
-                self.remove_handler(self.handlers[handler_id])
             version = self._begin_write()
+            replaced = self.handlers.pop(handler_id, None) if replace else None
+            if replaced is not None:
+                replaced.active = False
             existing = self.handlers.setdefault(handler_id, attached)
             if existing is not attached:
                 raise HandlerExistsError(
@@ -149,13 +150,20 @@ class Router:
                     "with replace=True"
                 )
             for name in attached.events:
-                previous = self._handler_entries.get(name, ())
+                # Swap the handlers in one step, so that other threads' events reach one of them.
+                if replaced is None:
+                    previous = self._handler_entries.get(name, ())
+                else:
+                    previous = self._replace_entry(name, replaced, ())
                 entries = (*previous, attached.entry)
                 # An event can have thousands of handlers, so only sort if the order is wrong.
                 _, _, last = previous[-1] if previous else attached.entry
                 if last.priority > attached.priority:
                     entries = _by_priority(entries)
                 self._publish(name, entries, version)
+            if replaced is not None:
+                for name in replaced.events:
+                    self._publish(name, self._replace_entry(name, replaced, ()), version)
 
     def remove_handler(self, attached: AttachedHandler) -> bool:
         """Remove a handler from all of its events, and return whether it was still attached."""

@@ -3,6 +3,10 @@
 
 Entering and exiting a span is a hot path. Dicts are therefore created lazily, and not at all for
 events that have no handlers.
+
+A span has two metadata dicts. `_base` is read-only, because the caller or an earlier event's
+handlers may still refer to it. `_metadata` is the block's working copy, which is created on demand
+and becomes the new `_base` when the final event is emitted.
 """
 
 from __future__ import annotations
@@ -13,6 +17,7 @@ from time import time_ns as _time_ns
 
 from heliograph._core.generics import SD, SM, SpanTypes
 from heliograph._core.policy import record
+from heliograph._core.validation import check_exception_classes
 from heliograph._core.values import EMPTY
 from heliograph._util.libraries import find_loaded, is_cancellation, is_successful_exit
 
@@ -68,21 +73,19 @@ class ActiveSpan(SpanTypes[SM, SD]):
     """
 
     __slots__ = (
+        "_base",
         "_context",
-        "_emitted",
         "_expected",
-        "_initial",
         "_measurements",
         "_metadata",
-        "_owns_initial",
+        "_owns_base",
         "_span",
         "_started_ns",
     )
     # There is no `__init__`, because `span` and `Span` can fill the slots faster themselves.
     _span: _SpanHandle
-    _initial: Mapping[str, Any]  # the metadata that the span was opened with
-    _owns_initial: bool  # whether `_initial` may be modified instead of copied
-    _emitted: dict[str, Any] | None  # the metadata last passed to handlers; copy before writing
+    _base: Any  # a mapping, and a dict if `_owns_base`
+    _owns_base: bool  # whether the span context may be added to `_base` without copying it
     _metadata: dict[str, Any] | None
     _measurements: dict[str, Any] | None
     _context: Hashable
@@ -105,19 +108,22 @@ class ActiveSpan(SpanTypes[SM, SD]):
 
     @property
     def metadata(self) -> SD:
-        """Metadata for the `stop` or `exception` event, initially a copy of the start metadata."""
-        if self._metadata is None:
-            if self._emitted is not None:
-                self._metadata = self._emitted.copy()
-            else:
-                self._metadata = {**self._initial, SPAN_CONTEXT: self.context}
-        return self._metadata  # type: ignore[return-value]  # SD is a TypedDict
+        """Metadata for the `stop` or `exception` event, initially a copy of the start metadata.
+
+        It omits `telemetry_span_context`, so that it can be passed on to a child span. That value
+        is available as `context`.
+        """
+        metadata = self._metadata
+        if metadata is None:
+            metadata = self._metadata = {**self._base}
+        metadata.pop(SPAN_CONTEXT, None)
+        return metadata  # type: ignore[return-value]  # SD is a TypedDict
 
     @metadata.setter
     def metadata(self, metadata: SD) -> None:
         # Merge with the start metadata, because metrics would otherwise lose their tags.
         added: Any = metadata
-        self._metadata = {**self._initial, SPAN_CONTEXT: self.context, **added}
+        self._metadata = {**self._base, **added}
 
     def fill(self, measurements: Mapping[str, Any], metadata: Mapping[str, Any] = EMPTY, /) -> None:
         """Update the measurements and metadata in one call, which is faster than key by key.
@@ -126,18 +132,14 @@ class ActiveSpan(SpanTypes[SM, SD]):
             measurements: Measurements to copy into the final event.
             metadata: Metadata to copy into the final event.
         """
-        own_measurements = self._measurements
-        if own_measurements is None:
+        if self._measurements is None:
             self._measurements = {**measurements}
         else:
-            own_measurements.update(measurements)
-        own_metadata = self._metadata
-        if own_metadata is not None:
-            own_metadata.update(metadata)
-        elif self._emitted is not None:
-            self._metadata = {**self._emitted, **metadata}
+            self._measurements.update(measurements)
+        if self._metadata is None:
+            self._metadata = {**self._base, **metadata}
         else:
-            self._metadata = {**self._initial, SPAN_CONTEXT: self.context, **metadata}
+            self._metadata.update(metadata)
 
     def expect(self, *exceptions: type[BaseException]) -> ActiveSpan[SM, SD]:
         """Declare exceptions that don't count as failures, such as "not found".
@@ -150,8 +152,11 @@ class ActiveSpan(SpanTypes[SM, SD]):
 
         Returns:
             This span.
+
+        Raises:
+            TypeError: An argument is not an exception class.
         """
-        self._expected = exceptions
+        self._expected = getattr(self, "_expected", ()) + check_exception_classes(exceptions)
         return self
 
     def at(self, start: datetime | int, end: datetime | int | None = None) -> ActiveSpan[SM, SD]:
@@ -186,7 +191,7 @@ class ActiveSpan(SpanTypes[SM, SD]):
         """The `telemetry_span_context` value that correlates this span's events."""
         context = self._context
         if context is None:
-            context = self._initial.get(SPAN_CONTEXT)
+            context = self._base.get(SPAN_CONTEXT)
             if context is None:
                 context = _next_context()
             self._context = context
@@ -205,13 +210,12 @@ class ActiveSpan(SpanTypes[SM, SD]):
                 later, system_time = now()
                 system_time -= later - started
             context = self.context
-            if self._owns_initial:
-                emitted: dict[str, Any] = self._initial  # type: ignore[assignment]  # see _owns_initial
-                emitted[SPAN_CONTEXT] = context
+            if self._owns_base:
+                self._base[SPAN_CONTEXT] = context
             else:
-                emitted = {**self._initial, SPAN_CONTEXT: context}
-            self._emitted = emitted
-            start.execute({"monotonic_time": started, "system_time": system_time}, emitted)
+                self._base = {**self._base, SPAN_CONTEXT: context}
+                self._owns_base = True
+            start.execute({"monotonic_time": started, "system_time": system_time}, self._base)
         return self
 
     def __exit__(
@@ -224,7 +228,7 @@ class ActiveSpan(SpanTypes[SM, SD]):
             stop = self._span.stop
             if stop._entries:  # checked again, because handlers may have been attached since
                 ended = _monotonic_ns()
-                # Build a new dict, so that later changes to the span don't affect the event.
+                # This is `_final_measurements`, inlined for speed.
                 measured: dict[str, Any]
                 if self._measurements is None:
                     measured = {"duration": ended - self._started_ns, "monotonic_time": ended}
@@ -234,36 +238,24 @@ class ActiveSpan(SpanTypes[SM, SD]):
                         "duration": ended - self._started_ns,
                         "monotonic_time": ended,
                     }
-                metadata: Any = self._metadata
-                if metadata is None:
-                    metadata = self._final_metadata()
-                else:
-                    metadata[SPAN_CONTEXT] = self._context  # in case the block changed it
-                    # The event now owns the dict, so the `metadata` property has to copy it.
-                    self._emitted, self._metadata = metadata, None
-                stop.execute(measured, metadata)
-        else:
-            event = self._span.exception
-            if event._entries:
-                ended = _monotonic_ns()
-                event.execute(
-                    {
-                        **(self._measurements or EMPTY),
-                        "duration": ended - self._started_ns,
-                        "monotonic_time": ended,
-                    },
-                    {**self._final_metadata(), **_exception_metadata(exc)},
-                )
+                stop.execute(measured, self._final_metadata())
+        elif self._span.exception._entries:
+            ended = _monotonic_ns()
+            self._span.exception.execute(
+                self._final_measurements(ended - self._started_ns, ended),
+                {**self._final_metadata(), **_exception_metadata(exc)},
+            )
 
     def _is_success(self, exc: BaseException) -> bool:
         """Return whether the span should emit `stop` even though the block raised `exc`."""
         return isinstance(exc, GeneratorExit) or is_successful_exit(exc) or self._expects(exc)
 
     def _expects(self, exc: BaseException) -> bool:
-        if isinstance(exc, BaseExceptionGroup):
-            return all(map(self._expects, exc.exceptions))
-        if isinstance(exc, getattr(self, "_expected", ())):
+        if isinstance(exc, getattr(self, "_expected", ())) or self._catalog_expects(exc):
             return True
+        return isinstance(exc, BaseExceptionGroup) and all(map(self._expects, exc.exceptions))
+
+    def _catalog_expects(self, exc: BaseException) -> bool:
         # A catalog is data, so it can only refer to exception classes by name.
         prefix, telemetry = self._span.prefix, self._span.exception.telemetry
         declared = telemetry.expected.get(prefix) or record.policy.expected.get(prefix)
@@ -275,14 +267,23 @@ class ActiveSpan(SpanTypes[SM, SD]):
         # Also accept re-exports: `json.JSONDecodeError` is defined in `json.decoder`.
         return any(find_loaded(name) in classes for name in declared)
 
-    def _final_metadata(self) -> Mapping[str, Any]:
-        """Return the metadata for the `stop` or `exception` event."""
-        if self._metadata is not None:
-            self._metadata[SPAN_CONTEXT] = self._context
-            return self._metadata
-        if self._emitted is not None:
-            return self._emitted  # no copy is needed, because handlers must not modify it
-        return {**self._initial, SPAN_CONTEXT: self.context}
+    def _final_measurements(self, duration_ns: int, ended_ns: int) -> dict[str, Any]:
+        """Return a new dict for the final event, so that later changes don't affect the event."""
+        times = {"duration": duration_ns, "monotonic_time": ended_ns}
+        return {**(self._measurements or EMPTY), **times}
+
+    def _final_metadata(self) -> dict[str, Any]:
+        """Return the metadata for the final event, which is read-only from then on."""
+        context = self._context
+        if context is None:
+            context = self.context
+        metadata = self._metadata
+        if metadata is None:
+            metadata = self._base if self._owns_base else {**self._base}
+        metadata[SPAN_CONTEXT] = context
+        self._base = metadata
+        self._metadata = None
+        return metadata
 
     async def __aenter__(self) -> ActiveSpan[SM, SD]:
         return self.__enter__()
@@ -308,9 +309,8 @@ class _BackdatedSpan(ActiveSpan[SM, SD]):
 
     def __enter__(self) -> ActiveSpan[SM, SD]:
         self._started_ns, _ = now()
-        self._emitted = {**self._initial, SPAN_CONTEXT: self.context}
         times = {"monotonic_time": self._started_ns, "system_time": self._start_time_ns}
-        self._span.start.execute(times, self._emitted)
+        self._span.start.execute(times, {**self._base, SPAN_CONTEXT: self.context})
         return self
 
     def __exit__(
@@ -321,13 +321,12 @@ class _BackdatedSpan(ActiveSpan[SM, SD]):
     ) -> None:
         ended, _ = now()
         duration = ended - self._started_ns if self._duration_ns is None else self._duration_ns
-        event, metadata = self._span.stop, dict(self._final_metadata())
-        if not (exc is None or self._is_success(exc)):
-            event = self._span.exception
-            metadata |= _exception_metadata(exc)
-        event.execute(
-            {**(self._measurements or {}), "duration": duration, "monotonic_time": ended}, metadata
-        )
+        measurements = self._final_measurements(duration, ended)
+        metadata = self._final_metadata()
+        if exc is None or self._is_success(exc):
+            self._span.stop.execute(measurements, metadata)
+        else:
+            self._span.exception.execute(measurements, {**metadata, **_exception_metadata(exc)})
 
 
 def make_span(spans: Mapping[str, _SpanHandle]) -> Callable[..., ActiveSpan[Any, Any]]:
@@ -353,9 +352,9 @@ def make_span(spans: Mapping[str, _SpanHandle]) -> Callable[..., ActiveSpan[Any,
         """
         active: ActiveSpan[Any, Any] = ActiveSpan()
         active._span = spans[prefix]
-        active._initial = metadata
-        active._owns_initial = False
-        active._emitted = active._metadata = active._measurements = active._context = None
+        active._base = metadata if metadata is not None else EMPTY  # type: ignore[redundant-expr]  # for untyped callers
+        active._owns_base = False
+        active._metadata = active._measurements = active._context = None
         return active
 
     span.__qualname__ = "span"  # shown in the TypeError for wrong arguments
@@ -372,7 +371,9 @@ def _exception_kind(exc: BaseException) -> Literal["error", "exit", "cancelled"]
         return "error"
     if isinstance(exc, BaseExceptionGroup):
         kinds = {_exception_kind(member) for member in exc.exceptions}
-        return "exit" if "exit" in kinds else "error" if "error" in kinds else "cancelled"
+        if "exit" in kinds:
+            return "exit"
+        return "error" if "error" in kinds else "cancelled"
     return "cancelled" if is_cancellation(exc) else "exit"
 
 

@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 import sys
+from types import CodeType, UnionType
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
-    from types import CodeType
     from typing import Any, Final
 
 # The `inspect.CO_*` flags, repeated here because `inspect` is slow to import.
@@ -48,15 +48,19 @@ def check_name(name: object, label: str = "event name") -> str:
         hint = ""
         handle_name = getattr(name, "name", None)  # the caller may have passed an `Event`
         if isinstance(name, (list, tuple)) and all(isinstance(part, str) for part in name):
-            hint = f"; use {'.'.join(name)!r}"
+            if len(name) > 1 and any("." in part for part in name):
+                hint = "; pass several names as separate arguments, or to attach_many"
+            else:
+                hint = f"; use {'.'.join(name)!r}"
         elif isinstance(handle_name, str):
             hint = f"; use its name, {handle_name!r}"
         raise TypeError(f"{label} {name!r} is not a string{hint}")
     for segment in name.split("."):
         # `strip` returns an empty string if all characters are valid, which avoids importing `re`.
         if not segment or not "a" <= segment[0] <= "z" or segment.strip(_SEGMENT_CHARACTERS):
-            hint = "; patterns need a catalog, as in heliograph.catalog.load().attach"
-            hint = hint if "*" in name else ""
+            hint = ""
+            if "*" in name:
+                hint = "; patterns need a catalog, as in heliograph.catalog.load().attach"
             raise EventNameError(
                 f"{label} {name!r} is malformed at {segment!r}: it must be segments of a-z, 0-9 "
                 "and _, each starting with a letter, joined by dots, such as 'shop.order.placed'"
@@ -90,6 +94,29 @@ def check_decorator_arguments(events: tuple[object, ...]) -> None:
         raise TypeError(
             f"`on` takes event names, not {events[0]!r}; write @on('shop.order.placed')"
         )
+
+
+def default_handler_id(handler: Callable[..., object]) -> str:
+    """Return the `package.module.name` of a function, which `on` uses as its handler ID."""
+    try:
+        return f"{handler.__module__}.{handler.__qualname__}"
+    except AttributeError:
+        raise TypeError(f"{handler!r} has no name to use as its handler ID; pass id=...") from None
+
+
+def check_exception_classes(values: Iterable[object]) -> tuple[type[BaseException], ...]:
+    """Return `values` as a flat tuple of exception classes. They may be in lists or unions."""
+    classes: list[type[BaseException]] = []
+    for value in values:
+        if isinstance(value, type) and issubclass(value, BaseException):
+            classes.append(value)
+        elif isinstance(value, (tuple, list, set, frozenset)):
+            classes += check_exception_classes(value)
+        elif isinstance(value, UnionType):
+            classes += check_exception_classes(value.__args__)
+        else:
+            raise TypeError(f"expected must be an exception class, such as KeyError, got {value!r}")
+    return tuple(classes)
 
 
 def warn_if_swapped(handler_id: object, event: str) -> None:
@@ -132,7 +159,7 @@ def check_callable(function: object, label: str, *arguments: str) -> None:
 
 def is_callable_class(function: object) -> bool:
     """Return whether `function` is a class whose instances are callable."""
-    return isinstance(function, type) and any("__call__" in vars(each) for each in function.__mro__)
+    return isinstance(function, type) and any("__call__" in vars(base) for base in function.__mro__)
 
 
 def config_check(handler: object) -> Callable[[Any], object] | None:
@@ -189,8 +216,8 @@ def accepts_arguments(function: Any, count: int) -> bool:
     bound = 0
     keywords: set[str] = set()
     for _ in range(_MAX_UNWRAP_DEPTH):
-        code: CodeType | None = getattr(function, "__code__", None)
-        if code is not None and isinstance(code.co_argcount, int):  # `AsyncMock` has a mock here
+        code = getattr(function, "__code__", None)
+        if type(code) is CodeType:  # a mock can pass `isinstance`
             bound += getattr(function, "__self__", None) is not None
             positional = code.co_varnames[: code.co_argcount]
             if bound + count > len(positional) and not code.co_flags & _VARARGS:
@@ -205,7 +232,7 @@ def accepts_arguments(function: Any, count: int) -> bool:
             bound += len(function.args)
             keywords.update(function.keywords)
             function = function.func
-        elif isinstance(function, type):
+        elif isinstance(function, type) or code is not None:
             break
         else:
             function = function.__call__
@@ -215,9 +242,9 @@ def accepts_arguments(function: Any, count: int) -> bool:
 def code_flags(function: Any) -> int:
     """Return the `co_flags` of the code that calling `function` would run, or 0 if unknown."""
     for _ in range(_MAX_UNWRAP_DEPTH):
-        code: CodeType | None = getattr(function, "__code__", None)
-        if code is not None:
-            return code.co_flags
+        flags = getattr(getattr(function, "__code__", None), "co_flags", None)
+        if isinstance(flags, int):  # `AsyncMock` has real flags, but other mocks have a mock here
+            return flags
         partial = getattr(sys.modules.get("functools"), "partial", None)
         if partial is not None and isinstance(function, partial):
             function = function.func
