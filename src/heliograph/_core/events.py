@@ -255,8 +255,10 @@ class Router:
         while True:
             if version != self._version:
                 version = self._version
-                attached = self.handlers.copy().values()
-                handlers = _by_priority([each.entry for each in attached if name in each.events])
+                current = self.handlers.copy().values()
+                handlers = _by_priority(
+                    [attached.entry for attached in current if name in attached.events]
+                )
             entries, enabling = self._with_observers(name, handlers)
             if handlers:
                 self._handler_entries[name] = handlers
@@ -280,7 +282,9 @@ class Router:
         if name not in self._seen_names:
             entries += self._first_only_entries
         enabling = enabling_entries(entries, name)
-        passive = tuple([each.entry for _, _, each in self._passive_entries if each.selects(name)])
+        passive = tuple(
+            [observer.entry for _, _, observer in self._passive_entries if observer.selects(name)]
+        )
         # A passive observer may create the trace span in which the other handlers should run.
         return (passive + entries if name.endswith(".start") else entries + passive), enabling
 
@@ -303,4 +307,6 @@ class Router:
                 return
 
     def _entries_of_kind(self, kind: HandlerKind) -> Entries:
-        return tuple([each.entry for each in self._observers.copy() if each.kind == kind])
+        return tuple(
+            [observer.entry for observer in self._observers.copy() if observer.kind == kind]
+        )
