@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measurements of the process: what they say, and what is left out where they don't work."""
+"""Process measurements, and how unsupported ones are skipped."""
 
 from __future__ import annotations
 
@@ -47,28 +47,28 @@ def seen(telemetry: Telemetry) -> list[tuple[str, Mapping[str, Any], Mapping[str
     return executed
 
 
-def test_memory_grows_with_what_is_held() -> None:
+def test_memory_grows_with_an_allocation() -> None:
     before = memory()["rss"]
     held = bytearray(b"x" * 64 * 2**20)
     assert memory()["rss"] - before > 32 * 2**20
     assert held
 
 
-def test_memory_without_proc_is_the_largest_so_far(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_memory_falls_back_to_the_peak_without_proc(monkeypatch: pytest.MonkeyPatch) -> None:
     now = memory()["rss"]
     monkeypatch.setattr(process, "_STATM", Path("/nonexistent/statm"))
-    # Linux counts the two in different ways, a little apart.
+    # Linux accounts for the two values slightly differently.
     assert memory()["rss"] > 0.9 * now
 
 
 @pytest.mark.parametrize(
     ("platform", "unit"), [("darwin", 1), ("linux", 1024), ("freebsd14", 1024)]
 )
-def test_the_unit_of_getrusage_is_the_platforms(platform: str, unit: int) -> None:
+def test_maxrss_unit_depends_on_the_platform(platform: str, unit: int) -> None:
     assert process._maxrss_unit(platform) == unit
 
 
-def test_files_counts_open_descriptors_and_names_the_limit(tmp_path: Path) -> None:
+def test_files_reports_open_descriptors_and_the_limit(tmp_path: Path) -> None:
     before = files()
     with (tmp_path / "one").open("w"), (tmp_path / "two").open("w"):
         assert files()["open"] == before["open"] + 2
@@ -76,19 +76,19 @@ def test_files_counts_open_descriptors_and_names_the_limit(tmp_path: Path) -> No
     assert before["limit"] == resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-def test_files_without_a_limit_names_none(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_omits_an_infinite_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     monkeypatch.setattr(resource, "RLIM_INFINITY", limit)
     assert files().keys() == {"open"}
 
 
-def test_files_are_found_in_dev_where_there_is_no_proc(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_falls_back_to_dev_fd_without_proc(monkeypatch: pytest.MonkeyPatch) -> None:
     before = files()
     monkeypatch.setattr(process, "_FD_DIRECTORIES", (Path("/nonexistent"), Path("/dev/fd")))
     assert files() == before
 
 
-def test_threads_counts_all_but_the_pollers_short_lived_ones() -> None:
+def test_threads_excludes_the_pollers_measurement_threads() -> None:
     release = threading.Event()
     before = threads()["count"]
     started = [
@@ -133,7 +133,7 @@ def test_loop_lag_is_the_lateness_of_a_timer() -> None:
         free = (await loop_lag())["latency"]
         measuring = asyncio.ensure_future(loop_lag())
         await asyncio.sleep(0)
-        threading.Event().wait(0.06)  # on purpose: it blocks the loop
+        threading.Event().wait(0.06)  # blocks the loop
         return free, (await measuring)["latency"]
 
     free, blocked = asyncio.run(main())
@@ -141,20 +141,20 @@ def test_loop_lag_is_the_lateness_of_a_timer() -> None:
     assert blocked > 40_000_000
 
 
-def test_the_lag_of_an_asyncio_loop_is_measured_from_another_thread() -> None:
+def test_asyncio_lag_is_measured_from_another_thread() -> None:
     async def main() -> int:
         loop: Any = asyncio.get_running_loop()
-        asked, call = threading.Event(), loop.call_soon_threadsafe
-        loop.call_soon_threadsafe = lambda *given, **more: (asked.set(), call(*given, **more))
+        scheduled, call = threading.Event(), loop.call_soon_threadsafe
+        loop.call_soon_threadsafe = lambda *args, **kwargs: (scheduled.set(), call(*args, **kwargs))
         measuring = loop.run_in_executor(None, LoopLag(loop))
-        asked.wait()
+        scheduled.wait()
         threading.Event().wait(0.05)
         return (await measuring)["latency"]
 
     assert asyncio.run(main()) > 10_000_000
 
 
-def test_the_lag_of_a_trio_loop_is_measured_from_another_thread() -> None:
+def test_trio_lag_is_measured_from_another_thread() -> None:
     async def main() -> int:
         lag = LoopLag(trio.lowlevel.current_trio_token())
         return (await trio.to_thread.run_sync(lag))["latency"]
@@ -162,14 +162,14 @@ def test_the_lag_of_a_trio_loop_is_measured_from_another_thread() -> None:
     assert trio.run(main) >= 0
 
 
-def test_the_lag_of_a_loop_that_has_ended_is_an_error() -> None:
+def test_lag_of_a_closed_loop_raises() -> None:
     loop = asyncio.new_event_loop()
     loop.close()
     with pytest.raises(RuntimeError, match="closed"):
         LoopLag(loop)()
 
 
-def test_the_lag_of_a_loop_that_does_not_answer_is_an_error(
+def test_lag_of_an_unresponsive_loop_times_out(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "_LAG_TIMEOUT_S", 0.01)
@@ -185,7 +185,7 @@ def test_loop_lag_rejects_a_non_loop() -> None:
 
 
 class TestAdding:
-    def test_in_asyncio_everything_is_added_and_works(
+    def test_all_measurements_are_added_in_asyncio(
         self, telemetry: Telemetry, seen: list[tuple[str, Any, Any]]
     ) -> None:
         poller = Poller(telemetry=telemetry)
@@ -204,7 +204,7 @@ class TestAdding:
             [*WITHOUT_LOOP, *["heliograph.process.gc"] * 2, "heliograph.process.loop_lag"]
         )
 
-    def test_in_trio_the_lag_of_its_loop_is_measured(self, telemetry: Telemetry) -> None:
+    def test_loop_lag_is_added_in_trio(self, telemetry: Telemetry) -> None:
         poller = Poller(telemetry=telemetry)
 
         async def main() -> Mapping[str, str]:
@@ -213,13 +213,13 @@ class TestAdding:
 
         assert trio.run(main)["heliograph.process.loop_lag"] == "ok"
 
-    def test_trio_need_not_have_been_imported(
+    def test_measurements_are_added_without_trio_imported(
         self, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.delitem(sys.modules, "trio")
         assert add_process_measurements(Poller(telemetry=telemetry)) == WITHOUT_LOOP
 
-    def test_without_a_loop_its_lag_is_left_out_and_that_is_said(
+    def test_loop_lag_is_skipped_and_logged_without_a_loop(
         self, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
     ) -> None:
         poller = Poller(telemetry=telemetry)
@@ -247,7 +247,7 @@ class TestAdding:
             "heliograph.process.files is not measured",
         ]
 
-    def test_no_folder_of_open_files_is_an_error_that_names_them(
+    def test_files_error_names_the_missing_directories(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr(
@@ -256,7 +256,7 @@ class TestAdding:
         with pytest.raises(OSError, match="any of /nonexistent/a, /nonexistent/b"):
             files()
 
-    def test_a_loop_can_be_named(self, telemetry: Telemetry) -> None:
+    def test_loop_can_be_passed_explicitly(self, telemetry: Telemetry) -> None:
         loop = asyncio.new_event_loop()
         poller = Poller(telemetry=telemetry)
         assert "heliograph.process.loop_lag" in add_process_measurements(poller, loop=loop)

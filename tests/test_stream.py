@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Streams: what is read, what is dropped and counted, and when listening ends."""
+"""Streams: reading, cancellation, overflow and closing."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ Payload = Mapping[str, Any]
 
 @pytest.fixture(params=["asyncio", "trio"])
 def run(request: pytest.FixtureRequest) -> Run:
-    """Runs a coroutine function in one of the two libraries."""
+    """A function that runs a coroutine function in asyncio or Trio."""
     return lambda main: anyio.run(main, backend=request.param)
 
 
 @pytest.fixture
 def overflows(telemetry: Telemetry) -> list[tuple[Payload, Payload]]:
-    """What `heliograph.stream.overflow` carried, in order."""
+    """The measurements and metadata of each `heliograph.stream.overflow` event, in order."""
     seen: list[tuple[Payload, Payload]] = []
     telemetry.attach(
         "overflows",
@@ -54,27 +54,27 @@ def emit(telemetry: Telemetry, *numbers: int, event: str = "a.b") -> None:
 
 
 async def collect(stream: Stream, seen: list[int]) -> None:
-    """Read on and on; what was seen before a cancellation is kept."""
+    """Append the stream's numbers to `seen` until it is closed or the task is canceled."""
     async for snapshot in stream:
         seen += [snapshot.measurements["n"]]
 
 
-async def rest(stream: Stream) -> list[int]:
+async def close_and_drain(stream: Stream) -> list[int]:
     """Close a stream and read the numbers left in it."""
     stream.close()
     return [snapshot.measurements["n"] async for snapshot in stream]
 
 
-def test_a_snapshot_taken_here_and_now_keeps_copies() -> None:
-    given = {"names": ["x"]}
-    snapshot = Snapshot.take("a.b", {"n": 1}, given)
-    given["names"].append("y")
+def test_snapshot_take_copies_containers() -> None:
+    metadata = {"names": ["x"]}
+    snapshot = Snapshot.take("a.b", {"n": 1}, metadata)
+    metadata["names"].append("y")
 
     assert snapshot == Snapshot("a.b", {"n": 1}, {"names": ["x"]}, threading.get_ident())
 
 
 class TestReading:
-    def test_a_snapshot_carries_the_event_its_mappings_and_the_emitters_thread(
+    def test_snapshot_has_the_event_its_mappings_and_the_emitters_thread(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> Snapshot:
@@ -90,11 +90,9 @@ class TestReading:
         stream = events("a.b", telemetry=telemetry)
         emit(telemetry, 1, 2)
 
-        assert run(lambda: rest(stream)) == [1, 2]
+        assert run(lambda: close_and_drain(stream)) == [1, 2]
 
-    def test_named_events_are_read_in_their_order_and_others_not_at_all(
-        self, run: Run, telemetry: Telemetry
-    ) -> None:
+    def test_only_subscribed_events_are_read_in_order(self, run: Run, telemetry: Telemetry) -> None:
         stream = events("a.b", "c.d", "a.b", telemetry=telemetry)
         emit(telemetry, 1)
         emit(telemetry, 2, event="c.d")
@@ -102,9 +100,9 @@ class TestReading:
         emit(telemetry, 4)
 
         assert stream.events == ("a.b", "c.d")
-        assert run(lambda: rest(stream)) == [1, 2, 4]
+        assert run(lambda: close_and_drain(stream)) == [1, 2, 4]
 
-    def test_without_names_every_event_is_read_guarded_and_unknown_ones_too(
+    def test_stream_without_names_receives_guarded_and_unknown_events(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         guarded = telemetry.event("guarded.event")
@@ -113,16 +111,16 @@ class TestReading:
         if guarded.handlers:
             guarded.execute({"n": 2})
 
-        assert run(lambda: rest(stream)) == [1, 2]
+        assert run(lambda: close_and_drain(stream)) == [1, 2]
         assert not guarded.handlers
 
-    def test_the_default_dispatcher_is_used_unless_another_is_given(self, run: Run) -> None:
+    def test_stream_uses_the_default_dispatcher_by_default(self, run: Run) -> None:
         stream = events("stream.default")
         heliograph.execute("stream.default", {"n": 7})
 
-        assert run(lambda: rest(stream)) == [7]
+        assert run(lambda: close_and_drain(stream)) == [7]
 
-    def test_a_waiting_reader_is_woken_by_an_event_of_its_own_thread(
+    def test_event_from_the_same_thread_wakes_the_reader(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> list[int]:
@@ -139,7 +137,7 @@ class TestReading:
 
         assert run(main) == [1, 2, 3]
 
-    def test_a_waiting_reader_is_woken_by_an_event_of_another_thread(
+    def test_event_from_another_thread_wakes_the_reader(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> Snapshot:
@@ -153,9 +151,7 @@ class TestReading:
 
         assert run(main).measurements == {"n": 1}
 
-    def test_a_reader_that_always_finds_something_lets_other_tasks_run(
-        self, run: Run, telemetry: Telemetry
-    ) -> None:
+    def test_busy_reader_does_not_starve_other_tasks(self, run: Run, telemetry: Telemetry) -> None:
         async def main() -> int:
             read_before = 0
             stream = events("a.b", telemetry=telemetry)
@@ -175,11 +171,11 @@ class TestReading:
 
         assert run(main) < 500
 
-    def test_an_event_that_comes_while_a_reader_makes_ready_to_wait_is_read_at_once(
+    def test_event_emitted_just_before_the_reader_waits_is_not_missed(
         self, telemetry: Telemetry
     ) -> None:
         class EmittingLoop(asyncio.SelectorEventLoop):
-            """Stands for a thread that emits at the worst moment."""
+            """Simulates a thread that emits just as the reader prepares to wait."""
 
             def create_future(self) -> asyncio.Future[Any]:
                 emit(telemetry, 1)
@@ -191,19 +187,19 @@ class TestReading:
         with asyncio.Runner(loop_factory=EmittingLoop) as runner:
             assert runner.run(main()).measurements == {"n": 1}
 
-    def test_a_stream_can_be_read_in_one_loop_after_another(self, telemetry: Telemetry) -> None:
+    def test_stream_can_be_read_in_successive_loops(self, telemetry: Telemetry) -> None:
         stream = events("a.b", telemetry=telemetry)
 
-        async def wait_in_vain() -> None:
+        async def read_until_canceled() -> None:
             with anyio.move_on_after(0):
                 await anext(stream)
 
-        anyio.run(wait_in_vain)
-        trio.run(wait_in_vain)
+        anyio.run(read_until_canceled)
+        trio.run(read_until_canceled)
         emit(telemetry, 1)
-        assert anyio.run(rest, stream) == [1]
+        assert anyio.run(close_and_drain, stream) == [1]
 
-    def test_a_second_reader_is_refused_and_the_first_goes_on(
+    def test_second_reader_is_rejected_without_affecting_the_first(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> list[int]:
@@ -224,14 +220,14 @@ class TestReading:
 
         assert run(main) == [1]
 
-    def test_reading_outside_asyncio_and_trio_is_refused(self, telemetry: Telemetry) -> None:
+    def test_reading_outside_asyncio_and_trio_raises(self, telemetry: Telemetry) -> None:
         stream = events("a.b", telemetry=telemetry)
         step = stream.__anext__()
 
         with pytest.raises(RuntimeError, match="no asyncio or trio task is running"):
             step.send(None)
 
-    def test_neither_library_need_have_been_imported(
+    def test_stream_does_not_require_asyncio_or_trio_to_be_imported(
         self, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.delitem(sys.modules, "trio")
@@ -247,8 +243,8 @@ class TestReading:
             stream.__anext__().send(None)
 
 
-class TestCancelling:
-    def test_cancelling_a_waiting_reader_loses_no_event(
+class TestCancellation:
+    def test_canceling_a_waiting_reader_loses_no_event(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> list[int]:
@@ -265,11 +261,11 @@ class TestCancelling:
                     group.cancel_scope.cancel()
                     if not number % 2:
                         emit(telemetry, number)
-            return seen + await rest(stream)
+            return seen + await close_and_drain(stream)
 
         assert run(main) == list(range(20))
 
-    def test_a_reader_cancelled_while_it_lets_others_run_loses_no_event(
+    def test_canceling_a_yielding_reader_loses_no_event(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> list[int]:
@@ -282,13 +278,13 @@ class TestCancelling:
                     if len(seen) == 10:
                         scope.cancel()
             assert len(seen) < 200
-            return seen + await rest(stream)
+            return seen + await close_and_drain(stream)
 
         assert run(main) == list(range(200))
 
 
 class TestOverflow:
-    def test_the_oldest_make_room_and_are_counted_where_they_are_missing(
+    def test_oldest_snapshots_are_dropped_and_counted_at_the_gap(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> list[tuple[int, int]]:
@@ -303,7 +299,7 @@ class TestOverflow:
 
         assert run(main) == [(7, 7), (9, 1), (10, 0), (11, 0)]
 
-    def test_overflow_is_executed_when_dropping_begins_and_when_the_reader_has_caught_up(
+    def test_overflow_is_emitted_at_the_first_drop_and_when_the_reader_catches_up(
         self,
         run: Run,
         telemetry: Telemetry,
@@ -340,7 +336,7 @@ class TestOverflow:
 
         assert [measured["count"] for measured, _ in overflows] == [1, 4]
 
-    def test_a_stream_of_every_event_leaves_its_own_overflow_out(
+    def test_stream_of_all_events_omits_its_own_overflow(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> list[str]:
@@ -351,7 +347,7 @@ class TestOverflow:
 
         assert run(main) == ["a.b"]
 
-    def test_full_streams_that_see_each_others_overflow_do_not_go_round(
+    def test_full_streams_do_not_recurse_on_each_others_overflow(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> list[int]:
@@ -364,7 +360,7 @@ class TestOverflow:
         dropped = run(main)
         assert all(4 <= count <= 12 for count in dropped)
 
-    def test_an_event_whose_mappings_cannot_be_read_counts_as_dropped(
+    def test_event_with_an_unreadable_mapping_counts_as_dropped(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         class Broken(Mapping[str, Any]):
@@ -382,21 +378,22 @@ class TestOverflow:
             telemetry.execute("a.b", Broken())
             emit(telemetry, 1)
             assert stream.dropped == 1
-            return await rest(stream)
+            return await close_and_drain(stream)
 
         assert run(main) == [1]
         assert telemetry.list_handlers() == []
 
     @pytest.mark.parametrize("capacity", [1, 7, 100_000])
-    def test_of_events_from_eight_threads_each_is_read_or_counted(
+    def test_concurrent_events_are_either_read_or_counted_as_dropped(
         self, run: Run, telemetry: Telemetry, capacity: int
     ) -> None:
-        each = 500
+        events_per_thread = 500
 
         async def main() -> tuple[int, int]:
             stream = events("a.b", capacity=capacity, telemetry=telemetry)
             threads = [
-                threading.Thread(target=emit, args=(telemetry, *range(each))) for _ in range(8)
+                threading.Thread(target=emit, args=(telemetry, *range(events_per_thread)))
+                for _ in range(8)
             ]
             for thread in threads:
                 thread.start()
@@ -415,14 +412,14 @@ class TestOverflow:
             stream.close()
 
         read, dropped = run(main)
-        assert read + dropped == 8 * each
+        assert read + dropped == 8 * events_per_thread
 
     @pytest.mark.medium
     @given(
         capacity=st.integers(1, 6),
         steps=st.lists(st.one_of(st.integers(1, 8), st.none()), max_size=30),
     )
-    def test_reports_and_gaps_add_up_to_what_was_dropped(
+    def test_overflow_reports_and_gaps_sum_to_the_dropped_total(
         self, capacity: int, steps: list[int | None]
     ) -> None:
         telemetry = Telemetry()
@@ -473,7 +470,9 @@ class TestCopies:
         assert snapshot.measurements == {"n": 1}
         assert snapshot.metadata == {"list": [1], "dict": {"k": 1}, "set": {1}, "text": "x"}
 
-    def test_other_objects_are_the_emitters_own(self, run: Run, telemetry: Telemetry) -> None:
+    def test_other_objects_are_shared_with_the_emitter(
+        self, run: Run, telemetry: Telemetry
+    ) -> None:
         reason = ValueError("x")
         deep = [1]
 
@@ -488,13 +487,13 @@ class TestCopies:
         assert metadata["reason"] is reason
         assert metadata["nested"][0] is deep
 
-    def test_a_snapshot_cannot_be_assigned_to(self) -> None:
+    def test_snapshot_is_immutable(self) -> None:
         snapshot = Snapshot("a.b", {}, {}, 1)
         with pytest.raises(AttributeError):
-            snapshot.event = "c.d"  # type: ignore[misc]  # that it is refused is the point
+            snapshot.event = "c.d"  # type: ignore[misc]  # invalid on purpose
 
 
-class TestEnding:
+class TestClosing:
     def test_leaving_async_with_detaches(self, run: Run, telemetry: Telemetry) -> None:
         async def main() -> None:
             async with events("a.b", name="mine", telemetry=telemetry) as stream:
@@ -510,7 +509,7 @@ class TestEnding:
         assert telemetry.list_handlers() == []
 
     @pytest.mark.parametrize("names", [("a.b",), ()])
-    def test_closing_ends_a_waiting_reader_and_may_be_repeated(
+    def test_closing_wakes_the_reader_and_is_idempotent(
         self, run: Run, telemetry: Telemetry, names: tuple[str, ...]
     ) -> None:
         async def main() -> None:
@@ -531,7 +530,7 @@ class TestEnding:
 
     @pytest.mark.thorough
     @pytest.mark.parametrize("names", [("a.b",), ()])
-    def test_a_stream_nobody_holds_is_detached(
+    def test_garbage_collected_stream_is_detached(
         self, telemetry: Telemetry, names: tuple[str, ...]
     ) -> None:
         stream = events(*names, telemetry=telemetry)
@@ -556,17 +555,13 @@ class TestEnding:
 
         run(main)
 
-    def test_closing_after_somebody_detached_the_handler_is_quiet(
-        self, telemetry: Telemetry
-    ) -> None:
+    def test_closing_tolerates_a_detached_handler(self, telemetry: Telemetry) -> None:
         stream = events("a.b", name="mine", telemetry=telemetry)
         telemetry.detach("heliograph.stream:mine")
         stream.close()
         assert stream.closed
 
-    def test_an_event_that_arrives_after_the_close_is_not_kept(
-        self, run: Run, telemetry: Telemetry
-    ) -> None:
+    def test_event_in_flight_after_close_is_ignored(self, run: Run, telemetry: Telemetry) -> None:
         # An emitter may already hold the tuple of handlers when the stream is detached.
         stream = events("a.b", telemetry=telemetry)
         ((push, _, _),) = telemetry.event("a.b").handlers
@@ -574,16 +569,16 @@ class TestEnding:
         push("a.b", {"n": 1}, {}, None)
         stream._buffer.close()
 
-        assert run(lambda: rest(stream)) == []
+        assert run(lambda: close_and_drain(stream)) == []
 
     @pytest.mark.parametrize("library", [asyncio, trio])
-    def test_waking_a_reader_whose_loop_has_ended_is_quiet(
+    def test_waking_a_reader_of_a_closed_loop_does_not_raise(
         self, telemetry: Telemetry, library: Any
     ) -> None:
         stream = events("a.b", telemetry=telemetry)
         wakes = []
 
-        async def wait_in_vain() -> None:
+        async def read_until_canceled() -> None:
             with anyio.CancelScope() as scope:
                 async with anyio.create_task_group() as group:
                     group.start_soon(anext, stream)
@@ -591,28 +586,26 @@ class TestEnding:
                     wakes.append(stream._buffer.wake)
                     scope.cancel()
 
-        anyio.run(wait_in_vain, backend=library.__name__)
+        anyio.run(read_until_canceled, backend=library.__name__)
         assert stream._buffer.wake is None
         (wake,) = wakes
         assert wake is not None
         wake()
 
-    def test_a_wake_up_that_comes_after_the_cancellation_is_quiet(
-        self, telemetry: Telemetry
-    ) -> None:
+    def test_wake_up_after_cancellation_loses_no_event(self, telemetry: Telemetry) -> None:
         async def main() -> None:
             stream = events("a.b", telemetry=telemetry)
             reader = asyncio.ensure_future(anext(stream))
             await anyio.wait_all_tasks_blocked()
             reader.cancel()
-            emit(telemetry, 1)  # wakes what is cancelled but does not know it yet
+            emit(telemetry, 1)  # wakes a reader whose cancellation is pending
             with pytest.raises(asyncio.CancelledError):
                 await reader
-            assert await rest(stream) == [1]
+            assert await close_and_drain(stream) == [1]
 
         asyncio.run(main())
 
-    def test_a_forked_child_does_not_go_on_with_its_parents_stream(
+    def test_inherited_stream_is_closed_in_a_forked_child(
         self, telemetry: Telemetry, run: Run
     ) -> None:
         stream = events("a.b", telemetry=telemetry)
@@ -625,9 +618,9 @@ class TestEnding:
         with stream._buffer.lock:  # held while forking: the child must not wait for it
             child = fork_child(check_closed)
         assert wait_for_child(child) == 0
-        assert run(lambda: rest(stream)) == [1]
+        assert run(lambda: close_and_drain(stream)) == [1]
 
-    def test_a_child_leaves_it_to_the_parent_to_tell_of_drops(
+    def test_forked_child_does_not_report_the_parents_drops(
         self, telemetry: Telemetry, overflows: list[tuple[Payload, Payload]]
     ) -> None:
         stream = events("a.b", capacity=1, telemetry=telemetry)
@@ -649,7 +642,7 @@ class TestBadInput:
             (("a.b",), {"capacity": True}, TypeError, "capacity True is not an integer"),
         ],
     )
-    def test_is_refused_and_nothing_stays_attached(
+    def test_invalid_argument_is_rejected_without_attaching(
         self,
         telemetry: Telemetry,
         names: tuple[Any, ...],
@@ -661,18 +654,18 @@ class TestBadInput:
             events(*names, telemetry=telemetry, **options)
         assert telemetry.list_handlers() == []
 
-    def test_a_list_of_names_is_refused(self, telemetry: Telemetry) -> None:
+    def test_list_of_names_is_rejected(self, telemetry: Telemetry) -> None:
         with pytest.raises(TypeError, match=r"event name \['a\.b'\] is not a string; use 'a\.b'"):
             events(["a.b"], telemetry=telemetry)
 
-    def test_a_name_is_one_streams_own(self, telemetry: Telemetry) -> None:
+    def test_duplicate_stream_name_is_rejected(self, telemetry: Telemetry) -> None:
         stream = events("a.b", name="mine", telemetry=telemetry)
         with pytest.raises(heliograph.HandlerExistsError, match=r"heliograph\.stream:mine"):
             events("c.d", name="mine", telemetry=telemetry)
         stream.close()
 
 
-def test_a_stream_describes_itself(telemetry: Telemetry) -> None:
+def test_repr_shows_name_events_and_state(telemetry: Telemetry) -> None:
     stream = events("a.b", "c.d", capacity=2, name="mine", telemetry=telemetry)
     emit(telemetry, 1, 2, 3)
     assert repr(stream) == "<stream 'mine' of a.b, c.d: 2 of 2 waiting, 1 dropped>"

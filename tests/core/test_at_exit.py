@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What runs after all that a program has registered with `atexit`."""
+"""Callbacks that run after the application's `atexit` handlers."""
 
 from __future__ import annotations
 

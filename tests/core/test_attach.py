@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Attaching, detaching, listing: what is taken, what is refused, and what the refusal says."""
+"""Attaching, detaching and listing handlers, and the validation of their arguments."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ def ignore(*_: object) -> None:
     pass
 
 
-def four(event: str, measurements: Any, metadata: Any, config: Any) -> None:
+def four_arguments(event: str, measurements: Any, metadata: Any, config: Any) -> None:
     pass
 
 
-class Counting:
+class ThreeArguments:
     """Takes three arguments, or with `class_method` four."""
 
     def __call__(self, event: str, measurements: Any, metadata: Any) -> None:
@@ -48,7 +48,7 @@ class Counting:
 
 class Ignoring:
     def __repr__(self) -> str:
-        return "Ignoring()"  # without its address, which would make a test's id differ each run
+        return "Ignoring()"  # an address would change the test's ID on every run
 
     def __call__(self, *_: object) -> None:
         pass
@@ -109,7 +109,7 @@ MALFORMED = [
 
 class TestNames:
     @pytest.mark.parametrize("name", WELL_FORMED, ids=lambda name: name[:20])
-    def test_a_name_is_dotted_segments(self, telemetry: Telemetry, name: str) -> None:
+    def test_dotted_segments_are_a_valid_name(self, telemetry: Telemetry, name: str) -> None:
         telemetry.attach("h", name, ignore)
 
         assert [info.event for info in telemetry.list_handlers()] == [name]
@@ -127,7 +127,7 @@ class TestNames:
         ],
         ids=["attach", "attach_many", "event", "spanning", "span", "traced"],
     )
-    def test_a_malformed_name_is_refused_with_its_bad_segment(
+    def test_malformed_name_is_rejected_with_its_invalid_segment(
         self, telemetry: Telemetry, name: str, segment: str, use: Callable[[Telemetry, str], object]
     ) -> None:
         with pytest.raises(EventNameError) as caught:
@@ -138,11 +138,11 @@ class TestNames:
         assert "shop.order.placed" in str(caught.value)
         assert telemetry.list_handlers() == []
 
-    def test_a_pattern_is_refused_with_a_hint_at_the_catalog(self, telemetry: Telemetry) -> None:
+    def test_pattern_is_rejected_with_a_hint_to_use_a_catalog(self, telemetry: Telemetry) -> None:
         with pytest.raises(EventNameError, match=r"patterns need a catalog"):
             telemetry.attach("h", "shop.order.*", ignore)
 
-    def test_a_malformed_name_is_a_value_error(self) -> None:
+    def test_event_name_error_is_a_value_error(self) -> None:
         assert issubclass(EventNameError, ValueError)
 
     @pytest.mark.parametrize("name", [None, 1, b"a.b", ["a", 1], ("a", None)])
@@ -153,13 +153,13 @@ class TestNames:
         assert str(caught.value) == f"event name {name!r} is not a string"
 
     @pytest.mark.parametrize("name", [["a", "b"], ("a", "b")])
-    def test_a_list_of_segments_is_refused_with_the_name_it_means(
+    def test_list_of_segments_is_rejected_with_the_joined_name(
         self, telemetry: Telemetry, name: Any
     ) -> None:
         with pytest.raises(TypeError, match=r"is not a string; use 'a\.b'$"):
             telemetry.attach("h", name, ignore)
 
-    def test_a_span_prefix_is_called_one(self, telemetry: Telemetry) -> None:
+    def test_error_for_a_span_mentions_its_prefix(self, telemetry: Telemetry) -> None:
         with pytest.raises(EventNameError, match=r"^span prefix 'A' is malformed"):
             telemetry.spanning("A")
 
@@ -168,7 +168,7 @@ class TestHandlerIds:
     @pytest.mark.parametrize(
         "handler_id", ["h", "", None, 0, ("module", 7), frozenset({1}), Ignoring(), b"h"], ids=repr
     )
-    def test_any_hashable_will_do(self, telemetry: Telemetry, handler_id: Any) -> None:
+    def test_any_hashable_id_is_accepted(self, telemetry: Telemetry, handler_id: Any) -> None:
         telemetry.attach(handler_id, "a.b", ignore)
         assert [info.handler_id for info in telemetry.list_handlers()] == [handler_id]
 
@@ -184,7 +184,7 @@ class TestHandlerIds:
             f"handler id {handler_id!r} is not hashable; use a string or a tuple"
         )
 
-    def test_a_taken_id_is_refused_with_what_it_is_attached_to(self, telemetry: Telemetry) -> None:
+    def test_duplicate_id_is_rejected_with_the_existing_events(self, telemetry: Telemetry) -> None:
         telemetry.attach_many("h", ["a.b", "c.d"], ignore)
 
         with pytest.raises(HandlerExistsError) as caught:
@@ -197,7 +197,7 @@ class TestHandlerIds:
         assert isinstance(caught.value, ValueError)
         assert {info.event for info in telemetry.list_handlers()} == {"a.b", "c.d"}
 
-    def test_a_notebooks_cell_can_attach_again(self, telemetry: Telemetry) -> None:
+    def test_replace_swaps_the_handler_and_its_events(self, telemetry: Telemetry) -> None:
         seen: list[int] = []
 
         def cell(run: int) -> None:
@@ -214,7 +214,7 @@ class TestHandlerIds:
         assert seen == [1, 2]
         assert [info.event for info in telemetry.list_handlers()] == ["a.b"]
 
-    def test_an_equal_id_is_the_same_id(self, telemetry: Telemetry) -> None:
+    def test_equal_ids_are_duplicates(self, telemetry: Telemetry) -> None:
         telemetry.attach(1, "a.b", ignore)
 
         with pytest.raises(HandlerExistsError):
@@ -224,7 +224,7 @@ class TestHandlerIds:
         telemetry.attach("h", "a.b", ignore)
         Telemetry().attach("h", "a.b", ignore)
 
-    def test_detaching_what_is_not_attached_is_refused(self, telemetry: Telemetry) -> None:
+    def test_detaching_an_unknown_id_raises(self, telemetry: Telemetry) -> None:
         with pytest.raises(HandlerNotFoundError) as caught:
             telemetry.detach("h")
 
@@ -235,9 +235,9 @@ class TestHandlerIds:
 
     def test_unhashable_id_is_never_found(self, telemetry: Telemetry) -> None:
         with pytest.raises(HandlerNotFoundError):
-            telemetry.detach([])  # type: ignore[arg-type]  # that is the point
+            telemetry.detach([])  # type: ignore[arg-type]  # invalid on purpose
 
-    def test_a_failed_attach_leaves_nothing(self, telemetry: Telemetry) -> None:
+    def test_failed_attach_attaches_nothing(self, telemetry: Telemetry) -> None:
         with pytest.raises(EventNameError):
             telemetry.attach_many("h", ["a.b", "C"], ignore)
 
@@ -247,7 +247,7 @@ class TestHandlerIds:
 
 
 class TestOn:
-    def test_a_decorated_function_is_attached_under_its_name(self, telemetry: Telemetry) -> None:
+    def test_decorated_function_is_attached_under_its_name(self, telemetry: Telemetry) -> None:
         seen = []
 
         @telemetry.on("a.b", "a.c", config=3)
@@ -289,7 +289,7 @@ class TestHandlers:
             dict,
         ],
     )
-    def test_a_callable_will_do(self, telemetry: Telemetry, handler: Any) -> None:
+    def test_any_callable_is_accepted(self, telemetry: Telemetry, handler: Any) -> None:
         telemetry.attach("h", "a.b", handler)
 
         assert [info.handler for info in telemetry.list_handlers()] == [handler]
@@ -308,11 +308,11 @@ class TestHandlers:
             lambda: None,
             lambda event, measured, metadata, config, more: None,
             lambda *_, needed: None,
-            Counting().method,
-            Counting().static_method,
-            Counting(),
-            functools.partial(four, 1),
-            functools.partial(four, config=1),
+            ThreeArguments().method,
+            ThreeArguments().static_method,
+            ThreeArguments(),
+            functools.partial(four_arguments, 1),
+            functools.partial(four_arguments, config=1),
             functools.partial(lambda *_, needed, other: None, needed=1),
         ],
         ids=range(10),
@@ -328,20 +328,20 @@ class TestHandlers:
             "it must accept event, measurements, metadata, config"
         )
         with pytest.raises(TypeError, match="with 3 arguments"):
-            telemetry.observe(four)
+            telemetry.observe(four_arguments)
         assert telemetry.list_handlers() == []
 
     @pytest.mark.parametrize(
         "handler",
         [
-            four,
+            four_arguments,
             lambda event, measured=1, *rest, named=2: None,
             lambda event, measured, metadata, config, more=1, **others: None,
             functools.partial(lambda more, *rest, named: None, 1, named=2),
             functools.partial(lambda a, b, c, d, e: None, e=1),
-            Counting.class_method,
+            ThreeArguments.class_method,
             mock.Mock(),
-            mock.create_autospec(four),
+            mock.create_autospec(four_arguments),
         ],
         ids=range(8),
     )
@@ -376,16 +376,16 @@ class TestHandlers:
         assert "heliograph.stream" in str(caught.value)
         assert telemetry.list_handlers() == []
 
-    def test_a_class_whose_objects_are_handlers_is_refused(self, telemetry: Telemetry) -> None:
+    def test_class_of_callable_instances_is_rejected(self, telemetry: Telemetry) -> None:
         with pytest.raises(TypeError, match=r"class Ignoring; .* such as Ignoring\(\)$"):
             telemetry.attach("h", "a.b", Ignoring)
 
-    def test_a_handle_is_no_name(self, telemetry: Telemetry) -> None:
+    def test_event_handle_is_rejected_as_a_name(self, telemetry: Telemetry) -> None:
         with pytest.raises(TypeError, match=r"is not a string; use its name, 'a\.b'$"):
             telemetry.attach("h", telemetry.event("a.b"), ignore)
 
     @pytest.mark.parametrize("policy", ["", "drop", None, "raise", "Detach"])
-    def test_an_unknown_policy_is_refused(self, telemetry: Telemetry, policy: Any) -> None:
+    def test_unknown_policy_is_rejected(self, telemetry: Telemetry, policy: Any) -> None:
         with pytest.raises(ValueError, match="must be 'detach', 'keep' or 'quarantine'") as caught:
             telemetry.attach("h", "a.b", ignore, on_failure=policy)
 
@@ -393,7 +393,7 @@ class TestHandlers:
 
 
 class TestAttachMany:
-    def test_any_iterable_of_names_will_do(self, telemetry: Telemetry) -> None:
+    def test_any_iterable_of_names_is_accepted(self, telemetry: Telemetry) -> None:
         def names() -> Iterator[str]:
             yield from ("a.b", "c.d")
 
@@ -401,7 +401,7 @@ class TestAttachMany:
 
         assert [info.event for info in telemetry.list_handlers()] == ["a.b", "c.d"]
 
-    def test_a_single_string_is_refused(self, telemetry: Telemetry) -> None:
+    def test_single_string_is_rejected(self, telemetry: Telemetry) -> None:
         with pytest.raises(TypeError) as caught:
             telemetry.attach_many("h", "a.b", ignore)
 
@@ -419,11 +419,11 @@ class TestAttachMany:
             "attach_many takes several event names, not None; pass a list of names"
         )
 
-    def test_no_names_are_refused(self, telemetry: Telemetry) -> None:
+    def test_empty_list_of_names_is_rejected(self, telemetry: Telemetry) -> None:
         with pytest.raises(ValueError, match="no events for handler 'h'; pass at least one name"):
             telemetry.attach_many("h", [], ignore)
 
-    def test_an_event_named_twice_counts_once(self, telemetry: Telemetry) -> None:
+    def test_duplicate_names_are_ignored(self, telemetry: Telemetry) -> None:
         telemetry.attach_many("h", ["a.b", "c.d", "a.b"], ignore)
 
         assert [info.event for info in telemetry.list_handlers()] == ["a.b", "c.d"]
@@ -443,23 +443,21 @@ class TestAttachMany:
 
 
 class TestListHandlers:
-    def test_an_item_says_everything_about_one_event_of_one_handler(
-        self, telemetry: Telemetry
-    ) -> None:
+    def test_item_describes_one_event_of_one_handler(self, telemetry: Telemetry) -> None:
         telemetry.attach_many("h", ["a.b", "c.d"], ignore, 7, on_failure="keep")
 
         assert telemetry.list_handlers("c") == [
             HandlerInfo("h", "c.d", ignore, 7, "keep", "attached", 0, ("a.b", "c.d"))
         ]
 
-    def test_a_handler_is_detached_by_default_when_it_fails(self, telemetry: Telemetry) -> None:
+    def test_default_failure_policy_is_detach(self, telemetry: Telemetry) -> None:
         telemetry.attach("h", "a.b", ignore)
         telemetry.attach_many("i", ["a.b"], ignore)
 
         assert {info.on_failure for info in telemetry.list_handlers()} == {"detach"}
 
     @pytest.mark.parametrize(
-        ("prefix", "found"),
+        ("prefix", "expected"),
         [
             ("", ["shop", "shop.order", "shop.order.placed", "shop.orders"]),
             ("shop", ["shop", "shop.order", "shop.order.placed", "shop.orders"]),
@@ -469,15 +467,15 @@ class TestListHandlers:
             ("other", []),
         ],
     )
-    def test_a_prefix_is_whole_segments(
-        self, telemetry: Telemetry, prefix: str, found: list[str]
+    def test_prefix_matches_whole_segments(
+        self, telemetry: Telemetry, prefix: str, expected: list[str]
     ) -> None:
         for name in ("shop", "shop.order", "shop.order.placed", "shop.orders"):
             telemetry.attach(name, name, ignore)
 
-        assert [info.event for info in telemetry.list_handlers(prefix)] == found
+        assert [info.event for info in telemetry.list_handlers(prefix)] == expected
 
-    def test_the_list_is_the_callers(self, telemetry: Telemetry) -> None:
+    def test_returned_list_is_a_copy(self, telemetry: Telemetry) -> None:
         telemetry.attach("h", "a.b", ignore)
         telemetry.list_handlers().clear()
 
@@ -514,18 +512,18 @@ def test_swapped_id_and_event_cause_a_warning(
 def test_list_of_event_names_is_not_mistaken_for_segments(telemetry: Telemetry) -> None:
     names: Any = ["shop.placed", "shop.paid"]
     with pytest.raises(TypeError, match="separate arguments") as caught:
-        telemetry.on(names)(four)
+        telemetry.on(names)(four_arguments)
 
     assert "shop.placed.shop.paid" not in str(caught.value)
 
 
 def test_on_requires_an_id_for_a_handler_without_a_name(telemetry: Telemetry) -> None:
     with pytest.raises(TypeError, match="id="):
-        telemetry.on("a.b")(functools.partial(four))
+        telemetry.on("a.b")(functools.partial(four_arguments))
 
 
 def test_mock_with_the_spec_of_a_function_can_be_attached(telemetry: Telemetry) -> None:
-    handler = mock.Mock(spec=four)
+    handler = mock.Mock(spec=four_arguments)
     telemetry.attach("mock", "a.b", handler)
     telemetry.execute("a.b", {})
 
@@ -541,7 +539,7 @@ def test_replacing_a_handler_never_leaves_its_event_without_one(telemetry: Telem
     previous_profiler = sys.getprofile()
     sys.setprofile(lambda *_: handler_counts.add(len(event.handlers)))
     try:
-        telemetry.attach_many("audit", ["a.b", "a.new"], four, replace=True)
+        telemetry.attach_many("audit", ["a.b", "a.new"], four_arguments, replace=True)
     finally:
         sys.setprofile(previous_profiler)
 

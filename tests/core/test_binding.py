@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fields that a program binds to a context, as a handler of an event finds them."""
+"""Binding fields to a context with `bind`, in blocks, generators and requests."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ Seen = list[Mapping[str, Any]]
 
 @pytest.fixture(autouse=True)
 def context() -> Iterator[None]:
-    """Nothing that a test binds reaches the next one."""
+    """Keep a test's bindings from reaching the next test."""
     with heliograph.bind():
         yield
     assert heliograph.bound() == {}
@@ -38,13 +38,13 @@ def context() -> Iterator[None]:
 
 @pytest.fixture
 def seen(telemetry: Telemetry) -> Seen:
-    """What was bound at each `shop.order.placed`, as its handler sees it."""
-    found: Seen = []
-    telemetry.attach("seen", "shop.order.placed", lambda *_: found.append(heliograph.bound()))
-    return found
+    """The bound fields that a handler saw at each `shop.order.placed` event."""
+    snapshots: Seen = []
+    telemetry.attach("seen", "shop.order.placed", lambda *_: snapshots.append(heliograph.bound()))
+    return snapshots
 
 
-def test_a_handler_finds_what_is_bound(telemetry: Telemetry, seen: Seen) -> None:
+def test_handler_sees_the_bound_fields(telemetry: Telemetry, seen: Seen) -> None:
     telemetry.execute("shop.order.placed", {})
     heliograph.bind(tenant="acme")
     telemetry.execute("shop.order.placed", {})
@@ -54,7 +54,7 @@ def test_a_handler_finds_what_is_bound(telemetry: Telemetry, seen: Seen) -> None
     assert seen == [{}, {"tenant": "acme"}, {"tenant": "ajax", "order id": 17}]
 
 
-def test_none_ends_a_binding() -> None:
+def test_none_unbinds_a_field() -> None:
     heliograph.bind(tenant="acme", user=7)
     heliograph.bind(tenant=None)
 
@@ -68,7 +68,7 @@ def test_bound_fields_are_immutable() -> None:
         heliograph.bound()["tenant"] = "ajax"  # type: ignore[index]
 
 
-def test_with_ends_all_that_was_bound_within() -> None:
+def test_block_undoes_all_bindings_inside_it() -> None:
     heliograph.bind(service="web")
     with heliograph.bind(tenant="acme"):
         heliograph.bind(order=17, service="shop")
@@ -79,14 +79,14 @@ def test_with_ends_all_that_was_bound_within() -> None:
     assert heliograph.bound() == {"service": "web"}
 
 
-def test_an_exception_ends_it_too() -> None:
+def test_block_is_undone_by_an_exception() -> None:
     with pytest.raises(KeyError), heliograph.bind(tenant="acme"):
         raise KeyError
 
     assert heliograph.bound() == {}
 
 
-def test_an_end_without_a_beginning_changes_nothing() -> None:
+def test_exit_without_enter_has_no_effect() -> None:
     binding = heliograph.bind(tenant="acme")
     binding.__exit__()
     assert heliograph.bound() == {"tenant": "acme"}
@@ -97,7 +97,7 @@ def test_an_end_without_a_beginning_changes_nothing() -> None:
     assert heliograph.bound() == {}
 
 
-def test_tasks_have_what_was_bound_when_they_began_and_keep_theirs_apart() -> None:
+def test_tasks_inherit_fields_and_are_isolated_from_each_other() -> None:
     async def request(tenant: str) -> Mapping[str, Any]:
         heliograph.bind(tenant=tenant)
         await asyncio.sleep(0)
@@ -117,7 +117,7 @@ def test_tasks_have_what_was_bound_when_they_began_and_keep_theirs_apart() -> No
     ]
 
 
-def test_a_task_that_outlives_the_with_keeps_the_fields() -> None:
+def test_task_that_outlives_a_block_keeps_its_fields() -> None:
     async def serve() -> Mapping[str, Any]:
         ended = asyncio.Event()
 
@@ -133,12 +133,12 @@ def test_a_task_that_outlives_the_with_keeps_the_fields() -> None:
     assert asyncio.run(serve()) == {"tenant": "acme"}
 
 
-def test_threads_get_a_copy_of_the_context() -> None:
+def test_thread_inherits_fields_through_a_copied_context() -> None:
     heliograph.bind(tenant="acme")
-    found: Seen = []
+    snapshots: Seen = []
 
     def work() -> None:
-        found.append(heliograph.bound())
+        snapshots.append(heliograph.bound())
 
     run = contextvars.copy_context().run
     thread = threading.Thread(target=run, args=(work,))
@@ -147,27 +147,27 @@ def test_threads_get_a_copy_of_the_context() -> None:
     with ThreadPoolExecutor(1) as pool:
         pool.submit(contextvars.copy_context().run, work).result()
 
-    assert found == [{"tenant": "acme"}] * 2
+    assert snapshots == [{"tenant": "acme"}] * 2
 
 
-def _hand_over(fields: Mapping[str, Any], queue: Any) -> None:
+def _bind_and_report(fields: Mapping[str, Any], queue: Any) -> None:
     heliograph.bind(fields)
     queue.put(dict(heliograph.bound()))
 
 
 @pytest.mark.medium
-def test_a_process_gets_them_as_an_argument() -> None:
+def test_spawned_process_can_bind_fields_passed_as_an_argument() -> None:
     heliograph.bind(tenant="acme")
     context = multiprocessing.get_context("spawn")
     queue = context.SimpleQueue()
-    process = context.Process(target=_hand_over, args=(dict(heliograph.bound()), queue))
+    process = context.Process(target=_bind_and_report, args=(dict(heliograph.bound()), queue))
     process.start()
 
     assert queue.get() == {"tenant": "acme"}
     process.join()
 
 
-def test_generators_that_take_turns_leave_nothing_behind() -> None:
+def test_interleaved_generators_leave_no_fields_bound() -> None:
     def rows(tenant: str) -> Iterator[Mapping[str, Any]]:
         with heliograph.bind(tenant=tenant):
             yield heliograph.bound()
@@ -181,25 +181,25 @@ def test_generators_that_take_turns_leave_nothing_behind() -> None:
 
 
 @pytest.mark.medium
-def test_an_async_generator_that_is_left_early_leaves_nothing_behind() -> None:
+def test_abandoned_async_generator_leaves_no_fields_bound() -> None:
     async def rows(tenant: str) -> AsyncIterator[int]:
         with heliograph.bind(tenant=tenant):
             yield 1
             yield 2
 
     async def work() -> list[Mapping[str, Any]]:
-        found = []
+        snapshots = []
         for tenant in ("acme", "ajax"):
             async for _ in rows(tenant):
-                break  # asyncio closes the generator in a task of its own
+                break  # asyncio closes the generator in a separate task
             gc.collect()
             for _ in range(5):
                 await asyncio.sleep(0)
-            found.append(heliograph.bound())
+            snapshots.append(heliograph.bound())
             heliograph.bind(job=tenant)
             with heliograph.bind(step=1):
-                found.append(heliograph.bound())
-        return found
+                snapshots.append(heliograph.bound())
+        return snapshots
 
     assert asyncio.run(work()) == [
         {},
@@ -209,7 +209,7 @@ def test_an_async_generator_that_is_left_early_leaves_nothing_behind() -> None:
     ]
 
 
-def test_a_task_that_binds_for_ever_does_not_grow() -> None:
+def test_repeated_binding_does_not_leak_memory() -> None:
     def work(times: int) -> None:
         for job in range(times):
             heliograph.bind(job=job)
@@ -223,10 +223,10 @@ def test_a_task_that_binds_for_ever_does_not_grow() -> None:
     after, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
 
-    assert after - before < 50_000  # 25 bytes in each turn; a mapping has more
+    assert after - before < 50_000  # 25 bytes per iteration, less than any mapping
 
 
-def test_names_that_a_program_makes_up_are_limited() -> None:
+def test_oldest_fields_are_evicted_beyond_the_limit() -> None:
     for number in range(MAX_BOUND_FIELDS + 5):
         heliograph.bind({f"field {number}": number})
 
@@ -244,7 +244,7 @@ def test_bind_rejects_invalid_arguments() -> None:
     assert heliograph.bound() == {}
 
 
-def test_only_what_says_so_goes_to_the_next_service() -> None:
+def test_only_baggage_and_declared_fields_are_propagated() -> None:
     heliograph.bind(tenant="acme", baggage=True)
     heliograph.bind(user=7, region="north")
     assert bound_as_baggage() == {"tenant": "acme"}
@@ -254,7 +254,7 @@ def test_only_what_says_so_goes_to_the_next_service() -> None:
     assert bound_as_baggage() == {}
 
 
-def test_received_fields_precede_local_fields(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_local_fields_override_received_baggage(monkeypatch: pytest.MonkeyPatch) -> None:
     sender: dict[str, Any] = {}
     monkeypatch.setattr("heliograph._core.context.baggage_sources", [lambda: sender])
     heliograph.bind(user=7)
@@ -265,7 +265,7 @@ def test_received_fields_precede_local_fields(monkeypatch: pytest.MonkeyPatch) -
 
 
 class TestRequests:
-    """What a request's span gets, and what the code gets that goes on after it."""
+    """The fields that a request's span receives, and those that remain bound afterward."""
 
     def test_request_collects_fields_bound_in_tasks(self) -> None:
         request = HandledRequest()
@@ -276,7 +276,7 @@ class TestRequests:
         assert heliograph.bound() == {"tenant": "unknown", "step": "ask"}
 
     def test_request_omits_fields_with_conflicting_values(self) -> None:
-        class Odd:
+        class Incomparable:
             def __eq__(self, _: object) -> bool:
                 raise ValueError
 
@@ -284,7 +284,7 @@ class TestRequests:
 
         request = HandledRequest()
         for number in range(3):
-            with heliograph.bind(line=number, order="A-17", odd=Odd()):
+            with heliograph.bind(line=number, order="A-17", odd=Incomparable()):
                 pass
             with heliograph.bind(line=None):
                 pass
@@ -301,7 +301,7 @@ class TestRequests:
             assert heliograph.bound() == {"service": "shop"}
             inner.end()
             assert heliograph.bound() == {"service": "shop"}
-        # A task that goes on keeps what it began with. What it binds comes too late for the span.
+        # A task that outlives the request keeps its fields, but can't add any to the span.
         task.run(heliograph.bind, late=True)
         assert task.run(heliograph.bound) == {"service": "shop", "tenant": "acme", "late": True}
         assert request.bound() == {"tenant": "acme"}
@@ -312,7 +312,9 @@ class TestRequests:
             contextvars.copy_context().run(heliograph.bind, {f"field {number}": number})
         assert len(request.bound()) == MAX_BOUND_FIELDS
 
-    def test_awaited_functions_bind_at_the_same_time(self, frequent_thread_switches: None) -> None:
+    def test_concurrent_worker_threads_stay_within_the_field_limit(
+        self, frequent_thread_switches: None
+    ) -> None:
         def work(name: str) -> None:
             for number in range(MAX_BOUND_FIELDS):
                 heliograph.bind({f"{name} {number}": number})
@@ -359,7 +361,7 @@ class TestRequests:
 
         asyncio.run(handle())
 
-    def test_an_awaited_function_binds_for_the_code_that_waits_for_it(self) -> None:
+    def test_worker_thread_shares_its_bindings_with_the_awaiting_task(self) -> None:
         def find_tenant() -> None:
             heliograph.bind(tenant="acme", baggage=True)
             heliograph.bind(user=7, step=None)
@@ -383,9 +385,7 @@ class TestRequests:
 
         asyncio.run(handle())
 
-    def test_programs_without_anyio_have_no_such_functions(
-        self, monkeypatch: pytest.MonkeyPatch
-    ) -> None:
+    def test_bindings_are_not_shared_without_anyio(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delitem(sys.modules, "anyio")
         request = HandledRequest()
         heliograph.bind(tenant="acme")

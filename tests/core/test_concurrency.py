@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Eight threads at once: no call is lost or doubled, and what is left is what must be left."""
+"""Concurrent use of a dispatcher, which must not lose or duplicate calls."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ THREADS = 8
 
 
 class Yielding(str):
-    """A name that lets another thread go on whenever it is looked up."""
+    """An event name that yields to other threads whenever it is hashed."""
 
     __slots__ = ()
 
@@ -36,15 +36,15 @@ class Yielding(str):
 NAMES = [Yielding("a"), Yielding("a.b"), Yielding("b")]
 
 
-def check(telemetry: Telemetry, called: list[Any]) -> None:
-    """Table, handles and list agree."""
+def assert_consistent(telemetry: Telemetry, called: list[Any]) -> None:
+    """Assert that the routing table, the handles and `list_handlers` agree."""
     listed = telemetry.list_handlers()
     for name in NAMES:
         expected = sorted(str(info.handler_id) for info in listed if info.event == name)
         for execute in (telemetry.event(name).execute, lambda m, n=name: telemetry.execute(n, m)):
             called.clear()
             execute({})
-            assert sorted(str(each) for each, _ in called) == expected
+            assert sorted(str(config) for config, _ in called) == expected
         assert len(telemetry.event(name).handlers) == len(expected)
 
 
@@ -63,7 +63,9 @@ OPERATIONS = st.lists(
 @pytest.mark.medium
 @settings(max_examples=15, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(scripts=st.lists(OPERATIONS, min_size=THREADS, max_size=THREADS))
-def test_any_scripts_of_eight_threads(scripts: list[list[tuple[str, int, str]]]) -> None:
+def test_random_concurrent_operations_leave_the_dispatcher_consistent(
+    scripts: list[list[tuple[str, int, str]]],
+) -> None:
     telemetry = Telemetry()
     called: list[tuple[Any, Any]] = []
 
@@ -72,32 +74,31 @@ def test_any_scripts_of_eight_threads(scripts: list[list[tuple[str, int, str]]])
 
     telemetry.attach_many("always", NAMES, handler, "always")
     executed: list[tuple[int, int]] = []
-    left: list[set[tuple[int, int]]] = []
+    remaining_ids: list[set[tuple[int, int]]] = []
 
     def worker(thread: int, script: list[tuple[str, int, str]]) -> None:
-        mine: set[tuple[int, int]] = set()
+        own_ids: set[tuple[int, int]] = set()
         for step, (operation, number, name) in enumerate(script):
             handler_id = (thread, number)
             execution = (thread, step)
             if operation.startswith("toggle"):
-                if handler_id in mine:
-                    mine.remove(handler_id)
+                if handler_id in own_ids:
+                    own_ids.remove(handler_id)
                     telemetry.detach(handler_id)
                 else:
                     names = [name] if name else NAMES
                     telemetry.attach_many(handler_id, names, handler, handler_id)
-                    mine.add(handler_id)
+                    own_ids.add(handler_id)
             elif operation == "observe":
                 with telemetry.observe(lambda *_: None):
                     pass
             else:
                 executed.append(execution)
-                # Every thread's own handlers are those it attached: it sees its own writes at once.
                 if operation == "execute":
                     telemetry.execute(name, {"execution": execution})
                 else:
                     telemetry.event(name).execute({"execution": execution})
-        left.append(mine)
+        remaining_ids.append(own_ids)
 
     run_concurrently(*(lambda t=t, s=s: worker(t, s) for t, s in enumerate(scripts)))
 
@@ -105,8 +106,8 @@ def test_any_scripts_of_eight_threads(scripts: list[list[tuple[str, int, str]]])
     assert sorted(always) == sorted(executed)
     assert max(collections.Counter(called).values(), default=1) == 1
     attached = {info.handler_id for info in telemetry.list_handlers()}
-    assert attached == {"always"}.union(*left)
-    check(telemetry, called)
+    assert attached == {"always"}.union(*remaining_ids)
+    assert_consistent(telemetry, called)
 
 
 @pytest.mark.medium
@@ -143,10 +144,10 @@ def test_stable_handler_gets_every_event_once_while_others_attach_and_detach(
     always = [execution for config, execution in called if config == "always"]
     assert sorted(always) == [(t, n) for t in range(THREADS // 2) for n in range(500)]
     assert [info.handler_id for info in telemetry.list_handlers()] == ["always"]
-    check(telemetry, called)
+    assert_consistent(telemetry, called)
 
 
-def test_a_detached_handler_is_not_called_by_what_begins_afterwards(telemetry: Telemetry) -> None:
+def test_detached_handler_is_not_called_by_later_events(telemetry: Telemetry) -> None:
     detached: set[tuple[int, int]] = set()
     late: list[object] = []
 
@@ -177,10 +178,10 @@ def test_concurrent_attach_of_one_id_has_one_winner(telemetry: Telemetry) -> Non
                 telemetry.attach(number, NAMES[1], lambda *_: None)
                 outcomes.append("attached")
             except HandlerExistsError:
-                outcomes.append("refused")
+                outcomes.append("rejected")
 
         run_concurrently(*[attach] * THREADS)
-        assert sorted(outcomes) == ["attached"] + ["refused"] * (THREADS - 1)
+        assert sorted(outcomes) == ["attached"] + ["rejected"] * (THREADS - 1)
 
     assert len(telemetry.event("a.b").handlers) == 50
 
@@ -195,15 +196,15 @@ def test_concurrent_detach_of_one_id_has_one_winner(telemetry: Telemetry) -> Non
                 telemetry.detach(number)
                 outcomes.append("detached")
             except HandlerNotFoundError:
-                outcomes.append("refused")
+                outcomes.append("rejected")
 
         run_concurrently(*[detach] * THREADS)
-        assert sorted(outcomes) == ["detached"] + ["refused"] * (THREADS - 1)
+        assert sorted(outcomes) == ["detached"] + ["rejected"] * (THREADS - 1)
 
     assert telemetry.event("a.b").handlers == ()
 
 
-def test_a_handler_that_fails_in_several_threads_is_reported_once(
+def test_handler_that_fails_in_several_threads_is_reported_once(
     telemetry: Telemetry, failures: list[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     barrier = threading.Barrier(THREADS, timeout=WAIT_TIMEOUT_S)
@@ -219,7 +220,7 @@ def test_a_handler_that_fails_in_several_threads_is_reported_once(
     assert len(caplog.records) == 1
 
 
-def test_a_kept_handler_that_fails_in_several_threads_is_logged_once(
+def test_kept_handler_that_fails_in_several_threads_is_logged_once(
     telemetry: Telemetry, failures: list[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     barrier = threading.Barrier(THREADS, timeout=WAIT_TIMEOUT_S)
@@ -238,12 +239,12 @@ def test_a_kept_handler_that_fails_in_several_threads_is_logged_once(
 
 def test_threads_get_the_same_handle_for_a_name(telemetry: Telemetry) -> None:
     for number in range(50):
-        made: list[object] = []
+        handles: list[object] = []
         prefix = f"a.n{number}"
 
-        def make(prefix: str = prefix, made: list[object] = made) -> None:
+        def make(prefix: str = prefix, handles: list[object] = handles) -> None:
             with telemetry.span(prefix):
-                made += [telemetry.event(prefix), telemetry.spanning(prefix)]
+                handles += [telemetry.event(prefix), telemetry.spanning(prefix)]
 
         run_concurrently(*[make] * THREADS)
-        assert len(set(map(id, made))) == 2
+        assert len(set(map(id, handles))) == 2

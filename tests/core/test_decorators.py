@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Functions as spans: plain ones, coroutines, generators, async generators."""
+"""Span decorators on functions, coroutine functions, generators and async generators."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Seen = list[tuple[str, Any]]
 
 @pytest.fixture
 def seen(telemetry: Telemetry) -> Seen:
-    """The end of each event's name below `a.b`, and the metadata."""
+    """The suffix and metadata of each event of the span `a.b`."""
     seen: Seen = []
     telemetry.attach_many(
         "seen",
@@ -36,23 +36,23 @@ def decorator(request: pytest.FixtureRequest, telemetry: Telemetry) -> Decorator
     return telemetry.traced("a.b") if request.param == "traced" else telemetry.spanning("a.b")
 
 
-def ends(seen: Seen) -> list[str]:
+def suffixes(seen: Seen) -> list[str]:
     return [end for end, _ in seen]
 
 
 def plain(a: int, /, b: int, *more: int, c: int = 3, **named: int) -> tuple[object, ...]:
-    """Return what it was given."""
+    """Return the arguments."""
     return (a, b, more, c, named)
 
 
 async def coroutine(a: int, *, b: str = "x") -> tuple[int, str]:
-    """Return what it was given, later."""
+    """Return the arguments after a checkpoint."""
     await asyncio.sleep(0)
     return a, b
 
 
 def generator(a: int) -> Generator[int, str, str]:
-    """Yield, and return what it was sent."""
+    """Yield once, and return the value that was sent."""
     sent = yield a
     return sent
 
@@ -92,14 +92,14 @@ class TestEveryKind:
         ):
             assert kind(decorated) == kind(function)
 
-    def test_calling_it_alone_begins_nothing_but_for_a_plain_one(
+    def test_call_only_starts_the_span_of_a_plain_function(
         self, decorator: Decorator, seen: Seen, function: Any
     ) -> None:
         called = decorator(function)(1, **({"b": 2} if function is plain else {}))
         if inspect.iscoroutine(called):
             called.close()
 
-        assert ends(seen) == (["start", "stop"] if function is plain else [])
+        assert suffixes(seen) == (["start", "stop"] if function is plain else [])
 
 
 class TestFunctions:
@@ -108,11 +108,11 @@ class TestFunctions:
 
         assert decorated(1, 2, 4, 5, c=6, d=7) == (1, 2, (4, 5), 6, {"d": 7})
         assert decorated(1, b=2) == (1, 2, (), 3, {})
-        assert ends(seen) == ["start", "stop"] * 2
+        assert suffixes(seen) == ["start", "stop"] * 2
         contexts = [data["telemetry_span_context"] for _, data in seen]
         assert contexts[0] == contexts[1] != contexts[2] == contexts[3]
 
-    def test_a_failure_goes_on(self, decorator: Decorator, seen: Seen) -> None:
+    def test_exception_is_emitted_and_propagates(self, decorator: Decorator, seen: Seen) -> None:
         failure = LookupError("no")
 
         @decorator
@@ -123,10 +123,10 @@ class TestFunctions:
             fail()
 
         assert caught.value is failure
-        assert ends(seen) == ["start", "exception"]
+        assert suffixes(seen) == ["start", "exception"]
         assert seen[1][1]["reason"] is failure
 
-    def test_methods_too(self, decorator: Decorator, seen: Seen) -> None:
+    def test_methods_can_be_decorated(self, decorator: Decorator, seen: Seen) -> None:
         class Device:
             @decorator
             def read(self, address: int) -> tuple[object, int]:
@@ -147,19 +147,19 @@ class TestFunctions:
         assert device.read(7) == (device, 7)
         assert Device.made() is Device
         assert device.static(1) == 1
-        assert ends(seen) == ["start", "stop"] * 3
+        assert suffixes(seen) == ["start", "stop"] * 3
 
     @pytest.mark.parametrize(
         "function", [functools.partial(plain, 1), len, dict], ids=["partial", "builtin", "class"]
     )
-    def test_other_callables_too(self, decorator: Decorator, seen: Seen, function: Any) -> None:
+    def test_partials_builtins_and_classes_can_be_decorated(
+        self, decorator: Decorator, seen: Seen, function: Any
+    ) -> None:
         decorator(function)([])
 
-        assert ends(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "stop"]
 
-    def test_every_call_carries_the_metadata_it_was_decorated_with(
-        self, telemetry: Telemetry, seen: Seen
-    ) -> None:
+    def test_every_call_has_the_decorators_metadata(self, telemetry: Telemetry, seen: Seen) -> None:
         @telemetry.traced("a.b", {"who": "x"})
         def function() -> None:
             pass
@@ -172,9 +172,9 @@ class TestFunctions:
 class TestCoroutines:
     def test_awaited_coroutine_is_a_span(self, decorator: Decorator, seen: Seen) -> None:
         assert asyncio.run(decorator(coroutine)(1, b="y")) == (1, "y")
-        assert ends(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "stop"]
 
-    def test_a_failure_goes_on(self, decorator: Decorator, seen: Seen) -> None:
+    def test_exception_is_emitted_and_propagates(self, decorator: Decorator, seen: Seen) -> None:
         @decorator
         async def fail() -> None:
             await asyncio.sleep(0)
@@ -183,7 +183,7 @@ class TestCoroutines:
         with pytest.raises(LookupError):
             asyncio.run(fail())
 
-        assert ends(seen) == ["start", "exception"]
+        assert suffixes(seen) == ["start", "exception"]
 
     def test_partials_and_methods_of_coroutine_functions_are_coroutines(
         self, decorator: Decorator, seen: Seen
@@ -201,23 +201,23 @@ class TestCoroutines:
         assert asyncio.run(decorator(functools.partial(coroutine, 1))()) == (1, "x")
         assert asyncio.run(device.read()) is device
         assert asyncio.run(decorator(device)()) is device
-        assert ends(seen) == ["start", "stop"] * 3
+        assert suffixes(seen) == ["start", "stop"] * 3
 
 
 class TestGenerators:
-    def test_the_span_lasts_from_the_first_step_to_the_end(
+    def test_span_lasts_from_the_first_step_to_the_last(
         self, decorator: Decorator, seen: Seen
     ) -> None:
         steps = decorator(generator)(1)
-        assert ends(seen) == []
+        assert suffixes(seen) == []
 
         assert next(steps) == 1
-        assert ends(seen) == ["start"]
+        assert suffixes(seen) == ["start"]
 
         with pytest.raises(StopIteration) as ended:
             steps.send("sent")
         assert ended.value.value == "sent"
-        assert ends(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "stop"]
 
     def test_generator_receives_thrown_exception(self, decorator: Decorator, seen: Seen) -> None:
         @decorator
@@ -232,9 +232,9 @@ class TestGenerators:
 
         assert steps.throw(LookupError()) == "caught"
         assert list(steps) == []
-        assert ends(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "stop"]
 
-    def test_a_failure_goes_on(self, decorator: Decorator, seen: Seen) -> None:
+    def test_exception_is_emitted_and_propagates(self, decorator: Decorator, seen: Seen) -> None:
         @decorator
         def fail() -> Generator[int]:
             yield 1
@@ -243,9 +243,9 @@ class TestGenerators:
         with pytest.raises(LookupError):
             list(fail())
 
-        assert ends(seen) == ["start", "exception"]
+        assert suffixes(seen) == ["start", "exception"]
 
-    def test_closed_early_it_stops_and_so_does_the_body(
+    def test_closing_early_closes_the_body_and_emits_stop(
         self, decorator: Decorator, seen: Seen
     ) -> None:
         left: list[str] = []
@@ -263,18 +263,18 @@ class TestGenerators:
         steps.close()
 
         assert left == ["body"]
-        assert ends(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "stop"]
 
 
 class TestAsyncGenerators:
-    def test_the_span_lasts_from_the_first_step_to_the_end(
+    def test_span_lasts_from_the_first_step_to_the_last(
         self, decorator: Decorator, seen: Seen
     ) -> None:
         async def main() -> list[tuple[int, list[str]]]:
-            return [(n, ends(seen)) async for n in decorator(async_generator)(1)]
+            return [(n, suffixes(seen)) async for n in decorator(async_generator)(1)]
 
         assert asyncio.run(main()) == [(1, ["start"]), (2, ["start"])]
-        assert ends(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "stop"]
 
     def test_async_generator_receives_sent_values_and_exceptions(
         self, decorator: Decorator, seen: Seen
@@ -300,7 +300,7 @@ class TestAsyncGenerators:
                 await steps.asend("end")
 
         asyncio.run(main())
-        assert ends(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "stop"]
 
     def test_thrown_exception_can_finish_the_generator(
         self, decorator: Decorator, seen: Seen
@@ -319,7 +319,7 @@ class TestAsyncGenerators:
                 await steps.athrow(LookupError())
 
         asyncio.run(main())
-        assert ends(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "stop"]
 
     def test_uncaught_thrown_exception_propagates(self, decorator: Decorator, seen: Seen) -> None:
         thrown = LookupError()
@@ -332,9 +332,9 @@ class TestAsyncGenerators:
             assert caught.value is thrown
 
         asyncio.run(main())
-        assert ends(seen) == ["start", "exception"]
+        assert suffixes(seen) == ["start", "exception"]
 
-    def test_a_failure_goes_on(self, decorator: Decorator, seen: Seen) -> None:
+    def test_exception_is_emitted_and_propagates(self, decorator: Decorator, seen: Seen) -> None:
         @decorator
         async def fail() -> AsyncGenerator[int]:
             yield 1
@@ -346,9 +346,9 @@ class TestAsyncGenerators:
 
         with pytest.raises(LookupError):
             asyncio.run(main())
-        assert ends(seen) == ["start", "exception"]
+        assert suffixes(seen) == ["start", "exception"]
 
-    def test_closed_early_it_stops_and_so_does_the_body(
+    def test_closing_early_closes_the_body_and_emits_stop(
         self, decorator: Decorator, seen: Seen
     ) -> None:
         left: list[str] = []
@@ -369,10 +369,12 @@ class TestAsyncGenerators:
             assert left == ["body"]
 
         asyncio.run(main())
-        assert ends(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "stop"]
 
-    def test_left_to_the_end_of_the_loop_it_stops(self, decorator: Decorator, seen: Seen) -> None:
-        complaints: list[object] = []
+    def test_generator_closed_at_loop_shutdown_emits_stop(
+        self, decorator: Decorator, seen: Seen
+    ) -> None:
+        loop_errors: list[object] = []
 
         @decorator
         async def tidy() -> AsyncGenerator[int]:
@@ -383,14 +385,14 @@ class TestAsyncGenerators:
 
         async def main(steps: AsyncGenerator[int]) -> None:
             loop = asyncio.get_running_loop()
-            loop.set_exception_handler(lambda _, said: complaints.append(said))
+            loop.set_exception_handler(lambda _, context: loop_errors.append(context))
             await anext(steps)
 
         steps = tidy()
         asyncio.run(main(steps))
-        assert (ends(seen), complaints) == (["start", "stop"], [])
+        assert (suffixes(seen), loop_errors) == (["start", "stop"], [])
 
-    def test_cancelled_it_is_left_by_cancellation(self, decorator: Decorator, seen: Seen) -> None:
+    def test_cancellation_emits_exception(self, decorator: Decorator, seen: Seen) -> None:
         @decorator
         async def waiting() -> AsyncGenerator[int]:
             yield 1
@@ -408,7 +410,7 @@ class TestAsyncGenerators:
 
         with pytest.raises(asyncio.CancelledError):
             asyncio.run(main())
-        assert ends(seen) == ["start", "exception"]
+        assert suffixes(seen) == ["start", "exception"]
         assert seen[1][1]["kind"] == "cancelled"
 
 
@@ -422,7 +424,7 @@ class TestBadInput:
 
         assert str(caught.value) == f"'a.b' can only decorate a function, not {function!r}"
 
-    def test_a_malformed_prefix_is_refused_at_once(self, telemetry: Telemetry) -> None:
+    def test_malformed_prefix_is_rejected_before_decorating(self, telemetry: Telemetry) -> None:
         with pytest.raises(EventNameError):
             telemetry.traced("A.b")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The module's functions act on the default dispatcher, and are what the front door gives."""
+"""The module-level functions, which use the default dispatcher."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from heliograph.testing import FrozenClock
 
 
 @pytest.fixture(autouse=True)
-def clean() -> Iterator[None]:
-    """What a test attached to the default dispatcher goes with it."""
+def detach_new_handlers() -> Iterator[None]:
+    """Detach the handlers that a test attached to the default dispatcher."""
     before = {info.handler_id for info in heliograph.list_handlers()}
     yield
     for handler_id in {info.handler_id for info in heliograph.list_handlers()} - before:
@@ -23,7 +23,7 @@ def clean() -> Iterator[None]:
 
 
 @pytest.mark.parametrize("name", sorted({*heliograph.__all__} & {*core.__all__}))
-def test_the_front_door_gives_the_cores_names(name: str) -> None:
+def test_package_reexports_the_names_of_the_telemetry_module(name: str) -> None:
     assert getattr(heliograph, name) is getattr(core, name)
 
 
@@ -32,7 +32,9 @@ def test_default_dispatcher_is_a_singleton() -> None:
     assert isinstance(heliograph.default(), heliograph.Telemetry)
 
 
-def test_attach_list_execute_detach(calls: list[Any], record: Callable[..., None]) -> None:
+def test_handlers_can_be_attached_listed_called_and_detached(
+    calls: list[Any], record: Callable[..., None]
+) -> None:
     heliograph.attach("default.h", "test_default.a", record, 1)
     heliograph.attach_many("default.i", ["test_default.a", "test_default.b"], record, 2)
     assert heliograph.list_handlers("test_default") == (
@@ -47,7 +49,7 @@ def test_attach_list_execute_detach(calls: list[Any], record: Callable[..., None
     assert sorted((call[1]["count"], call[3]) for call in calls) == [(1, 1), (1, 2), (2, 2)]
 
 
-def test_quarantine_and_release(clock: FrozenClock) -> None:
+def test_handler_can_be_quarantined_and_released(clock: FrozenClock) -> None:
     def fail(*_: object) -> None:
         raise RuntimeError
 
@@ -59,7 +61,7 @@ def test_quarantine_and_release(clock: FrozenClock) -> None:
     assert [i.state for i in heliograph.list_handlers("test_default")] == ["attached"]
 
 
-def test_observe_span_and_traced() -> None:
+def test_observer_receives_the_events_of_span_and_traced() -> None:
     seen: list[str] = []
 
     @heliograph.traced("test_default.traced", {"who": "x"})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Executing: what handlers are given, where they run, and what reaches the emitter."""
+"""Emitting events: the arguments, thread and order of handler calls."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ Execute = Callable[..., None]
 
 @pytest.fixture(params=["by name", "by handle"])
 def execute(request: pytest.FixtureRequest, telemetry: Telemetry) -> Execute:
-    """Executes `a.b` in one of the two ways."""
+    """A function that emits `a.b`, by name or through its handle."""
     if request.param == "by handle":
         return telemetry.event("a.b").execute
     return lambda *payload, **named: telemetry.execute("a.b", *payload, **named)
 
 
-def test_a_handler_gets_event_measurements_metadata_and_its_configuration(
+def test_handler_receives_event_measurements_metadata_and_config(
     telemetry: Telemetry, execute: Execute, calls: list[Any], record: Callable[..., None]
 ) -> None:
     measurements, metadata, config = {"count": 1}, {"who": "x"}, object()
@@ -37,7 +37,7 @@ def test_a_handler_gets_event_measurements_metadata_and_its_configuration(
     assert calls[0][2] is metadata
 
 
-def test_payloads_can_be_given_by_name(
+def test_measurements_and_metadata_can_be_keyword_arguments(
     telemetry: Telemetry, execute: Execute, calls: list[Any], record: Callable[..., None]
 ) -> None:
     telemetry.attach("h", "a.b", record)
@@ -47,7 +47,7 @@ def test_payloads_can_be_given_by_name(
     assert calls == [("a.b", {"count": 1}, {"who": "x"}, None)]
 
 
-def test_metadata_is_empty_unless_given(
+def test_metadata_defaults_to_empty(
     telemetry: Telemetry, execute: Execute, calls: list[Any], record: Callable[..., None]
 ) -> None:
     telemetry.attach("h", "a.b", record)
@@ -57,21 +57,21 @@ def test_metadata_is_empty_unless_given(
     assert calls[0][2] is EMPTY
 
 
-def test_empty_cannot_be_changed() -> None:
+def test_empty_is_immutable() -> None:
     assert dict(EMPTY) == {}
     with pytest.raises(TypeError):
-        EMPTY["a"] = 1  # type: ignore[index]  # that is the point
+        EMPTY["a"] = 1  # type: ignore[index]  # invalid on purpose
     with pytest.raises(AttributeError):
-        EMPTY.update(a=1)  # type: ignore[attr-defined]  # that is the point
+        EMPTY.update(a=1)  # type: ignore[attr-defined]  # invalid on purpose
 
 
 def test_handler_return_value_is_ignored(telemetry: Telemetry, execute: Execute) -> None:
     telemetry.attach("h", "a.b", lambda *_: "something")
 
-    assert execute({}) is None  # type: ignore[func-returns-value]  # that is the point
+    assert execute({}) is None  # type: ignore[func-returns-value]  # invalid on purpose
 
 
-def test_an_event_without_handlers_is_not_even_checked(telemetry: Telemetry) -> None:
+def test_name_is_not_validated(telemetry: Telemetry) -> None:
     telemetry.execute("Not A Name", {})
 
 
@@ -102,7 +102,7 @@ def test_handlers_run_in_the_emitters_context(telemetry: Telemetry, execute: Exe
     assert variable.get() == "changed"
 
 
-def test_a_handler_runs_before_execute_returns(telemetry: Telemetry, execute: Execute) -> None:
+def test_handler_runs_before_execute_returns(telemetry: Telemetry, execute: Execute) -> None:
     order: list[str] = []
     telemetry.attach("h", "a.b", lambda *_: order.append("handler"))
 
@@ -112,7 +112,7 @@ def test_a_handler_runs_before_execute_returns(telemetry: Telemetry, execute: Ex
     assert order == ["handler", "emitter"]
 
 
-def test_execution_sees_the_handlers_of_the_moment_it_began(
+def test_handler_attached_during_an_event_receives_only_later_ones(
     telemetry: Telemetry, execute: Execute
 ) -> None:
     seen: list[str] = []
@@ -144,7 +144,7 @@ def test_dispatchers_are_independent(
 
 
 @pytest.mark.parametrize(
-    "leaving",
+    "exception_class",
     [KeyboardInterrupt, SystemExit, GeneratorExit, BaseException],
     ids=lambda e: e.__name__,
 )
@@ -152,19 +152,19 @@ def test_base_exception_propagates_without_detaching(
     telemetry: Telemetry,
     execute: Execute,
     failures: list[Any],
-    leaving: type[BaseException],
+    exception_class: type[BaseException],
 ) -> None:
     def leave(*_: object) -> None:
-        raise leaving
+        raise exception_class
 
     telemetry.attach("h", "a.b", leave)
 
-    with pytest.raises(leaving):
+    with pytest.raises(exception_class):
         execute({})
 
     assert [info.failures for info in telemetry.list_handlers("a.b")] == [0]
     assert failures == []
-    with pytest.raises(leaving):
+    with pytest.raises(exception_class):
         execute({})
 
 
@@ -182,8 +182,8 @@ def test_handlers_are_called_by_priority_and_then_in_attach_order() -> None:
     def record(*arguments: Any) -> None:
         called.append(arguments[-1])
 
-    for name, place in ("last", 1), ("second", 0), ("third", 0), ("first", -1):
-        telemetry._attach(name, ("a.b",), record, name, "detach", replace=False, priority=place)
+    for name, priority in ("last", 1), ("second", 0), ("third", 0), ("first", -1):
+        telemetry._attach(name, ("a.b",), record, name, "detach", replace=False, priority=priority)
     telemetry.execute("a.b", {})
 
     assert called == ["first", "second", "third", "last"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A handler that raises: it is detached, reported and logged, and the emitter never notices."""
+"""Handlers that raise are detached, reported and logged without affecting the emitter."""
 
 from __future__ import annotations
 
@@ -32,14 +32,16 @@ def fail(*_: object) -> None:
 
 @pytest.fixture(params=["by name", "by handle"])
 def execute(request: pytest.FixtureRequest, telemetry: Telemetry) -> Callable[..., None]:
-    """Executes `a.b` in one of the two ways."""
+    """A function that emits `a.b`, by name or through its handle."""
     if request.param == "by handle":
         return telemetry.event("a.b").execute
     return lambda *payload: telemetry.execute("a.b", *payload)
 
 
 @pytest.mark.parametrize("end", ["start", "stop", "exception"])
-def test_a_span_never_notices(telemetry: Telemetry, failures: list[Any], end: str) -> None:
+def test_failing_handler_does_not_affect_a_span(
+    telemetry: Telemetry, failures: list[Any], end: str
+) -> None:
     telemetry.attach("h", f"a.b.{end}", fail)
 
     with contextlib.suppress(LookupError), telemetry.span("a.b", {"who": "x"}) as active:
@@ -90,7 +92,7 @@ class TestReport:
         assert stacktrace[-1].name == "fail"
         assert stacktrace[-1].line == 'raise Broken("on purpose")'
 
-    def test_the_stacktrace_keeps_no_frame_alive(
+    def test_stacktrace_does_not_retain_locals(
         self, telemetry: Telemetry, failures: list[Any]
     ) -> None:
         telemetry.attach("h", "a.b", fail)
@@ -98,7 +100,7 @@ class TestReport:
 
         assert all(frame.locals is None for frame in failures[0][1]["stacktrace"])
 
-    def test_the_times_are_those_of_the_process(
+    def test_failure_event_has_real_integer_times(
         self, telemetry: Telemetry, failures: list[Any]
     ) -> None:
         telemetry.attach("h", "a.b", fail)
@@ -109,7 +111,7 @@ class TestReport:
         assert type(measured["system_time"]) is int
         assert measured["system_time"] > 1_700_000_000_000_000_000
 
-    def test_the_handler_is_gone_when_it_is_reported(self, telemetry: Telemetry) -> None:
+    def test_handler_is_detached_before_it_is_reported(self, telemetry: Telemetry) -> None:
         left: list[str] = []
         telemetry.attach_many("h", ["a.b", "c.d"], fail)
         telemetry.attach(
@@ -145,7 +147,7 @@ class TestReport:
 
         assert sorted(data["handler_id"] for _, data in failures) == [0, 1, 2]
 
-    def test_a_handler_that_detaches_itself_and_fails_is_not_reported_as_detached(
+    def test_handler_that_detaches_itself_and_fails_is_not_reported(
         self, telemetry: Telemetry, failures: list[Any]
     ) -> None:
         def leave_and_fail(*_: object) -> None:
@@ -157,7 +159,7 @@ class TestReport:
 
         assert failures == []
 
-    def test_a_handler_attached_anew_under_the_same_id_does_not_pay_for_the_old_one(
+    def test_failure_does_not_detach_a_replacement_with_the_same_id(
         self, telemetry: Telemetry, calls: list[Any], record: Callable[..., None]
     ) -> None:
         def replace_and_fail(*_: object) -> None:
@@ -191,7 +193,7 @@ class TestLog:
         assert line.exc_info is not None
         assert isinstance(line.exc_info[1], Broken)
 
-    def test_a_broken_log_never_reaches_the_emitter(
+    def test_failing_log_filter_does_not_affect_the_emitter(
         self, telemetry: Telemetry, execute: Callable[..., None]
     ) -> None:
         logger = logging.getLogger("heliograph")
@@ -239,7 +241,7 @@ class TestFailingFailureHandlers:
 
         assert [data["handler_id"] for _, data in failures] == ["h"]
 
-    def test_failures_are_reported_again_afterwards(
+    def test_later_failures_are_still_reported(
         self, telemetry: Telemetry, failures: list[Any]
     ) -> None:
         telemetry.attach("f", FAILURE, fail)
@@ -251,7 +253,7 @@ class TestFailingFailureHandlers:
 
         assert [data["handler_id"] for _, data in failures] == ["h", "i"]
 
-    def test_leaving_from_a_failure_handler_reaches_the_emitter_and_later_reports_still_come(
+    def test_interrupt_in_a_failure_handler_propagates_and_reporting_continues(
         self, telemetry: Telemetry, failures: list[Any]
     ) -> None:
         def leave(*_: object) -> None:
@@ -268,7 +270,7 @@ class TestFailingFailureHandlers:
 
         assert [data["handler_id"] for _, data in failures] == ["h", "i"]
 
-    def test_an_emitter_that_executes_the_event_itself_is_no_recursion(
+    def test_application_can_emit_the_failure_event(
         self, telemetry: Telemetry, calls: list[Any], record: Callable[..., None]
     ) -> None:
         telemetry.attach("f", FAILURE, record)
@@ -279,7 +281,7 @@ class TestFailingFailureHandlers:
 
 
 class TestCancellation:
-    def test_asyncio_cancellation_goes_through_a_handler_and_detaches_nothing(
+    def test_asyncio_cancellation_propagates_without_detaching(
         self, telemetry: Telemetry, execute: Callable[..., None], failures: list[Any]
     ) -> None:
         def cancel(*_: object) -> None:
@@ -296,11 +298,11 @@ class TestCancellation:
         assert failures == []
         assert len(telemetry.list_handlers("a.b")) == 1
 
-    def test_trio_cancellation_goes_through_a_handler_and_detaches_nothing(
+    def test_trio_cancellation_propagates_without_detaching(
         self, telemetry: Telemetry, execute: Callable[..., None], failures: list[Any]
     ) -> None:
         def cancel(*_: object) -> None:
-            # A handler of a synchronous kind that reaches into trio: the cheapest way to Cancelled.
+            # This is the simplest way for a synchronous handler to raise `trio.Cancelled`.
             trio.from_thread.check_cancelled()
 
         telemetry.attach("h", "a.b", cancel)
@@ -316,17 +318,16 @@ class TestCancellation:
         assert len(telemetry.list_handlers("a.b")) == 1
 
 
-# CPython 3.13.0 to 3.13.7 check no recursion limit for functions with *args
-# (python/cpython#132744).
-# There a handler that executes its own event takes all memory, so the test ends it.
-ENDLESS = (3, 13, 0) <= sys.version_info < (3, 13, 8)
+# CPython 3.13.0 to 3.13.7 don't enforce the recursion limit for functions with *args
+# (python/cpython#132744), so the test has to stop the recursion before it exhausts memory.
+RECURSION_IS_UNLIMITED = (3, 13, 0) <= sys.version_info < (3, 13, 8)
 
 
-class TestEndOfTheStack:
-    """A handler that executes its own event, by mistake, falls until Python stops it."""
+class TestStackOverflow:
+    """A handler that emits its own event recurses until it reaches the recursion limit."""
 
     @pytest.fixture(autouse=True)
-    def no_garbage_is_collected(self) -> Iterator[None]:
+    def disable_gc(self) -> Iterator[None]:
         """On a full stack the collector's callbacks fail, and pytest blames the test for it."""
         gc.disable()
         yield
@@ -337,11 +338,11 @@ class TestEndOfTheStack:
     def test_handler_that_exhausts_the_stack_fails_once_and_is_detached(
         self, telemetry: Telemetry, failures: list[Any], depth: int
     ) -> None:
-        # From different depths the stack ends at different places of the dispatcher.
+        # Each starting depth makes the stack overflow at a different point in the dispatcher.
         calls = count()
 
         def loop(event: str, *_: object) -> None:
-            if ENDLESS and next(calls) > 200:
+            if RECURSION_IS_UNLIMITED and next(calls) > 200:
                 raise RecursionError
             telemetry.execute(event, {})
 
@@ -359,7 +360,7 @@ class TestEndOfTheStack:
         assert not any(handle.handlers for handle in handles)
         telemetry.execute("a.b", {})
 
-    def test_an_emitter_at_the_end_of_its_own_stack_gets_a_recursion_error_and_no_other(
+    def test_emitter_with_a_full_stack_only_gets_recursion_errors(
         self, telemetry: Telemetry, failures: list[Any]
     ) -> None:
         reached: list[RecursionError] = []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Forking, also in the middle of writes: the child goes on as if it had always been alone."""
+"""A forked child can use the dispatcher, even if the fork interrupts a write."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = [
     pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork"),
-    # That threads are about is the case under test.
+    # Forking while other threads run is the case under test.
     pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning"),
 ]
 
 
-def use(telemetry: Telemetry) -> None:
-    """Everything still works."""
-    heard: list[str] = []
-    telemetry.attach_many("child", ["a.b", "c.d"], lambda event, *_: heard.append(event))
+def assert_usable(telemetry: Telemetry) -> None:
+    """Assert that attaching, observing, emitting and detaching work."""
+    received: list[str] = []
+    telemetry.attach_many("child", ["a.b", "c.d"], lambda event, *_: received.append(event))
     with telemetry.observe(lambda *_: None), telemetry.span("c"):
         telemetry.execute("a.b", {})
         telemetry.event("c.d").execute({})
-    assert heard == ["a.b", "c.d"]
+    assert received == ["a.b", "c.d"]
     telemetry.detach("child")
     telemetry.execute("a.b", {})
-    assert len(heard) == 2
+    assert len(received) == 2
     for name in ("a.b", "c.d"):
         listed = [info for info in telemetry.list_handlers() if info.event == name]
         assert len(telemetry.event(name).handlers) == len(listed)
@@ -42,12 +42,12 @@ def use(telemetry: Telemetry) -> None:
 
 @contextmanager
 def writers(telemetry: Telemetry) -> Iterator[None]:
-    """Four threads that attach and detach without a pause."""
+    """Run four threads that continuously attach and detach handlers."""
     stop = threading.Event()
     ready = threading.Barrier(5, timeout=WAIT_TIMEOUT_S)
 
     def write(number: int) -> None:
-        # Whoever measures coverage takes a lock of its own, which no child would ever get again.
+        # The coverage tracer takes a lock, which a child could inherit in the locked state.
         sys.settrace(None)
         ready.wait()
         while not stop.is_set():
@@ -67,25 +67,25 @@ def writers(telemetry: Telemetry) -> Iterator[None]:
 
 
 @pytest.mark.thorough
-def test_a_child_can_do_everything_while_threads_of_its_parent_write(telemetry: Telemetry) -> None:
+def test_child_can_use_the_dispatcher_while_parent_threads_write(telemetry: Telemetry) -> None:
     with writers(telemetry):
-        outcomes = [run_in_child(lambda: use(telemetry)) for _ in range(20)]
+        outcomes = [run_in_child(lambda: assert_usable(telemetry)) for _ in range(20)]
 
     assert outcomes == [0] * 20
-    use(telemetry)
+    assert_usable(telemetry)
 
 
-def test_a_child_inherits_what_was_attached(telemetry: Telemetry) -> None:
-    heard: list[str] = []
-    telemetry.attach("h", "a.b", lambda event, *_: heard.append(event))
+def test_child_inherits_handlers(telemetry: Telemetry) -> None:
+    received: list[str] = []
+    telemetry.attach("h", "a.b", lambda event, *_: received.append(event))
 
     def check() -> None:
         telemetry.execute("a.b", {})
-        assert heard == ["a.b"]
+        assert received == ["a.b"]
         telemetry.detach("h")
 
     assert run_in_child(check) == 0
-    assert heard == []
+    assert received == []
     assert len(telemetry.list_handlers()) == 1
 
 
@@ -95,12 +95,12 @@ def test_changes_in_a_child_do_not_affect_the_parent(telemetry: Telemetry) -> No
     assert telemetry.list_handlers() == []
 
 
-def test_the_default_dispatcher_too() -> None:
-    assert run_in_child(lambda: use(heliograph.default())) == 0
+def test_child_can_use_the_default_dispatcher() -> None:
+    assert run_in_child(lambda: assert_usable(heliograph.default())) == 0
 
 
 @pytest.mark.parametrize("call", [2, 3])
-def test_a_write_can_be_forked_in_its_middle_and_ends_well_on_both_sides(
+def test_write_interrupted_by_a_fork_completes_in_both_processes(
     telemetry: Telemetry, call: int
 ) -> None:
     children: list[int] = []
@@ -110,7 +110,7 @@ def test_a_write_can_be_forked_in_its_middle_and_ends_well_on_both_sides(
 
         def __hash__(self) -> int:
             self.calls += 1
-            # The first call asks whether the id is hashable; later ones come while writing.
+            # The first call validates the ID, and later ones happen during a write.
             if self.calls == call:
                 children.append(os.fork())
             return 1
@@ -123,7 +123,7 @@ def test_a_write_can_be_forked_in_its_middle_and_ends_well_on_both_sides(
 
     def check() -> None:
         assert len(telemetry.list_handlers()) == (0 if call == 3 else 1)
-        use(telemetry)
+        assert_usable(telemetry)
 
     if child == 0:  # pragma: no cover - the child's coverage isn't collected
         exit_code = 1

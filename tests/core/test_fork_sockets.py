@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a program has closed is closed, though a child of a fork lives on."""
+"""A forked child doesn't keep its parent's sockets open."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ class Meter(Schema):
 
 
 @contextmanager
-def child():
-    """Run the child of a fork that does nothing."""
+def idle_child():
+    """Run an idle forked child."""
     here, there = multiprocessing.Pipe()
 
     def live():
@@ -33,7 +33,7 @@ def child():
 
     process = multiprocessing.get_context("fork").Process(target=live)
     process.start()
-    here.recv()  # only now it has let the sockets go
+    here.recv()  # wait until the child has closed the inherited sockets
     try:
         yield
     finally:
@@ -41,8 +41,8 @@ def child():
         process.join()
 
 
-def answer(meter):
-    """Answer requests for one register until the connection is closed."""
+def respond(meter):
+    """Respond to requests for one register until the connection is closed."""
     connection, _ = meter.accept()
     with connection:
         connection.settimeout(WAIT_TIMEOUT_S)
@@ -50,22 +50,22 @@ def answer(meter):
             connection.sendall(request[:4] + b"\0\5" + request[6:8] + b"\2\0\7")
 
 
-def test_a_device_that_takes_one_connection_is_free_again():
+def test_closing_a_device_closes_its_connection_despite_a_child():
     with socket.create_server(("127.0.0.1", 0)) as meter, ThreadPoolExecutor() as pool:
-        answered = pool.submit(answer, meter)
+        responder = pool.submit(respond, meter)
         with Device(Meter, Tcp(*meter.getsockname())) as device:
             assert device.read("power") == 7
-            with child():
+            with idle_child():
                 device.close()
-                answered.result(WAIT_TIMEOUT_S)
+                responder.result(WAIT_TIMEOUT_S)
 
 
-def test_another_program_can_listen_at_the_address_of_a_server():
+def test_closing_a_server_frees_its_port_despite_a_child():
     async def main():
         server = HttpServer(None, "127.0.0.1", 0)
         await server.listen()
         port = server.port
-        with child():
+        with idle_child():
             await server.close()
             socket.create_server(("127.0.0.1", port)).close()
 

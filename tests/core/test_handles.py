@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Handles: they know who listens, there is one for each name, and they belong to a dispatcher."""
+"""`Event` and `Span` handles: their handlers, caching and batches."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class TestEvent:
         assert telemetry.event("a.b") is not telemetry.event("a.c")
         assert telemetry.event("a.b") is not Telemetry().event("a.b")
 
-    def test_the_class_gives_handles_of_the_default_dispatcher(self) -> None:
+    def test_constructor_returns_the_default_dispatchers_handle(self) -> None:
         assert Event("a.b") is heliograph.default().event("a.b")
         assert Event("a.b").telemetry is heliograph.default()
 
@@ -76,22 +76,24 @@ class TestEvent:
 
         assert handle is Event("a.b")
 
-    @pytest.mark.parametrize("way", [copy.copy, copy.deepcopy])
-    def test_a_copy_is_itself(self, telemetry: Telemetry, way: Callable[[Any], Any]) -> None:
+    @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy])
+    def test_copy_returns_the_same_handle(
+        self, telemetry: Telemetry, duplicate: Callable[[Any], Any]
+    ) -> None:
         handle = telemetry.event("a.b")
 
-        assert way(handle) is handle
-        assert way([handle])[0] is handle
+        assert duplicate(handle) is handle
+        assert duplicate([handle])[0] is handle
 
     def test_handle_rejects_new_attributes(self, telemetry: Telemetry) -> None:
         with pytest.raises(AttributeError):
-            telemetry.event("a.b").other = 1  # type: ignore[attr-defined]  # that is the point
+            telemetry.event("a.b").other = 1  # type: ignore[attr-defined]  # invalid on purpose
 
 
-class TestManyEvents:
-    """`execute_many` does what as many calls of `execute` do, for one handler after the other."""
+class TestExecuteMany:
+    """`execute_many` passes the whole batch to one handler after another."""
 
-    THREE: ClassVar = [({"count": number}, {"line": str(number)}) for number in range(3)]
+    BATCH: ClassVar = [({"count": number}, {"line": str(number)}) for number in range(3)]
 
     def test_handlers_receive_a_batch_in_order(self, telemetry: Telemetry) -> None:
         calls: list[Any] = []
@@ -100,14 +102,14 @@ class TestManyEvents:
         seen: list[Any] = []
 
         with telemetry.observe(lambda _, measured, metadata: seen.append((measured, metadata))):
-            telemetry.event("a.b").execute_many(self.THREE)
+            telemetry.event("a.b").execute_many(self.BATCH)
 
         assert calls == [
-            ("a.b", *each, name) for name in ("first", "second") for each in self.THREE
+            ("a.b", *pair, name) for name in ("first", "second") for pair in self.BATCH
         ]
-        assert seen == self.THREE
+        assert seen == self.BATCH
 
-    def test_a_handler_that_fails_is_called_no_more(self, telemetry: Telemetry) -> None:
+    def test_failure_policy_applies_within_a_batch(self, telemetry: Telemetry) -> None:
         calls: dict[str, int] = {"detach": 0, "quarantine": 0, "keep": 0}
 
         def fail(_event: str, _measured: object, _metadata: object, policy: str) -> None:
@@ -117,14 +119,14 @@ class TestManyEvents:
         for policy in ("detach", "quarantine", "keep"):
             telemetry.attach(policy, "a.b", fail, policy, on_failure=policy)
 
-        telemetry.event("a.b").execute_many(self.THREE)
+        telemetry.event("a.b").execute_many(self.BATCH)
 
         assert calls == {"detach": 1, "quarantine": 1, "keep": 3}
-        assert [each.handler_id for each in telemetry.list_handlers()] == ["quarantine", "keep"]
+        assert [info.handler_id for info in telemetry.list_handlers()] == ["quarantine", "keep"]
 
-    def test_a_handler_that_has_any_attribute_is_called_as_well(self, telemetry: Telemetry) -> None:
+    def test_proxy_handler_is_not_mistaken_for_a_batch_handler(self, telemetry: Telemetry) -> None:
         class Proxy:
-            """Has whatever attribute it is asked for, as proxies of remote objects do."""
+            """Pretends to have every attribute, as proxies of remote objects do."""
 
             def __init__(self) -> None:
                 self.calls: list[Any] = []
@@ -140,11 +142,13 @@ class TestManyEvents:
         proxy = Proxy()
         telemetry.attach("proxy", "a.b", proxy)
 
-        telemetry.event("a.b").execute_many(self.THREE)
+        telemetry.event("a.b").execute_many(self.BATCH)
 
-        assert proxy.calls == [("a.b", *each, None) for each in self.THREE]
+        assert proxy.calls == [("a.b", *pair, None) for pair in self.BATCH]
 
-    def test_none_are_no_event(self, telemetry: Telemetry, record: Callable[..., None]) -> None:
+    def test_empty_batch_causes_no_failure(
+        self, telemetry: Telemetry, record: Callable[..., None]
+    ) -> None:
         telemetry.attach("h", "a.b", record)
 
         telemetry.event("a.b").execute_many([])
@@ -165,7 +169,7 @@ class TestSpan:
         assert telemetry.spanning("a.b") is telemetry.spanning("a.b")
         assert telemetry.spanning("a.b") is not Telemetry().spanning("a.b")
 
-    def test_the_class_gives_handles_of_the_default_dispatcher(self) -> None:
+    def test_constructor_returns_the_default_dispatchers_handle(self) -> None:
         assert Span("a.b") is heliograph.default().spanning("a.b")
 
     def test_span_repr(self, telemetry: Telemetry) -> None:
@@ -174,27 +178,29 @@ class TestSpan:
     def test_span_is_subscriptable_at_run_time(self) -> None:
         assert Span[dict[str, int], dict[str, str]]("a.b") is Span("a.b")
 
-    @pytest.mark.parametrize("way", [copy.copy, copy.deepcopy])
-    def test_a_copy_is_itself(self, telemetry: Telemetry, way: Callable[[Any], Any]) -> None:
+    @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy])
+    def test_copy_returns_the_same_handle(
+        self, telemetry: Telemetry, duplicate: Callable[[Any], Any]
+    ) -> None:
         handle = telemetry.spanning("a.b")
 
-        assert way(handle) is handle
+        assert duplicate(handle) is handle
 
-    def test_a_prefix_that_is_no_string_is_refused(self, telemetry: Telemetry) -> None:
+    def test_non_string_prefix_is_rejected(self, telemetry: Telemetry) -> None:
         with pytest.raises(TypeError, match="span prefix 1 is not a string"):
-            telemetry.spanning(1)  # type: ignore[arg-type]  # that is the point
+            telemetry.spanning(1)  # type: ignore[arg-type]  # invalid on purpose
 
 
-class TestManyNames:
-    """A program that puts numbers into names does not fill the memory."""
+class TestCacheLimit:
+    """The handle cache is bounded, in case an application puts IDs into event names."""
 
     @pytest.fixture(autouse=True)
-    def few(self, monkeypatch: pytest.MonkeyPatch, telemetry: Telemetry) -> None:
+    def small_cache(self, monkeypatch: pytest.MonkeyPatch, telemetry: Telemetry) -> None:
         monkeypatch.setattr("heliograph._core.dispatcher._MAX_CACHED_HANDLES", 6)
         for number in range(4):
             telemetry.spanning(f"job.n{number}")
 
-    def test_only_so_many_handles_are_kept(self, telemetry: Telemetry) -> None:
+    def test_handles_beyond_the_limit_are_not_cached(self, telemetry: Telemetry) -> None:
         early, late = telemetry.spanning("job.n1"), telemetry.spanning("job.n3")
 
         assert telemetry.spanning("job.n1") is early
@@ -208,7 +214,7 @@ class TestManyNames:
         handle, names = telemetry.event("job.n3.start"), ["job.n3.start", "job.n3.stop"]
         before = handle.handlers
         with telemetry.span("job.n3") as job:
-            # Handlers count that were attached during the operation.
+            # A handler that is attached during the span must receive its final event.
             telemetry.attach_many("h", names, record)
             seen: list[str] = []
             with telemetry.observe(lambda event, *_: seen.append(event)):

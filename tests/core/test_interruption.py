@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes in the middle of writes: a signal handler or a finalizer attaches while its thread does.
+"""Nested writes, as when a signal handler or finalizer attaches a handler during `attach`.
 
-Every write is interrupted at each of its steps in turn, by each other write; afterwards table,
-handles and list must agree, and both writes must have had their effect. Steps are bytecodes, as a
-trace function sees them: finer than what can really happen, and the same every time.
+Each write is interrupted by each other write, at every bytecode in turn. Both must take effect, and
+the routing table, the handles and `list_handlers` must agree afterward. A trace function does the
+interrupting, which is deterministic and more fine-grained than real interruptions.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ FAILING = (
 )
 
 
-class Scene:
-    """A dispatcher with something of everything: handlers, handles, an observer, a quarantine."""
+class Scenario:
+    """A dispatcher with handlers, a handle, an observer and a quarantined handler."""
 
     def __init__(self) -> None:
         self.telemetry = Telemetry()
         self.broken = True
-        self.heard: list[object] = []
+        self.received: list[object] = []
         self.observations: dict[str, Observation] = {}
         self.telemetry.event("a.a")
         self.attach("first", "a.a", "a.b")
@@ -51,7 +51,7 @@ class Scene:
 
     def attach(self, name: str, *events: str) -> None:
         def handler(*_: object) -> None:
-            self.heard.append(name)
+            self.received.append(name)
             if name == "paused" and self.broken:
                 raise RuntimeError
 
@@ -59,12 +59,12 @@ class Scene:
         self.telemetry.attach_many(name, events, handler, on_failure=policy)
 
     def observe(self, name: str) -> None:
-        self.observations[name] = self.telemetry.observe(lambda *_: self.heard.append(name))
+        self.observations[name] = self.telemetry.observe(lambda *_: self.received.append(name))
 
     def expected(self) -> dict[str, list[str]]:
-        """Who is to hear each event, by what the dispatcher and the observations say."""
+        """Return who should receive each event, according to `list_handlers` and the observers."""
         listed = self.telemetry.list_handlers()
-        watching = [name for name, each in self.observations.items() if not each.closed]
+        watching = [name for name, observer in self.observations.items() if not observer.closed]
         return {
             name: sorted(
                 [
@@ -79,43 +79,42 @@ class Scene:
             for name in NAMES
         }
 
-    def heard_by(self, execute: Callable[..., None], *event: str) -> list[str]:
-        self.heard.clear()
+    def receivers(self, execute: Callable[..., None], *event: str) -> list[str]:
+        self.received.clear()
         execute(*event, {})
-        return sorted(map(str, self.heard))
+        return sorted(map(str, self.received))
 
     def check(self) -> None:
-        # The quarantine lasts a second of the frozen clock, that is for ever.
+        # The clock is frozen, so the quarantine never expires.
         for name, expected in self.expected().items():
             handle = self.telemetry.event(name)
-            assert self.heard_by(self.telemetry.execute, name) == expected
-            assert self.heard_by(handle.execute) == expected
+            assert self.receivers(self.telemetry.execute, name) == expected
+            assert self.receivers(handle.execute) == expected
             assert len(handle.handlers) in {len(expected), len(expected) + 1}  # and the paused one
 
 
-Write = Callable[[Scene], object]
+Write = Callable[[Scenario], object]
 
-# Each write, and what can be said of the handlers afterwards unless the other write is about them.
 WRITES: dict[str, Write] = {
-    "attach": lambda scene: scene.attach("new", "a.a", "a.b", "a.c"),
-    "detach": lambda scene: scene.telemetry.detach("first"),
-    "release": lambda scene: scene.telemetry.release("paused"),
-    "observe": lambda scene: scene.observe("new watcher"),
-    "close": lambda scene: scene.observations["watcher"].close(),
-    "event": lambda scene: scene.telemetry.event("a.c"),
-    "fail": lambda scene: scene.telemetry._router.handlers["second"].handle_failure(
+    "attach": lambda scenario: scenario.attach("new", "a.a", "a.b", "a.c"),
+    "detach": lambda scenario: scenario.telemetry.detach("first"),
+    "release": lambda scenario: scenario.telemetry.release("paused"),
+    "observe": lambda scenario: scenario.observe("new watcher"),
+    "close": lambda scenario: scenario.observations["watcher"].close(),
+    "event": lambda scenario: scenario.telemetry.event("a.c"),
+    "fail": lambda scenario: scenario.telemetry._router.handlers["second"].handle_failure(
         RuntimeError(), "a.b", {}, {}
     ),
 }
 INTERRUPTIONS: dict[str, Write] = {
-    "attach": lambda scene: scene.attach("nested", "a.a", "a.c"),
-    "detach what is being attached": lambda scene: scene.telemetry.detach("new"),
-    "detach what is being detached": lambda scene: scene.telemetry.detach("first"),
-    "detach another": lambda scene: scene.telemetry.detach("second"),
-    "detach what is being released": lambda scene: scene.telemetry.detach("paused"),
-    "observe": lambda scene: scene.observe("nested watcher"),
-    "close": lambda scene: scene.observations["watcher"].close(),
-    "release": lambda scene: scene.telemetry.release("paused"),
+    "attach": lambda scenario: scenario.attach("nested", "a.a", "a.c"),
+    "detach what is being attached": lambda scenario: scenario.telemetry.detach("new"),
+    "detach what is being detached": lambda scenario: scenario.telemetry.detach("first"),
+    "detach another": lambda scenario: scenario.telemetry.detach("second"),
+    "detach what is being released": lambda scenario: scenario.telemetry.detach("paused"),
+    "observe": lambda scenario: scenario.observe("nested watcher"),
+    "close": lambda scenario: scenario.observations["watcher"].close(),
+    "release": lambda scenario: scenario.telemetry.release("paused"),
 }
 
 
@@ -135,7 +134,7 @@ class Interruption:
             if self.left == 0:
                 sys.settrace(None)
                 frame.f_trace = None
-                with contextlib.suppress(HandlerNotFoundError):  # not there yet, or any more
+                with contextlib.suppress(HandlerNotFoundError):  # not attached at this step
                     self.act()
         return self
 
@@ -144,34 +143,34 @@ class Interruption:
 @pytest.mark.parametrize("interruption", INTERRUPTIONS)
 @pytest.mark.parametrize("write", WRITES)
 def test_interrupted_and_nested_write_both_take_effect(write: str, interruption: str) -> None:
-    after = Scene()
-    for each in (WRITES[write], INTERRUPTIONS[interruption]):
+    after = Scenario()
+    for operation in (WRITES[write], INTERRUPTIONS[interruption]):
         with contextlib.suppress(HandlerNotFoundError):
-            each(after)
+            operation(after)
     expected = after.expected()
 
     for step in itertools.count(1):
-        scene = Scene()
-        interrupt = Interruption(step, functools.partial(INTERRUPTIONS[interruption], scene))
+        scenario = Scenario()
+        interrupt = Interruption(step, functools.partial(INTERRUPTIONS[interruption], scenario))
         tracer = sys.gettrace()
         sys.settrace(interrupt)
         try:
-            # Of two that detach one handler the second finds nothing.
+            # If both writes detach the same handler, the second one raises.
             with contextlib.suppress(HandlerNotFoundError):
-                WRITES[write](scene)
+                WRITES[write](scenario)
         finally:
             sys.settrace(tracer)
         if interrupt.left > 0:
             break
 
-        scene.check()
+        scenario.check()
         if not interruption.startswith("detach what"):
-            assert scene.expected() == expected
+            assert scenario.expected() == expected
     assert step > 10
 
 
 class Interrupting(str):
-    """An event name that acts when it is looked up, once; the trace function's work undisguised."""
+    """An event name that calls `act` when it is hashed for the `after`-th time."""
 
     __slots__ = ("__dict__",)
     act: Callable[[], object]
@@ -190,65 +189,67 @@ class Interrupting(str):
 @pytest.mark.parametrize("lookup", range(1, 12))
 @pytest.mark.parametrize("interruption", ["attach", "detach another", "observe", "release"])
 @pytest.mark.parametrize("write", ["attach", "observe"])
-def test_a_name_that_interrupts_its_own_lookup(write: str, interruption: str, lookup: int) -> None:
-    scene = Scene()
-    # It is the dispatcher's own key, since it is the first one of its event.
+def test_write_nested_in_a_name_lookup_leaves_the_dispatcher_consistent(
+    write: str, interruption: str, lookup: int
+) -> None:
+    scenario = Scenario()
+    # This object becomes the routing table's key, because it is the first with this name.
     name = Interrupting("a.new")
-    name.act = functools.partial(INTERRUPTIONS[interruption], scene)
-    scene.attach("host", name)
+    name.act = functools.partial(INTERRUPTIONS[interruption], scenario)
+    scenario.attach("host", name)
 
     name.after = lookup
-    WRITES[write](scene) if write == "observe" else scene.attach("new", name)
+    WRITES[write](scenario) if write == "observe" else scenario.attach("new", name)
     name.after = 0
 
-    scene.check()
+    scenario.check()
 
 
 def test_handler_detached_in_the_middle_of_its_attach_is_not_called() -> None:
-    scene = Scene()
+    scenario = Scenario()
     name = Interrupting("a.new")
-    name.act = functools.partial(scene.telemetry.detach, "new")
+    name.act = functools.partial(scenario.telemetry.detach, "new")
     name.after = 2  # the first lookup only removes duplicate names
 
-    scene.attach("new", name)
+    scenario.attach("new", name)
 
-    scene.check()
-    assert scene.expected()["a.new"] == ["watcher"]
+    scenario.check()
+    assert scenario.expected()["a.new"] == ["watcher"]
 
 
 def test_handler_that_fails_after_it_was_detached_is_not_reported() -> None:
-    scene = Scene()
+    scenario = Scenario()
 
     def detach_and_fail(*_: object) -> None:
-        scene.telemetry.detach("failing")
+        scenario.telemetry.detach("failing")
         raise RuntimeError
 
-    scene.telemetry.attach("failing", "a.new", detach_and_fail)
-    scene.attach("reporter", "telemetry.handler.failure")
+    scenario.telemetry.attach("failing", "a.new", detach_and_fail)
+    scenario.attach("reporter", "telemetry.handler.failure")
 
-    assert scene.heard_by(scene.telemetry.execute, "a.new") == ["watcher"]
+    assert scenario.receivers(scenario.telemetry.execute, "a.new") == ["watcher"]
 
 
-def test_an_id_that_attaches_another_handler_when_it_is_looked_up() -> None:
-    scene = Scene()
+def test_attach_nested_in_an_id_lookup_takes_effect() -> None:
+    scenario = Scenario()
 
     class Id:
         calls = 0
 
         def __hash__(self) -> int:
             self.calls += 1
-            # The first call asks whether the id is hashable; the second one comes while writing.
+            # The first call validates the ID, and the second happens during the write.
             if self.calls == 2:
-                scene.attach("nested", "a.a", "a.c")
+                scenario.attach("nested", "a.a", "a.c")
             return 1
 
         def __repr__(self) -> str:
             return "Id()"
 
     handler_id = Id()
-    scene.telemetry.attach_many(
-        handler_id, ["a.a", "a.b"], lambda *_: scene.heard.append(handler_id)
+    scenario.telemetry.attach_many(
+        handler_id, ["a.a", "a.b"], lambda *_: scenario.received.append(handler_id)
     )
 
-    scene.check()
-    assert scene.expected()["a.a"] == ["Id()", "first", "nested", "watcher"]
+    scenario.check()
+    assert scenario.expected()["a.a"] == ["Id()", "first", "nested", "watcher"]

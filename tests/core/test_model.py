@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Any sequence of operations, against a model so simple that it is plainly right."""
+"""Compare the dispatcher with a simple model under random sequences of operations."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ IDS = st.one_of(st.integers(0, 5), st.sampled_from(["h", ("i", 1)]))
 
 @dataclass
 class Attached:
-    """What the model knows of a handler."""
+    """The model's state of one handler."""
 
     events: tuple[str, ...]
     policy: str
@@ -46,11 +46,11 @@ class Model:
     observers: set[int] = field(default_factory=set)
 
     def execute(self, event: str) -> list[object]:
-        """Say who is called for one event, and do what follows."""
+        """Return who is called for an event, and apply the failure policies."""
         called: list[object] = list(self.observers)
         for handler_id, handler in list(self.handlers.items()):
-            resting = handler.pause and self.clock < handler.retry_at
-            if event not in handler.events or resting:
+            is_quarantined = handler.pause and self.clock < handler.retry_at
+            if event not in handler.events or is_quarantined:
                 continue
             called.append(handler_id)
             if not handler.broken:
@@ -133,7 +133,7 @@ class Dispatcher(RuleBasedStateMachine):
 
     @precondition(lambda self: self.model.handlers)
     @rule(data=st.data())
-    def break_or_mend(self, data: st.DataObject) -> None:
+    def toggle_failure(self, data: st.DataObject) -> None:
         handler_id = data.draw(st.sampled_from(list(self.model.handlers)))
         attached = self.model.handlers[handler_id]
         attached.broken = self.broken[handler_id] = not attached.broken
@@ -171,7 +171,7 @@ class Dispatcher(RuleBasedStateMachine):
         assert sorted(map(repr, self.called)) == sorted(map(repr, self.model.execute(event)))
 
     @invariant()
-    def the_list_is_the_models(self) -> None:
+    def list_handlers_matches_the_model(self) -> None:
         listed = [
             (i.handler_id, i.event, i.on_failure, i.state, i.failures, i.events)
             for i in self.telemetry.list_handlers()
@@ -191,9 +191,9 @@ class Dispatcher(RuleBasedStateMachine):
         assert listed == expected
 
     @invariant()
-    def handles_know_who_listens(self) -> None:
+    def handles_match_the_model(self) -> None:
         for name in NAMES:
-            listening = sum(name in each.events for each in self.model.handlers.values())
+            listening = sum(name in handler.events for handler in self.model.handlers.values())
             expected = listening + len(self.model.observers)
             if name in self.handles:
                 assert len(self.handles[name].handlers) == expected

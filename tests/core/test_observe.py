@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Observers: they see everything, and cost nothing when there are none."""
+"""Observers, which receive events of any name."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def see(seen: Seen) -> Callable[[str, Mapping[str, Any], Mapping[str, Any]], Non
     return lambda *payload: seen.append(payload)
 
 
-class TestSeeing:
+class TestReceiving:
     def test_observer_gets_the_same_events_and_mappings_as_handlers(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
@@ -46,11 +46,11 @@ class TestSeeing:
 
         assert [event for event, _, _ in seen] == ["a.b", "Not A Name"]
 
-    @pytest.mark.parametrize("made", ["before", "after"])
+    @pytest.mark.parametrize("created", ["before", "after"])
     def test_observer_enables_guarded_events(
-        self, telemetry: Telemetry, seen: Seen, see: Callable[..., None], made: str
+        self, telemetry: Telemetry, seen: Seen, see: Callable[..., None], created: str
     ) -> None:
-        handle = telemetry.event("a.b") if made == "before" else None
+        handle = telemetry.event("a.b") if created == "before" else None
         with telemetry.observe(see):
             handle = handle or telemetry.event("a.b")
             if handle.handlers:
@@ -96,7 +96,7 @@ class TestSeeing:
 
         assert order == ["handler", "observer"] * 2
 
-    def test_attaching_and_detaching_leave_it_alone(
+    def test_attaching_and_detaching_handlers_does_not_affect_an_observer(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         with telemetry.observe(see):
@@ -117,7 +117,7 @@ class TestSeeing:
         assert len(seen) == 2
 
 
-class TestEnding:
+class TestClosing:
     def test_closed_observer_receives_nothing(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
@@ -135,7 +135,7 @@ class TestEnding:
         assert seen == []
         assert not handle.handlers
 
-    def test_closing_twice_is_closing_once(self, telemetry: Telemetry) -> None:
+    def test_closing_is_idempotent(self, telemetry: Telemetry) -> None:
         observation = telemetry.observe(lambda *_: None)
         with observation:
             observation.close()
@@ -175,7 +175,9 @@ class TestFailing:
         assert data["metadata"] == {"who": "x"}
         assert len(caplog.records) == 1
 
-    def test_others_go_on(self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]) -> None:
+    def test_failing_observer_does_not_affect_other_observers(
+        self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
+    ) -> None:
         def fail(*_: object) -> None:
             raise RuntimeError
 
@@ -214,7 +216,7 @@ class TestBadInput:
 
         assert str(caught.value) == f"observer is not callable: {callback!r}"
 
-    def test_a_coroutine_function_is_refused(self, telemetry: Telemetry) -> None:
+    def test_coroutine_function_is_rejected(self, telemetry: Telemetry) -> None:
         async def callback(*_: object) -> None:
             pass
 
@@ -222,13 +224,13 @@ class TestBadInput:
             telemetry.observe(callback)
 
     @pytest.mark.parametrize("policy", ["keep", "quarantine", None])
-    def test_an_unknown_policy_is_refused(self, telemetry: Telemetry, policy: Any) -> None:
+    def test_unknown_policy_is_rejected(self, telemetry: Telemetry, policy: Any) -> None:
         with pytest.raises(ValueError, match="must be 'detach' or 'raise'"):
             telemetry.observe(print, on_failure=policy)
 
 
 class TestFirstEvents:
-    """Who wants the first event of each name costs the others nothing."""
+    """A first-only observer receives one event per name, and adds no cost to later ones."""
 
     def test_observer_sees_the_first_event_of_each_name(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
@@ -250,13 +252,13 @@ class TestFirstEvents:
             assert guarded.handlers == ()
             assert len(handled.handlers) == 1
             assert telemetry.event("g.h").handlers
-            # An event without handlers costs one look-up again, as if its name had no entry.
+            # An event without handlers is back to costing a single lookup.
             assert telemetry._router.table["c.d"] is None
         assert observation.closed
         assert telemetry._router.table.keys() == {"a.b"}
         assert not telemetry.event("g.h").handlers
 
-    def test_handlers_and_observers_come_and_go_as_usual(
+    def test_other_handlers_and_observers_are_unaffected(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         event, handled = telemetry.event("a.b"), []
@@ -271,7 +273,7 @@ class TestFirstEvents:
             telemetry.execute("a.b", {})
         assert (len(handled), len(seen)) == (1, 1)
 
-    def test_a_second_one_sees_the_names_anew(
+    def test_second_observer_sees_each_name_again(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         with telemetry._observe_first(lambda *_: None):
@@ -281,18 +283,18 @@ class TestFirstEvents:
                 telemetry.execute("a.b", {})
             assert len(seen) == 1
 
-    def test_handles_beyond_the_limit_follow(
+    def test_uncached_handles_reflect_the_observer(
         self, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch, see: Callable[..., None]
     ) -> None:
         monkeypatch.setattr("heliograph._core.dispatcher._MAX_CACHED_HANDLES", 0)
-        passing = telemetry.event("a.b")
-        assert passing.handlers == ()
+        uncached = telemetry.event("a.b")
+        assert uncached.handlers == ()
         with telemetry._observe_first(see):
-            assert passing.handlers
-            passing.execute({})
-            assert passing.handlers == ()
+            assert uncached.handlers
+            uncached.execute({})
+            assert uncached.handlers == ()
 
-    def test_an_event_under_way_when_it_ends_leaves_nothing_behind(
+    def test_event_in_flight_after_close_is_ignored(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         with telemetry._observe_first(see):
@@ -310,14 +312,14 @@ class TestFirstEvents:
         assert not telemetry.event("c.d").handlers
 
 
-class TestQuietObservers:
-    """What is no reason to emit an event gets those that are executed anyway."""
+class TestPassiveObservers:
+    """A passive observer only receives events that are emitted anyway."""
 
     @staticmethod
     def is_wanted(name: str) -> bool:
         return name.startswith("a.")
 
-    def test_no_handle_has_them(
+    def test_passive_observer_receives_events_without_enabling_them(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         guarded, other = telemetry.event("a.b"), telemetry.event("c.d")
@@ -341,7 +343,7 @@ class TestQuietObservers:
         assert [event for event, *_ in seen] == ["a.b", "a.b", "a.e", "a.f.start", "a.f.stop"]
         assert telemetry._router.table == {}
 
-    def test_first_events_may_be_no_reason_either(
+    def test_first_only_observer_enables_only_selected_events(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         with telemetry._observe_first(see, self.is_wanted):
@@ -363,14 +365,14 @@ class TestQuietObservers:
 
         assert called == ["quiet", "handler", "handler", "quiet"]
 
-    def test_handles_beyond_the_limit_follow(
+    def test_uncached_handles_reflect_the_observer(
         self, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch, seen: Seen
     ) -> None:
         monkeypatch.setattr("heliograph._core.dispatcher._MAX_CACHED_HANDLES", 0)
-        passing = telemetry.event("a.b")
+        uncached = telemetry.event("a.b")
         with telemetry._observe_quietly(lambda *_: seen.append(("", {}, {})), self.is_wanted):
-            assert not passing.handlers
-            passing.execute({})
+            assert not uncached.handlers
+            uncached.execute({})
         assert len(seen) == 1
 
     def test_failing_passive_observer_stays_attached(

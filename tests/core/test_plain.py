@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Any value as plain data: what becomes of it, how it is bounded, and that nothing is raised."""
+"""Converting arbitrary values to bounded, JSON-compatible data without raising."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from heliograph.plain import (
 )
 
 
-class Colour(enum.Enum):
+class Color(enum.Enum):
     RED = "red"
 
 
@@ -55,28 +55,28 @@ class Ordinary:
 
 
 def power_of_ten(exponent: int) -> int:
-    """Return a number that Python refuses to write out, from about 4300 digits on."""
+    """Return a power of ten, which `str` rejects beyond about 4,300 digits."""
     return int(10**exponent)
 
 
 def as_json(value: object) -> Any:
-    """Return what a reader of the JSON gets, who refuses all that is not JSON."""
+    """Round-trip a value through a strict JSON parser."""
     text = json.dumps(value, ensure_ascii=False, allow_nan=False)
-    return json.loads(text.encode("utf-8"), parse_constant=refuse)
+    return json.loads(text.encode("utf-8"), parse_constant=reject_constant)
 
 
-def refuse(word: str) -> Never:
+def reject_constant(word: str) -> Never:
     raise AssertionError(word)
 
 
 def raised(error: Exception) -> StackSummary:
     try:
         raise error
-    except Exception as caught:  # noqa: BLE001 - whatever was given
+    except Exception as caught:  # noqa: BLE001 - the caller chooses the class
         return StackSummary.extract(walk_tb(caught.__traceback__))
 
 
-class TestWhatBecomesOfAValue:
+class TestConversion:
     @pytest.mark.parametrize(
         ("value", "expected"),
         [
@@ -102,7 +102,7 @@ class TestWhatBecomesOfAValue:
             (b"\x00\xff", "00ff"),
             (bytearray(b"ab"), "6162"),
             (memoryview(b"ab"), "6162"),
-            (Colour.RED, "red"),
+            (Color.RED, "red"),
             (Level.HIGH, 3),
             ([1, (2, 3)], [1, [2, 3]]),
             (deque([1]), [1]),
@@ -151,13 +151,13 @@ class TestWhatBecomesOfAValue:
         ],
         ids=count(),  # pytest can't name all of these either
     )
-    def test_is_as_documented(self, value: object, expected: object) -> None:
+    def test_value_is_converted_as_documented(self, value: object, expected: object) -> None:
         converted = plain(value)
         assert converted == expected
         assert type(converted) is type(expected)
         assert as_json(converted) == expected
 
-    def test_a_stack_trace_is_its_innermost_frames(self) -> None:
+    def test_stack_trace_keeps_its_innermost_frames(self) -> None:
         frames = plain(raised(ValueError("x")))
         assert isinstance(frames, list)
         (frame,) = frames
@@ -167,35 +167,35 @@ class TestWhatBecomesOfAValue:
         deep = StackSummary.from_list([extract_stack()[-1]] * 40)
         assert len(plain(deep)) == 16  # type: ignore[arg-type]  # it is a list
 
-    def test_an_iterator_is_shown_and_not_consumed(self) -> None:
+    def test_iterator_is_not_consumed(self) -> None:
         numbers = iter([1, 2])
         assert str(plain(numbers)).startswith("<list_iterator object")
         assert list(numbers) == [1, 2]
 
 
 class TestBounds:
-    def test_a_long_text_says_how_long_it_was(self) -> None:
+    def test_truncated_string_shows_its_length(self) -> None:
         assert plain("x" * 50, Limits(text=10)) == "x" * 10 + "… (50 characters)"
         assert plain(b"\x01" * 50, Limits(text=10)) == "01" * 5 + "… (50 bytes)"
 
-    def test_a_long_container_says_how_much_more_there_was(self) -> None:
+    def test_truncated_container_shows_the_number_of_omitted_items(self) -> None:
         assert plain(list(range(5)), Limits(items=2)) == [0, 1, "… 3 more"]
         assert plain({n: n for n in range(5)}, Limits(items=2)) == {"0": 0, "1": 1, "…": "3 more"}
 
     def test_container_beyond_max_depth_becomes_its_class_name(self) -> None:
         assert plain({"a": [{"b": ()}]}, Limits(depth=2)) == {"a": ["<dict>"]}
 
-    def test_a_container_in_itself_is_a_cycle_and_one_that_is_there_twice_is_not(self) -> None:
+    def test_circular_reference_is_marked_but_a_repeated_one_is_not(self) -> None:
         cycle: dict[str, Any] = {"twice": [[1]] * 2}
         cycle["self"] = cycle
         assert plain(cycle) == {"twice": [[1], [1]], "self": "<cycle>"}
 
-    def test_an_exception_in_itself_is_a_cycle(self) -> None:
+    def test_circular_error_result_is_marked(self) -> None:
         result: Error[Any] = Error([])
         result.reason.append(result)
         assert plain(result) == {"error": ["<cycle>"]}
 
-    def test_of_too_many_values_the_later_ones_are_left_out(self) -> None:
+    def test_values_beyond_the_node_limit_are_omitted(self) -> None:
         value = [[1, 2], {"a": 1, "b": 2}, [3]]
         assert plain(value, Limits(nodes=6)) == [[1, 2], {"a": 1, "…": "1 more"}, "… 1 more"]
         assert plain(value, Limits(nodes=5)) == [[1, 2], "<dict>", "… 1 more"]
@@ -203,7 +203,7 @@ class TestBounds:
         assert plain([1, 2, [3]], Limits(nodes=4)) == [1, 2, "<list>"]
 
     @pytest.mark.parametrize("limits", [WIDE, NARROW])
-    def test_a_value_that_would_explode_stays_small(self, limits: Limits) -> None:
+    def test_exponentially_large_value_is_bounded(self, limits: Limits) -> None:
         value: Any = ["x" * 10**6] * 1000
         for _ in range(50):
             value = [value] * 1000
@@ -211,7 +211,7 @@ class TestBounds:
 
 
 class Hostile:
-    """Raises from whatever it is asked."""
+    """Raises from every method."""
 
     def __repr__(self) -> str:
         raise RuntimeError("repr")
@@ -260,19 +260,19 @@ class Impostor:
     def __init__(self, claimed: type) -> None:
         self.claimed = claimed
 
-    @property  # type: ignore[misc]  # what it overrides can be written
+    @property  # type: ignore[misc]  # overrides a writable attribute
     def __class__(self) -> Any:
         return self.claimed
 
 
 class UnknownClass:
-    @property  # type: ignore[misc]  # what it overrides can be written
+    @property  # type: ignore[misc]  # overrides a writable attribute
     def __class__(self) -> Any:
         raise RuntimeError("class")
 
 
 class Endless(Mapping[int, int]):
-    """Has no end, whatever it says of its length."""
+    """An infinite mapping that reports a finite length."""
 
     def __getitem__(self, key: int) -> int:
         return key
@@ -331,23 +331,25 @@ class TestNothingIsRaised:
         ],
         ids=count(),
     )
-    def test_by_hostile_objects(self, value: object, expected: object) -> None:
+    def test_objects_whose_methods_raise_are_converted(
+        self, value: object, expected: object
+    ) -> None:
         assert as_json(plain(value)) == expected
         assert as_json(plain([value])) == [expected]
 
     @pytest.mark.parametrize(
         "claimed", [str, int, bool, float, bytes, dict, list, Ok, Error, ValueError, enum.Enum]
     )
-    def test_by_impostors(self, claimed: type) -> None:
+    def test_objects_with_a_false_class_are_converted(self, claimed: type) -> None:
         as_json(plain(Impostor(claimed)))
         as_json(pairs(Impostor(claimed)))
 
-    def test_by_what_has_no_end(self) -> None:
+    def test_infinite_mapping_is_truncated(self) -> None:
         converted = as_json(plain(Endless()))
         assert len(converted) == WIDE.items + 1
         assert converted["…"] == f"{10**9 - WIDE.items} more"
 
-    def test_at_the_end_of_the_stack(self) -> None:
+    def test_conversion_succeeds_with_a_full_stack(self) -> None:
         def deeper(value: object) -> object:
             try:
                 return deeper(value)
@@ -385,7 +387,7 @@ class TestNothingIsRaised:
             ),
         )
     )
-    def test_by_anything_and_it_is_json(self, value: object) -> None:
+    def test_any_value_becomes_valid_json(self, value: object) -> None:
         for limits in (WIDE, NARROW, Limits(1, 1, 1, 1)):
             as_json(plain(value, limits))
             as_json(pairs(value, limits))
@@ -395,19 +397,19 @@ class TestNothingIsRaised:
 
 
 class TestPairs:
-    def test_leave_out_what_they_are_told_to(self) -> None:
-        given = {"card": "4111", "count": 1}
-        assert pairs(given, without=frozenset({"card"})) == {"count": 1}
-        assert given == {"card": "4111", "count": 1}
+    def test_keys_in_without_are_omitted(self) -> None:
+        metadata = {"card": "4111", "count": 1}
+        assert pairs(metadata, without=frozenset({"card"})) == {"count": 1}
+        assert metadata == {"card": "4111", "count": 1}
 
-    def test_of_what_is_no_mapping_have_it_under_a_mark(self) -> None:
+    def test_non_mapping_is_stored_under_an_ellipsis(self) -> None:
         assert pairs([1, 2]) == {"…": [1, 2]}
         assert pairs(HostileMapping()) == {"…": "<HostileMapping>"}
 
-    def test_of_a_mapping_in_itself_end(self) -> None:
-        given: dict[str, Any] = {"n": 1}
-        given["self"] = given
-        assert pairs(given) == {"n": 1, "self": {"n": 1, "self": "<cycle>"}}
+    def test_circular_mapping_is_marked(self) -> None:
+        metadata: dict[str, Any] = {"n": 1}
+        metadata["self"] = metadata
+        assert pairs(metadata) == {"n": 1, "self": {"n": 1, "self": "<cycle>"}}
 
 
 class TestRendering:
@@ -439,15 +441,15 @@ class TestRendering:
             ({"k": 1}, '{"k":1}'),
         ],
     )
-    def test_is_one_word_that_cannot_be_misread(self, value: Any, expected: str) -> None:
+    def test_rendered_value_is_unambiguous(self, value: Any, expected: str) -> None:
         assert rendered(value) == expected
 
 
-def test_the_largest_number_written_out_is_within_the_smallest_limit_python_allows() -> None:
+def test_largest_stringified_int_is_within_pythons_digit_limit() -> None:
     assert len(str(2**1024)) < sys.int_info.str_digits_check_threshold
 
 
-class TestNumbersAndTexts:
+class TestScalars:
     @pytest.mark.parametrize(
         ("value", "expected"),
         [
@@ -461,7 +463,7 @@ class TestNumbersAndTexts:
             (decimal.Decimal("1E+999999"), math.inf),
         ],
     )
-    def test_a_number_is_told_exactly_or_as_closely_as_can_be(self, value, expected):
+    def test_number_of_returns_the_nearest_int_or_float(self, value, expected):
         assert number_of(value) == expected
         assert type(number_of(value)) is type(expected)
 
@@ -469,26 +471,26 @@ class TestNumbersAndTexts:
         assert text_of(PurePosixPath("/a b")) == "/a b"
         assert text_of(Ordinary()) is None
 
-    def test_members_of_enumerations_and_numbers_of_numpy_stand_for_others(self):
-        assert unwrapped(Colour.RED) == "red"
+    def test_enum_members_and_numpy_scalars_are_unwrapped(self):
+        assert unwrapped(Color.RED) == "red"
         assert type(unwrapped(numpy.int32(3))) is int
         assert plain([numpy.bool_(True), numpy.float32(0.5)]) == [True, 0.5]
         assert plain(numpy.longdouble(0.5)) == 0.5
         several = numpy.array([1, 2])
         assert unwrapped(several) is several
 
-    def test_a_decimal_is_a_number_where_something_is_measured(self):
+    def test_decimal_measurement_becomes_a_number(self):
         price = {"price": decimal.Decimal("1.50"), "whole": decimal.Decimal(3)}
         assert pairs(price) == {"price": "1.50", "whole": "3"}
         assert pairs(price, measuring=True) == {"price": 1.5, "whole": 3}
 
-    def test_an_array_of_numpy_is_an_array(self):
+    def test_numpy_array_becomes_a_list(self):
         assert plain(numpy.eye(2)) == [[1.0, 0.0], [0.0, 1.0]]
         assert plain(numpy.zeros(1000))[-1] == "… 936 more"
         assert plain(numpy.array(["a", "b"])) == ["a", "b"]
 
     @pytest.mark.parametrize("resolution", ["s", "ns"])
-    def test_a_time_of_numpy_is_a_text_at_every_resolution(self, resolution):
+    def test_numpy_times_become_strings_at_any_resolution(self, resolution):
         assert plain(numpy.datetime64("2026-01-02T03:04:05", resolution)).startswith("2026-01-02T")
         assert number_of(unwrapped(numpy.timedelta64(5, resolution))) is None
 
@@ -497,7 +499,7 @@ class TestNumbersAndTexts:
     ("value", "shortest"),
     [(234.6999969482422, 234.7), (-103.21731567382812, -103.21731567382812)],  # nine digits
 )
-def test_a_float32_has_as_many_digits_as_it_needs(value: float, shortest: float) -> None:
+def test_single_returns_the_shortest_equivalent_decimal(value: float, shortest: float) -> None:
     assert single(value) == shortest
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What may follow a failure besides detaching: keeping the handler, or a quarantine."""
+"""The failure policies `keep` and `quarantine`."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ def flaky() -> Flaky:
 
 
 def state(telemetry: Telemetry, handler_id: str = "h") -> str:
-    (found,) = {i.state for i in telemetry.list_handlers() if i.handler_id == handler_id}
-    return found
+    (only_state,) = {i.state for i in telemetry.list_handlers() if i.handler_id == handler_id}
+    return only_state
 
 
 class TestKeep:
@@ -125,7 +125,7 @@ class TestQuarantine:
         telemetry.execute("a.b", {})
         assert flaky.called == 3
 
-    def test_the_rest_grows_twofold_up_to_five_minutes(
+    def test_quarantine_doubles_up_to_five_minutes(
         self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         telemetry.execute("a.b", {})
@@ -177,7 +177,7 @@ class TestQuarantine:
         ]
         assert {info.failures for info in telemetry.list_handlers("a.b")} == {2}
 
-    def test_release_ends_it_at_once(
+    def test_release_ends_the_quarantine_immediately(
         self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         telemetry.execute("a.b", {})
@@ -190,7 +190,7 @@ class TestQuarantine:
         telemetry.execute("c.d", {})
         assert flaky.called == 3
 
-    def test_a_rest_after_a_release_is_a_first_one(
+    def test_backoff_resets_after_a_release(
         self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         telemetry.execute("a.b", {})
@@ -205,14 +205,14 @@ class TestQuarantine:
 
         assert flaky.called == called + 1
 
-    def test_releasing_what_does_not_rest_does_nothing(
+    def test_releasing_an_attached_handler_has_no_effect(
         self, telemetry: Telemetry, flaky: Flaky
     ) -> None:
         telemetry.release("h")
 
         assert state(telemetry) == "attached"
 
-    def test_releasing_what_is_not_attached_is_refused(self, telemetry: Telemetry) -> None:
+    def test_releasing_an_unknown_id_raises(self, telemetry: Telemetry) -> None:
         with pytest.raises(HandlerNotFoundError, match="with the id 'nobody'"):
             telemetry.release("nobody")
 
@@ -259,7 +259,7 @@ class TestQuarantine:
         telemetry.execute("a.b", {})
         assert state(telemetry) == "attached"
 
-    def test_only_one_tries_at_a_time(self, telemetry: Telemetry, clock: FrozenClock) -> None:
+    def test_only_one_retry_runs_at_a_time(self, telemetry: Telemetry, clock: FrozenClock) -> None:
         entered, leave = threading.Event(), threading.Event()
         called: list[str] = []
 
@@ -284,7 +284,7 @@ class TestQuarantine:
 
         assert called == ["first", "trial", "afterwards"]
 
-    def test_calls_that_began_before_it_fail_in_it_without_making_it_longer(
+    def test_failures_of_calls_in_flight_do_not_extend_the_quarantine(
         self, telemetry: Telemetry, clock: FrozenClock
     ) -> None:
         barrier = threading.Barrier(8, timeout=WAIT_TIMEOUT_S)
@@ -305,7 +305,7 @@ class TestQuarantine:
         assert len(called) == 9
         assert state(telemetry, "i") == "attached"
 
-    def test_an_execution_that_began_before_a_release_still_tries(
+    def test_handler_released_during_an_event_receives_it(
         self, telemetry: Telemetry, clock: FrozenClock
     ) -> None:
         called: list[str] = []
@@ -315,7 +315,7 @@ class TestQuarantine:
             if len(called) == 1:
                 raise RuntimeError
 
-        # The releaser runs before the resting handler, in one execution.
+        # For each event, the releaser runs before the quarantined handler.
         telemetry.attach("releaser", "e.f", lambda *_: telemetry.release("i"))
         telemetry.attach("i", "e.f", handler, on_failure="quarantine")
         telemetry.execute("e.f", {})
@@ -325,7 +325,7 @@ class TestQuarantine:
         assert called == ["h", "h", "h"]
         assert state(telemetry, "i") == "attached"
 
-    def test_a_trial_that_fails_after_a_release_begins_a_first_rest(
+    def test_retry_that_fails_after_a_release_restarts_the_backoff(
         self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         called: list[str] = []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The propagator: it does nothing until somebody puts a better one in its place."""
+"""The default no-op propagator, and replacing it."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ import heliograph
 from heliograph import Propagator, Telemetry
 
 
-class Carrying(Propagator):
-    """Carries one word, as a real one would carry a trace."""
+class WordPropagator(Propagator):
+    """Propagates one word in place of a trace context."""
 
     current = "none"
 
@@ -27,7 +27,7 @@ class Carrying(Propagator):
         self.current = before
 
 
-def test_by_default_nothing_is_carried() -> None:
+def test_default_propagator_injects_nothing() -> None:
     carrier: dict[str, str] = {}
     Propagator().inject(carrier)
 
@@ -35,7 +35,7 @@ def test_by_default_nothing_is_carried() -> None:
 
 
 @pytest.mark.parametrize("carrier", [{}, {"traceparent": "broken"}])
-def test_by_default_nothing_is_taken_in(carrier: dict[str, str]) -> None:
+def test_default_propagator_extracts_nothing(carrier: dict[str, str]) -> None:
     propagator = Propagator()
 
     with propagator.extract(carrier) as nothing, propagator.extract(carrier):
@@ -45,32 +45,32 @@ def test_by_default_nothing_is_taken_in(carrier: dict[str, str]) -> None:
         raise LookupError
 
 
-def test_a_dispatcher_begins_with_the_one_that_does_nothing(telemetry: Telemetry) -> None:
+def test_new_dispatcher_has_the_no_op_propagator(telemetry: Telemetry) -> None:
     assert type(telemetry.propagator) is Propagator
 
 
 def test_propagator_is_per_dispatcher(telemetry: Telemetry) -> None:
-    telemetry.propagator = mine = Carrying()
+    telemetry.propagator = custom = WordPropagator()
 
-    assert telemetry.propagator is mine
-    assert Telemetry().propagator is not mine
-    assert heliograph.propagator() is not mine
+    assert telemetry.propagator is custom
+    assert Telemetry().propagator is not custom
+    assert heliograph.propagator() is not custom
 
 
-def test_the_default_dispatchers_can_be_set_and_put_back() -> None:
-    mine = Carrying()
-    before = heliograph.set_propagator(mine)
+def test_set_propagator_returns_the_previous_one() -> None:
+    custom = WordPropagator()
+    before = heliograph.set_propagator(custom)
     try:
-        assert heliograph.propagator() is mine
-        assert heliograph.default().propagator is mine
+        assert heliograph.propagator() is custom
+        assert heliograph.default().propagator is custom
     finally:
-        assert heliograph.set_propagator(before) is mine
+        assert heliograph.set_propagator(before) is custom
     assert heliograph.propagator() is before
 
 
 def test_injected_context_can_be_extracted() -> None:
     carrier: dict[str, str] = {}
-    sender, receiver = Carrying(), Carrying()
+    sender, receiver = WordPropagator(), WordPropagator()
     sender.current = "hello"
     sender.inject(carrier)
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The law of beam-telemetry/telemetry 1.x, a row for each point, and where we deviate from it.
+"""The semantics of beam-telemetry/telemetry 1.x, and heliograph's deviations from them.
 
-A row is a script of steps and the calls it must lead to, (handler id, event); each is run with
-executions by name and by handle.
+Each row has a list of steps and the `(handler ID, event)` calls that they must cause. It is run
+twice, with events emitted by name and through handles.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from heliograph import HandlerExistsError, Telemetry
 FAILURE = "telemetry.handler.failure"
 
 
-class Scene(NamedTuple):
+class Scenario(NamedTuple):
     telemetry: Telemetry
     execute: Callable[[str], None]
     calls: list[tuple[str, str]]
 
 
-Step = Callable[[Scene], object]
+Step = Callable[[Scenario], object]
 
 
 def attach(name: str, *events: str) -> Step:
@@ -33,59 +33,59 @@ def attach(name: str, *events: str) -> Step:
 def attach_acting(name: str, *events: str, act: Step) -> Step:
     """Attach a handler that does something when it is called."""
 
-    def step(scene: Scene) -> None:
+    def step(scenario: Scenario) -> None:
         def handler(event: str, *_: object) -> None:
-            scene.calls.append((name, event))
-            act(scene)
+            scenario.calls.append((name, event))
+            act(scenario)
 
-        scene.telemetry.attach_many(name, events, handler)
+        scenario.telemetry.attach_many(name, events, handler)
 
     return step
 
 
 def attach_failing(name: str, *events: str) -> Step:
-    def fail(_: Scene) -> None:
+    def fail(_: Scenario) -> None:
         raise RuntimeError(name)
 
     return attach_acting(name, *events, act=fail)
 
 
-def refused(error: type[Exception], step: Step) -> Step:
-    def attempt(scene: Scene) -> None:
+def raises(error: type[Exception], step: Step) -> Step:
+    def attempt(scenario: Scenario) -> None:
         with pytest.raises(error):
-            step(scene)
+            step(scenario)
 
     return attempt
 
 
 def detach(name: str) -> Step:
-    return lambda scene: scene.telemetry.detach(name)
+    return lambda scenario: scenario.telemetry.detach(name)
 
 
 def execute(event: str) -> Step:
-    return lambda scene: scene.execute(event)
+    return lambda scenario: scenario.execute(event)
 
 
 def together(*steps: Step) -> Step:
-    return lambda scene: [step(scene) for step in steps]
+    return lambda scenario: [step(scenario) for step in steps]
 
 
 class Row(NamedTuple):
-    law: str
+    rule: str
     steps: list[Step]
     calls: list[tuple[str, str]]
-    left: list[tuple[str, str]] | None = None
-    """Who is attached to what afterwards, where the row is about that."""
+    remaining: list[tuple[str, str]] | None = None
+    """The `(handler ID, event)` pairs that must be attached afterward, if that is checked."""
 
 
-LAWS = [
+RULES = [
     Row(
-        "a name matches exactly: neither its prefix nor what lies below it",
+        "a name matches exactly: not by prefix",
         [attach("h", "a.b"), execute("a"), execute("a.b"), execute("a.b.c"), execute("a.bc")],
         [("h", "a.b")],
     ),
     Row(
-        "an event nobody attached to does nothing",
+        "an event without handlers has no effect",
         [attach("h", "a.b"), execute("never.heard.of")],
         [],
     ),
@@ -95,8 +95,8 @@ LAWS = [
         [("h", "a.b"), ("i", "a.b")],
     ),
     Row(
-        "an id is taken in the whole dispatcher, whatever the event",
-        [attach("h", "a.b"), refused(HandlerExistsError, attach("h", "c.d")), execute("c.d")],
+        "an id is unique across all events",
+        [attach("h", "a.b"), raises(HandlerExistsError, attach("h", "c.d")), execute("c.d")],
         [],
         [("h", "a.b")],
     ),
@@ -113,28 +113,28 @@ LAWS = [
         [("h", "a.b"), ("h", "c.d")],
     ),
     Row(
-        "one detach takes it from all of them",
+        "detaching removes a handler from all of its events",
         [attach("h", "a.b", "c.d"), detach("h"), execute("a.b"), execute("c.d")],
         [],
         [],
     ),
     Row(
-        "one failure takes it from all of them",
+        "a failure removes a handler from all of its events",
         [attach_failing("h", "a.b", "c.d"), execute("a.b"), execute("a.b"), execute("c.d")],
         [("h", "a.b")],
         [],
     ),
     Row(
-        "the others of the same event still run",
+        "a failure does not affect other handlers",
         [attach("h", "a.b"), attach_failing("i", "a.b"), attach("j", "a.b"), execute("a.b")],
         [("h", "a.b"), ("i", "a.b"), ("j", "a.b")],
         [("h", "a.b"), ("j", "a.b")],
     ),
     Row(
-        "a failure is executed as an event, after the handler was detached",
+        "a failure is emitted as an event, after the handler was detached",
         [
             attach_failing("h", "a.b"),
-            # That the id is free when the failure is reported shows that it was detached first.
+            # Reusing the ID only succeeds if the handler has already been detached.
             attach_acting("f", FAILURE, act=attach("h", "c.d")),
             execute("a.b"),
         ],
@@ -142,7 +142,7 @@ LAWS = [
         [("f", FAILURE), ("h", "c.d")],
     ),
     Row(
-        "a failing failure handler ends there",
+        "a failing failure handler does not recurse",
         [attach_failing("h", "a.b"), attach_failing("f", FAILURE), execute("a.b")],
         [("h", "a.b"), ("f", FAILURE)],
         [],
@@ -154,7 +154,7 @@ LAWS = [
         [],
     ),
     Row(
-        "a handler may attach another one, which hears the next event",
+        "a handler may attach another one, which receives the next event",
         [
             attach_acting("h", "a.b", act=attach("i", "a.b")),
             execute("a.b"),
@@ -200,20 +200,20 @@ LAWS = [
 
 
 @pytest.mark.parametrize("how", ["by name", "by handle"])
-@pytest.mark.parametrize("row", LAWS, ids=[row.law for row in LAWS])
-def test_law(row: Row, how: str, telemetry: Telemetry) -> None:
+@pytest.mark.parametrize("row", RULES, ids=[row.rule for row in RULES])
+def test_dispatcher_follows_the_rule(row: Row, how: str, telemetry: Telemetry) -> None:
     def by_name(event: str) -> None:
         telemetry.execute(event, {"count": 1})
 
     def by_handle(event: str) -> None:
         telemetry.event(event).execute({"count": 1})
 
-    scene = Scene(telemetry, by_name if how == "by name" else by_handle, [])
+    scenario = Scenario(telemetry, by_name if how == "by name" else by_handle, [])
     for step in row.steps:
-        step(scene)
+        step(scenario)
 
     # The order of an event's handlers is not promised.
-    assert sorted(scene.calls) == sorted(row.calls)
-    if row.left is not None:
-        left = [(info.handler_id, info.event) for info in telemetry.list_handlers()]
-        assert sorted(left) == row.left
+    assert sorted(scenario.calls) == sorted(row.calls)
+    if row.remaining is not None:
+        remaining = [(info.handler_id, info.event) for info in telemetry.list_handlers()]
+        assert sorted(remaining) == row.remaining

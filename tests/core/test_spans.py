@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Spans: what start, stop and exception carry, how an operation can be left, where it may run."""
+"""Spans: their events, metadata, context and outcomes."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Seen(list[tuple[str, Mapping[str, Any], Mapping[str, Any]]]):
 
 @pytest.fixture
 def seen(telemetry: Telemetry) -> Seen:
-    """What the three events of `a.b` carried."""
+    """The events of the span `a.b`, with their measurements and metadata."""
     seen = Seen()
     telemetry.attach_many(
         "seen",
@@ -51,12 +51,12 @@ def seen(telemetry: Telemetry) -> Seen:
     return seen
 
 
-@pytest.fixture(params=["by prefix", "by handle", "by a dict that is given away"])
+@pytest.fixture(params=["by prefix", "by handle", "by opened"])
 def span(request: pytest.FixtureRequest, telemetry: Telemetry) -> OpenSpan:
-    """Opens `a.b` with one mapping, in one of the three ways."""
+    """A function that opens the span `a.b` through each of the three APIs."""
     if request.param == "by handle":
         return telemetry.spanning("a.b")
-    if request.param == "by a dict that is given away":
+    if request.param == "by opened":
         return lambda *metadata: telemetry.spanning("a.b").opened(
             {**metadata[0]} if metadata else {}
         )
@@ -83,7 +83,7 @@ class TestStartAndStop:
             ),
         ]
 
-    def test_real_times_are_whole_numbers(self, span: OpenSpan, seen: Seen) -> None:
+    def test_real_clock_times_are_integers(self, span: OpenSpan, seen: Seen) -> None:
         with span():
             pass
 
@@ -91,7 +91,7 @@ class TestStartAndStop:
         start, stop = seen.measurements
         assert stop["monotonic_time"] - start["monotonic_time"] == stop["duration"]
 
-    def test_the_time_that_start_handlers_take_is_part_of_the_operation(
+    def test_duration_includes_the_start_handlers(
         self, telemetry: Telemetry, span: OpenSpan, seen: Seen, clock: FrozenClock
     ) -> None:
         telemetry.attach("slow", "a.b.start", lambda *_: clock.advance(2))
@@ -100,7 +100,7 @@ class TestStartAndStop:
 
         assert seen.measurements[1]["duration"] == 3 * SECOND
 
-    def test_the_body_adds_measurements_to_stop(
+    def test_block_adds_measurements_to_stop(
         self, span: OpenSpan, seen: Seen, clock: FrozenClock
     ) -> None:
         with span() as active:
@@ -116,7 +116,7 @@ class TestStartAndStop:
             "monotonic_time": 1_001 * SECOND,
         }
 
-    def test_the_body_cannot_override_the_times(
+    def test_block_cannot_override_the_times(
         self, span: OpenSpan, seen: Seen, clock: FrozenClock
     ) -> None:
         with span() as active:
@@ -168,7 +168,7 @@ class TestStartAndStop:
             ("stop", "outer"),
         ]
 
-    def test_a_body_without_listeners_runs_all_the_same(self, span: OpenSpan) -> None:
+    def test_span_without_handlers_collects_measurements_and_metadata(self, span: OpenSpan) -> None:
         with span({"who": "x"}) as active:
             active.measurements["bytes"] = 7
             active.metadata["more"] = 1
@@ -207,7 +207,7 @@ class TestStartAndStop:
 
         assert seen.events == ["a.b.start"]
 
-    def test_a_failing_start_handler_leaves_the_operation_alone(
+    def test_failing_start_handler_does_not_affect_the_block(
         self, telemetry: Telemetry, span: OpenSpan, seen: Seen
     ) -> None:
         def fail(*_: object) -> None:
@@ -226,13 +226,13 @@ class TestMetadata:
     def test_metadata_starts_as_a_copy_of_the_start_metadata(
         self, span: OpenSpan, seen: Seen
     ) -> None:
-        given = {"who": "x"}
-        with span(given) as active:
+        supplied = {"who": "x"}
+        with span(supplied) as active:
             assert active.metadata == {"who": "x"}
             active.metadata["who"] = "y"
             active.metadata["more"] = 1
 
-        assert given == {"who": "x"}
+        assert supplied == {"who": "x"}
         assert seen.metadata[0] == {"who": "x", CONTEXT: active.context}
         assert seen.metadata[1] == {"who": "y", "more": 1, CONTEXT: active.context}
 
@@ -253,7 +253,7 @@ class TestMetadata:
             assert active.measurements == {"items": 2}
             assert active.metadata == {"who": "x", "more": 1}
 
-    def test_exception_carries_it_too(self, span: OpenSpan, seen: Seen) -> None:
+    def test_exception_event_includes_added_metadata(self, span: OpenSpan, seen: Seen) -> None:
         with contextlib.suppress(LookupError), span({"who": "x"}) as active:
             active.metadata["more"] = 1
             raise LookupError
@@ -269,19 +269,19 @@ class TestMetadata:
 
         assert seen.metadata[1]["more"] == 1
 
-    def test_keys_can_be_taken_out(self, span: OpenSpan, seen: Seen) -> None:
+    def test_metadata_keys_can_be_deleted(self, span: OpenSpan, seen: Seen) -> None:
         with span({"who": "x"}) as active:
             del active.metadata["who"]
 
         assert seen.metadata[1] == {CONTEXT: active.context}
 
-    def test_without_any_the_context_is_all(self, span: OpenSpan, seen: Seen) -> None:
+    def test_default_metadata_only_contains_the_context(self, span: OpenSpan, seen: Seen) -> None:
         with span() as active:
             pass
 
         assert seen.metadata == [{CONTEXT: active.context}] * 2
 
-    def test_a_handle_takes_keywords(self, telemetry: Telemetry, seen: Seen) -> None:
+    def test_handle_accepts_keywords(self, telemetry: Telemetry, seen: Seen) -> None:
         with telemetry.spanning("a.b")(who="x", self="y", metadata="z", function="f") as active:
             pass
 
@@ -293,14 +293,12 @@ class TestMetadata:
             CONTEXT: active.context,
         }
 
-    def test_a_handle_takes_a_mapping_and_keywords_together(
-        self, telemetry: Telemetry, seen: Seen
-    ) -> None:
-        given = {"who": "x", "what": 1}
-        with telemetry.spanning("a.b")(given, who="y"):
+    def test_handle_merges_a_mapping_and_keywords(self, telemetry: Telemetry, seen: Seen) -> None:
+        supplied = {"who": "x", "what": 1}
+        with telemetry.spanning("a.b")(supplied, who="y"):
             pass
 
-        assert given == {"who": "x", "what": 1}
+        assert supplied == {"who": "x", "what": 1}
         assert seen.metadata[0].items() >= {"who": "y", "what": 1}.items()
 
 
@@ -332,7 +330,7 @@ class TestContext:
         with telemetry.span("a.b") as one, Telemetry().span("a.b") as other:
             assert one.context != other.context
 
-    def test_the_callers_own_is_used(self, span: OpenSpan, seen: Seen) -> None:
+    def test_supplied_context_is_used(self, span: OpenSpan, seen: Seen) -> None:
         with span({CONTEXT: "mine"}) as active:
             assert active.context == "mine"
             assert active.metadata == {}
@@ -349,7 +347,7 @@ class TestContext:
 
         assert [data[CONTEXT] for data in seen.metadata] == [context] * 2
 
-    def test_none_is_no_context(self, span: OpenSpan, seen: Seen) -> None:
+    def test_context_of_none_is_replaced(self, span: OpenSpan, seen: Seen) -> None:
         with span({CONTEXT: None}) as active:
             pass
 
@@ -357,7 +355,9 @@ class TestContext:
         assert [data[CONTEXT] for data in seen.metadata] == [active.context] * 2
 
     @pytest.mark.parametrize("leave", [False, True])
-    def test_the_body_cannot_override_it(self, span: OpenSpan, seen: Seen, leave: bool) -> None:
+    def test_block_cannot_override_the_context(
+        self, span: OpenSpan, seen: Seen, leave: bool
+    ) -> None:
         with contextlib.suppress(LookupError), span() as active:
             active.metadata[CONTEXT] = "other"
             if leave:
@@ -365,15 +365,15 @@ class TestContext:
 
         assert [data[CONTEXT] for data in seen.metadata] == [active.context] * 2
 
-    def test_the_body_cannot_lose_it(self, span: OpenSpan, seen: Seen) -> None:
+    def test_block_cannot_delete_the_context(self, span: OpenSpan, seen: Seen) -> None:
         with span() as active:
             active.metadata.clear()
 
         assert seen.metadata[1] == {CONTEXT: active.context}
 
 
-class Leaving(BaseException):
-    """Neither a failure nor one of Python's own ways out."""
+class CustomExit(BaseException):
+    """A `BaseException` that is neither an `Exception` nor built in."""
 
 
 KINDS = [
@@ -382,7 +382,7 @@ KINDS = [
     (StopIteration(), "error"),
     (SystemExit(1), "exit"),
     (KeyboardInterrupt(), "exit"),
-    (Leaving(), "exit"),
+    (CustomExit(), "exit"),
     (asyncio.CancelledError(), "cancelled"),
     (BaseExceptionGroup("g", [asyncio.CancelledError()]), "cancelled"),
     (BaseExceptionGroup("g", [asyncio.CancelledError(), ValueError()]), "error"),
@@ -402,7 +402,7 @@ class TestSuccess:
         [GeneratorExit(), SystemExit(), SystemExit(0), click.exceptions.Exit(0)],
         ids=repr,
     )
-    def test_a_way_out_that_is_no_failure(
+    def test_successful_exit_emits_stop(
         self, span: OpenSpan, seen: Seen, reason: BaseException
     ) -> None:
         with pytest.raises(type(reason)), span():
@@ -410,13 +410,13 @@ class TestSuccess:
 
         assert seen.events == ["a.b.start", "a.b.stop"]
 
-    def test_click_may_fail_too(self, span: OpenSpan, seen: Seen) -> None:
+    def test_nonzero_click_exit_emits_exception(self, span: OpenSpan, seen: Seen) -> None:
         with pytest.raises(click.exceptions.Exit), span():
             raise click.exceptions.Exit(2)
 
         assert seen.events == ["a.b.start", "a.b.exception"]
 
-    def test_without_click(
+    def test_exception_is_emitted_if_click_is_not_imported(
         self, span: OpenSpan, seen: Seen, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.delitem(sys.modules, "click.exceptions")
@@ -449,7 +449,7 @@ class TestException:
         assert isinstance(stacktrace, traceback.StackSummary)
         assert stacktrace[-1].line == "raise reason"
 
-    def test_trio_cancellation_is_cancelled(self, span: OpenSpan, seen: Seen) -> None:
+    def test_trio_cancellation_has_the_kind_cancelled(self, span: OpenSpan, seen: Seen) -> None:
         async def main() -> None:
             with trio.CancelScope() as scope:
                 async with span():
@@ -461,7 +461,7 @@ class TestException:
         assert seen.events == ["a.b.start", "a.b.exception"]
         assert seen.metadata[1]["kind"] == "cancelled"
 
-    def test_asyncio_cancellation_is_cancelled(self, span: OpenSpan, seen: Seen) -> None:
+    def test_asyncio_cancellation_has_the_kind_cancelled(self, span: OpenSpan, seen: Seen) -> None:
         async def main() -> None:
             async def work() -> None:
                 async with span():
@@ -521,7 +521,7 @@ class TestException:
         assert seen.events == ["a.b.start", "a.b.stop"]
         assert seen.measurements[1]["bytes"] == 7
 
-    def test_a_generator_that_is_closed_early_stops(self, span: OpenSpan, seen: Seen) -> None:
+    def test_generator_closed_early_emits_stop(self, span: OpenSpan, seen: Seen) -> None:
         def numbers() -> Iterator[int]:
             with span():
                 yield 1
@@ -533,15 +533,17 @@ class TestException:
 
         assert seen.events == ["a.b.start", "a.b.stop"]
 
-    def test_an_exception_that_is_caught_inside_is_none(self, span: OpenSpan, seen: Seen) -> None:
+    def test_exception_caught_inside_the_block_emits_stop(self, span: OpenSpan, seen: Seen) -> None:
         with span(), contextlib.suppress(LookupError):
             raise LookupError
 
         assert seen.events == ["a.b.start", "a.b.stop"]
 
 
-class TestWhereItRuns:
-    def test_async_with_is_with(self, span: OpenSpan, seen: Seen, clock: FrozenClock) -> None:
+class TestConcurrency:
+    def test_async_with_emits_the_same_events(
+        self, span: OpenSpan, seen: Seen, clock: FrozenClock
+    ) -> None:
         async def main() -> None:
             async with span({"who": "x"}) as active:
                 active.measurements["bytes"] = 7
@@ -557,7 +559,7 @@ class TestWhereItRuns:
             "monotonic_time": 1_001 * SECOND,
         }
 
-    def test_tasks_that_overlap_keep_their_spans_apart(self, span: OpenSpan, seen: Seen) -> None:
+    def test_concurrent_tasks_have_separate_spans(self, span: OpenSpan, seen: Seen) -> None:
         async def work(number: int) -> None:
             async with span({"number": number}) as active:
                 for _ in range(number):
@@ -574,7 +576,7 @@ class TestWhereItRuns:
         assert starts == stops
         assert len(starts) == 5
 
-    def test_a_span_may_end_in_another_thread(self, span: OpenSpan, seen: Seen) -> None:
+    def test_span_can_exit_in_another_thread(self, span: OpenSpan, seen: Seen) -> None:
         active = span({"who": "x"})
         active.__enter__()
         run_concurrently(lambda: active.__exit__(None, None, None))
@@ -599,7 +601,7 @@ class TestSources:
             {CONTEXT: "mine"},
         )
 
-    def test_a_process_that_waits_between_the_clocks_moves_no_span(
+    def test_preemption_between_clock_reads_does_not_shift_the_span(
         self, telemetry: Telemetry, seen: Seen, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         waits = [0.2]
@@ -618,7 +620,7 @@ class TestSources:
         assert before <= seen.measurements[0]["system_time"] < before + SECOND // 10
 
 
-def test_a_malformed_prefix_is_refused_when_the_span_is_opened(telemetry: Telemetry) -> None:
+def test_malformed_prefix_is_rejected(telemetry: Telemetry) -> None:
     with pytest.raises(EventNameError, match=r"^span prefix 'A' is malformed"):
         telemetry.span("A")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The types are part of the promise: what two checkers take, refuse and infer."""
+"""What mypy and Pyright accept and reject in code that uses heliograph."""
 
 from __future__ import annotations
 
@@ -17,46 +17,46 @@ from tests.support.processes import REPOSITORY, run_process
 
 
 @pytest.mark.parametrize(
-    ("function", "shown"),
+    ("function", "protocol"),
     [
         (heliograph.execute, heliograph.typing.Execute),
         (heliograph.span, heliograph.typing.OpenSpan),
     ],
     ids=["execute", "span"],
 )
-def test_editors_show_what_help_says(function, shown) -> None:
-    assert inspect.getdoc(shown.__call__) == inspect.getdoc(function)
+def test_protocol_docstring_matches_the_function(function, protocol) -> None:
+    assert inspect.getdoc(protocol.__call__) == inspect.getdoc(function)
 
 
 USAGES = sorted((Path(__file__).parents[1] / "data" / "typing").glob("*.py"))
 
 
 def mypy(usage: Path, directory: Path) -> dict[int, str]:
-    """What mypy refuses, by line."""
-    done = run_process(
+    """Return mypy's errors by line number."""
+    process = run_process(
         *(sys.executable, "-m", "mypy", "--config-file=", "--strict", "--no-error-summary"),
         *("--cache-dir", str(REPOSITORY / ".mypy_cache" / "typing"), "--hide-error-context"),
         str(usage),
         cwd=directory,
     )
-    assert done.returncode in {0, 1}, done.stdout + done.stderr
-    found = re.findall(r"^\S+:(\d+): error: (.*)$", done.stdout, re.MULTILINE)
-    return {int(line): message for line, message in found}
+    assert process.returncode in {0, 1}, process.stdout + process.stderr
+    errors = re.findall(r"^\S+:(\d+): error: (.*)$", process.stdout, re.MULTILINE)
+    return {int(line): message for line, message in errors}
 
 
 def pyright(usage: Path, directory: Path) -> dict[int, str]:
-    """What Pyright refuses, by line."""
-    done = run_process(
+    """Return Pyright's errors by line number."""
+    process = run_process(
         *(sys.executable, "-m", "pyright", "--pythonpath", sys.executable, "--outputjson"),
         str(usage),
         cwd=directory,
         PYRIGHT_PYTHON_IGNORE_WARNINGS="1",
     )
-    assert done.returncode in {0, 1}, done.stdout + done.stderr
+    assert process.returncode in {0, 1}, process.stdout + process.stderr
     return {
-        each["range"]["start"]["line"] + 1: each["message"]
-        for each in json.loads(done.stdout)["generalDiagnostics"]
-        if each["severity"] == "error"
+        diagnostic["range"]["start"]["line"] + 1: diagnostic["message"]
+        for diagnostic in json.loads(process.stdout)["generalDiagnostics"]
+        if diagnostic["severity"] == "error"
     }
 
 
@@ -64,7 +64,7 @@ def pyright(usage: Path, directory: Path) -> dict[int, str]:
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize("usage", USAGES, ids=lambda path: path.stem)
 @pytest.mark.parametrize("checker", [mypy, pyright], ids=["mypy", "Pyright"])
-def test_a_checker_takes_what_is_right_and_refuses_what_is_wrong(
+def test_type_checker_reports_exactly_the_marked_lines(
     checker: object, usage: Path, tmp_path: Path
 ) -> None:
     assert callable(checker)
@@ -72,10 +72,10 @@ def test_a_checker_takes_what_is_right_and_refuses_what_is_wrong(
     expected = {number for number, line in enumerate(lines, 1) if line.endswith("# error")}
     assert len(expected) > 15
 
-    found = checker(usage, tmp_path)
+    errors = checker(usage, tmp_path)
 
-    assert {line: found[line] for line in found.keys() - expected} == {}
-    assert {line: lines[line - 1] for line in expected - found.keys()} == {}
+    assert {line: errors[line] for line in errors.keys() - expected} == {}
+    assert {line: lines[line - 1] for line in expected - errors.keys()} == {}
 
 
 @pytest.mark.parametrize("call", [heliograph.typing.Execute, heliograph.typing.OpenSpan])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Frozen values: results of operations, and what `list_handlers` gives."""
+"""The immutable values `Ok`, `Error` and `HandlerInfo`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def pickled(protocol: int) -> Callable[[Any], Any]:
     return lambda value: pickle.loads(pickle.dumps(value, protocol))
 
 
-WAYS = [
+DUPLICATORS = [
     copy.copy,
     copy.deepcopy,
     *(pytest.param(pickled(n), id=f"pickle {n}") for n in range(pickle.HIGHEST_PROTOCOL + 1)),
@@ -47,24 +47,24 @@ class TestEveryValue:
             with pytest.raises(AttributeError, match=f"is immutable: cannot delete '{name}'"):
                 delattr(value, name)
 
-    @pytest.mark.parametrize("way", WAYS)
-    def test_a_copy_is_equal(self, value: Any, way: Callable[[Any], Any]) -> None:
-        assert way(value) == value
-        assert hash(way(value)) == hash(value)
-        assert type(way(value)) is type(value)
+    @pytest.mark.parametrize("duplicate", DUPLICATORS)
+    def test_copy_is_equal(self, value: Any, duplicate: Callable[[Any], Any]) -> None:
+        assert duplicate(value) == value
+        assert hash(duplicate(value)) == hash(value)
+        assert type(duplicate(value)) is type(value)
 
     def test_value_is_unequal_to_other_values(self, value: Any) -> None:
-        assert [each for each in VALUES.values() if each == value] == [value]
+        assert [other for other in VALUES.values() if other == value] == [value]
         assert value != tuple(getattr(value, name) for name in value.__slots__)
 
 
-def test_an_ok_and_an_error_of_one_value_differ() -> None:
+def test_ok_and_error_with_the_same_value_differ() -> None:
     assert Ok(1) != Error(1)
     assert hash(Ok(1)) != hash(Error(1))
     assert {Ok(1), Ok(1), Error(1)} == {Ok(1), Error(1)}
 
 
-def test_a_value_is_as_hashable_as_what_it_holds() -> None:
+def test_result_with_an_unhashable_value_is_unhashable() -> None:
     with pytest.raises(TypeError):
         hash(Ok([]))
 
@@ -78,7 +78,7 @@ def test_value_repr_round_trips(value: object, text: str) -> None:
     assert eval(text) == value
 
 
-def test_results_match() -> None:
+def test_results_support_pattern_matching() -> None:
     def outcome(result: Ok[int] | Error[str]) -> object:
         match result:
             case Ok(value):
@@ -90,7 +90,7 @@ def test_results_match() -> None:
     assert outcome(Error("no")) == "no"
 
 
-def test_an_error_may_hold_an_exception_and_is_none() -> None:
+def test_error_can_hold_an_exception_but_is_not_one() -> None:
     failure = ValueError("no")
 
     assert Error(failure).reason is failure
@@ -102,7 +102,7 @@ def test_results_are_subscriptable_at_run_time() -> None:
     assert Error[str]("no") == Error("no")
 
 
-def test_a_handlers_entry_has_names_for_everything() -> None:
+def test_handler_info_exposes_all_fields_by_name() -> None:
     assert {name: getattr(INFO, name) for name in HandlerInfo.__match_args__} == {
         "handler_id": "h",
         "event": "a.b",
