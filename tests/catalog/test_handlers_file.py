@@ -441,7 +441,7 @@ def test_the_format_says_itself_as_json_schema_and_in_words(tmp_path: Path) -> N
     jsonschema.Draft202012Validator.check_schema(schema)
     jsonschema.validate(plain(tree), schema, cls=jsonschema.Draft202012Validator)
 
-    words = {key.name: key.shape.words() for record in HANDLERS.records() for key in record.keys}
+    words = {key.name: key.shape.describe() for record in HANDLERS.records() for key in record.keys}
     assert words["handlers"] == "[*handler*, ...]"
     assert words["config"] == "anything"
 

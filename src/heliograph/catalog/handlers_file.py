@@ -36,7 +36,7 @@ from heliograph._util.files.problems import (
     did_you_mean,
     shorten,
 )
-from heliograph._util.files.scalar_shapes import Anything, Cell, Choice, Text
+from heliograph._util.files.scalar_shapes import Anything, Choice, Text, ValidatedValue
 from heliograph._util.files.shapes import Either, Key, ListOf, Record, check_file
 from heliograph.catalog.catalog import Catalog
 from heliograph.catalog.errors import CatalogError, ConfigError, PatternError
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from heliograph._util.files.problems import Where
-    from heliograph._util.files.scalar_shapes import Entry
+    from heliograph._util.files.scalar_shapes import ValidatedMapping
     from heliograph.typing import Handler, OnFailure
 
 _DOTTED: Final = r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*"
@@ -60,7 +60,7 @@ HANDLER: Final = Record(
         Key("id", Text(), "Handler ID, unique within the dispatcher", required=True),
         Key(
             "events",
-            Either(_PATTERN, ListOf(_PATTERN, least=1)),
+            Either(_PATTERN, ListOf(_PATTERN, min_items=1)),
             "Patterns of the events to attach the handler to",
             required=True,
         ),
@@ -74,13 +74,13 @@ HANDLER: Final = Record(
             "config",
             Anything(),
             "Value passed to the handler as its fourth argument",
-            default="nothing",
+            default_description="nothing",
         ),
         Key(
             "on_failure",
             Choice("policy", ("detach", "keep", "quarantine")),
             "What to do when the handler raises an exception",
-            default="detach",
+            default_description="detach",
         ),
     ),
 )
@@ -92,9 +92,9 @@ HANDLERS: Final = Record(
     (
         Key(
             "catalogs",
-            ListOf(Text("the name or path of a catalog"), least=1),
+            ListOf(Text("the name or path of a catalog"), min_items=1),
             "Catalogs to match the patterns against, by name or by path relative to this file",
-            default="all known",
+            default_description="all known",
         ),
         Key("handlers", ListOf(HANDLER), "Handlers to attach", required=True),
     ),
@@ -170,7 +170,7 @@ def attach_from_config(
 
 
 def plan_handlers(
-    section: Entry,
+    section: ValidatedMapping,
     directory: Path,
     problems: FileProblems,
     *,
@@ -253,17 +253,19 @@ class _Plan:
             raise ConfigError([FileProblem(str(failure), self.where)]) from failure
 
 
-def _load_catalogs(top: Entry, directory: Path, problems: FileProblems) -> Catalog:
+def _load_catalogs(top: ValidatedMapping, directory: Path, problems: FileProblems) -> Catalog:
     """Load the catalogs listed in the file. On failure, report it and return an empty catalog."""
     given: list[str | os.PathLike[str]] = [
-        directory / cell.value if is_path(cell.value) else cell.value
-        for cell in top.items("catalogs")
+        directory / validated.value if is_path(validated.value) else validated.value
+        for validated in top.items("catalogs")
     ]
     try:
         if given:
             return load(*given)
-        entries = [cell.value for cell in top.items("handlers")]
-        return with_namespaces(load(), [cell.value for each in entries for cell in _patterns(each)])
+        entries = [validated.value for validated in top.items("handlers")]
+        return with_namespaces(
+            load(), [validated.value for each in entries for validated in _patterns(each)]
+        )
     except CatalogError as failure:
         for problem in failure.faults:
             # An unknown catalog has no location, so report it at the `catalogs` key.
@@ -272,11 +274,11 @@ def _load_catalogs(top: Entry, directory: Path, problems: FileProblems) -> Catal
 
 
 def _parse_plans(
-    top: Entry, catalog: Catalog, problems: FileProblems, lacking: FileProblems
+    top: ValidatedMapping, catalog: Catalog, problems: FileProblems, lacking: FileProblems
 ) -> list[_Plan]:
     plans: dict[str, _Plan] = {}
-    for cell in top.items("handlers"):
-        entry: Entry = cell.value
+    for validated in top.items("handlers"):
+        entry: ValidatedMapping = validated.value
         events = _parse_events(entry, catalog, problems)
         handler = _import_handler(entry, problems)
         _check_config(handler, entry, problems, lacking)
@@ -291,14 +293,14 @@ def _parse_plans(
                 handler,
                 entry.get("config"),
                 entry.get("on_failure", "detach"),
-                cell.where,
+                validated.where,
                 catalog,
             )
     return list(plans.values())
 
 
 def _check_config(
-    handler: Handler | None, entry: Entry, problems: FileProblems, lacking: FileProblems
+    handler: Handler | None, entry: ValidatedMapping, problems: FileProblems, lacking: FileProblems
 ) -> None:
     """Report the problems that a handler's own `check_config` finds."""
     check = config_check(handler)
@@ -316,25 +318,27 @@ def _check_config(
         problems.add(str(failure) or type(failure).__name__, where)
 
 
-def _patterns(entry: Entry) -> tuple[Cell, ...]:
+def _patterns(entry: ValidatedMapping) -> tuple[ValidatedValue, ...]:
     given = entry.get("events", ())
-    return given if isinstance(given, tuple) else (Cell(given, entry.where_of("events")),)
+    return given if isinstance(given, tuple) else (ValidatedValue(given, entry.where_of("events")),)
 
 
-def _parse_events(entry: Entry, catalog: Catalog, problems: FileProblems) -> tuple[str, ...]:
+def _parse_events(
+    entry: ValidatedMapping, catalog: Catalog, problems: FileProblems
+) -> tuple[str, ...]:
     names: list[str] = []
-    for cell in _patterns(entry):
+    for validated in _patterns(entry):
         # If the catalogs failed to load, that was already reported and no pattern can match.
         if catalog.documents:
             try:
-                names += catalog.select(cell.value)
+                names += catalog.select(validated.value)
             except PatternError as failure:
                 message = f"no event matches {failure.pattern!r}"
-                problems.add(message, cell.where, failure.suggestions)
+                problems.add(message, validated.where, failure.suggestions)
     return tuple(dict.fromkeys(names))
 
 
-def _import_handler(entry: Entry, problems: FileProblems) -> Handler | None:
+def _import_handler(entry: ValidatedMapping, problems: FileProblems) -> Handler | None:
     """Import the function that an entry names, or report the error and return None."""
     path: str | None = entry.get("handler")
     if path is None:

@@ -61,7 +61,7 @@ _FAULT: Final = Record(
         Key("share", _NUMBER, "Fraction of the matching frames"),
         Key("time", _NUMBER, "Maximum delay in seconds"),
         Key("frames", Choice("kind of frames", ("all", "messages")), "Frames to match"),
-        Key("between", ListOf(_GROUP, size=2), "Senders and receivers"),
+        Key("between", ListOf(_GROUP, length=2), "Senders and receivers"),
         Key("groups", ListOf(_GROUP), "The sides of a partition"),
     ),
 )

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Schema validation: the `Shape` base class, and the shapes of scalar values.
 
-Validating a node returns a `Cell`, whose value is a scalar, a tuple of cells for a list, or an
-`Entry` for a mapping. Invalid values are reported and omitted, so that one pass finds all errors.
+Validating a node returns a `ValidatedValue`, which holds a scalar, a tuple of validated values for
+a list, or a `ValidatedMapping`. Invalid values are reported and omitted, so that one pass finds all
+errors.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Cell:
+class ValidatedValue:
     """A validated value and its location."""
 
     value: Any
@@ -34,52 +35,56 @@ class Cell:
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
-    """A validated mapping, which holds the cells of its valid keys in file order."""
+class ValidatedMapping:
+    """A validated mapping, which holds the values of its valid keys in file order."""
 
     where: Where
-    cells: Mapping[str, Cell] = field(default_factory=dict)
-    broken: frozenset[str] = frozenset()
+    members: Mapping[str, ValidatedValue] = field(default_factory=dict)
+    invalid_keys: frozenset[str] = frozenset()
     """Known keys that are present, but misspelled or with an invalid value."""
 
     def __contains__(self, key: str) -> bool:
         """Return whether a key is present, even if its value is invalid."""
-        return key in self.cells or key in self.broken
+        return key in self.members or key in self.invalid_keys
 
     def where_of(self, key: str) -> Where:
         """Return the location of a key's value, or of the mapping if the key is missing."""
-        cell = self.cells.get(key)
-        return cell.where if cell is not None else self.where
+        validated = self.members.get(key)
+        return validated.where if validated is not None else self.where
 
     def get(self, key: str, default: Any = None) -> Any:
-        cell = self.cells.get(key)
-        return cell.value if cell is not None else default
+        validated = self.members.get(key)
+        return validated.value if validated is not None else default
 
-    def entry(self, key: str) -> Entry:
+    def entry(self, key: str) -> ValidatedMapping:
         """Return the mapping under a key, or an empty one if the key is missing."""
-        cell = self.cells.get(key)
-        return cell.value if cell is not None else Entry(self.where)
+        validated = self.members.get(key)
+        return validated.value if validated is not None else ValidatedMapping(self.where)
 
-    def items(self, key: str) -> tuple[Cell, ...]:
+    def items(self, key: str) -> tuple[ValidatedValue, ...]:
         """Return the list under a key, or an empty one if the key is missing."""
-        items: tuple[Cell, ...] = self.get(key, ())
+        items: tuple[ValidatedValue, ...] = self.get(key, ())
         return items
 
     def plain(self) -> dict[str, Any]:
         """Return the values without locations, with mappings as dicts and lists as tuples."""
-        return {key: _plain(cell.value) for key, cell in self.cells.items()}
+        return {key: _plain(validated.value) for key, validated in self.members.items()}
 
 
 def _plain(value: Any) -> Any:
-    if isinstance(value, Entry):
+    if isinstance(value, ValidatedMapping):
         return value.plain()
-    return tuple([_plain(cell.value) for cell in value]) if isinstance(value, tuple) else value
+    return (
+        tuple([_plain(validated.value) for validated in value])
+        if isinstance(value, tuple)
+        else value
+    )
 
 
 _WORD_BOUNDARY: Final = re.compile(r"[- ]+|(?<=[a-z0-9])(?=[A-Z])")
 
 NOWHERE: Final = Where("", 0, 0, "")
-BROKEN: Final = Cell(None, NOWHERE)
+INVALID: Final = ValidatedValue(None, NOWHERE)
 """The result of validating an invalid value. The problem has already been reported."""
 
 
@@ -106,22 +111,24 @@ class Shape(ABC):
     __slots__ = ()
 
     @abstractmethod
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
-        """Validate a node and return its value, or report the problem and return `BROKEN`."""
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
+        """Validate a node and return its value, or report the problem and return `INVALID`."""
 
     @abstractmethod
     def schema(self) -> dict[str, Any]:
         """Return a JSON Schema that accepts at least everything that `check` accepts."""
 
     @abstractmethod
-    def words(self) -> str:
-        """Describe the shape briefly for the reference page."""
+    def describe(self) -> str:
+        """Describe the shape briefly, for error messages and the reference page."""
 
 
-def wrong(node: Node, where: Where, problems: FileProblems, expected: str, fix: str) -> Cell:
-    """Report that a node has the wrong type, and return `BROKEN`."""
+def report_mismatch(
+    node: Node, where: Where, problems: FileProblems, expected: str, fix: str
+) -> ValidatedValue:
+    """Report that a node has the wrong type, and return `INVALID`."""
     problems.add(f"expected {expected}, got {_describe_node(node)}", where, fix)
-    return BROKEN
+    return INVALID
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,15 +140,15 @@ class Text(Shape):
     pattern: str | None = None
     """A regular expression for the whole string, valid in both Python and JSON Schema."""
     example: str = ""
-    lines: bool = False
+    multiline: bool = False
     """Whether the string may span several lines."""
-    numbers: bool = False
+    accepts_integers: bool = False
     """Whether to accept an integer as a string, as in `unit: 1`."""
     snake_case: bool = False
     """Whether to suggest the snake_case spelling of a string that doesn't match the pattern."""
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
-        if self.numbers and isinstance(node, Scalar) and type(node.value) is int:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
+        if self.accepts_integers and isinstance(node, Scalar) and type(node.value) is int:
             node = replace(node, value=node.text)
         if not isinstance(node, Scalar) or not isinstance(node.value, str):
             fix = self._fix()
@@ -150,13 +157,13 @@ class Text(Shape):
                 fix = f'quote it: "{shorten(node.text)}"'
             elif isinstance(node, Scalar) and self.pattern is None:
                 fix = "enter a string, in quotes if it starts with #"
-            return wrong(node, where, problems, self.name, fix)
+            return report_mismatch(node, where, problems, self.name, fix)
         text = node.value.strip()
         if not text:
-            return wrong(node, where, problems, self.name, self._fix())
-        if "\n" in text and not self.lines:
+            return report_mismatch(node, where, problems, self.name, self._fix())
+        if "\n" in text and not self.multiline:
             problems.add(f"{self.name} spans several lines", where, "make it one line")
-            return BROKEN
+            return INVALID
         if self.pattern is not None and not re.fullmatch(self.pattern, text):
             snake_case = _WORD_BOUNDARY.sub("_", text).lower()
             if self.snake_case and re.fullmatch(self.pattern, snake_case):
@@ -164,16 +171,16 @@ class Text(Shape):
             else:
                 fix = self._fix()
             problems.add(f"{shorten(text)!r} is not {self.name}", where, fix)
-            return BROKEN
-        return Cell(text, where)
+            return INVALID
+        return ValidatedValue(text, where)
 
     def schema(self) -> dict[str, Any]:
         # `check` strips surrounding whitespace, such as the final newline of a block scalar.
         pattern = r"\S" if self.pattern is None else rf"^\s*(?:{self.pattern})\s*$"
-        kind: Any = ["string", "integer"] if self.numbers else "string"
+        kind: Any = ["string", "integer"] if self.accepts_integers else "string"
         return {"type": kind, "pattern": pattern}
 
-    def words(self) -> str:
+    def describe(self) -> str:
         return self.name
 
     def _fix(self) -> str:
@@ -187,20 +194,20 @@ class Choice(Shape):
     name: str
     options: tuple[str, ...]
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         if isinstance(node, Scalar) and node.value in self.options:
-            return Cell(node.value, where, node.text)
+            return ValidatedValue(node.value, where, node.text)
         options = ", ".join(self.options)
         if not isinstance(node, Scalar) or not node.text:
-            return wrong(node, where, problems, "a string", f"use one of {options}")
+            return report_mismatch(node, where, problems, "a string", f"use one of {options}")
         fix = did_you_mean(node.text, self.options, f"expected one of {options}")
         problems.add(f"unknown {self.name} {shorten(node.text)!r}", where, fix)
-        return BROKEN
+        return INVALID
 
     def schema(self) -> dict[str, Any]:
         return {"enum": list(self.options)}
 
-    def words(self) -> str:
+    def describe(self) -> str:
         return ", ".join(f"`{option}`" for option in self.options)
 
 
@@ -208,15 +215,15 @@ class Choice(Shape):
 class Flag(Shape):
     """A boolean."""
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         if isinstance(node, Scalar) and isinstance(node.value, bool):
-            return Cell(node.value, where, node.text)
-        return wrong(node, where, problems, "true or false", "use true or false")
+            return ValidatedValue(node.value, where, node.text)
+        return report_mismatch(node, where, problems, "true or false", "use true or false")
 
     def schema(self) -> dict[str, Any]:
         return {"type": "boolean"}
 
-    def words(self) -> str:
+    def describe(self) -> str:
         return "true or false"
 
 
@@ -228,7 +235,7 @@ class Number(Shape):
     below: float | None = None
     finite: bool = True
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         value = node.value if isinstance(node, Scalar) else None
         if (
             isinstance(value, bool)
@@ -238,8 +245,8 @@ class Number(Shape):
             or (self.above is not None and value <= self.above)
             or (self.below is not None and value >= self.below)
         ):
-            return wrong(node, where, problems, self.words(), f"use {self.words()}")
-        return Cell(value, where)
+            return report_mismatch(node, where, problems, self.describe(), f"use {self.describe()}")
+        return ValidatedValue(value, where)
 
     def schema(self) -> dict[str, Any]:
         schema: dict[str, Any] = {"type": "number"}
@@ -249,7 +256,7 @@ class Number(Shape):
             schema["exclusiveMaximum"] = self.below
         return schema
 
-    def words(self) -> str:
+    def describe(self) -> str:
         bounds = []
         if self.above is not None:
             bounds.append(f"greater than {self.above:g}")
@@ -264,35 +271,37 @@ class Number(Shape):
 class Integer(Shape):
     """An integer with inclusive bounds."""
 
-    least: int
-    most: int
+    minimum: int
+    maximum: int
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         value = node.value if isinstance(node, Scalar) else None
-        if type(value) is int and self.least <= value <= self.most:
-            return Cell(value, where)
-        return wrong(node, where, problems, self.words(), f"use {self.words()}")
+        if type(value) is int and self.minimum <= value <= self.maximum:
+            return ValidatedValue(value, where)
+        return report_mismatch(node, where, problems, self.describe(), f"use {self.describe()}")
 
     def schema(self) -> dict[str, Any]:
-        return {"type": "integer", "minimum": self.least, "maximum": self.most}
+        return {"type": "integer", "minimum": self.minimum, "maximum": self.maximum}
 
-    def words(self) -> str:
-        return f"an integer from {self.least} to {self.most}"
+    def describe(self) -> str:
+        return f"an integer from {self.minimum} to {self.maximum}"
 
 
 @dataclass(frozen=True, slots=True)
 class ScalarValue(Shape):
     """Any string, number or boolean."""
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         if isinstance(node, Scalar) and node.value is not None:
-            return Cell(node.value, where, node.text)
-        return wrong(node, where, problems, "a single value", "use a string, number or boolean")
+            return ValidatedValue(node.value, where, node.text)
+        return report_mismatch(
+            node, where, problems, "a single value", "use a string, number or boolean"
+        )
 
     def schema(self) -> dict[str, Any]:
         return {"type": ["string", "number", "boolean"]}
 
-    def words(self) -> str:
+    def describe(self) -> str:
         return "a value"
 
 
@@ -300,11 +309,11 @@ class ScalarValue(Shape):
 class Anything(Shape):
     """Any YAML value, returned as dicts, lists and scalars."""
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:  # noqa: ARG002 - never fails
-        return Cell(plain(node), where, node.text if isinstance(node, Scalar) else "")
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:  # noqa: ARG002 - never fails
+        return ValidatedValue(plain(node), where, node.text if isinstance(node, Scalar) else "")
 
     def schema(self) -> dict[str, Any]:
         return {}
 
-    def words(self) -> str:
+    def describe(self) -> str:
         return "anything"

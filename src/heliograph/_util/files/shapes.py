@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any
 
 from heliograph._util.files.problems import StopReadingError, Where, did_you_mean, nearest, shorten
 from heliograph._util.files.scalar_shapes import (
-    BROKEN,
+    INVALID,
     NOWHERE,
-    Cell,
-    Entry,
     Shape,
-    wrong,
+    ValidatedMapping,
+    ValidatedValue,
+    report_mismatch,
 )
 from heliograph._util.files.yaml_tree import Items, Scalar, Table, from_plain, plain, read
 
@@ -39,40 +39,40 @@ class ListOf(Shape):
     """A list with an optional minimum or exact length."""
 
     item: Shape
-    least: int = 0
-    size: int | None = None
+    min_items: int = 0
+    length: int | None = None
     """The exact number of items, if it is fixed."""
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         if not isinstance(node, Items):
             text = shorten(node.text) if isinstance(node, Scalar) else ""
             fix = f"put it in brackets: [{text or '...'}]"
             if isinstance(node, Table) and isinstance(self.item, Record):
                 is_toml = not node.line
                 fix = f"write [[{where.path}]]" if is_toml else "start each item with '- '"
-            return wrong(node, where, problems, "a list", fix)
-        if len(node.nodes) < self.least:
-            problems.add("the list is empty", where, f"add at least {self.least}")
-            return BROKEN
-        if self.size not in {None, len(node.nodes)}:
-            problems.add(f"the list has {len(node.nodes)} items", where, f"expected {self.size}")
-            return BROKEN
+            return report_mismatch(node, where, problems, "a list", fix)
+        if len(node.nodes) < self.min_items:
+            problems.add("the list is empty", where, f"add at least {self.min_items}")
+            return INVALID
+        if self.length not in {None, len(node.nodes)}:
+            problems.add(f"the list has {len(node.nodes)} items", where, f"expected {self.length}")
+            return INVALID
         cells = []
         for index, item in enumerate(node.nodes):
             location = Where(where.file, item.line, item.column, f"{where.path}[{index}]")
             cell = self.item.check(item, location, problems)
-            if cell is not BROKEN:
+            if cell is not INVALID:
                 cells.append(cell)
-        return Cell(tuple(cells), where)
+        return ValidatedValue(tuple(cells), where)
 
     def schema(self) -> dict[str, Any]:
         schema: dict[str, Any] = {"type": "array", "items": self.item.schema()}
-        if self.least:
-            schema["minItems"] = self.least
+        if self.min_items:
+            schema["minItems"] = self.min_items
         return schema
 
-    def words(self) -> str:
-        return f"[{self.item.words()}, ...]"
+    def describe(self) -> str:
+        return f"[{self.item.describe()}, ...]"
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,15 +83,15 @@ class Either(Shape):
     second: Shape
     kind: type[Scalar | Items | Table] = Items
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         shape = self.second if isinstance(node, self.kind) else self.first
         return shape.check(node, where, problems)
 
     def schema(self) -> dict[str, Any]:
         return {"anyOf": [self.first.schema(), self.second.schema()]}
 
-    def words(self) -> str:
-        return f"{self.first.words()}, or {self.second.words()}"
+    def describe(self) -> str:
+        return f"{self.first.describe()}, or {self.second.describe()}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,41 +102,45 @@ class MapOf(Shape):
     value: Shape
     may_be_empty: bool = False
     """Whether to accept null as an empty mapping."""
-    besides: Key | None = None
+    reserved_key: Key | None = None
     """A reserved key. It is treated as an ordinary name if its value is a mapping."""
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         if self.may_be_empty and isinstance(node, Scalar) and node.value is None:
-            return Cell(Entry(where), where)
+            return ValidatedValue(ValidatedMapping(where), where)
         if not isinstance(node, Table):
-            return wrong(
+            return report_mismatch(
                 node,
                 where,
                 problems,
                 "a mapping",
                 f"write {self.name.example}: ... below it, indented, or remove it",
             )
-        cells: dict[str, Cell] = {}
+        cells: dict[str, ValidatedValue] = {}
         misnamed = set()
         for key, member in node.members.items():
             key_node = Scalar(key, key, member.line, member.column)
             location = _value_location(where, member)
-            if self.besides and key == self.besides.name and not isinstance(member.node, Table):
-                cells[key] = self.besides.shape.check(member.node, location, problems)
+            if (
+                self.reserved_key
+                and key == self.reserved_key.name
+                and not isinstance(member.node, Table)
+            ):
+                cells[key] = self.reserved_key.shape.check(member.node, location, problems)
                 continue
             if cells and self._belongs_to_previous_entry(key, member.node):
                 above = next(reversed(cells))
                 fix = f"indent it, if it belongs to {shorten(above)!r}"
                 problems.add(f"unexpected key {key!r}", _key_location(where, member), fix)
-                cells[above] = Cell(None, cells[above].where)
+                cells[above] = ValidatedValue(None, cells[above].where)
                 continue
-            if self.name.check(key_node, location, problems) is BROKEN:
+            if self.name.check(key_node, location, problems) is INVALID:
                 misnamed.add(key)
                 continue
             # Keep the name even if its value is invalid, so that references to it aren't errors.
             cell = self.value.check(member.node, location, problems)
-            cells[key] = Cell(cell.value, location, cell.text)
-        return Cell(Entry(where, cells, frozenset(misnamed)), where)
+            cells[key] = ValidatedValue(cell.value, location, cell.text)
+        return ValidatedValue(ValidatedMapping(where, cells, frozenset(misnamed)), where)
 
     def _belongs_to_previous_entry(self, key: str, node: Node) -> bool:
         keys = self.value.keys if isinstance(self.value, Record) else ()
@@ -148,14 +152,14 @@ class MapOf(Shape):
             "propertyNames": {"pattern": f"^(?:{self.name.pattern})$"},
             "additionalProperties": self.value.schema(),
         }
-        if self.besides is not None:
-            either = {"anyOf": [self.besides.shape.schema(), self.value.schema()]}
-            about = {"description": f"{self.besides.brief}."}
-            schema["properties"] = {self.besides.name: about | either}
+        if self.reserved_key is not None:
+            either = {"anyOf": [self.reserved_key.shape.schema(), self.value.schema()]}
+            about = {"description": f"{self.reserved_key.brief}."}
+            schema["properties"] = {self.reserved_key.name: about | either}
         return schema
 
-    def words(self) -> str:
-        return f"{{{self.name.name}: {self.value.words()}, ...}}"
+    def describe(self) -> str:
+        return f"{{{self.name.name}: {self.value.describe()}, ...}}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,11 +170,11 @@ class Key:
     shape: Shape
     brief: str
     required: bool = False
-    unless: str = ""
+    unless_present: str = ""
     """Another key whose presence makes this required key optional."""
-    default: str = ""
+    default_description: str = ""
     """A description of the default, for the documentation."""
-    value: Any = None
+    default: Any = None
     """The default value, which is filled in if the key is omitted."""
     alias: str | None = None
     """The key's former name, which is still accepted but not documented."""
@@ -178,13 +182,13 @@ class Key:
     """Names that users often write instead. They are rejected, and this key is suggested."""
 
     @property
-    def otherwise(self) -> str:
+    def documented_default(self) -> str:
         """The default as it appears in the documentation."""
-        if self.default or self.value is None:
-            return self.default
-        if isinstance(self.value, bool):
-            return "true" if self.value else "false"
-        return self.value if isinstance(self.value, str) else f"{self.value:g}"
+        if self.default_description or self.default is None:
+            return self.default_description
+        if isinstance(self.default, bool):
+            return "true" if self.default else "false"
+        return self.default if isinstance(self.default, str) else f"{self.default:g}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,13 +199,13 @@ class Record(Shape):
     """The record's name on the reference page."""
     brief: str
     keys: tuple[Key, ...]
-    remarks: str | None = None
+    comment_key_pattern: str | None = None
     """A regular expression for additional keys, which serve as comments and are ignored."""
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
+    def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         if not isinstance(node, Table):
             keys = ", ".join(key.name for key in self.keys[:3])
-            return wrong(node, where, problems, "a mapping", f"its keys are {keys} ...")
+            return report_mismatch(node, where, problems, "a mapping", f"its keys are {keys} ...")
         cells = {}
         broken: set[str] = set()
         section: Key | None = None  # the most recent key whose value is a `MapOf`
@@ -209,7 +213,9 @@ class Record(Shape):
         for name, member in node.members.items():
             key = next((key for key in self.keys if key.name == name), None)
             if key is None:
-                if self.remarks is not None and re.fullmatch(self.remarks, name):
+                if self.comment_key_pattern is not None and re.fullmatch(
+                    self.comment_key_pattern, name
+                ):
                     continue
                 likely_section = section if _may_belong_to(section, member) else None
                 # If that section is empty, its missing indentation has already been reported.
@@ -222,22 +228,22 @@ class Record(Shape):
             cell = key.shape.check(member.node, location, problems)
             if isinstance(key.shape, MapOf):
                 section = key
-            if cell is BROKEN:
+            if cell is INVALID:
                 broken.add(name)
             else:
                 cells[name] = cell
         for name, value in self.defaults.items():
-            cells.setdefault(name, Cell(value, where))
+            cells.setdefault(name, ValidatedValue(value, where))
         for key in self.keys:
-            if key.required and not {key.name, key.unless} & (node.members.keys() | broken):
+            if key.required and not {key.name, key.unless_present} & (node.members.keys() | broken):
                 brief = key.brief[0].lower() + key.brief[1:]
                 problems.add(f"missing {key.name!r}", where, f"add {key.name}: {brief}")
-        return Cell(Entry(where, cells, frozenset(broken)), where)
+        return ValidatedValue(ValidatedMapping(where, cells, frozenset(broken)), where)
 
     @property
     def defaults(self) -> dict[str, Any]:
         """The default values of all keys that have one."""
-        return {key.name: key.value for key in self.keys if key.value is not None}
+        return {key.name: key.default for key in self.keys if key.default is not None}
 
     def _resolve_aliases(self, node: Table, where: Where, problems: FileProblems) -> Table:
         """Return the table with its members under their current names.
@@ -291,7 +297,7 @@ class Record(Shape):
     def schema(self) -> dict[str, Any]:
         properties = {}
         for key in self.keys:
-            default = f" Default: {key.otherwise}." if key.otherwise else ""
+            default = f" Default: {key.documented_default}." if key.documented_default else ""
             properties[key.name] = {"description": f"{key.brief}.{default}", **key.shape.schema()}
         schema: dict[str, Any] = {
             "type": "object",
@@ -299,17 +305,18 @@ class Record(Shape):
             "properties": properties,
             "additionalProperties": False,
         }
-        if self.remarks is not None:
-            schema["patternProperties"] = {f"^(?:{self.remarks})$": {}}
-        if always := [key.name for key in self.keys if key.required and not key.unless]:
+        if self.comment_key_pattern is not None:
+            schema["patternProperties"] = {f"^(?:{self.comment_key_pattern})$": {}}
+        if always := [key.name for key in self.keys if key.required and not key.unless_present]:
             schema["required"] = always
-        if either := [key for key in self.keys if key.required and key.unless]:
+        if either := [key for key in self.keys if key.required and key.unless_present]:
             schema["allOf"] = [
-                {"anyOf": [{"required": [key.name]}, {"required": [key.unless]}]} for key in either
+                {"anyOf": [{"required": [key.name]}, {"required": [key.unless_present]}]}
+                for key in either
             ]
         return schema
 
-    def words(self) -> str:
+    def describe(self) -> str:
         return f"*{self.name}*"
 
     def records(self) -> Iterator[Record]:
@@ -337,17 +344,19 @@ class Record(Shape):
             yield "| key | value | default | meaning |"
             yield "| --- | --- | --- | --- |"
             for key in record.keys:
-                default = key.otherwise
+                default = key.documented_default
                 if key.required:
-                    unless = f", unless `{key.unless}` is given" if key.unless else ""
+                    unless = (
+                        f", unless `{key.unless_present}` is given" if key.unless_present else ""
+                    )
                     default = f"required{unless}"
-                cells = (f"`{key.name}`", key.shape.words(), default, key.brief)
+                cells = (f"`{key.name}`", key.shape.describe(), default, key.brief)
                 yield f"| {' | '.join(cell.replace('|', chr(92) + '|') for cell in cells)} |"
 
 
 def check_file(
     path: str | os.PathLike[str], record: Record, problems: FileProblems, extra: str = "catalog"
-) -> Entry | None:
+) -> ValidatedMapping | None:
     """Validate a YAML file and return its valid part, or None if it can't be parsed.
 
     See `yaml_tree.read` for `extra`.
@@ -355,20 +364,20 @@ def check_file(
     tree = read(path, problems, extra)
     if tree is None:
         return None
-    entry: Entry = record.check(tree, Where(os.fspath(path), 1, 1, ""), problems).value
+    entry: ValidatedMapping = record.check(tree, Where(os.fspath(path), 1, 1, ""), problems).value
     return entry
 
 
 def check_values(
     values: Any, record: Record, problems: FileProblems, where: Where = NOWHERE
-) -> Entry:
+) -> ValidatedMapping:
     """Validate a parsed TOML table located at `where`, and return its valid part."""
     with suppress(StopReadingError):
         cell = record.check(from_plain(values), where, problems)
-        if cell is not BROKEN:
-            entry: Entry = cell.value
+        if cell is not INVALID:
+            entry: ValidatedMapping = cell.value
             return entry
-    return Entry(where)
+    return ValidatedMapping(where)
 
 
 def _may_belong_to(section: Key | None, member: Member) -> bool:

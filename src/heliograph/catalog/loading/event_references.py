@@ -145,7 +145,7 @@ class EventResolver:
         return self._foreign.current_field_name(event, name)
 
     def _is_span(self, name: str) -> bool:
-        if name in self._state.top.entry("spans").cells:
+        if name in self._state.top.entry("spans").members:
             return True
         stop = self._find(f"{name}.stop")
         return stop is not None and stop.span == name
@@ -170,10 +170,10 @@ class EventResolver:
         top = self._state.top
         # An event ends up under `fields` if its section header is missing or misindented.
         misnamed = frozenset[str]().union(
-            *(top.entry(section).broken for section in ("events", "spans", "fields"))
+            *(top.entry(section).invalid_keys for section in ("events", "spans", "fields"))
         )
         is_misnamed = name in misnamed or bool(nearest(name, misnamed))
-        return is_misnamed or bool({"events", "spans"} & top.broken)
+        return is_misnamed or bool({"events", "spans"} & top.invalid_keys)
 
     def _suggest(self, name: str) -> str:
         events = {**self._foreign.in_namespace(_namespace_of(name)), **self._own_events}

@@ -20,7 +20,7 @@ from heliograph.catalog.registry import locate
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from heliograph._util.files.scalar_shapes import Cell
+    from heliograph._util.files.scalar_shapes import ValidatedValue
     from heliograph.catalog.loading.entry_rules import LoaderState
     from heliograph.catalog.model import Document, FieldSpec
     from heliograph.catalog.registry import Source
@@ -32,20 +32,20 @@ def import_fields(
     state: LoaderState, beside: str, load: Callable[[Source], Document]
 ) -> dict[str, FieldSpec]:
     """Return the imported fields. Paths are relative to the directory of the file `beside`."""
-    own_fields = state.top.entry("fields").cells
+    own_fields = state.top.entry("fields").members
     reference = own_fields.get(_FROM)
     if reference is None:
         return {}
     state.incomplete = reference.value is None  # `from` is invalid, which was already reported
     imported: dict[str, FieldSpec] = {}
-    for cell in _parse_source_names(reference):
+    for validated in _parse_source_names(reference):
         try:
-            document = load(_find_source(cell.value, beside))
+            document = load(_find_source(validated.value, beside))
         except CatalogError as failure:
             state.incomplete = True
             for problem in failure.faults:
                 if problem.where is None:  # report it at the `from` entry
-                    state.problems.add(problem.message, cell.where, problem.fix)
+                    state.problems.add(problem.message, validated.where, problem.fix)
                 elif problem not in state.problems:
                     state.problems.append(problem)
             continue
@@ -56,12 +56,12 @@ def import_fields(
             if other != field and name not in own_fields:
                 state.ambiguous[name] = f"{document.name} and {other.catalog} both declare {name!r}"
                 if field.context or other.context:  # every event implicitly uses a context field
-                    state.problems.add(state.ambiguous[name], cell.where, AMBIGUOUS_FIELD_HINT)
+                    state.problems.add(state.ambiguous[name], validated.where, AMBIGUOUS_FIELD_HINT)
                     state.fields[name] = None
     return {name: field for name, field in imported.items() if name not in state.ambiguous}
 
 
-def _parse_source_names(reference: Cell) -> tuple[Cell, ...]:
+def _parse_source_names(reference: ValidatedValue) -> tuple[ValidatedValue, ...]:
     """Return the catalog names and paths in `from`, or nothing if it declares a field `from`."""
     if isinstance(reference.value, tuple):
         return reference.value

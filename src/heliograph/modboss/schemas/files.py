@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._util.files.problems import FileProblems, StopReadingError, Where
 from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
-from heliograph._util.files.scalar_shapes import Anything, Entry, Text
+from heliograph._util.files.scalar_shapes import Anything, Text, ValidatedMapping
 from heliograph._util.files.shapes import Either, Key, MapOf, Record, check_file, check_values
 from heliograph._util.files.yaml_tree import Table
 from heliograph.modboss.errors import Fault, SchemaError
@@ -25,25 +25,25 @@ from heliograph.modboss.schemas.notation import address, bits, names_by_number, 
 from heliograph.modboss.schemas.settings import OPTIONS, Settings
 
 if TYPE_CHECKING:
-    from heliograph._util.files.scalar_shapes import Cell
+    from heliograph._util.files.scalar_shapes import ValidatedValue
     from heliograph.modboss.object_types import ObjectType
 
 _SECTIONS: Final[dict[str, ObjectType]] = {f"{each}s": each for each in OBJECT_TYPES}
-_NAME: Final = Text("a name", r"[\s\S]+", "name", lines=True)
+_NAME: Final = Text("a name", r"[\s\S]+", "name", multiline=True)
 _VALUE: Final = Either(Anything(), MapOf(_NAME, Anything()), Table)
 _MAPPING: Final = Either(Anything(), MapOf(_NAME, _VALUE), Table)
 _FILE: Final = Record(
     "device file",
     "A schema in YAML or TOML",
     (
-        Key("schema", Text("the schema's name", lines=True), "What events call the schema"),
+        Key("schema", Text("the schema's name", multiline=True), "What events call the schema"),
         *(Key(each, _VALUE, "An option of the schema") for each in OPTIONS),
         *(
             Key(each, MapOf(_NAME, _MAPPING, may_be_empty=True), "Mappings: an address or options")
             for each in _SECTIONS
         ),
     ),
-    remarks=REMARKS,
+    comment_key_pattern=REMARKS,
 )
 KEYS: Final = tuple([key.name for key in _FILE.keys])
 """The top-level keys of a YAML or TOML device file."""
@@ -95,11 +95,11 @@ def _read_tree(file: str, found: DeviceFile) -> None:
     if top is None:
         raise SchemaError(found.name, found.faults)
     found.name = top.get("schema", found.name)
-    for key, cell in top.cells.items():
+    for key, validated in top.members.items():
         if key in OPTIONS:
-            _add_option(key, cell, found)
+            _add_option(key, validated, found)
         elif key in _SECTIONS:
-            for name, each in cell.value.cells.items():
+            for name, each in validated.value.members.items():
                 found.definitions.append(_parse_definition(name, _SECTIONS[key], each, found))
 
 
@@ -118,29 +118,33 @@ def _format_location(where: Where | None) -> str:
     return f"{where.file}:{where.line}" if where.line else where.file
 
 
-def _to_plain_value(cell: Cell) -> Any:
-    return cell.value.plain() if isinstance(cell.value, Entry) else cell.value
+def _to_plain_value(validated: ValidatedValue) -> Any:
+    return (
+        validated.value.plain()
+        if isinstance(validated.value, ValidatedMapping)
+        else validated.value
+    )
 
 
-def _add_option(option: str, cell: Cell, found: DeviceFile) -> None:
-    parsed = _to_plain_value(cell)
+def _add_option(option: str, validated: ValidatedValue, found: DeviceFile) -> None:
+    parsed = _to_plain_value(validated)
     _, faults = Settings().changed({option: parsed})
     for fault in faults:
         key = fault.parameters.get("key")
-        where = cell.where if key is None else cell.value.where_of(key)
+        where = validated.where if key is None else validated.value.where_of(key)
         found.faults.append(replace(fault, where=_format_location(where)))
     if not faults:
         found.options[option] = parsed
 
 
 def _parse_definition(
-    name: str, object_type: ObjectType, cell: Cell, found: DeviceFile
+    name: str, object_type: ObjectType, validated: ValidatedValue, found: DeviceFile
 ) -> Definition:
-    where = _format_location(cell.where)
-    if not isinstance(cell.value, Entry):
-        return Definition(name, object_type, address(cell.value), where=where)
+    where = _format_location(validated.where)
+    if not isinstance(validated.value, ValidatedMapping):
+        return Definition(name, object_type, address(validated.value), where=where)
     parsed = {}
-    for key, each in cell.value.cells.items():
+    for key, each in validated.value.members.items():
         if is_comment_key(key):
             continue
         try:
@@ -153,13 +157,13 @@ def _parse_definition(
     return Definition(name, object_type, at, codec, parsed, where)
 
 
-def _parse_option(key: str, cell: Cell) -> Any:
-    value = _to_plain_value(cell)
-    if isinstance(cell.value, Entry):
+def _parse_option(key: str, validated: ValidatedValue) -> Any:
+    value = _to_plain_value(validated)
+    if isinstance(validated.value, ValidatedMapping):
         if key in {"enum", "flags"}:
             # Use the source text, so that labels such as 1 or true remain strings.
             return names_by_number(
-                (n, each.text or each.value) for n, each in cell.value.cells.items()
+                (n, each.text or each.value) for n, each in validated.value.members.items()
             )
         return {name: bits(each) for name, each in value.items()} if key == "bits" else value
     if key == "bit":
@@ -167,5 +171,5 @@ def _parse_option(key: str, cell: Cell) -> Any:
     if key in JOINING:
         return references(value)
     if key in {"unit", "description", "meaning", "display_name"} and value is not None:
-        return cell.text or value  # keep the unit 1 as a string
+        return validated.text or value  # keep the unit 1 as a string
     return value
