@@ -12,6 +12,7 @@ import pytest
 
 import heliograph
 from heliograph import otel
+from heliograph._core.policy import Policy, record
 from heliograph.catalog import Catalog, load, load_text
 from heliograph.handlers import JsonLines
 from tests.support.standalone import import_standalone
@@ -102,3 +103,23 @@ def test_sensitive_attribute_is_also_redacted_in_the_applications_catalog(
 
     (log,) = application.logs.get_finished_logs()
     assert not log.log_record.attributes
+
+
+def test_module_that_was_imported_before_heliograph_is_redacted(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    catalog = CATALOG.replace("vault", "safe")
+    import_standalone(catalog)  # generating the module needs heliograph, and is cached
+    monkeypatch.setattr(record, "policy", Policy())
+    with monkeypatch.context() as patch:
+        patch.delitem(sys.modules, "heliograph")
+        safe = import_standalone(catalog)
+
+    with JsonLines(tmp_path / "events.jsonl") as lines:
+        heliograph.attach("file", "safe.opened", lines)
+        safe.OPENED.execute({}, {"door": "back", "email": "hunter2"})
+        heliograph.detach("file")
+
+    output = (tmp_path / "events.jsonl").read_text()
+    assert "back" in output
+    assert "hunter2" not in output
