@@ -22,7 +22,7 @@ import pytest
 
 import heliograph
 from heliograph import Telemetry
-from heliograph._core.context import MAX_BOUND_FIELDS, bound_as_baggage
+from heliograph._core.context import MAX_BOUND_FIELDS, SavedBindings, Scope, bound_as_baggage
 from heliograph.otel.recording.handled_request import HandledRequest
 
 Seen = list[Mapping[str, Any]]
@@ -624,3 +624,46 @@ def test_blocks_in_concurrent_worker_threads_are_isolated(frequent_thread_switch
         assert heliograph.bound() == {}
 
     asyncio.run(handle())
+
+
+def test_block_unbinds_the_fields_of_a_scope_that_was_left_open() -> None:
+    with heliograph.bind(job=1):
+        scope = Scope()
+        heliograph.bind(tenant="acme")
+    heliograph.bind(user=7)
+    scope.end()
+
+    assert heliograph.bound() == {"user": 7}
+
+
+def test_binding_from_an_earlier_block_can_be_entered() -> None:
+    with heliograph.bind():
+        binding = heliograph.bind(tenant="acme")
+    with binding:
+        assert heliograph.bound() == {"tenant": "acme"}
+
+    assert heliograph.bound() == {}
+
+
+def test_saved_bindings_are_swapped_in_and_out() -> None:
+    with heliograph.bind(tenant="acme"):
+        saved = SavedBindings()
+    saved.swap()
+    assert heliograph.bound() == {"tenant": "acme"}
+
+    saved.swap()
+    assert heliograph.bound() == {}
+
+
+def test_new_scope_discards_the_fields_of_all_scopes_that_ended_elsewhere() -> None:
+    outer = Scope()
+    heliograph.bind(tenant="acme")
+    inner = Scope()
+    heliograph.bind(order=17)
+    connection = contextvars.copy_context()
+    inner.end()
+    outer.end()
+
+    connection.run(Scope)
+
+    assert connection.run(heliograph.bound) == {}

@@ -104,7 +104,7 @@ class Scope(_Frame):
 
     def shares_bindings(self) -> bool:
         """Return whether a `bind` call applies to all contexts in the innermost block or scope."""
-        raise NotImplementedError
+        return False
 
 
 class _Layer:
