@@ -112,7 +112,7 @@ class Backend:
         "opentelemetry",
         "handler",
         "handler and opentelemetry",
-        "bridge",
+        pytest.param("bridge", marks=pytest.mark.medium),
         "reference with handler and bridge",
     ]
 )
