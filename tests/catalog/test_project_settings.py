@@ -59,6 +59,7 @@ def test_an_installed_catalog_can_be_named(tmp_path: Path) -> None:
         [[tool.heliograph.catalogs]]
         catalog = "nothing"
     """
+    (tmp_path / "gateway").mkdir()  # a package of the project is not a catalog
     (tmp_path / "partisan").write_text("")  # a file of the project comes first
 
     project = settings(tmp_path, text)
@@ -160,3 +161,11 @@ def test_a_file_that_is_no_text(tmp_path: Path) -> None:
 
     with pytest.raises(ProjectError, match="invalid TOML"):
         find(tmp_path)
+
+
+def test_project_does_not_own_a_catalog_in_its_virtual_environment(tmp_path: Path) -> None:
+    (tmp_path / "pyproject.toml").write_text("[tool.heliograph]\n")
+    project = find(tmp_path)
+
+    assert project.owns(tmp_path / "shop.yaml")
+    assert not project.owns(tmp_path / ".venv/lib/site-packages/warehouse/warehouse.yaml")

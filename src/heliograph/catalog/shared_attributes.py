@@ -62,10 +62,14 @@ def propagate_sensitivity(documents: Sequence[Document]) -> tuple[Document, ...]
     application from starting.
     """
     fields = [field for document in documents for field in document.fields.values()]
-    found = [each for each in attribute_conflicts(fields) if each[0].catalog != each[1].catalog]
-    if not found:
+    conflicts = [
+        (second, message)
+        for first, second, message in attribute_conflicts(fields)
+        if first.catalog != second.catalog or first.sensitive != second.sensitive
+    ]
+    if not conflicts:
         return tuple(documents)
-    for _, field, message in found:
+    for field, message in conflicts:
         if message not in _logged:
             _logged.add(message)
             _log.warning("%s: %s", field.where, message)
@@ -98,12 +102,20 @@ def _mark_sensitive(document: Document, sensitive: AbstractSet[str | None]) -> D
             spec, tags=tuple([tag for tag in spec.tags if tag.attribute not in sensitive])
         )
 
+    def exposes_measurement(spec: MetricSpec) -> bool:
+        if spec.measurement is None or spec.instrument == "counter":
+            return False
+        return spec.measurement.attribute in sensitive
+
+    metrics = {
+        name: spec for name, spec in document.metrics.items() if not exposes_measurement(spec)
+    }
     return replace(
         document,
         fields=_map_values(document.fields, hide),
         events=_map_values(document.events, event),
         spans=_map_values(document.spans, span),
-        metrics=_map_values(document.metrics, metric),
+        metrics=_map_values(metrics, metric),
     )
 
 

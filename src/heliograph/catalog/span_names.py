@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import re
+from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
@@ -62,6 +63,8 @@ def build_name_renderer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | 
             if found[1] not in keys:
                 return found[0]
             given = metadata.get(keys[found[1]])
+            if isinstance(given, Enum):
+                given = given.value
             return "" if given is None else str(given)
 
         return normalize_span_name(_PLACEHOLDER.sub(value, template)) or span.name

@@ -41,6 +41,14 @@ def warn_about_unresolved_references(documents: Iterable[Document]) -> None:
         _warn_once("\n".join([summary, *map(str, stale.unresolved)]))
 
 
+def warn_about_unsafe_declarations(documents: Iterable[Document]) -> None:
+    """Log one warning for each catalog in which the loader has disabled or redacted an entry."""
+    for document in documents:
+        if problems := [str(unsafe.problem) for unsafe in document.unsafe_declarations]:
+            summary = f"Catalog {document.name!r} would export sensitive or wrong values"
+            _warn_once("\n".join([summary, *problems]))
+
+
 @cache  # several consumers in one process load the same catalog
 def _warn_once(message: str) -> None:
     _log.warning("%s", message)

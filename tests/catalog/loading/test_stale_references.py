@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from heliograph import bind
 from heliograph.catalog import CatalogError, load, load_document
 from heliograph.catalog.find import load_one
 from tests.support.exporting import exporting
@@ -222,3 +223,57 @@ def test_missing_field_that_no_metric_uses_disables_nothing(
 
 def test_strict_loading_accepts_current_references(write_shop: WriteShop) -> None:
     assert "shop.mail" in load_one(str(write_shop(COUNTER))).metrics
+
+
+@pytest.mark.parametrize(
+    "sections",
+    [
+        pytest.param(
+            "fields: {from: mailer.yaml, to: {type: int, brief: T, deprecated: {renamed_to: x}}}",
+            id="removed target of a rename",
+        ),
+        pytest.param(
+            "fields: {from: mailer.yaml}\nevents: {shop.sent: {brief: S, measurements: [server]}}",
+            id="measurement that is no longer numeric",
+        ),
+    ],
+)
+def test_changed_import_is_only_an_error_in_strict_loading(
+    write_shop: WriteShop, caplog: pytest.LogCaptureFixture, sections: str
+) -> None:
+    path = write_shop(COUNTER, sections)
+
+    assert list(load(path).metrics) == ["shop.requests", "shop.mail"]
+    assert len(caplog.messages) == 1
+    with pytest.raises(CatalogError):
+        load_document(path)
+
+
+def write_bound_field(path: Path, name: str, key: str) -> None:
+    """Write a catalog that only declares one bound field."""
+    field = f"{name}: {{type: string, key: {key}, brief: B, context: local}}"
+    path.write_text(f"{{catalog: {path.stem}, version: 1.0.0, brief: B, fields: {{{field}}}}}")
+
+
+def test_bound_field_that_a_second_import_declares_is_not_exported(
+    write_shop: WriteShop, tmp_path: Path, collector
+) -> None:
+    write_bound_field(tmp_path / "common.yaml", "server", key="server")
+    path = write_shop(COUNTER, "fields: {from: [common.yaml, mailer.yaml]}")
+
+    with exporting(collector, path) as app, bind(server="a"), app.telemetry.span("shop.request"):
+        pass
+
+    assert collector.span("shop.request").attributes == {}
+    with pytest.raises(CatalogError, match="both declare 'server'"):
+        load_document(path)
+
+
+def test_imported_bound_fields_with_one_name_and_two_keys_are_an_error_at_run_time(
+    write_shop: WriteShop, tmp_path: Path
+) -> None:
+    write_bound_field(tmp_path / "common.yaml", "user", key="user")
+    write_bound_field(tmp_path / "auth.yaml", "user", key="login")
+
+    with pytest.raises(CatalogError, match="both declare 'user'"):
+        load(write_shop(COUNTER, "fields: {from: [common.yaml, auth.yaml]}"))

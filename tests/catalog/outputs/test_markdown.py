@@ -118,7 +118,7 @@ def test_a_page_says(shop_catalog: Document, line: str) -> None:
         ),
         "| `all.older` | [`all.everything`](#event-all.everything) | A better name |",
         "| `all.silent` | [`all.quiet`](#event-all.quiet) |  |",
-        "| Include if | `class` is `a`, `b` |",
+        "| Include if | `class` is `a`, `b` and `one_of_very_many_words` is `gamma_ray` |",
         "| Exclude if | `class` is `c` |",
         "| Buckets | 0.1, 1 |",
         "| Buckets | exponential, base 2 |",

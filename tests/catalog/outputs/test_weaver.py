@@ -14,7 +14,7 @@ import jsonschema
 import pytest
 import yaml
 
-from heliograph.catalog import semconv
+from heliograph.catalog import load_text, semconv
 from heliograph.catalog.exported import log_events
 from heliograph.catalog.model import Document
 from heliograph.catalog.outputs import weaver
@@ -319,3 +319,17 @@ def test_a_metric_has_its_instrument_and_unit(
     entry = by_name(registry(full_catalog)["metrics"])[metric]
 
     assert (entry["instrument"], entry["unit"]) == (instrument, unit)
+
+
+def test_attribute_of_a_renamed_field_and_its_replacement_is_not_deprecated() -> None:
+    document = load_text("""
+        catalog: shop
+        version: 1.0.0
+        brief: A shop
+        fields:
+          client: {type: int, brief: C, attribute: shop.user, deprecated: {renamed_to: user}}
+          user: {type: int, brief: U}
+        events: {shop.a: {brief: A, metadata: [client]}, shop.b: {brief: B, metadata: [user]}}
+    """)
+
+    assert "deprecated" not in weaver.render(document)["attributes.yaml"]

@@ -368,5 +368,5 @@ def test_stale_files_of_a_removed_project_are_reported(run_cli: RunCli, reposito
 
     assert result.exit_code == 0
     assert result.stderr.splitlines()[:-1] == [
-        "all/orders.py was generated from a catalog that no longer exists; delete it"
+        "all/orders.py is no longer generated from any catalog; delete it"
     ]

@@ -80,7 +80,9 @@ RULES: Final = _collect_rules(
     Rule("alert-burst", "warning", "An alert misses a single burst"),
     Rule("alert-fraction", "warning", "An alert compares a count with a fraction"),
     Rule(
-        "alert-window", "warning", "An alert's window is too short for the default export interval"
+        "alert-window",
+        "warning",
+        "An alert's window is ignored, or is too short for the default export interval",
     ),
     Rule(
         "alert-success",
@@ -117,7 +119,7 @@ RULES: Final = _collect_rules(
     Rule("metric-name", "error", "A metric name violates OpenTelemetry's naming rules"),
     Rule("metric-collision", "error", "Two different metrics share a name in Prometheus"),
     Rule(
-        "metric-tag", "warning", "A metric has a floating-point tag, whose cardinality is unbounded"
+        "metric-tag", "warning", "A metric's tag is a floating-point number, or is never exported"
     ),
     Rule(
         "metric-deprecated",
@@ -132,7 +134,11 @@ RULES: Final = _collect_rules(
     ),
     Rule("metric-plural", "warning", "An up-down counter has a plural name"),
     Rule("metric-total", "warning", "A metric name contains 'total'"),
-    Rule("metric-unit", "warning", "A metric's unit is not a base unit, or is a plural annotation"),
+    Rule(
+        "metric-unit",
+        "warning",
+        "A metric's unit is not a base unit, is a plural annotation, or scales a unitless field",
+    ),
     Rule("metric-unit-in-name", "warning", "A metric's name repeats its unit"),
     Rule(
         "span-start",
@@ -142,6 +148,7 @@ RULES: Final = _collect_rules(
     Rule("span-name", "error", "A span name template uses an unsuitable field"),
     Rule("span-expected", "error", "A span expects an exception that does not exist"),
     Rule("unit-code", "error", "A unit is not a valid UCUM code"),
+    Rule("unsafe-declaration", "error", "A metric or field would export sensitive or wrong values"),
     Rule("stability", "warning", "An entry is more stable than its fields"),
 )
 """All lint rules by name."""
@@ -165,6 +172,7 @@ def lint(
         *_lint_deprecated_fields(document),
         *_lint_events(document),
         *lint_metrics(document),
+        *_lint_unsafe_declarations(document),
     )
 
 
@@ -182,6 +190,17 @@ def lint_together(
         *find_metric_collisions(metrics),
     )
     return tuple(finding for finding in findings if (finding.rule, finding.subject) not in reported)
+
+
+def _lint_unsafe_declarations(document: Document) -> Iterator[RawFinding]:
+    for unsafe in document.unsafe_declarations:
+        problem = unsafe.problem
+        yield (
+            "unsafe-declaration",
+            unsafe.subject,
+            f"{problem.message}; {problem.fix}",
+            problem.where,
+        )
 
 
 def _collect_findings(ignore: Iterable[str], *raw: RawFinding) -> tuple[LintFinding, ...]:

@@ -176,6 +176,12 @@ def _lint_metric_unit(metric: MetricSpec) -> Iterator[RawFinding]:
         fix = f"{_unit_hint(metric, base)}, which backends expect"
         message = f"metric {name!r} is exported in {unit!r}; use {fix}"
         yield "metric-unit", name, message, where
+    if unit == "%" and metric.measurement is not None and metric.measurement.unit is None:
+        message = (
+            f"metric {name!r} multiplies {metric.measurement.name!r} by 100, because that field "
+            "has no unit; give it 'unit: \"%\"' for a percentage, or 'unit: \"1\"' for a ratio"
+        )
+        yield "metric-unit", name, message, where
     annotation = re.fullmatch(r"\{([^{}]+)\}", unit)
     if annotation is not None and (noun := singular(annotation[1])) != annotation[1]:
         message = f"metric {name!r}: units in braces should be singular; use 'unit: \"{{{noun}}}\"'"
@@ -208,6 +214,12 @@ def _lint_metric_parts(document: Document, metric: MetricSpec) -> Iterator[RawFi
         for rule, message in lint_alert(metric, metric.alert):
             yield rule, name, message, where
     for tag in metric.tags:
+        if tag.attribute is None:
+            message = (
+                f"metric {name!r}: tag {tag.name!r} has no attribute, so it is ignored; "
+                "use error.type to tell exceptions apart"
+            )
+            yield "metric-tag", name, message, where
         if tag.type in {"float", "number"} and not tag.values:
             message = (
                 f"metric {name!r}: tag {tag.name!r} is of type {tag.type}, which creates a "

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -56,9 +57,23 @@ def import_fields(
             if other != field and name not in own_fields:
                 state.ambiguous[name] = f"{document.name} and {other.catalog} both declare {name!r}"
                 if field.context or other.context:  # every event implicitly uses a context field
-                    state.problems.add(state.ambiguous[name], validated.where, AMBIGUOUS_FIELD_HINT)
-                    state.fields[name] = None
+                    message = state.ambiguous[name]
+                    problem = FileProblem(message, validated.where, AMBIGUOUS_FIELD_HINT)
+                    _redact_ambiguous_field(state, other, field, problem)
     return {name: field for name, field in imported.items() if name not in state.ambiguous}
+
+
+def _redact_ambiguous_field(
+    state: LoaderState, first: FieldSpec, second: FieldSpec, problem: FileProblem
+) -> None:
+    """Declare a sensitive placeholder for a bound field whose name two imports declare."""
+    if first.context and second.context and first.key != second.key:
+        # One placeholder can't protect two keys.
+        state.problems.add(problem.message, problem.where, problem.fix)
+    else:
+        state.missing_fields.setdefault(first.name, problem)
+    bound = first if first.context else second
+    state.fields[first.name] = replace(bound, sensitive=True, context="local", attribute=None)
 
 
 def _parse_source_names(reference: ValidatedValue) -> tuple[ValidatedValue, ...]:
@@ -71,11 +86,13 @@ def _parse_source_names(reference: ValidatedValue) -> tuple[ValidatedValue, ...]
 def _find_source(reference: str, importing_file: str) -> Source:
     if is_path(reference):
         # Normalize `..` so that an error in a file that several catalogs import is deduplicated.
-        file = resolve_zip_path(Path(os.path.normpath(Path(importing_file).parent / reference)))
-        if not file.is_file():
-            problem = FileProblem(f"file not found: {file}", None, "correct the path")
-            raise CatalogError([problem])
-        return file
+        path = Path(importing_file).parent / reference
+        file = resolve_zip_path(Path(os.path.normpath(path)))
+        if file.is_file():
+            return file
+        if path.is_file():  # `..` follows a symbolic link
+            return path.resolve()
+        raise CatalogError([FileProblem(f"file not found: {file}", None, "correct the path")])
     source = locate(reference, Path(importing_file).parent)
     if not isinstance(source, Installed):
         return source

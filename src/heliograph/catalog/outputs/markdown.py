@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
     from heliograph.catalog.model import (
         Alert,
+        Condition,
         Deprecation,
         Document,
         EventSpec,
@@ -178,13 +179,12 @@ def _render_metric(metric: MetricSpec, document: Document) -> Iterator[str]:
         rows.append(("Measurement", _code_span(metric.measurement.key)))
     rows.append(("Attributes", tags or "none"))
     for title, conditions in (("Include if", metric.keep), ("Exclude if", metric.drop)):
-        for condition in conditions:
-            values = ", ".join(_code_span(value) for value in condition.values)
-            rows.append((title, f"{_code_span(condition.field.key)} is {values}"))
+        if conditions:
+            rows.append((title, " and ".join(map(_render_condition, conditions))))
     if metric.exponential:
         rows.append(("Buckets", "exponential, base 2"))
     elif metric.buckets:
-        rows.append(("Buckets", ", ".join(f"{bound:g}" for bound in metric.buckets)))
+        rows.append(("Buckets", ", ".join(f"{bound:.12g}" for bound in metric.buckets)))
     rows.append(("Cardinality limit", f"{metric.cardinality_limit} series"))
     if metric.ended_by:
         rows.append(
@@ -211,6 +211,11 @@ _WORKER_AGGREGATIONS: Final = {
     "min": "minimum",
     "each": "one series per worker, with the attribute `worker`",
 }
+
+
+def _render_condition(condition: Condition) -> str:
+    values = ", ".join(_code_span(value) for value in condition.values)
+    return f"{_code_span(condition.field.key)} is {values}"
 
 
 def _render_alert(metric: MetricSpec, alert: Alert) -> str:

@@ -260,9 +260,8 @@ class _Registry:
         ]
         if examples:
             entry["examples"] = [e for n, e in enumerate(examples) if e not in examples[:n]]
-        deprecated = self._deprecated_field(first)
-        if deprecated is not None:
-            entry["deprecated"] = deprecated
+        if all(field.deprecated is not None for field in fields):
+            entry["deprecated"] = self._deprecated_field(first)
         notes: dict[str, Any] = {"fields": [field.name for field in fields]}
         if first.unit is not None:
             notes["unit"] = first.unit
