@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import importlib
 import io
 import json
@@ -23,6 +24,7 @@ import heliograph
 from heliograph import metrics, otel
 from heliograph._core import declared_catalogs
 from heliograph._core.policy import record
+from heliograph.beam import catalogs as beam_catalogs
 from heliograph.catalog import Catalog, attach_from_config, load, load_text
 from heliograph.catalog.outputs import python, standalone
 from heliograph.cli.root import root
@@ -436,6 +438,17 @@ def test_failure_of_a_handler_reveals_no_sensitive_value(telemetry, caplog):
     assert SECRET not in caplog.text + repr(events.one("telemetry.handler.failure"))
 
 
+def test_observer_of_a_node_can_opt_out_of_redaction(collector):
+    catalog = asyncio.run(beam_catalogs.load(None, "vault.yaml", sensitive=True))
+    output = io.StringIO()
+    with exporting(collector, catalog) as app:
+        app.telemetry.attach("console", "vault.opened", Console(output, catalog=catalog))
+        app.telemetry.execute("vault.opened", {}, {"holder": SECRET})
+
+    assert collector.log("vault.opened").attributes == {"vault.holder": SECRET}
+    assert SECRET in output.getvalue()
+
+
 # -- Catalogs that can't be read -------------------------------------------------------------------
 
 BROKEN = VAULT + "nonsense: 1\n"
@@ -518,6 +531,25 @@ def test_values_are_shown_again_after_the_catalog_is_repaired(monkeypatch, tmp_p
     assert not record.policy.withholds("lobby.entered")
 
 
+def test_invalid_project_settings_withhold_undeclared_values():
+    Path("pyproject.toml").write_text("[tool.heliograph]\ncatalogs = 1\n")
+
+    load()
+
+    assert record.policy.withholds("vault.opened")
+
+
+def test_missing_parser_withholds_nothing_if_no_catalog_is_listed(monkeypatch, caplog):
+    monkeypatch.setattr("heliograph.catalog.find.read_cached", lambda _: None)
+    monkeypatch.setitem(sys.modules, "heliograph.catalog.loading.loader", None)
+    output = io.StringIO()
+
+    Console(output)("lobby.entered", {}, {"door": PUBLIC})
+
+    assert PUBLIC in output.getvalue()
+    assert not caplog.text
+
+
 def test_typed_module_stands_in_for_its_unreadable_catalog():
     import_generated(python.render(load_text(VAULT)))
     list_in_project("missing.yaml")
@@ -589,6 +621,16 @@ def test_inspecting_a_catalog_does_not_make_it_known(command):
 
     assert result.exit_code == 0, result.output
     assert "vault.opened" not in record.policy.events
+
+
+def test_command_rejects_conflicting_project_catalogs():
+    Path("copy.yaml").write_text(VAULT)
+    list_in_project("vault.yaml", "copy.yaml")
+
+    result = CliRunner().invoke(root, ["catalog", "list"])
+
+    assert result.exit_code != 0
+    assert "already declared" in result.output
 
 
 def test_loading_a_known_catalog_keeps_the_policy_object():
