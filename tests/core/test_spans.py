@@ -155,7 +155,7 @@ class TestStartAndStop:
                 raise failure
 
         assert active.measurements == {"bytes": 7}
-        assert active.metadata == {"who": "x", "more": 1}
+        assert active.metadata == {"who": "x", "more": 1, CONTEXT: active.context}
 
     def test_spans_nest(self, telemetry: Telemetry, span: OpenSpan, seen: Seen) -> None:
         with span({"who": "outer"}), span({"who": "inner"}):
@@ -174,7 +174,7 @@ class TestStartAndStop:
             active.metadata["more"] = 1
 
         assert active.measurements == {"bytes": 7}
-        assert active.metadata.keys() == {"who", "more"}
+        assert active.metadata.keys() == {"who", "more", CONTEXT}
 
     def test_span_does_not_suppress_exceptions(self, span: OpenSpan) -> None:
         with pytest.raises(LookupError), span():
@@ -228,7 +228,7 @@ class TestMetadata:
     ) -> None:
         supplied = {"who": "x"}
         with span(supplied) as active:
-            assert active.metadata == {"who": "x"}
+            assert active.metadata == {"who": "x", CONTEXT: active.context}
             active.metadata["who"] = "y"
             active.metadata["more"] = 1
 
@@ -251,7 +251,7 @@ class TestMetadata:
             active.fill({"items": 2}, {"more": 1})
 
             assert active.measurements == {"items": 2}
-            assert active.metadata == {"who": "x", "more": 1}
+            assert active.metadata == {"who": "x", "more": 1, CONTEXT: active.context}
 
     def test_exception_event_includes_added_metadata(self, span: OpenSpan, seen: Seen) -> None:
         with contextlib.suppress(LookupError), span({"who": "x"}) as active:
@@ -333,7 +333,7 @@ class TestContext:
     def test_supplied_context_is_used(self, span: OpenSpan, seen: Seen) -> None:
         with span({CONTEXT: "mine"}) as active:
             assert active.context == "mine"
-            assert active.metadata == {}
+            assert active.metadata == {CONTEXT: "mine"}
         with contextlib.suppress(LookupError), span({CONTEXT: "mine"}):
             raise LookupError
 
@@ -623,19 +623,6 @@ class TestSources:
 def test_malformed_prefix_is_rejected(telemetry: Telemetry) -> None:
     with pytest.raises(EventNameError, match=r"^span prefix 'A' is malformed"):
         telemetry.span("A")
-
-
-def test_child_opened_with_its_parents_metadata_has_its_own_context(
-    span: OpenSpan, seen: Seen
-) -> None:
-    with span({"order": "A-17"}) as parent:
-        parent.fill({}, {"lines": 1})
-        with span({**parent.metadata, "line": 1}) as child:
-            pass
-
-    assert child.context != parent.context
-    contexts = [metadata[CONTEXT] for metadata in seen.metadata]
-    assert contexts == [parent.context, child.context, child.context, parent.context]
 
 
 def test_none_is_empty_metadata(telemetry: Telemetry, seen: Seen) -> None:

@@ -194,7 +194,7 @@ def test_fill_updates_measurements_and_metadata(backend: Backend) -> None:
         span.fill({"weight": 2}, {"route": "A"})
 
     assert span.measurements == {"weight": 2}
-    assert span.metadata.items() >= {"depot": "north", "route": "A"}.items()
+    assert span.metadata == {"depot": "north", "route": "A", "telemetry_span_context": span.context}
     backend.assert_recorded(Outcome({"depot": "north", "route": "A", "weight": 2}))
 
 

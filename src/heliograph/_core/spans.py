@@ -110,13 +110,14 @@ class ActiveSpan(SpanTypes[SM, SD]):
     def metadata(self) -> SD:
         """Metadata for the `stop` or `exception` event, initially a copy of the start metadata.
 
-        It omits `telemetry_span_context`, so that it can be passed on to a child span. That value
-        is available as `context`.
+        It includes `telemetry_span_context`, so don't pass all of it to another span: handlers
+        would take the two spans for one.
         """
         metadata = self._metadata
         if metadata is None:
             metadata = self._metadata = {**self._base}
-        metadata.pop(SPAN_CONTEXT, None)
+        if SPAN_CONTEXT not in metadata:
+            metadata[SPAN_CONTEXT] = self.context
         return metadata  # type: ignore[return-value]  # SD is a TypedDict
 
     @metadata.setter
