@@ -51,9 +51,7 @@ Make = Callable[[BaseException | None], RootGroup]
     [
         (None, 0, ""),
         (
-            CatalogError(
-                [Fault("bad", Where("a.yaml", 3, 7, "events"), "fix it"), Fault("worse")]
-            ),
+            CatalogError([Fault("bad", Where("a.yaml", 3, 7, "events"), "fix it"), Fault("worse")]),
             3,
             "heliograph: a.yaml:3:7: bad in events; fix it\nheliograph: worse\n",
         ),
