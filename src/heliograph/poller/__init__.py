@@ -13,10 +13,11 @@
 The design follows Erlang's telemetry_poller, and adds jitter, timeouts and `on_failure`.
 """
 
-from heliograph.poller.measurements import THREAD_NAME, Measure, Measured, MeasurementInfo
+from heliograph.poller.measurements import Measure, Measured, MeasurementInfo
 from heliograph.poller.runner import Outcome, Poller
 from heliograph.poller.schedule import MIN_RUN_GAP_NS as APART
 from heliograph.poller.schedule import Clock, MonotonicClock, Schedule
+from heliograph.poller.session import THREAD_NAME
 
 __all__ = [
     "APART",

@@ -17,28 +17,22 @@ import math
 import random
 import sys
 import threading
-from collections.abc import Mapping
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
 from heliograph._core.policy import record
 from heliograph._core.validation import accepts_arguments, check_name
 from heliograph.events import POLLER_FAILURE, POLLER_MEASUREMENT
-from heliograph.poller.measurements import (
-    THREAD_NAME,
-    Measurement,
-    PerProcess,
-    Session,
-    cancel_measurement,
-    emit_result,
-    run_and_close,
-    start_call,
-)
+from heliograph.poller.measurements import Measurement
+from heliograph.poller.per_process import PerProcess
 from heliograph.poller.schedule import MIN_RUN_GAP_NS, MonotonicClock, Schedule
+from heliograph.poller.session import THREAD_NAME, Session, run_and_close
 from heliograph.spans import stacktrace
 from heliograph.telemetry import EMPTY, default
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from heliograph.events import (
         PollerFailureMeasurements,
         PollerFailureMetadata,
@@ -94,7 +88,7 @@ class Poller:
         "_measurements",
         "_period_ns",
         "_rng",
-        "_running",
+        "_session",
         "_task",
         "_telemetry",
     )
@@ -122,7 +116,7 @@ class Poller:
         self._measurement_event = self._telemetry.event(POLLER_MEASUREMENT.name)
         self._failure_event: Event[PollerFailureMeasurements, PollerFailureMetadata]
         self._failure_event = self._telemetry.event(POLLER_FAILURE.name)
-        self._running = PerProcess()
+        self._session: PerProcess[Session] = PerProcess()
         self._task: asyncio.Task[None] | None = None
 
     def add(
@@ -173,19 +167,31 @@ class Poller:
             raise ValueError(
                 f"measurement {name!r}: on_failure is {on_failure!r}; it must be 'keep' or 'remove'"
             )
-        each = self._period_ns if period is None else _seconds_to_ns(f"period of {name!r}", period)
-        limit: int | None = each
-        if timeout is not None:
-            limit = None if timeout == math.inf else _seconds_to_ns(f"timeout of {name!r}", timeout)
-        handle = self._telemetry.event(name if event is None else event)
-        added = Measurement(name, handle, measure, dict(metadata or EMPTY), each, limit, on_failure)
-        if self._measurements.setdefault(name, added) is not added:
+        period_ns = self._period_ns
+        if period is not None:
+            period_ns = _seconds_to_ns(f"period of {name!r}", period)
+        if timeout is None:
+            timeout_ns = period_ns
+        elif timeout == math.inf:
+            timeout_ns = None
+        else:
+            timeout_ns = _seconds_to_ns(f"timeout of {name!r}", timeout)
+        measurement = Measurement(
+            name=name,
+            event=self._telemetry.event(name if event is None else event),
+            measure=measure,
+            metadata=dict(metadata or EMPTY),
+            period_ns=period_ns,
+            timeout_ns=timeout_ns,
+            on_failure=on_failure,
+        )
+        if self._measurements.setdefault(name, measurement) is not measurement:
             raise ValueError(
                 f"measurement {name!r} already exists; remove it first or choose another name"
             )
-        session: Session | None = self._running.get()
+        session = self._session.get()
         if session is not None:
-            session.call_in_loop(self._start_task, session, added)
+            session.call_in_loop(self._start_task, session, measurement)
 
     def remove(self, name: str) -> None:
         """Remove a measurement.
@@ -197,11 +203,11 @@ class Poller:
         """
         removed = self._measurements.pop(name, None)
         if removed is None:
-            known = ", ".join(sorted(self._measurements)) or "none"
-            raise LookupError(f"no measurement {name!r}; known measurements: {known}")
-        session: Session | None = self._running.get()
+            names = ", ".join(sorted(self._measurements)) or "none"
+            raise LookupError(f"no measurement {name!r}; known measurements: {names}")
+        session = self._session.get()
         if session is not None:
-            session.call_in_loop(cancel_measurement, session, removed)
+            session.call_in_loop(session.cancel_measurement, removed)
 
     def measurements(self) -> list[MeasurementInfo]:
         """List the measurements in the order they were added."""
@@ -210,7 +216,7 @@ class Poller:
     @property
     def running(self) -> bool:
         """Whether the poller is running in the current process."""
-        return self._running.get() is not None
+        return self._session.get() is not None
 
     async def run(self) -> None:
         """Take measurements until the task is canceled or `stop` is called.
@@ -230,7 +236,7 @@ class Poller:
         session = self._open_session(loop)
         self._task = loop.create_task(self._serve(session), name=THREAD_NAME)
         # A task that is canceled before its first step never runs its `finally` clause.
-        self._task.add_done_callback(lambda _: self._running.release(session))
+        self._task.add_done_callback(lambda _: self._session.release(session))
         return self
 
     async def __aexit__(self, *exc: object) -> None:
@@ -263,7 +269,7 @@ class Poller:
             # On free-threaded builds, a thread inherits the context, including the current span.
             Context().run(session.thread.start)
         except RuntimeError:  # the thread limit is reached
-            self._running.clear()
+            self._session.clear()
             loop.close()
             raise
 
@@ -273,7 +279,7 @@ class Poller:
         If the poller runs in asyncio, this returns immediately, and `run` returns soon afterward.
         If it runs in a thread, this waits up to twice `grace` for the thread to exit.
         """
-        session: Session | None = self._running.get()
+        session = self._session.get()
         if session is None:
             return
         session.finish()
@@ -308,7 +314,7 @@ class Poller:
         try:
             measurements = list(self._measurements.values())
             outcomes = await asyncio.gather(
-                *[self._run_once(each, session) for each in measurements]
+                *[self._run_once(measurement, session) for measurement in measurements]
             )
             return {
                 measurement.name: outcome
@@ -338,7 +344,7 @@ class Poller:
 
     def _open_session(self, loop: asyncio.AbstractEventLoop) -> Session:
         session = Session(loop)
-        if not self._running.claim(session):
+        if not self._session.claim(session):
             raise RuntimeError("the poller is already running; stop it first, or create another")
         return session
 
@@ -348,7 +354,7 @@ class Poller:
                 self._start_task(session, measurement)
             await session.finished.wait()
         finally:
-            self._running.clear()
+            self._session.clear()
             await self._shut_down(session)
         if session.failure is not None:
             raise session.failure
@@ -363,12 +369,12 @@ class Poller:
         pending: set[asyncio.Future[Any]] = {*session.tasks.values(), *session.calls}
         if pending:
             _, pending = await asyncio.wait(pending, timeout=self._grace_s)
-        late = [call.name for future, call in session.calls.items() if future in pending]
-        if late:
+        abandoned = [call.name for future, call in session.calls.items() if future in pending]
+        if abandoned:
             _log.warning(
                 "measurements still running in their threads after %g s: %s",
                 self._grace_s,
-                ", ".join(late),
+                ", ".join(abandoned),
             )
 
     def _start_task(self, session: Session, measurement: Measurement) -> None:
@@ -400,45 +406,48 @@ class Poller:
 
     async def _run_on_schedule(self, measurement: Measurement, session: Session) -> None:
         clock = self._clock
-        period = measurement.period
-        schedule = Schedule(clock.now(), period, int(period * self._jitter), self._rng.random)
+        spread_ns = int(measurement.period_ns * self._jitter)
+        schedule = Schedule(clock.now(), measurement.period_ns, spread_ns, self._rng.random)
         due = schedule.next(schedule.start)
         while self._is_registered(measurement):
             await clock.wait(due)
             await self._run_once(measurement, session)
-            returned = measurement.busy.get()
-            if returned in session.calls:  # the call timed out but is still running
-                await clock.wait(None, returned)
+            result_future = measurement.busy.get()
+            if result_future in session.calls:  # the call timed out but is still running
+                await clock.wait(None, result_future)
             ready = clock.now() + MIN_RUN_GAP_NS
             due = max(ready, schedule.next(ready))
 
     async def _run_once(self, measurement: Measurement, session: Session) -> Outcome | None:
         """Run a measurement and return the outcome, or None if it was busy or was removed."""
         clock = self._clock
-        returned: ResultFuture = session.loop.create_future()
-        if not measurement.busy.claim(returned):
+        result_future: ResultFuture = session.loop.create_future()
+        if not measurement.busy.claim(result_future):
             return None
         started = clock.now()
-        call = start_call(measurement, returned, session)
-        limit = measurement.timeout
-        await clock.wait(None if limit is None else started + limit, returned)
+        call = session.start_call(measurement, result_future)
+        timeout_ns = measurement.timeout_ns
+        await clock.wait(None if timeout_ns is None else started + timeout_ns, result_future)
         duration = clock.now() - started
         if not self._is_registered(measurement):
             call.cancel()
             return None
         outcome: Outcome
         failure: BaseException | None
-        if returned.done():
-            result, failure = returned.result()
+        if result_future.done():
+            result, failure = result_future.result()
             if failure is None:
-                failure = emit_result(measurement, result)
-            late = duration > measurement.period
-            outcome = "error" if failure is not None else "overrun" if late else "ok"
+                failure = measurement.emit_result(result)
+            if failure is not None:
+                outcome = "error"
+            else:
+                outcome = "overrun" if duration > measurement.period_ns else "ok"
         else:
             call.cancel()
             outcome = "timeout"
+            timeout_s = measurement.describe().timeout
             failure = TimeoutError(
-                f"measurement {measurement.name!r} took longer than {(limit or 0) / 1e9:g} s"
+                f"measurement {measurement.name!r} took longer than {timeout_s:g} s"
             )
         if self._measurement_event.handlers:
             self._measurement_event.execute(
@@ -446,7 +455,7 @@ class Poller:
             )
         if failure is not None:
             self._handle_failure(measurement, failure)
-        measurement.failing = failure is not None
+        measurement.last_run_failed = failure is not None
         return outcome
 
     def _handle_failure(self, measurement: Measurement, failure: BaseException) -> None:
@@ -466,7 +475,7 @@ class Poller:
                 },
             )
         # Only the first of several consecutive failures is logged.
-        if policy == "remove" or not measurement.failing:
+        if policy == "remove" or not measurement.last_run_failed:
             event = measurement.event.name
             redacted = event in self._telemetry.class_only or record.policy.hides_messages(event)
             _log.error(
