@@ -140,14 +140,14 @@ class Captured(Sequence[Snapshot]):
         __tracebackhide__ = True
         expected = Expectation(pattern)
         snapshots = self._copy()
-        found = [snapshot for snapshot in snapshots if expected.is_met_by(snapshot)]
-        if not found:
+        matches = [snapshot for snapshot in snapshots if expected.is_met_by(snapshot)]
+        if not matches:
             raise AssertionError(expected.describe_unmet(snapshots))
-        if len(found) > 1:
+        if len(matches) > 1:
             raise AssertionError(
-                f"expected one {pattern!r}, but there are {len(found)}\n{listing(found)}"
+                f"expected one {pattern!r}, but there are {len(matches)}\n{listing(matches)}"
             )
-        return found[0]
+        return matches[0]
 
     def spans(self, name: str = "**") -> list[CapturedSpan]:
         """Return the spans whose name matches, in the order of their first captured event.
@@ -159,7 +159,7 @@ class Captured(Sequence[Snapshot]):
             EventNameError: The pattern is malformed.
         """
         matches = matcher(name)
-        found: list[CapturedSpan] = []
+        spans: list[CapturedSpan] = []
         for snapshot in self._copy():
             prefix, _, kind = snapshot.event.rpartition(".")
             if kind not in _SPAN_EVENTS or SPAN_CONTEXT not in snapshot.metadata:
@@ -168,17 +168,17 @@ class Captured(Sequence[Snapshot]):
                 continue
             context = snapshot.metadata[SPAN_CONTEXT]
             if kind == "start":
-                found.append(CapturedSpan(prefix, context, snapshot, None))
+                spans.append(CapturedSpan(prefix, context, snapshot, None))
                 continue
             # A context may be unhashable, so search linearly. The innermost match ends first.
-            for index in reversed(range(len(found))):
-                span = found[index]
+            for index in reversed(range(len(spans))):
+                span = spans[index]
                 if span.end is None and span.name == prefix and span.context == context:
-                    found[index] = CapturedSpan(prefix, context, span.start, snapshot)
+                    spans[index] = CapturedSpan(prefix, context, span.start, snapshot)
                     break
             else:
-                found.append(CapturedSpan(prefix, context, None, snapshot))
-        return found
+                spans.append(CapturedSpan(prefix, context, None, snapshot))
+        return spans
 
     def clear(self) -> None:
         """Discard the events captured so far, and continue capturing."""
@@ -223,22 +223,24 @@ class Captured(Sequence[Snapshot]):
         """
         __tracebackhide__ = True
         snapshots = self._copy()
-        found: list[int] = []
+        indexes: list[int] = []
         for pattern in patterns:
             matches = matcher(pattern)
-            after = found[-1] + 1 if found else 0
+            after = indexes[-1] + 1 if indexes else 0
             for index in range(after, len(snapshots)):
                 if matches(snapshots[index].event):
-                    found.append(index)
+                    indexes.append(index)
                     break
             else:
-                if not found:
+                if not indexes:
                     raise AssertionError(Expectation(pattern).describe_unmet(snapshots))
-                progress = ", then ".join(f"{snapshots[index].event} at {index}" for index in found)
+                progress = ", then ".join(
+                    f"{snapshots[index].event} at {index}" for index in indexes
+                )
                 raise AssertionError(
                     f"{progress}, but no {pattern!r} after that\n{listing(snapshots)}"
                 )
-        return [snapshots[index] for index in found]
+        return [snapshots[index] for index in indexes]
 
     def assert_none(self, *patterns: str) -> None:
         """Assert that no event matches any pattern, or that there are no events if none is given.
@@ -253,10 +255,14 @@ class Captured(Sequence[Snapshot]):
         __tracebackhide__ = True
         matchers = [matcher(pattern) for pattern in patterns or ("**",)]
         snapshots = self._copy()
-        found = [each for each in snapshots if any(matches(each.event) for matches in matchers)]
-        if found:
+        unexpected = [
+            snapshot
+            for snapshot in snapshots
+            if any(matches(snapshot.event) for matches in matchers)
+        ]
+        if unexpected:
             unwanted = " or ".join(map(repr, patterns)) or "event"
-            raise AssertionError(f"expected no {unwanted}\n{listing(found)}")
+            raise AssertionError(f"expected no {unwanted}\n{listing(unexpected)}")
 
     # -- Waiting ----------------------------------------------------------------------------------
 
@@ -293,11 +299,11 @@ class Captured(Sequence[Snapshot]):
         self._waiters.append(arrival.set)
         try:
             while True:
-                found, failure = self._find(expected, count, timeout)
-                if found is not None:
-                    return found
+                snapshot, describe_failure = self._find(expected, count, timeout)
+                if snapshot is not None:
+                    return snapshot
                 if time.monotonic() >= deadline:
-                    raise AssertionError(failure() + _blocked_loop_hint())
+                    raise AssertionError(describe_failure() + _blocked_loop_hint())
                 arrival.wait(min(deadline - time.monotonic(), threading.TIMEOUT_MAX))
                 arrival.clear()  # the next iteration finds any event added before this point
         finally:
@@ -333,19 +339,19 @@ class Captured(Sequence[Snapshot]):
             with suppress(TimeoutError):
                 async with library.timeout(timeout):
                     return await self._wait_async(expected, count)
-        found, failure = self._find(expected, count, timeout)
-        if found is None:
-            raise AssertionError(failure())
-        return found
+        snapshot, describe_failure = self._find(expected, count, timeout)
+        if snapshot is None:
+            raise AssertionError(describe_failure())
+        return snapshot
 
     async def _wait_async(self, expected: Expectation, count: int) -> Snapshot:
         while True:
             arrival, wake = signal()
             self._waiters.append(wake)
             try:
-                found, _ = self._find(expected, count)
-                if found is not None:
-                    return found
+                snapshot, _ = self._find(expected, count)
+                if snapshot is not None:
+                    return snapshot
                 await arrival()
             finally:
                 self._waiters.remove(wake)
@@ -361,14 +367,14 @@ class Captured(Sequence[Snapshot]):
         if len(matches) == count:
             return matches[-1], str
 
-        def failure() -> str:
+        def describe_failure() -> str:
             within = f" within {timeout:g} s"
             if not matches:
                 return expected.describe_unmet(snapshots, within)
             summary = f"{len(matches)} of {count} {expected.pattern!r} arrived{within}"
             return f"{summary}\n{listing(snapshots)}"
 
-        return None, failure
+        return None, describe_failure
 
     def _copy(self) -> list[Snapshot]:
         """Return a copy that emitters in other threads can't change."""

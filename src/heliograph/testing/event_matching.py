@@ -90,17 +90,21 @@ class Expectation:
 
         `within` describes the timeout, such as ` within 5 s`.
         """
-        named = [(n, each) for n, each in enumerate(snapshots) if self.named(each.event)]
-        if not named:
+        differences = {
+            index: self._list_differences(snapshot)
+            for index, snapshot in enumerate(snapshots)
+            if self.named(snapshot.event)
+        }
+        if not differences:
             lines = [f"no {self.pattern!r} was captured{within}{_suggest(self.pattern, snapshots)}"]
         else:
-            lines = [f"no {self.pattern!r} with the expected values was captured{within}"]
             # The nearest match has the fewest differences. Ties go to the latest event.
-            differences = [self._list_differences(each) for _, each in named]
-            min_differences = min(map(len, differences))
-            nearest = max(n for n, found in enumerate(differences) if len(found) == min_differences)
-            lines.append(f"the nearest is {named[nearest][0]}, {named[nearest][1].event}:")
-            lines += [f"  {line}" for line in differences[nearest]]
+            nearest = min(reversed(differences), key=lambda index: len(differences[index]))
+            lines = [
+                f"no {self.pattern!r} with the expected values was captured{within}",
+                f"the nearest is {nearest}, {snapshots[nearest].event}:",
+                *[f"  {difference}" for difference in differences[nearest]],
+            ]
         return "\n".join([*lines, listing(snapshots)])
 
 
@@ -123,7 +127,7 @@ def _values_match(expected: Any, actual: Any) -> bool:
     if isinstance(expected, type) and isinstance(actual, expected):
         return True
     numpy = sys.modules.get("numpy")
-    if numpy is not None and any(isinstance(each, numpy.ndarray) for each in (expected, actual)):
+    if numpy is not None and any(isinstance(value, numpy.ndarray) for value in (expected, actual)):
         # For an array, == returns an array. Only a matcher such as `pytest.approx` returns True.
         may_be_matcher = not isinstance(expected, type | numpy.ndarray | numpy.generic)
         if may_be_matcher and expected.__eq__(actual) is True:
@@ -143,5 +147,5 @@ def _suggest(pattern: str, snapshots: Sequence[Snapshot]) -> str:
     """Suggest a captured name that resembles the expected one."""
     from heliograph._util.files.problems import did_you_mean
 
-    near = did_you_mean(pattern, dict.fromkeys(each.event for each in snapshots))
+    near = did_you_mean(pattern, dict.fromkeys(snapshot.event for snapshot in snapshots))
     return f"; {near}" if near else ""
