@@ -73,12 +73,12 @@ def explain_tls_error(error: ssl.SSLError) -> str:
     """Explain a failed TLS handshake: whose certificate was rejected, and why."""
     code = getattr(error, "verify_code", None)  # only set if we rejected the peer's certificate
     reason = getattr(error, "reason", None)  # only set for errors that come from OpenSSL
-    known = (
+    explanation = (
         _LOCAL_CERTIFICATE_ERRORS.get(reason or "")
         if code is None
         else _PEER_CERTIFICATE_ERRORS.get(code)
     )
-    return known or explain_strict_verification(error) or str(error)
+    return explanation or explain_strict_verification(error) or str(error)
 
 
 _WILDCARD_TO_LOOPBACK: Final = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - not bound here

@@ -22,5 +22,7 @@ _PROVIDER_GLOBALS: Final = {
 
 def record_launcher_providers() -> None:
     """Record the current global providers, without importing or changing anything."""
-    found = (getattr(sys.modules.get(path), name, None) for path, name in _PROVIDER_GLOBALS.items())
-    launcher_providers[:] = [provider for provider in found if provider is not None]
+    providers = (
+        getattr(sys.modules.get(path), name, None) for path, name in _PROVIDER_GLOBALS.items()
+    )
+    launcher_providers[:] = [provider for provider in providers if provider is not None]

@@ -41,9 +41,9 @@ def find_loaded(dotted_name: str) -> object:
     """
     parts = dotted_name.split(".")
     for length in range(len(parts) - 1, 0, -1):
-        found: Any = sys.modules.get(".".join(parts[:length]))
+        target: Any = sys.modules.get(".".join(parts[:length]))
         for part in parts[length:]:
-            found = getattr(found, "__dict__", {}).get(part)
-        if found is not None:
-            return found
+            target = getattr(target, "__dict__", {}).get(part)
+        if target is not None:
+            return target
     return None

@@ -16,17 +16,17 @@ from typing import Final, TypeAlias, cast
 
 from heliograph._util.async_waiting import signal
 
-Found: TypeAlias = "list[tuple[int, int, int, str, tuple[str, int]]]"
+AddressInfo: TypeAlias = "list[tuple[int, int, int, str, tuple[str, int]]]"
 """The result of `socket.getaddrinfo`. IPv6 socket addresses have two additional integers."""
 _Query: TypeAlias = "tuple[str, int | None, int, int]"
 
 # The key includes the PID, because a forked child inherits this dict but not the threads.
-_in_flight: Final[dict[tuple[int, _Query], Future[Found]]] = {}
+_in_flight: Final[dict[tuple[int, _Query], Future[AddressInfo]]] = {}
 
 
 async def addresses(
     host: str, port: int | None, kind: int = socket.SOCK_STREAM, family: int = socket.AF_UNSPEC
-) -> Found:
+) -> AddressInfo:
     """Resolve a host like `socket.getaddrinfo`, from an asyncio or Trio task.
 
     Raises:
@@ -45,10 +45,10 @@ async def addresses(
     return future.result()
 
 
-def _start_lookup(query: _Query) -> Future[Found]:
+def _start_lookup(query: _Query) -> Future[AddressInfo]:
     """Return the future result of a lookup. Concurrent identical queries share one thread."""
     key = (os.getpid(), query)
-    new: Future[Found] = Future()
+    new: Future[AddressInfo] = Future()
     future = _in_flight.setdefault(key, new)
     if future is new:
         # Use a daemon thread so that an unresponsive DNS server can't delay process exit.
@@ -63,7 +63,7 @@ def _start_lookup(query: _Query) -> Future[Found]:
     return future
 
 
-def _run_lookup(key: tuple[int, _Query], future: Future[Found]) -> None:
+def _run_lookup(key: tuple[int, _Query], future: Future[AddressInfo]) -> None:
     try:
         future.set_result(_getaddrinfo(key[1]))
     except Exception as error:  # noqa: BLE001 - includes UnicodeError for invalid names
@@ -72,5 +72,5 @@ def _run_lookup(key: tuple[int, _Query], future: Future[Found]) -> None:
         del _in_flight[key]
 
 
-def _getaddrinfo(query: _Query) -> Found:
-    return cast("Found", socket.getaddrinfo(*query))
+def _getaddrinfo(query: _Query) -> AddressInfo:
+    return cast("AddressInfo", socket.getaddrinfo(*query))

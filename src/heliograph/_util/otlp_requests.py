@@ -61,14 +61,14 @@ def message(number: int, *parts: bytes) -> bytes:
     return _field_header(number, len(content)) + content
 
 
-def requests(items: Iterable[tuple[Series, bytes]], most: int) -> Iterator[tuple[bytes, int]]:
-    """Yield uncompressed requests of up to `most` items, each with its number of items.
+def requests(items: Iterable[tuple[Series, bytes]], max_items: int) -> Iterator[tuple[bytes, int]]:
+    """Yield uncompressed requests of up to `max_items` items, each with its number of items.
 
     Items are grouped by series, which improves compression.
     """
-    ordered = sorted(items, key=lambda each: each[0].number)
-    for first in range(0, len(ordered), most):
-        batch = ordered[first : first + most]
+    ordered = sorted(items, key=lambda pair: pair[0].number)
+    for first in range(0, len(ordered), max_items):
+        batch = ordered[first : first + max_items]
         parts: dict[Frame, list[bytes]] = {}
         for series, item in batch:
             frame, head = series.frame, series.head
@@ -89,7 +89,8 @@ def _encode_request(parts: dict[Frame, list[bytes]]) -> bytes:
     """Wrap the items in their frames, without copying them again at each nesting level."""
     encoded: list[bytes] = []
     for frame, items in parts.items():
-        content, prefix = b"".join(items), b""
+        content = b"".join(items)
+        prefix = b""
         for number, head in reversed(frame.levels):
             prefix = _field_header(number, len(head) + len(prefix) + len(content)) + head + prefix
         encoded += prefix, content

@@ -12,12 +12,18 @@ if sys.platform == "win32":
 
     # Windows locks are mandatory, so lock a byte far beyond any data that is read or written.
     _LOCKED_BYTE = 2**31 - 2
+    # Arguments of CreateFile.
+    _READ_AND_APPEND_ACCESS = 0x5
+    _SHARE_ALL = 0x7
+    _OPEN_EXISTING = 3
+    _OPEN_ALWAYS = 4
+    _FILE_ATTRIBUTE_NORMAL = 0x80
 
     def open_to_append(path: str, *, create: bool) -> int:
         # `os.open` would prevent the file from being renamed while it is open.
-        read_and_append, share_all, existing, always, normal = 0x5, 0x7, 3, 4, 0x80
+        disposition = _OPEN_ALWAYS if create else _OPEN_EXISTING
         handle = _winapi.CreateFile(
-            path, read_and_append, share_all, 0, always if create else existing, normal, 0
+            path, _READ_AND_APPEND_ACCESS, _SHARE_ALL, 0, disposition, _FILE_ATTRIBUTE_NORMAL, 0
         )
         return msvcrt.open_osfhandle(handle, os.O_APPEND | os.O_NOINHERIT)
 

@@ -23,14 +23,17 @@ def filesystem(path: Path) -> str:
     except OSError:
         return ""
     real = Path(os.path.realpath(path))
-    best, kind = "", ""
-    for line in lines:
-        before, _, after = line.partition(" - ")
-        mount = re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), before.split()[4])
-        inside = real.is_relative_to(mount)
-        if inside and len(mount) >= len(best):  # a later mount shadows an earlier one
-            best, kind = mount, after.split()[0]
-    return kind
+    nearest_mount = ""
+    filesystem_type = ""
+    for line in lines:  # the format is described in proc_pid_mountinfo(5)
+        mount_fields, _, filesystem_fields = line.partition(" - ")
+        escaped_mount = mount_fields.split()[4]
+        mount = re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), escaped_mount)
+        # Of two mounts at the same path, the later one shadows the earlier one.
+        if real.is_relative_to(mount) and len(mount) >= len(nearest_mount):
+            nearest_mount = mount
+            filesystem_type = filesystem_fields.split()[0]
+    return filesystem_type
 
 
 def overwrites_in_place(path: Path) -> bool:

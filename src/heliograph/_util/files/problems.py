@@ -3,13 +3,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import dataclass
 from difflib import get_close_matches
 from itertools import islice
-from typing import Final, NoReturn
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from heliograph._util.aliases import alias, resolve_aliases
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+# These limits bound the time that a suggestion takes.
+_MAX_CANDIDATES: Final = 2000
+_MAX_COMPARED_LENGTH: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +42,7 @@ def shorten(text: str, limit: int = 60) -> str:
 
 def single_line(text: str) -> str:
     """Escape line breaks and control characters, so that a name can't forge an output line."""
-    return "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
+    return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
 
 
 def listing(names: Iterable[str], limit: int = 8) -> str:
@@ -48,8 +54,8 @@ def listing(names: Iterable[str], limit: int = 8) -> str:
 def nearest(word: str, candidates: Iterable[str]) -> list[str]:
     """Return up to three candidates that resemble `word`, ignoring case, best match first."""
     # The caller has rejected `word` itself, so never suggest it.
-    others = {each.lower(): each for each in islice(candidates, 2000) if each != word}
-    return [others[each] for each in get_close_matches(word[:100].lower(), others, 3, 0.6)]
+    others = {name.lower(): name for name in islice(candidates, _MAX_CANDIDATES) if name != word}
+    return [others[name] for name in get_close_matches(word[:_MAX_COMPARED_LENGTH].lower(), others)]
 
 
 def did_you_mean(word: str, candidates: Iterable[str], otherwise: str = "") -> str:
@@ -94,10 +100,10 @@ class FileProblem:
         return self.where.path if self.where is not None else ""
 
     def __str__(self) -> str:
-        place = f"{self.where}: " if self.file else ""
+        location = f"{self.where}: " if self.file else ""
         path = f" in {single_line(self.path)}" if self.path else ""
         fix = f"; {self.fix}" if self.fix else ""
-        return f"{place}{self.message}{path}{fix}"
+        return f"{location}{self.message}{path}{fix}"
 
 
 class StopReadingError(Exception):

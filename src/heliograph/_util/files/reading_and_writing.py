@@ -33,17 +33,17 @@ _BYTE_ORDER_MARKS: Final = (
 _CANNOT_REPLACE_ERRNOS: Final = {errno.EACCES, errno.EBUSY, errno.EPERM, errno.EROFS}
 
 
-def read_bytes(path: str | os.PathLike[str], most: int = MAX_BYTES) -> bytes:
-    """Read a file, or raise `ValueError` if it is larger than `most` bytes."""
+def read_bytes(path: str | os.PathLike[str], max_bytes: int = MAX_BYTES) -> bytes:
+    """Read a file, or raise `ValueError` if it is larger than `max_bytes` bytes."""
     try:
         file = Path(path).open("rb")  # noqa: SIM115 - closed by the `with` below
     except ValueError as error:
         raise OSError(errno.EINVAL, str(error)) from None
     with file:
         # Don't rely on `stat`, because the size can change and devices don't report one.
-        raw = file.read(most + 1)
-    if len(raw) > most:
-        raise ValueError(f"larger than the {most // 1024**2} MiB limit")
+        raw = file.read(max_bytes + 1)
+    if len(raw) > max_bytes:
+        raise ValueError(f"larger than the {max_bytes // 1024**2} MiB limit")
     return raw
 
 
@@ -171,8 +171,8 @@ def _check_depth(data: Any) -> None:
     for _ in range(MAX_DEPTH):
         level = [
             inner
-            for each in level
-            for inner in (each.values() if isinstance(each, dict) else each)
+            for container in level
+            for inner in (container.values() if isinstance(container, dict) else container)
             if isinstance(inner, dict | list)
         ]
         if not level:

@@ -74,11 +74,9 @@ class ValidatedMapping:
 def _plain(value: Any) -> Any:
     if isinstance(value, ValidatedMapping):
         return value.plain()
-    return (
-        tuple([_plain(validated.value) for validated in value])
-        if isinstance(value, tuple)
-        else value
-    )
+    if isinstance(value, tuple):
+        return tuple([_plain(item.value) for item in value])
+    return value
 
 
 _WORD_BOUNDARY: Final = re.compile(r"[- ]+|(?<=[a-z0-9])(?=[A-Z])")
@@ -148,16 +146,12 @@ class Text(Shape):
     """Whether to suggest the snake_case spelling of a string that doesn't match the pattern."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
-        if self.accepts_integers and isinstance(node, Scalar) and type(node.value) is int:
+        if not isinstance(node, Scalar):
+            return report_mismatch(node, where, problems, self.name, self._fix())
+        if self.accepts_integers and type(node.value) is int:
             node = replace(node, value=node.text)
-        if not isinstance(node, Scalar) or not isinstance(node.value, str):
-            fix = self._fix()
-            fits = isinstance(node, Scalar) and re.fullmatch(self.pattern or ".+", node.text)
-            if isinstance(node, Scalar) and fits:
-                fix = f'quote it: "{shorten(node.text)}"'
-            elif isinstance(node, Scalar) and self.pattern is None:
-                fix = "enter a string, in quotes if it starts with #"
-            return report_mismatch(node, where, problems, self.name, fix)
+        if not isinstance(node.value, str):
+            return report_mismatch(node, where, problems, self.name, self._fix_type(node.text))
         text = node.value.strip()
         if not text:
             return report_mismatch(node, where, problems, self.name, self._fix())
@@ -165,12 +159,7 @@ class Text(Shape):
             problems.add(f"{self.name} spans several lines", where, "make it one line")
             return INVALID
         if self.pattern is not None and not re.fullmatch(self.pattern, text):
-            snake_case = _WORD_BOUNDARY.sub("_", text).lower()
-            if self.snake_case and re.fullmatch(self.pattern, snake_case):
-                fix = f"use lowercase letters and underscores: {shorten(snake_case)}"
-            else:
-                fix = self._fix()
-            problems.add(f"{shorten(text)!r} is not {self.name}", where, fix)
+            problems.add(f"{shorten(text)!r} is not {self.name}", where, self._fix_spelling(text))
             return INVALID
         return ValidatedValue(text, where)
 
@@ -185,6 +174,21 @@ class Text(Shape):
 
     def _fix(self) -> str:
         return f"use a value like {self.example}" if self.example else "enter a string"
+
+    def _fix_type(self, source_text: str) -> str:
+        """Suggest a fix for a scalar that YAML resolved to a number, a boolean or null."""
+        if re.fullmatch(self.pattern or ".+", source_text):
+            return f'quote it: "{shorten(source_text)}"'
+        if self.pattern is None:
+            return "enter a string, in quotes if it starts with #"
+        return self._fix()
+
+    def _fix_spelling(self, text: str) -> str:
+        """Suggest a fix for a string that doesn't match the pattern."""
+        respelled = _WORD_BOUNDARY.sub("_", text).lower()
+        if self.snake_case and self.pattern and re.fullmatch(self.pattern, respelled):
+            return f"use lowercase letters and underscores: {shorten(respelled)}"
+        return self._fix()
 
 
 @dataclass(frozen=True, slots=True)

@@ -57,13 +57,13 @@ class ListOf(Shape):
         if self.length not in {None, len(node.nodes)}:
             problems.add(f"the list has {len(node.nodes)} items", where, f"expected {self.length}")
             return INVALID
-        cells = []
+        items = []
         for index, item in enumerate(node.nodes):
             location = Where(where.file, item.line, item.column, f"{where.path}[{index}]")
-            cell = self.item.check(item, location, problems)
-            if cell is not INVALID:
-                cells.append(cell)
-        return ValidatedValue(tuple(cells), where)
+            validated = self.item.check(item, location, problems)
+            if validated is not INVALID:
+                items.append(validated)
+        return ValidatedValue(tuple(items), where)
 
     def schema(self) -> dict[str, Any]:
         schema: dict[str, Any] = {"type": "array", "items": self.item.schema()}
@@ -116,35 +116,38 @@ class MapOf(Shape):
                 "a mapping",
                 f"write {self.name.example}: ... below it, indented, or remove it",
             )
-        cells: dict[str, ValidatedValue] = {}
-        misnamed = set()
-        for key, member in node.members.items():
-            key_node = Scalar(key, key, member.line, member.column)
+        members: dict[str, ValidatedValue] = {}
+        invalid_names = set()
+        for name, member in node.members.items():
             location = _value_location(where, member)
-            if (
-                self.reserved_key
-                and key == self.reserved_key.name
-                and not isinstance(member.node, Table)
-            ):
-                cells[key] = self.reserved_key.shape.check(member.node, location, problems)
-                continue
-            if cells and self._belongs_to_previous_entry(key, member.node):
-                above = next(reversed(cells))
-                fix = f"indent it, if it belongs to {shorten(above)!r}"
-                problems.add(f"unexpected key {key!r}", _key_location(where, member), fix)
-                cells[above] = ValidatedValue(None, cells[above].where)
-                continue
-            if self.name.check(key_node, location, problems) is INVALID:
-                misnamed.add(key)
-                continue
-            # Keep the name even if its value is invalid, so that references to it aren't errors.
-            cell = self.value.check(member.node, location, problems)
-            cells[key] = ValidatedValue(cell.value, location, cell.text)
-        return ValidatedValue(ValidatedMapping(where, cells, frozenset(misnamed)), where)
+            name_node = Scalar(name, name, member.line, member.column)
+            if reserved_shape := self._reserved_shape(member):
+                members[name] = reserved_shape.check(member.node, location, problems)
+            elif members and self._is_underindented(member):
+                previous = next(reversed(members))
+                fix = f"indent it, if it belongs to {shorten(previous)!r}"
+                problems.add(f"unexpected key {name!r}", _key_location(where, member), fix)
+                members[previous] = ValidatedValue(None, members[previous].where)
+            elif self.name.check(name_node, location, problems) is INVALID:
+                invalid_names.add(name)
+            else:
+                # Keep the name even if its value is invalid, so that references to it resolve.
+                validated = self.value.check(member.node, location, problems)
+                members[name] = ValidatedValue(validated.value, location, validated.text)
+        return ValidatedValue(ValidatedMapping(where, members, frozenset(invalid_names)), where)
 
-    def _belongs_to_previous_entry(self, key: str, node: Node) -> bool:
-        keys = self.value.keys if isinstance(self.value, Record) else ()
-        return not isinstance(node, Table) and any(known.name == key for known in keys)
+    def _reserved_shape(self, member: Member) -> Shape | None:
+        """Return the shape of the reserved key, or None if the member is an ordinary name."""
+        reserved = self.reserved_key
+        if reserved is None or member.key != reserved.name or isinstance(member.node, Table):
+            return None
+        return reserved.shape
+
+    def _is_underindented(self, member: Member) -> bool:
+        """Return whether a member looks like a key of the record above it, rather than a name."""
+        if not isinstance(self.value, Record) or isinstance(member.node, Table):
+            return False
+        return self.value.find_key(member.key) is not None
 
     def schema(self) -> dict[str, Any]:
         schema = {
@@ -206,44 +209,47 @@ class Record(Shape):
         if not isinstance(node, Table):
             keys = ", ".join(key.name for key in self.keys[:3])
             return report_mismatch(node, where, problems, "a mapping", f"its keys are {keys} ...")
-        cells = {}
-        broken: set[str] = set()
-        section: Key | None = None  # the most recent key whose value is a `MapOf`
         node = self._resolve_aliases(node, where, problems)
+        members: dict[str, ValidatedValue] = {}
+        invalid_keys: set[str] = set()
+        section: Key | None = None  # the most recent key whose value is a `MapOf`
         for name, member in node.members.items():
-            key = next((key for key in self.keys if key.name == name), None)
-            if key is None:
-                if self.comment_key_pattern is not None and re.fullmatch(
-                    self.comment_key_pattern, name
-                ):
-                    continue
-                likely_section = section if _may_belong_to(section, member) else None
+            if key := self.find_key(name):
+                validated = key.shape.check(member.node, _value_location(where, member), problems)
+                if validated is INVALID:
+                    invalid_keys.add(name)
+                else:
+                    members[name] = validated
+                if isinstance(key.shape, MapOf):
+                    section = key
+            elif not self._is_comment_key(name):
+                parent = section if _may_belong_to(section, member) else None
                 # If that section is empty, its missing indentation has already been reported.
-                if likely_section is None or likely_section.name not in broken:
-                    broken |= self._report_unknown_key(
-                        member, node, where, likely_section, problems
-                    )
-                continue
-            location = _value_location(where, member)
-            cell = key.shape.check(member.node, location, problems)
-            if isinstance(key.shape, MapOf):
-                section = key
-            if cell is INVALID:
-                broken.add(name)
-            else:
-                cells[name] = cell
-        for name, value in self.defaults.items():
-            cells.setdefault(name, ValidatedValue(value, where))
-        for key in self.keys:
-            if key.required and not {key.name, key.unless_present} & (node.members.keys() | broken):
-                brief = key.brief[0].lower() + key.brief[1:]
-                problems.add(f"missing {key.name!r}", where, f"add {key.name}: {brief}")
-        return ValidatedValue(ValidatedMapping(where, cells, frozenset(broken)), where)
+                if parent is None or parent.name not in invalid_keys:
+                    invalid_keys |= self._report_unknown_key(member, node, where, parent, problems)
+        self._report_missing_keys(node.members.keys() | invalid_keys, where, problems)
+        for name, default in self.defaults.items():
+            members.setdefault(name, ValidatedValue(default, where))
+        return ValidatedValue(ValidatedMapping(where, members, frozenset(invalid_keys)), where)
+
+    def find_key(self, name: str) -> Key | None:
+        """Return the key that has this name, if any."""
+        return next((key for key in self.keys if key.name == name), None)
 
     @property
     def defaults(self) -> dict[str, Any]:
         """The default values of all keys that have one."""
         return {key.name: key.default for key in self.keys if key.default is not None}
+
+    def _is_comment_key(self, name: str) -> bool:
+        pattern = self.comment_key_pattern
+        return pattern is not None and re.fullmatch(pattern, name) is not None
+
+    def _report_missing_keys(self, present: set[str], where: Where, problems: FileProblems) -> None:
+        for key in self.keys:
+            if key.required and key.name not in present and key.unless_present not in present:
+                brief = key.brief[0].lower() + key.brief[1:]
+                problems.add(f"missing {key.name!r}", where, f"add {key.name}: {brief}")
 
     def _resolve_aliases(self, node: Table, where: Where, problems: FileProblems) -> Table:
         """Return the table with its members under their current names.
@@ -283,16 +289,18 @@ class Record(Shape):
             if member.key in key.synonyms and key.name not in node.members:
                 problems.add(message, _key_location(where, member), f"did you mean {key.name!r}?")
                 return {key.name}
-        known = [key.name for key in self.keys if key.name not in node.members]
-        near = nearest(member.key, known)[:1] or (
-            [likely_section.name] if likely_section is not None else []
-        )
-        otherwise = f"{self.name} has {', '.join(known)}" if known else "remove it"
+        unused = [key.name for key in self.keys if key.name not in node.members]
+        intended = nearest(member.key, unused)[:1]
         if likely_section is not None:
-            otherwise = f"indent it, if it belongs to {likely_section.name!r}"
-        fix = did_you_mean(member.key, known, otherwise)
+            fallback_fix = f"indent it, if it belongs to {likely_section.name!r}"
+            intended = intended or [likely_section.name]
+        elif unused:
+            fallback_fix = f"{self.name} has {', '.join(unused)}"
+        else:
+            fallback_fix = "remove it"
+        fix = did_you_mean(member.key, unused, fallback_fix)
         problems.add(message, _key_location(where, member), fix)
-        return set(near)
+        return set(intended)
 
     def schema(self) -> dict[str, Any]:
         properties = {}
@@ -344,14 +352,7 @@ class Record(Shape):
             yield "| key | value | default | meaning |"
             yield "| --- | --- | --- | --- |"
             for key in record.keys:
-                default = key.documented_default
-                if key.required:
-                    unless = (
-                        f", unless `{key.unless_present}` is given" if key.unless_present else ""
-                    )
-                    default = f"required{unless}"
-                cells = (f"`{key.name}`", key.shape.describe(), default, key.brief)
-                yield f"| {' | '.join(cell.replace('|', chr(92) + '|') for cell in cells)} |"
+                yield _format_table_row(key)
 
 
 def check_file(
@@ -373,11 +374,23 @@ def check_values(
 ) -> ValidatedMapping:
     """Validate a parsed TOML table located at `where`, and return its valid part."""
     with suppress(StopReadingError):
-        cell = record.check(from_plain(values), where, problems)
-        if cell is not INVALID:
-            entry: ValidatedMapping = cell.value
+        validated = record.check(from_plain(values), where, problems)
+        if validated is not INVALID:
+            entry: ValidatedMapping = validated.value
             return entry
     return ValidatedMapping(where)
+
+
+def _format_table_row(key: Key) -> str:
+    if not key.required:
+        default = key.documented_default
+    elif key.unless_present:
+        default = f"required, unless `{key.unless_present}` is given"
+    else:
+        default = "required"
+    columns = (f"`{key.name}`", key.shape.describe(), default, key.brief)
+    escaped = [column.replace("|", r"\|") for column in columns]
+    return f"| {' | '.join(escaped)} |"
 
 
 def _may_belong_to(section: Key | None, member: Member) -> bool:
@@ -385,9 +398,8 @@ def _may_belong_to(section: Key | None, member: Member) -> bool:
     shape = section.shape if section is not None else None
     if not isinstance(shape, MapOf) or not isinstance(shape.value, Record):
         return False
-    return bool(re.fullmatch(shape.name.pattern or "", member.key)) and isinstance(
-        member.node, Table
-    )
+    is_valid_name = re.fullmatch(shape.name.pattern or "", member.key) is not None
+    return is_valid_name and isinstance(member.node, Table)
 
 
 def _value_location(where: Where, member: Member) -> Where:

@@ -89,10 +89,10 @@ def plain(node: Node) -> Any:
 def from_plain(value: Any) -> Node:
     """Convert data from another parser to a tree in which all positions are 0."""
     if isinstance(value, dict):
-        members = {key: Member(key, 0, 0, from_plain(each)) for key, each in value.items()}
+        members = {key: Member(key, 0, 0, from_plain(item)) for key, item in value.items()}
         return Table(0, 0, members)
     if isinstance(value, list):
-        return Items(0, 0, [from_plain(each) for each in value])
+        return Items(0, 0, [from_plain(item) for item in value])
     return Scalar(value, str(value), 0, 0)
 
 
@@ -360,17 +360,17 @@ class _TreeBuilder:
                 path += f".{shorten(opened.key[0])}" if opened.key is not None else ".?"
         return path.removeprefix(".")
 
-    def _count(self, at: Any, nodes: int) -> None:
+    def _count(self, source: Any, nodes: int) -> None:
         self._nodes += nodes
         if self._nodes > MAX_NODES:
             message = f"more than {MAX_NODES:,} values, after expanding aliases"
-            self._fail(at, message, "split the file, or remove aliases")
+            self._fail(source, message, "split the file, or remove aliases")
 
-    def _too_deep(self, at: Any) -> NoReturn:
-        self._fail(at, f"nested deeper than {MAX_DEPTH} levels", "flatten it")
+    def _too_deep(self, source: Any) -> NoReturn:
+        self._fail(source, f"nested deeper than {MAX_DEPTH} levels", "flatten it")
 
-    def _fail(self, at: Any, message: str, fix: str) -> NoReturn:
-        line, column = (at.line, at.column) if isinstance(at, Scalar) else _mark(at)
+    def _fail(self, source: Any, message: str, fix: str) -> NoReturn:
+        line, column = (source.line, source.column) if isinstance(source, Scalar) else _mark(source)
         self.problems.stop(message, Where(self.file, line, column, ""), fix)
 
 

@@ -63,20 +63,26 @@ def hold_during_fork(
 
 def reinit_after_fork() -> None:
     """Reinitialize all locks in a child that was forked without running Python's fork hooks."""
-    for level in ORDER:
-        for lock in _locks[level]() if level in _locks else ():
-            lock._at_fork_reinit()
+    for lock in _iter_locks():
+        lock._at_fork_reinit()
     for restart in _child_callbacks:
         restart()
+
+
+def _iter_locks() -> Iterable[Any]:
+    for level in ORDER:
+        if level in _locks:
+            yield from _locks[level]()
 
 
 def _acquire_all() -> None:
     _fork_lock.acquire()
     deadline = monotonic() + _ACQUIRE_TIMEOUT_S
-    for level in ORDER:
-        for lock in _locks[level]() if level in _locks else ():
-            acquired = lock.acquire(timeout=max(0.0, deadline - monotonic()))
-            (_acquired if acquired else _timed_out).append(lock)
+    for lock in _iter_locks():
+        if lock.acquire(timeout=max(0.0, deadline - monotonic())):
+            _acquired.append(lock)
+        else:
+            _timed_out.append(lock)
 
 
 def _release_all() -> None:
