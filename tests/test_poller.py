@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The poller: when measurements are taken, what they execute, and how they fail and end."""
+"""The poller: scheduling, emitted events, failures, timeouts and shutdown."""
 
 from __future__ import annotations
 
@@ -67,8 +67,8 @@ class VirtualPollerClock:
         await self.wait(self.now() + round(seconds * SECOND) + self.RESOLUTION_NS // 2)
 
 
-def pollers_threads() -> list[threading.Thread]:
-    return [each for each in threading.enumerate() if each.name.startswith(THREAD_NAME)]
+def poller_threads() -> list[threading.Thread]:
+    return [thread for thread in threading.enumerate() if thread.name.startswith(THREAD_NAME)]
 
 
 @pytest.fixture
@@ -88,35 +88,35 @@ def virtual_poller(telemetry: Telemetry, clock: VirtualPollerClock) -> Poller:
     return Poller(1.0, jitter=0, telemetry=telemetry, clock=clock, grace=0.05)
 
 
-Seen = list[tuple[str, Mapping[str, Any], Mapping[str, Any]]]
+EventLog = list[tuple[str, Mapping[str, Any], Mapping[str, Any]]]
 
 
 @pytest.fixture
-def seen(telemetry: Telemetry) -> Seen:
-    """Every event executed, in order."""
-    executed: Seen = []
+def emitted(telemetry: Telemetry) -> EventLog:
+    """Every emitted event, in order."""
+    executed: EventLog = []
     telemetry.observe(lambda *event: executed.append(event))
     return executed
 
 
 @pytest.fixture(autouse=True)
-def no_thread_is_left() -> Iterator[None]:
-    before = {*pollers_threads()}  # one that a test has left fails that test alone
+def no_leaked_threads() -> Iterator[None]:
+    before = {*poller_threads()}  # a leaked thread only fails the test that leaked it
     yield
-    for thread in {*pollers_threads()} - before:
-        thread.join(WAIT_TIMEOUT_S)  # it may be about to end
+    for thread in {*poller_threads()} - before:
+        thread.join(WAIT_TIMEOUT_S)  # it may be about to exit
         assert not thread.is_alive(), thread.name
 
 
-def named(seen: Seen, name: str) -> list[tuple[Mapping[str, Any], Mapping[str, Any]]]:
-    return [(measurements, metadata) for event, measurements, metadata in seen if event == name]
+def named(emitted: EventLog, name: str) -> list[tuple[Mapping[str, Any], Mapping[str, Any]]]:
+    return [(measurements, metadata) for event, measurements, metadata in emitted if event == name]
 
 
-def failures(seen: Seen) -> list[tuple[Mapping[str, Any], Mapping[str, Any]]]:
-    return named(seen, POLLER_FAILURE.name)
+def failures(emitted: EventLog) -> list[tuple[Mapping[str, Any], Mapping[str, Any]]]:
+    return named(emitted, POLLER_FAILURE.name)
 
 
-def measuring(result: object = MappingProxyType({"count": 1})) -> Callable[[], Any]:
+def async_measure(result: object = MappingProxyType({"count": 1})) -> Callable[[], Any]:
     """Return a coroutine function that returns `result`, or raises it if it is an exception."""
 
     async def measure() -> Any:
@@ -138,7 +138,7 @@ class TestSchedule:
             140,
         ]
 
-    def test_deadlines_missed_by_a_slow_run_are_not_made_up_for(self) -> None:
+    def test_missed_deadlines_are_skipped(self) -> None:
         schedule = Schedule(0, 10, 0, random.random)
         assert schedule.next(0) == 0
         assert schedule.next(57) == 60
@@ -150,38 +150,38 @@ class TestSchedule:
         slowness=st.lists(st.floats(0, 5), min_size=1, max_size=30),
         seed=st.integers(),
     )
-    def test_every_deadline_is_on_its_line_or_up_to_the_spread_behind_it(
+    def test_deadline_is_within_the_jitter_window_of_a_tick(
         self, start: int, period: int, jitter: float, slowness: list[float], seed: int
     ) -> None:
         spread = int(period * jitter)
         schedule = Schedule(start, period, spread, random.Random(seed).random)
         now = start
-        lines = []
+        ticks = []
         for slow in slowness:
             deadline = schedule.next(now)
-            line, behind = divmod(deadline - start, period)
-            assert behind <= spread
+            tick, delay = divmod(deadline - start, period)
+            assert delay <= spread
             assert deadline >= now - spread
-            lines.append(line)
+            ticks.append(tick)
             now = max(now, deadline) + int(slow * period)
-        assert lines == sorted(set(lines))
-        assert lines[0] == 0
+        assert ticks == sorted(set(ticks))
+        assert ticks[0] == 0
 
-    def test_a_seed_repeats_the_jitter(self, telemetry: Telemetry) -> None:
+    def test_seed_makes_jitter_reproducible(self, telemetry: Telemetry) -> None:
         async def times(seed: int) -> list[int]:
             clock = VirtualPollerClock()
             poller = Poller(
                 1.0, jitter=0.5, telemetry=telemetry, clock=clock, rng=random.Random(seed)
             )
-            taken: list[int] = []
+            run_times: list[int] = []
 
             async def measure() -> None:
-                taken.append(clock.now())
+                run_times.append(clock.now())
 
             poller.add("a.b", measure)
             async with poller:
                 await clock.sleep(5)
-            return taken
+            return run_times
 
         first, again, other = (run_in_virtual_time(partial(times, seed)) for seed in (1, 1, 2))
         assert first == again != other
@@ -190,15 +190,15 @@ class TestSchedule:
         assert all(time % SECOND < SECOND // 2 for time in first)
 
     @pytest.mark.parametrize("jitter", [0, 0.9])
-    def test_lie_in_milliseconds_of_their_own(
+    def test_runs_are_more_than_a_millisecond_apart(
         self, telemetry: Telemetry, clock: VirtualPollerClock, jitter: float
     ) -> None:
-        """A database that keeps times in milliseconds has one value for each."""
+        """Many databases store only one sample per millisecond."""
         poller = Poller(1.0, jitter=jitter, telemetry=telemetry, clock=clock, grace=0.05)
         ends: list[int] = []
 
         async def measure() -> None:
-            if len(ends) % 2 == 0:  # it ends just before the next one may be due
+            if len(ends) % 2 == 0:  # finish just before the next tick
                 await clock.wait((clock.now() // SECOND + 1) * SECOND - 300_000)
             ends.append(clock.now())
 
@@ -212,41 +212,52 @@ class TestSchedule:
         assert min(after - before for before, after in pairwise(ends)) > 10**6
 
 
-class TestWhatIsExecuted:
+class TestEmittedEvents:
     @pytest.mark.parametrize(
         ("result", "expected"),
         [
-            ({"n": 1}, [({"n": 1}, {"given": 1})]),
-            (MappingProxyType({"n": 1}), [({"n": 1}, {"given": 1})]),
-            (({"n": 1}, {"k": 2}), [({"n": 1}, {"given": 1, "k": 2})]),
-            (({"n": 1}, {"given": 2}), [({"n": 1}, {"given": 2})]),
+            ({"n": 1}, [({"n": 1}, {"fixed": 1})]),
+            (MappingProxyType({"n": 1}), [({"n": 1}, {"fixed": 1})]),
+            (({"n": 1}, {"k": 2}), [({"n": 1}, {"fixed": 1, "k": 2})]),
+            (({"n": 1}, {"fixed": 2}), [({"n": 1}, {"fixed": 2})]),
             (
                 [({"n": 1}, {"k": 1}), {"n": 2}],
-                [({"n": 1}, {"given": 1, "k": 1}), ({"n": 2}, {"given": 1})],
+                [({"n": 1}, {"fixed": 1, "k": 1}), ({"n": 2}, {"fixed": 1})],
             ),
             ([], []),
             (None, []),
         ],
     )
-    @pytest.mark.parametrize("wrap", [measuring, lambda result: lambda: result])
-    def test_is_what_the_function_returns(
-        self, poller: Poller, seen: Seen, wrap: Callable[[Any], Any], result: Any, expected: Any
+    @pytest.mark.parametrize("wrap", [async_measure, lambda result: lambda: result])
+    def test_result_is_emitted(
+        self,
+        poller: Poller,
+        emitted: EventLog,
+        wrap: Callable[[Any], Any],
+        result: Any,
+        expected: Any,
     ) -> None:
-        poller.add("a.b", wrap(result), metadata={"given": 1})
+        poller.add("a.b", wrap(result), metadata={"fixed": 1})
         assert poller.poll() == {"a.b": "ok"}
-        assert named(seen, "a.b") == expected
+        assert named(emitted, "a.b") == expected
 
-    def test_may_have_another_name_than_the_measurement(self, poller: Poller, seen: Seen) -> None:
-        poller.add("queue.one", measuring({"n": 1}), event="queue.size", metadata={"queue": "one"})
-        poller.add("queue.two", measuring({"n": 2}), event="queue.size", metadata={"queue": "two"})
+    def test_event_name_can_differ_from_the_measurement_name(
+        self, poller: Poller, emitted: EventLog
+    ) -> None:
+        poller.add(
+            "queue.one", async_measure({"n": 1}), event="queue.size", metadata={"queue": "one"}
+        )
+        poller.add(
+            "queue.two", async_measure({"n": 2}), event="queue.size", metadata={"queue": "two"}
+        )
         poller.poll()
-        assert named(seen, "queue.size") == [
+        assert named(emitted, "queue.size") == [
             ({"n": 1}, {"queue": "one"}),
             ({"n": 2}, {"queue": "two"}),
         ]
 
-    def test_methods_partials_and_callable_objects_are_measuring_functions(
-        self, poller: Poller, seen: Seen
+    def test_methods_partials_and_callable_objects_are_accepted(
+        self, poller: Poller, emitted: EventLog
     ) -> None:
         class Queue:
             async def size(self) -> dict[str, int]:
@@ -263,15 +274,15 @@ class TestWhatIsExecuted:
         poller.add("a.partial", partial(sized, 3))
         assert set(poller.poll().values()) == {"ok"}
         assert [
-            named(seen, name)[0][0]["n"] for name in ("a.method", "a.callable", "a.partial")
+            named(emitted, name)[0][0]["n"] for name in ("a.method", "a.callable", "a.partial")
         ] == [
             1,
             2,
             3,
         ]
 
-    def test_a_plain_function_runs_in_a_thread_with_the_context_it_was_started_from(
-        self, poller: Poller, seen: Seen
+    def test_sync_function_runs_in_a_thread_with_the_pollers_context(
+        self, poller: Poller, emitted: EventLog
     ) -> None:
         variable = contextvars.ContextVar("variable", default="unset")
         thread_names = []
@@ -286,11 +297,11 @@ class TestWhatIsExecuted:
 
         poller.add("a.b", measure)
         asyncio.run(main())
-        assert named(seen, "a.b") == [({"set": 1}, {})]
+        assert named(emitted, "a.b") == [({"set": 1}, {})]
         assert thread_names == ["heliograph-poller:a.b"]
 
     def test_run_emits_its_duration_and_outcome(
-        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
+        self, virtual_poller: Poller, clock: VirtualPollerClock, emitted: EventLog
     ) -> None:
         async def slow() -> None:
             await clock.wait(clock.now() + SECOND // 4)
@@ -305,32 +316,32 @@ class TestWhatIsExecuted:
                 await clock.sleep(1.9)
 
         run_in_virtual_time(main)
-        assert named(seen, POLLER_MEASUREMENT.name) == [
+        assert named(emitted, POLLER_MEASUREMENT.name) == [
             ({"duration": SECOND // 4}, {"name": "a.slow", "outcome": "ok"}),
             ({"duration": SECOND // 4}, {"name": "a.slow", "outcome": "ok"}),
             ({"duration": 3 * SECOND // 2}, {"name": "a.late", "outcome": "overrun"}),
         ]
 
     def test_metadata_is_copied_when_the_measurement_is_added(
-        self, poller: Poller, seen: Seen
+        self, poller: Poller, emitted: EventLog
     ) -> None:
         metadata = {"queue": "orders"}
-        poller.add("a.b", measuring({"n": 1}), metadata=metadata)
+        poller.add("a.b", async_measure({"n": 1}), metadata=metadata)
         metadata["queue"] = "refunds"
         poller.poll()
-        assert named(seen, "a.b") == [({"n": 1}, {"queue": "orders"})]
+        assert named(emitted, "a.b") == [({"n": 1}, {"queue": "orders"})]
 
     def test_async_mock_is_accepted(self, poller: Poller) -> None:
         poller.add("a.b", AsyncMock(return_value={"n": 1}))
         assert poller.poll() == {"a.b": "ok"}
 
-    def test_events_without_handlers_are_not_built(self, poller: Poller) -> None:
-        poller.add("a.fails", measuring(ValueError("x")))
+    def test_failure_without_handlers_is_reported_as_the_outcome(self, poller: Poller) -> None:
+        poller.add("a.fails", async_measure(ValueError("x")))
         assert poller.poll() == {"a.fails": "error"}
 
-    def test_the_default_dispatcher_is_used_unless_another_is_given(self) -> None:
+    def test_default_dispatcher_is_used_by_default(self) -> None:
         poller = Poller()
-        poller.add("poller.default", measuring({"n": 1}))
+        poller.add("poller.default", async_measure({"n": 1}))
         caught = []
         default().attach("caught", "poller.default", lambda *event: caught.append(event[1]))
         try:
@@ -344,7 +355,7 @@ class TestTiming:
     def test_first_run_is_immediate_without_jitter(self, telemetry: Telemetry) -> None:
         """This uses the default clock, which advances between any two reads."""
         poller = Poller(60, jitter=0, telemetry=telemetry)
-        poller.add("a.b", measuring())
+        poller.add("a.b", async_measure())
 
         async def main() -> None:
             async with poller:
@@ -357,25 +368,25 @@ class TestTiming:
     def test_measurement_runs_immediately_and_then_once_per_period(
         self, virtual_poller: Poller, clock: VirtualPollerClock
     ) -> None:
-        taken: list[tuple[str, float]] = []
+        run_times: list[tuple[str, float]] = []
 
-        def at(name: str) -> Callable[[], Any]:
+        def recording(name: str) -> Callable[[], Any]:
             async def measure() -> None:
-                taken.append((name, clock.now() / SECOND))
+                run_times.append((name, clock.now() / SECOND))
 
             return measure
 
         async def main() -> None:
-            virtual_poller.add("each.second", at("second"))
-            virtual_poller.add("each.other", at("other"), period=2.5)
+            virtual_poller.add("each.second", recording("second"))
+            virtual_poller.add("each.other", recording("other"), period=2.5)
             async with virtual_poller:
                 await clock.sleep(5)
 
         run_in_virtual_time(main)
-        assert [time for name, time in taken if name == "second"] == [0, 1, 2, 3, 4, 5]
-        assert [time for name, time in taken if name == "other"] == [0, 2.5, 5]
+        assert [time for name, time in run_times if name == "second"] == [0, 1, 2, 3, 4, 5]
+        assert [time for name, time in run_times if name == "other"] == [0, 2.5, 5]
 
-    def test_a_slow_measurement_delays_no_other_and_skips_what_it_missed(
+    def test_slow_measurement_skips_ticks_without_delaying_others(
         self, virtual_poller: Poller, clock: VirtualPollerClock
     ) -> None:
         slow, quick = [], []
@@ -397,35 +408,35 @@ class TestTiming:
         assert quick == [0, 1, 2, 3, 4, 5, 6]
         assert slow == [0, 3, 6]
 
-    def test_measurements_can_be_added_and_removed_while_it_runs(
-        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
+    def test_measurements_can_be_added_and_removed_while_running(
+        self, virtual_poller: Poller, clock: VirtualPollerClock, emitted: EventLog
     ) -> None:
         async def main() -> None:
             async with virtual_poller:
                 await clock.sleep(10)
-                virtual_poller.add("a.b", measuring())
+                virtual_poller.add("a.b", async_measure())
                 await clock.sleep(1.5)
-                assert len(named(seen, "a.b")) == 2
+                assert len(named(emitted, "a.b")) == 2
                 virtual_poller.remove("a.b")
                 await clock.sleep(5)
-                assert len(named(seen, "a.b")) == 2
-                virtual_poller.add("a.b", measuring())
+                assert len(named(emitted, "a.b")) == 2
+                virtual_poller.add("a.b", async_measure())
                 virtual_poller.remove("a.b")
                 await clock.sleep(5)
-                assert len(named(seen, "a.b")) == 2
+                assert len(named(emitted, "a.b")) == 2
 
         run_in_virtual_time(main)
 
-    def test_removing_cancels_a_coroutine_under_way(
-        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
+    def test_remove_cancels_a_running_coroutine(
+        self, virtual_poller: Poller, clock: VirtualPollerClock, emitted: EventLog
     ) -> None:
-        left = []
+        cleaned_up = []
 
         async def measure() -> None:
             try:
                 await clock.wait(clock.now() + 100 * SECOND)
             finally:
-                left.append(True)
+                cleaned_up.append(True)
 
         async def main() -> None:
             virtual_poller.add("a.b", measure, timeout=math.inf)
@@ -433,17 +444,17 @@ class TestTiming:
                 await clock.sleep(1)
                 virtual_poller.remove("a.b")
                 await clock.sleep(1)
-                assert left == [True]
+                assert cleaned_up == [True]
 
         run_in_virtual_time(main)
-        assert seen == []
+        assert emitted == []
 
-    def test_the_default_clock_sleeps_until_a_time_or_a_future(self) -> None:
+    def test_default_clock_waits_for_a_deadline_or_a_future(self) -> None:
         async def main() -> None:
             clock = MonotonicClock()
             before = clock.now()
             await clock.wait(before + 1_000_000)
-            # Timers may ring early by the resolution of the loop's clock.
+            # Timers may fire early by the resolution of the loop's clock.
             assert clock.now() - before > 900_000
             done = asyncio.get_running_loop().create_future()
             await clock.wait(clock.now(), done)
@@ -455,16 +466,16 @@ class TestTiming:
         run_in_virtual_time(main)
 
 
-class TestFailing:
-    @pytest.mark.parametrize("wrap", [measuring, lambda error: lambda: fail(error)])
+class TestFailures:
+    @pytest.mark.parametrize("wrap", [async_measure, lambda error: lambda: fail(error)])
     def test_failing_measurement_is_reported_and_kept(
-        self, poller: Poller, seen: Seen, wrap: Callable[[Any], Any]
+        self, poller: Poller, emitted: EventLog, wrap: Callable[[Any], Any]
     ) -> None:
         error = ValueError("no such queue")
         poller.add("a.b", wrap(error))
         assert poller.poll() == {"a.b": "error"}
 
-        ((measurements, metadata),) = failures(seen)
+        ((measurements, metadata),) = failures(emitted)
         assert measurements == {"count": 1}
         assert metadata["reason"] is error
         assert metadata["stacktrace"][-1].name in {"measure", "fail"}
@@ -473,23 +484,23 @@ class TestFailing:
             "kind": "error",
             "policy": "keep",
         }
-        assert named(seen, POLLER_MEASUREMENT.name)[0][1] == {"name": "a.b", "outcome": "error"}
+        assert named(emitted, POLLER_MEASUREMENT.name)[0][1] == {"name": "a.b", "outcome": "error"}
         assert [info.name for info in poller.measurements()] == ["a.b"]
 
     def test_failing_measurement_is_removed_by_policy(
         self,
         virtual_poller: Poller,
         clock: VirtualPollerClock,
-        seen: Seen,
+        emitted: EventLog,
         caplog: pytest.LogCaptureFixture,
     ) -> None:
         async def main() -> None:
-            virtual_poller.add("a.b", measuring(ValueError("x")), on_failure="remove")
+            virtual_poller.add("a.b", async_measure(ValueError("x")), on_failure="remove")
             async with virtual_poller:
                 await clock.sleep(5)
 
         run_in_virtual_time(main)
-        assert [metadata["policy"] for _, metadata in failures(seen)] == ["remove"]
+        assert [metadata["policy"] for _, metadata in failures(emitted)] == ["remove"]
         assert virtual_poller.measurements() == []
         assert [record.message for record in caplog.records] == [
             "measurement 'a.b' failed; it was removed"
@@ -516,19 +527,19 @@ class TestFailing:
         [(SystemExit(3), "exit"), (KeyboardInterrupt(), "exit"), (RuntimeError("x"), "error")],
     )
     def test_base_exception_in_a_sync_function_only_fails_that_run(
-        self, poller: Poller, seen: Seen, error: BaseException, kind: str
+        self, poller: Poller, emitted: EventLog, error: BaseException, kind: str
     ) -> None:
         poller.add("a.b", lambda: fail(error))
         assert poller.poll() == {"a.b": "error"}
-        assert failures(seen)[0][1]["kind"] == kind
+        assert failures(emitted)[0][1]["kind"] == kind
 
-    def test_a_coroutine_that_cancels_itself_has_failed(self, poller: Poller, seen: Seen) -> None:
-        poller.add("a.b", measuring(asyncio.CancelledError()))
+    def test_coroutine_that_cancels_itself_fails(self, poller: Poller, emitted: EventLog) -> None:
+        poller.add("a.b", async_measure(asyncio.CancelledError()))
         assert poller.poll() == {"a.b": "error"}
-        assert failures(seen)[0][1]["kind"] == "cancelled"
+        assert failures(emitted)[0][1]["kind"] == "cancelled"
 
-    def test_a_coroutine_that_exits_ends_the_loop_as_in_any_task(self, poller: Poller) -> None:
-        poller.add("a.b", measuring(SystemExit(3)))
+    def test_system_exit_in_a_coroutine_stops_the_loop(self, poller: Poller) -> None:
+        poller.add("a.b", async_measure(SystemExit(3)))
         with pytest.raises(SystemExit):
             poller.poll()
 
@@ -543,37 +554,37 @@ class TestFailing:
             ([{"n": 1}, 2], "returned int"),
         ],
     )
-    def test_a_result_that_makes_no_event_is_a_failure_and_executes_none(
-        self, poller: Poller, seen: Seen, result: object, message: str
+    def test_invalid_result_fails_and_is_not_emitted(
+        self, poller: Poller, emitted: EventLog, result: object, message: str
     ) -> None:
-        poller.add("a.b", measuring(result))
+        poller.add("a.b", async_measure(result))
         assert poller.poll() == {"a.b": "error"}
-        reason = failures(seen)[0][1]["reason"]
+        reason = failures(emitted)[0][1]["reason"]
         assert isinstance(reason, TypeError)
         assert message in str(reason)
-        assert named(seen, "a.b") == []
+        assert named(emitted, "a.b") == []
 
-    def test_a_plain_function_that_returns_a_coroutine_is_told_so(
-        self, poller: Poller, seen: Seen
+    def test_sync_function_that_returns_a_coroutine_fails_with_a_hint(
+        self, poller: Poller, emitted: EventLog
     ) -> None:
-        coroutine_function = measuring()
-        poller.add("a.b", lambda: coroutine_function())  # noqa: PLW0108 - the mistake in question
+        coroutine_function = async_measure()
+        poller.add("a.b", lambda: coroutine_function())  # noqa: PLW0108 - the mistake under test
         poller.poll()
-        assert "add the coroutine function itself" in str(failures(seen)[0][1]["reason"])
+        assert "add the coroutine function itself" in str(failures(emitted)[0][1]["reason"])
 
-    def test_a_system_without_threads_is_a_failure(
-        self, poller: Poller, seen: Seen, monkeypatch: pytest.MonkeyPatch
+    def test_thread_limit_fails_only_that_run(
+        self, poller: Poller, emitted: EventLog, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         async def main() -> None:
-            monkeypatch.setattr(threading.Thread, "start", no_more_threads)
+            monkeypatch.setattr(threading.Thread, "start", raise_thread_limit)
             await poller.poll_async()
             monkeypatch.undo()
             await poller.poll_async()
 
         poller.add("a.b", lambda: {"n": 1})
         asyncio.run(main())
-        assert str(failures(seen)[0][1]["reason"]) == "can't start new thread"
-        assert len(named(seen, "a.b")) == 1
+        assert str(failures(emitted)[0][1]["reason"]) == "can't start new thread"
+        assert len(named(emitted, "a.b")) == 1
 
     def test_exception_that_escapes_a_handler_stops_the_poller(
         self, telemetry: Telemetry, virtual_poller: Poller, clock: VirtualPollerClock
@@ -585,7 +596,7 @@ class TestFailing:
             raise Stop
 
         async def main() -> None:
-            virtual_poller.add("a.b", measuring())
+            virtual_poller.add("a.b", async_measure())
             telemetry.attach("stop", "a.b", handler)
             with pytest.raises(Stop):
                 await asyncio.gather(virtual_poller.run(), clock.sleep(0))
@@ -598,13 +609,13 @@ def fail(error: BaseException) -> Never:
     raise error
 
 
-def no_more_threads(*args: object) -> Never:
+def raise_thread_limit(*args: object) -> Never:
     raise RuntimeError("can't start new thread")
 
 
-class TestTakingTooLong:
-    def test_a_coroutine_is_cancelled_reported_and_tried_again_when_next_due(
-        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
+class TestTimeouts:
+    def test_coroutine_is_canceled_reported_and_run_again_on_schedule(
+        self, virtual_poller: Poller, clock: VirtualPollerClock, emitted: EventLog
     ) -> None:
         started = []
 
@@ -620,16 +631,16 @@ class TestTakingTooLong:
 
         run_in_virtual_time(main)
         assert started == [0, 1]
-        ((_, metadata),) = failures(seen)
+        ((_, metadata),) = failures(emitted)
         assert isinstance(metadata["reason"], TimeoutError)
         assert str(metadata["reason"]) == "measurement 'a.b' took longer than 0.5 s"
-        assert named(seen, POLLER_MEASUREMENT.name) == [
+        assert named(emitted, POLLER_MEASUREMENT.name) == [
             ({"duration": SECOND // 2}, {"name": "a.b", "outcome": "timeout"})
         ]
-        assert named(seen, "a.b") == []
+        assert named(emitted, "a.b") == []
 
-    def test_the_time_out_is_the_period_unless_given(
-        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
+    def test_timeout_defaults_to_the_period(
+        self, virtual_poller: Poller, clock: VirtualPollerClock, emitted: EventLog
     ) -> None:
         async def measure() -> None:
             await clock.wait(clock.now() + 10 * SECOND)
@@ -640,19 +651,19 @@ class TestTakingTooLong:
                 await clock.sleep(1)
 
         run_in_virtual_time(main)
-        assert str(failures(seen)[0][1]["reason"]).endswith("longer than 1 s")
+        assert str(failures(emitted)[0][1]["reason"]).endswith("longer than 1 s")
 
     @pytest.mark.parametrize("policy", ["keep", "remove"])
-    def test_a_thread_is_not_started_again_before_it_has_returned(
+    def test_sync_function_is_not_called_again_until_it_returns(
         self, telemetry: Telemetry, virtual_poller: Poller, clock: VirtualPollerClock, policy: Any
     ) -> None:
         release = threading.Event()
-        begun = threading.Semaphore(0)
+        started = threading.Semaphore(0)
         runs = []
 
         def measure() -> dict[str, int]:
             runs.append(threading.current_thread())
-            begun.release()
+            started.release()
             release.wait()
             return {"run": len(runs)}
 
@@ -661,35 +672,35 @@ class TestTakingTooLong:
             virtual_poller.add("a.b", measure, timeout=0.5, on_failure=policy)
             async with virtual_poller:
                 await clock.sleep(0)
-                await asyncio.to_thread(begun.acquire)
+                await asyncio.to_thread(started.acquire)
                 await clock.sleep(3.2)
                 listed = virtual_poller.measurements()
                 assert [info.running for info in listed] == ([True] if policy == "keep" else [])
                 assert await virtual_poller.poll_async() == {}
                 assert len(runs) == 1
                 release.set()
-                await landing()
+                await join_threads()
                 await clock.sleep(0.7)
-                assert len(pollers_threads()) == 0
+                assert len(poller_threads()) == 0
                 await clock.sleep(0.2)
                 if policy == "keep":
-                    await asyncio.to_thread(begun.acquire)
-                    await landing()
+                    await asyncio.to_thread(started.acquire)
+                    await join_threads()
                 assert len(runs) == (2 if policy == "keep" else 1)
             values.close()
             return [snapshot.measurements async for snapshot in values]
 
-        async def landing() -> None:
-            """Wait until the threads have returned and the loop knows it."""
-            for thread in pollers_threads():
+        async def join_threads() -> None:
+            """Wait until the threads have exited and the loop has received their results."""
+            for thread in poller_threads():
                 await asyncio.to_thread(thread.join)
             await clock.sleep(0)
 
         values = run_in_virtual_time(main)
-        # What a run returns after its time-out is dropped.
+        # A result that arrives after the timeout is discarded.
         assert values == ([{"run": 2}] if policy == "keep" else [])
 
-    def test_a_coroutine_that_ignores_its_cancellation_is_not_doubled(
+    def test_coroutine_that_ignores_cancellation_does_not_overlap(
         self, virtual_poller: Poller, clock: VirtualPollerClock
     ) -> None:
         started: list[float] = []
@@ -723,7 +734,7 @@ class TestRunningInAsyncio:
                 async with virtual_poller:
                     await clock.sleep(1)
                     with bind(tenant="acme"):
-                        virtual_poller.add("a.b", measuring())
+                        virtual_poller.add("a.b", async_measure())
                     await clock.sleep(0.5)
 
         with capture("a.b", telemetry=telemetry) as captured:
@@ -744,11 +755,11 @@ class TestRunningInAsyncio:
         run_in_virtual_time(main)
         assert not virtual_poller.running
 
-    def test_run_goes_on_until_it_is_cancelled(
-        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
+    def test_run_continues_until_canceled(
+        self, virtual_poller: Poller, clock: VirtualPollerClock, emitted: EventLog
     ) -> None:
         async def main() -> None:
-            virtual_poller.add("a.b", measuring())
+            virtual_poller.add("a.b", async_measure())
             async with asyncio.TaskGroup() as group:
                 task = group.create_task(virtual_poller.run())
                 await clock.sleep(2)
@@ -758,13 +769,13 @@ class TestRunningInAsyncio:
             assert len(asyncio.all_tasks()) == 1
 
         run_in_virtual_time(main)
-        assert len(named(seen, "a.b")) == 3
+        assert len(named(emitted, "a.b")) == 3
 
-    def test_stop_ends_run_and_it_can_run_again(
-        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
+    def test_poller_can_run_again_after_stop(
+        self, virtual_poller: Poller, clock: VirtualPollerClock, emitted: EventLog
     ) -> None:
         async def main() -> None:
-            virtual_poller.add("a.b", measuring())
+            virtual_poller.add("a.b", async_measure())
             for _ in range(2):
                 async with asyncio.TaskGroup() as group:
                     group.create_task(virtual_poller.run())
@@ -773,7 +784,7 @@ class TestRunningInAsyncio:
                     virtual_poller.stop()
 
         run_in_virtual_time(main)
-        assert len(named(seen, "a.b")) == 2
+        assert len(named(emitted, "a.b")) == 2
 
     def test_poller_cannot_run_twice_concurrently(
         self, virtual_poller: Poller, clock: VirtualPollerClock
@@ -789,8 +800,8 @@ class TestRunningInAsyncio:
 
         run_in_virtual_time(main)
 
-    def test_leaving_cancels_a_coroutine_under_way_and_leaves_no_task(
-        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
+    def test_exit_cancels_a_running_coroutine_and_leaks_no_task(
+        self, virtual_poller: Poller, clock: VirtualPollerClock, emitted: EventLog
     ) -> None:
         async def measure() -> None:
             await clock.wait(clock.now() + 100 * SECOND)
@@ -802,9 +813,9 @@ class TestRunningInAsyncio:
             assert len(asyncio.all_tasks()) == 1
 
         run_in_virtual_time(main)
-        assert seen == []
+        assert emitted == []
 
-    def test_leaving_waits_for_a_thread_under_way_but_not_for_ever(
+    def test_exit_abandons_a_thread_after_the_grace_period(
         self, virtual_poller: Poller, clock: VirtualPollerClock, caplog: pytest.LogCaptureFixture
     ) -> None:
         release = threading.Event()
@@ -821,13 +832,13 @@ class TestRunningInAsyncio:
         assert [record.message for record in caplog.records] == [
             "measurements still running in their threads after 0.05 s: a.b"
         ]
-        # It returns when its loop is closed, and nobody minds.
+        # The thread returns after its loop has closed, which must not raise.
         release.set()
-        for thread in pollers_threads():
+        for thread in poller_threads():
             thread.join()
         assert [info.running for info in virtual_poller.measurements()] == [False]
 
-    def test_async_with_without_asyncio_names_the_other_way(self, poller: Poller) -> None:
+    def test_async_with_under_trio_suggests_the_threaded_form(self, poller: Poller) -> None:
         async def main() -> None:
             async with poller:
                 raise AssertionError("unreachable")
@@ -841,25 +852,25 @@ class TestRunningInAThread:
     def poller(self, telemetry: Telemetry) -> Poller:
         return Poller(0.001, telemetry=telemetry)
 
-    def test_with_takes_measurements_plain_and_async_in_threads(
+    def test_sync_and_async_functions_run_in_the_pollers_threads(
         self, poller: Poller, telemetry: Telemetry
     ) -> None:
-        both = threading.Barrier(3, timeout=WAIT_TIMEOUT_S)
+        barrier = threading.Barrier(3, timeout=WAIT_TIMEOUT_S)
         threads = []
 
         def plain() -> None:
             threads.append(threading.current_thread().name)
-            both.wait()
+            barrier.wait()
 
         async def asynchronous() -> None:
             threads.append(threading.current_thread().name)
-            await asyncio.to_thread(both.wait)
+            await asyncio.to_thread(barrier.wait)
 
         poller.add("a.plain", plain, timeout=math.inf)
         poller.add("a.async", asynchronous, timeout=math.inf)
         with poller:
             states = [poller.running]
-            both.wait()
+            barrier.wait()
             poller.remove("a.plain")
             poller.remove("a.async")
         assert [*states, poller.running] == [True, False]
@@ -868,11 +879,11 @@ class TestRunningInAThread:
     def test_measurement_added_during_a_request_does_not_inherit_its_fields(
         self, poller: Poller, telemetry: Telemetry
     ) -> None:
-        poller.add("a.first", measuring(), timeout=math.inf)
+        poller.add("a.first", async_measure(), timeout=math.inf)
         with capture("a.*", telemetry=telemetry) as captured, poller:
             captured.wait_for("a.first", timeout=WAIT_TIMEOUT_S)
             with bind(tenant="acme"):
-                poller.add("a.b", measuring(), timeout=math.inf)
+                poller.add("a.b", async_measure(), timeout=math.inf)
             assert captured.wait_for("a.b", timeout=WAIT_TIMEOUT_S).metadata == {}
 
     @pytest.mark.parametrize("is_patched", [True, False])
@@ -907,7 +918,7 @@ class TestRunningInAThread:
             poller.stop()
             poller.remove("a.b")
 
-    def test_a_measurement_may_stop_its_poller(self, poller: Poller) -> None:
+    def test_measurement_can_stop_its_poller(self, poller: Poller) -> None:
         stopped = threading.Event()
 
         async def measure() -> None:
@@ -918,7 +929,7 @@ class TestRunningInAThread:
         with poller:
             assert stopped.wait(WAIT_TIMEOUT_S)
 
-    def test_stopping_does_not_wait_for_ever_for_a_loop_that_is_blocked(
+    def test_stop_abandons_a_blocked_loop(
         self, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
     ) -> None:
         poller = Poller(0.01, telemetry=telemetry, grace=0.01)
@@ -926,12 +937,12 @@ class TestRunningInAThread:
 
         async def measure() -> None:
             blocking.set()
-            release.wait()  # on purpose: it blocks the loop
+            release.wait()  # deliberately blocks the loop
 
         poller.add("a.b", measure)
         poller.start()
         assert blocking.wait(WAIT_TIMEOUT_S)
-        (thread,) = pollers_threads()
+        (thread,) = poller_threads()
         poller.stop()
         assert "abandoning the poller's thread" in caplog.text
         with pytest.raises(RuntimeError, match="already running"):
@@ -940,17 +951,17 @@ class TestRunningInAThread:
         thread.join()
         assert not poller.running
 
-    def test_a_system_without_threads_refuses_the_start_and_leaves_it_startable(
+    def test_start_can_be_retried_after_reaching_the_thread_limit(
         self, poller: Poller, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr(threading.Thread, "start", no_more_threads)
+        monkeypatch.setattr(threading.Thread, "start", raise_thread_limit)
         with pytest.raises(RuntimeError, match="can't start new thread"):
             poller.start()
         monkeypatch.undo()
         with poller:
             assert poller.running
 
-    def test_a_forked_child_starts_afresh(self, poller: Poller) -> None:
+    def test_forked_child_can_restart_the_poller(self, poller: Poller) -> None:
         poller.add("a.b", lambda: None, period=1000)
 
         def restart_in_child() -> None:
@@ -965,32 +976,34 @@ class TestRunningInAThread:
 
 
 class TestPollingOnce:
-    def test_result_of_a_removed_measurement_is_discarded(self, poller: Poller, seen: Seen) -> None:
+    def test_result_of_a_removed_measurement_is_discarded(
+        self, poller: Poller, emitted: EventLog
+    ) -> None:
         def measure() -> dict[str, int]:
             poller.remove("a.b")
             return {"n": 1}
 
         poller.add("a.b", measure)
         assert poller.poll() == {}
-        assert seen == []
+        assert emitted == []
 
-    def test_takes_everything_side_by_side_without_running(
-        self, poller: Poller, seen: Seen
+    def test_measurements_run_concurrently_without_starting_the_poller(
+        self, poller: Poller, emitted: EventLog
     ) -> None:
-        meet = threading.Barrier(2, timeout=WAIT_TIMEOUT_S)
+        barrier = threading.Barrier(2, timeout=WAIT_TIMEOUT_S)
 
         def measure() -> dict[str, int]:
-            meet.wait()
+            barrier.wait()
             return {"n": 1}
 
         poller.add("a.b", measure, timeout=math.inf)
         poller.add("c.d", measure, timeout=math.inf)
-        poller.add("e.f", measuring(ValueError("x")), on_failure="remove")
+        poller.add("e.f", async_measure(ValueError("x")), on_failure="remove")
         assert poller.poll() == {"a.b": "ok", "c.d": "ok", "e.f": "error"}
         assert [info.name for info in poller.measurements()] == ["a.b", "c.d"]
         assert not poller.running
 
-    def test_in_a_running_loop_poll_names_the_async_one(self, poller: Poller) -> None:
+    def test_poll_in_a_running_loop_suggests_poll_async(self, poller: Poller) -> None:
         async def main() -> None:
             with pytest.raises(RuntimeError, match=r"await poller\.poll_async"):
                 poller.poll()
@@ -998,7 +1011,7 @@ class TestPollingOnce:
 
         asyncio.run(main())
 
-    def test_closes_what_async_generators_a_measurement_left_open(
+    def test_poll_closes_unfinished_async_generators(
         self, poller: Poller, recwarn: pytest.WarningsRecorder
     ) -> None:
         closed = []
@@ -1019,7 +1032,7 @@ class TestPollingOnce:
         assert closed == [True]
 
 
-class TestBadInput:
+class TestInvalidArguments:
     @pytest.mark.parametrize(
         ("options", "error", "message"),
         [
@@ -1036,7 +1049,7 @@ class TestBadInput:
             ({"grace": 0}, ValueError, "grace is 0"),
         ],
     )
-    def test_a_poller_refuses(
+    def test_constructor_rejects_invalid_options(
         self, options: dict[str, Any], error: type[Exception], message: str
     ) -> None:
         with pytest.raises(error, match=message):
@@ -1045,8 +1058,13 @@ class TestBadInput:
     @pytest.mark.parametrize(
         ("arguments", "options", "error", "message"),
         [
-            (("A.b", measuring()), {}, EventNameError, "measurement name 'A.b' is malformed"),
-            (("a.b", measuring()), {"event": "B"}, EventNameError, "event name 'B' is malformed"),
+            (("A.b", async_measure()), {}, EventNameError, "measurement name 'A.b' is malformed"),
+            (
+                ("a.b", async_measure()),
+                {"event": "B"},
+                EventNameError,
+                "event name 'B' is malformed",
+            ),
             (("a.b", 17), {}, TypeError, "measurement 'a.b' is not callable: 17"),
             (
                 ("a.b", lambda one: one),
@@ -1054,12 +1072,12 @@ class TestBadInput:
                 TypeError,
                 "measurement 'a.b' must be callable without arguments",
             ),
-            (("a.b", measuring()), {"period": 0}, ValueError, "period of 'a.b' is 0"),
-            (("a.b", measuring()), {"timeout": 0}, ValueError, "timeout of 'a.b' is 0"),
-            (("a.b", measuring()), {"on_failure": "detach"}, ValueError, "'keep' or 'remove'"),
+            (("a.b", async_measure()), {"period": 0}, ValueError, "period of 'a.b' is 0"),
+            (("a.b", async_measure()), {"timeout": 0}, ValueError, "timeout of 'a.b' is 0"),
+            (("a.b", async_measure()), {"on_failure": "detach"}, ValueError, "'keep' or 'remove'"),
         ],
     )
-    def test_a_measurement_is_refused(
+    def test_add_rejects_invalid_arguments(
         self,
         poller: Poller,
         arguments: tuple[Any, ...],
@@ -1071,22 +1089,22 @@ class TestBadInput:
             poller.add(*arguments, **options)
         assert poller.measurements() == []
 
-    def test_a_name_is_one_measurements_own(self, poller: Poller) -> None:
-        poller.add("a.b", measuring())
+    def test_duplicate_name_is_rejected(self, poller: Poller) -> None:
+        poller.add("a.b", async_measure())
         with pytest.raises(ValueError, match=r"measurement 'a\.b' already exists"):
-            poller.add("a.b", measuring())
+            poller.add("a.b", async_measure())
 
-    def test_removing_what_is_not_there_names_what_is(self, poller: Poller) -> None:
+    def test_removing_an_unknown_name_lists_the_known_ones(self, poller: Poller) -> None:
         with pytest.raises(LookupError, match=r"no measurement 'x\.y'; known measurements: none"):
             poller.remove("x.y")
-        poller.add("a.b", measuring())
+        poller.add("a.b", async_measure())
         with pytest.raises(LookupError, match=r"no measurement 'x\.y'; known measurements: a\.b"):
             poller.remove("x.y")
 
 
-def test_measurements_are_listed_with_what_was_said_of_them(telemetry: Telemetry) -> None:
+def test_measurements_are_listed_with_their_options(telemetry: Telemetry) -> None:
     poller = Poller(1.0, jitter=0, telemetry=telemetry)
-    measure = measuring()
+    measure = async_measure()
     poller.add("a.b", measure, event="c.d", metadata={"k": 1}, period=2, timeout=math.inf)
     poller.add("e.f", measure, timeout=0.5, on_failure="remove")
     first, second = poller.measurements()
@@ -1111,13 +1129,13 @@ def test_measurements_are_listed_with_what_was_said_of_them(telemetry: Telemetry
 
 
 def test_poller_thread_does_not_inherit_the_context() -> None:
-    """Without the GIL, threads inherit it: all measurements would belong to one request."""
+    """On free-threaded builds, threads inherit the context of their creator by default."""
     request = contextvars.ContextVar("request", default="none")
-    seen: list[str] = []
+    emitted: list[str] = []
     measured = threading.Event()
 
     def measure() -> None:
-        seen.append(request.get())
+        emitted.append(request.get())
         measured.set()
 
     poller = Poller(period=0.01)
@@ -1126,4 +1144,4 @@ def test_poller_thread_does_not_inherit_the_context() -> None:
     with poller:
         assert measured.wait(WAIT_TIMEOUT_S)
 
-    assert seen[0] == "none"
+    assert emitted[0] == "none"

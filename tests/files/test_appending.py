@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Files that several processes append to; also run with Python for Windows."""
+"""Files that several processes append to. These tests also run on Windows."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from heliograph._util.files.appending import lock, open_to_append
 
 
-def test_an_open_file_can_be_renamed_and_goes_on(tmp_path: Path) -> None:
+def test_open_file_stays_writable_after_a_rename(tmp_path: Path) -> None:
     path, moved = tmp_path / "lines", tmp_path / "lines.1"
     file = open_to_append(str(path), create=True)
     os.write(file, b"one\n")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Files that users bring: their encodings, their limits, and what is refused."""
+"""Encoding detection, size and depth limits, and atomic writes."""
 
 from __future__ import annotations
 
@@ -38,20 +38,20 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a 
         "a = 'ü'".encode("utf-16-le"),
         "a = 'ü'".encode("utf-16-be"),
     ],
-    ids=["plain", "mark", "powershell", "big-endian", "no mark", "no mark, big-endian"],
+    ids=["plain", "BOM", "powershell", "big-endian", "no BOM", "no BOM, big-endian"],
 )
-def test_a_text_is_in_the_encoding_that_it_says(raw: bytes) -> None:
+def test_encoding_is_detected(raw: bytes) -> None:
     assert decoded(raw) == "a = 'ü'"
     assert parse_toml(raw) == {"a": "ü"}
 
 
-def test_a_legacy_code_page_is_refused() -> None:
+def test_legacy_code_page_is_rejected() -> None:
     with pytest.raises(UnicodeDecodeError) as caught:
         decoded(b"\xef\xbb\xbfM\xfcll")
     assert (caught.value.object, caught.value.start) == (b"M\xfcll", 1)
 
 
-def test_a_file_has_a_largest_size(tmp_path: Path) -> None:
+def test_read_rejects_oversized_files_and_invalid_paths(tmp_path: Path) -> None:
     path = tmp_path / "large"
     path.write_bytes(b"x" * MAX_BYTES)
     assert len(read_bytes(path)) == MAX_BYTES
@@ -62,12 +62,12 @@ def test_a_file_has_a_largest_size(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("levels", [MAX_DEPTH + 1, 200_000])
-def test_deep_nesting_is_refused(levels: int) -> None:
-    whole = "[" * levels + "]" * levels
+def test_deep_nesting_is_rejected(levels: int) -> None:
+    nested = "[" * levels + "]" * levels
     with pytest.raises(ValueError, match="nested deeper than 64 levels; flatten it"):
-        parse_json(whole)
+        parse_json(nested)
     with pytest.raises(ValueError, match="nested deeper than 64 levels; flatten it"):
-        parse_toml(f"a = {whole}".encode())
+        parse_toml(f"a = {nested}".encode())
 
 
 def test_data_at_max_depth_is_read() -> None:
@@ -79,13 +79,13 @@ def test_data_at_max_depth_is_read() -> None:
     assert inner == 1
 
 
-def test_a_key_of_json_stands_once() -> None:
+def test_duplicate_json_key_is_rejected() -> None:
     assert parse_json('{"a": {"b": 1}, "b": 2}') == {"a": {"b": 1}, "b": 2}
     with pytest.raises(ValueError, match="key 'b' is repeated in an object"):
         parse_json('{"a": 1, "b": 1, "c": 1, "b": 2}')
 
 
-def test_a_file_is_replaced_as_a_whole_and_a_link_stays(tmp_path: Path) -> None:
+def test_write_follows_a_symlink(tmp_path: Path) -> None:
     (tmp_path / "disk").mkdir()
     real, link = tmp_path / "disk" / "state", tmp_path / "state"
     link.symlink_to(real)
@@ -95,30 +95,30 @@ def test_a_file_is_replaced_as_a_whole_and_a_link_stays(tmp_path: Path) -> None:
 
     assert link.is_symlink()
     assert real.read_bytes() == b"new"
-    assert [each.name for each in real.parent.iterdir()] == ["state"]
+    assert [child.name for child in real.parent.iterdir()] == ["state"]
 
 
-def test_a_full_disk_leaves_the_older_file_whole(tmp_path: Path) -> None:
+def test_full_disk_leaves_the_old_file_intact(tmp_path: Path) -> None:
     path = tmp_path / "site.json"
     write_bytes(path, b"old")
     path.chmod(0o640)
-    limits, action = resource.getrlimit(resource.RLIMIT_FSIZE), signal.SIG_IGN
-    before = signal.signal(signal.SIGXFSZ, action)
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    previous_handler = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     resource.setrlimit(resource.RLIMIT_FSIZE, (2, limits[1]))
     try:
         with pytest.raises(OSError, match=r"File too large: '.*site\.json'"):
             write_bytes(path, b"new")
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
-        signal.signal(signal.SIGXFSZ, before)
+        signal.signal(signal.SIGXFSZ, previous_handler)
 
     assert path.read_bytes() == b"old"
     write_bytes(path, b"new")
     assert (path.read_bytes(), stat.S_IMODE(path.stat().st_mode)) == (b"new", 0o640)
-    assert [each.name for each in tmp_path.iterdir()] == ["site.json"]
+    assert [child.name for child in tmp_path.iterdir()] == ["site.json"]
 
 
-def test_a_pipe_is_written_and_not_replaced(tmp_path: Path) -> None:
+def test_pipe_descriptor_is_written(tmp_path: Path) -> None:
     reader, writer = os.pipe()
     try:
         write_bytes(f"/dev/fd/{writer}", b"dump")
@@ -128,15 +128,15 @@ def test_a_pipe_is_written_and_not_replaced(tmp_path: Path) -> None:
         os.close(writer)
 
 
-def test_a_file_that_is_mounted_is_written_in_place(
+def test_bind_mounted_file_is_overwritten_in_place(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(_new: Path, target: Path) -> None:
+    def raise_busy(_new: Path, target: Path) -> None:
         raise OSError(errno.EBUSY, "Device or resource busy", str(target))
 
     path = tmp_path / "site.json"
     path.write_bytes(b"old")
-    monkeypatch.setattr(Path, "replace", refuse)  # mounting takes root
+    monkeypatch.setattr(Path, "replace", raise_busy)  # a real mount would need root
 
     write_bytes(path, b"new")
 
@@ -145,7 +145,7 @@ def test_a_file_that_is_mounted_is_written_in_place(
         write_bytes(tmp_path / "another", b"new")
 
 
-def test_a_file_that_cannot_be_written_stays_as_it_was(tmp_path: Path) -> None:
+def test_failed_write_leaves_no_temporary_file(tmp_path: Path) -> None:
     (tmp_path / "state").mkdir()
 
     with pytest.raises(IsADirectoryError):
@@ -153,7 +153,7 @@ def test_a_file_that_cannot_be_written_stays_as_it_was(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         write_bytes(tmp_path / "nowhere" / "state", b"new")
 
-    assert [each.name for each in tmp_path.iterdir()] == ["state"]
+    assert [child.name for child in tmp_path.iterdir()] == ["state"]
 
 
 def test_write_leaves_similarly_named_files_alone(tmp_path: Path) -> None:

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keys with a default: the checked file has it, and the reference names it."""
+"""Schema validation: the defaults of keys, and the bounds of numbers."""
 
 from __future__ import annotations
 
 import pytest
 
+from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.scalar_shapes import Choice, Flag, Integer, Number, Text
 from heliograph._util.files.shapes import Key, Record, check_values
-from heliograph.catalog.errors import Faults
 
 PUMP = Record(
     "pump",
@@ -30,19 +30,19 @@ PUMP = Record(
 )
 
 
-def test_a_file_has_the_defaults_of_keys_that_are_left_out_or_faulty() -> None:
-    faults = Faults()
-    found = check_values({"way": "out", "turns": "many"}, PUMP, faults)
+def test_omitted_and_invalid_keys_get_their_defaults() -> None:
+    problems = FileProblems()
+    pump = check_values({"way": "out", "turns": "many"}, PUMP, problems)
 
-    assert found.plain() == {"way": "out", "speed": 0.5, "turns": 3, "on": True, "dry": False}
-    assert len([*faults]) == 1
+    assert pump.plain() == {"way": "out", "speed": 0.5, "turns": 3, "on": True, "dry": False}
+    assert len([*problems]) == 1
 
 
-def test_the_reference_and_the_schema_say_what_applies_if_a_key_is_left_out() -> None:
+def test_reference_page_and_json_schema_show_the_defaults() -> None:
     rows = [line.split(" | ") for line in PUMP.tables() if line.startswith("| `")]
-    said = {row[0].strip("| `"): row[2].strip() for row in rows}
+    defaults = {row[0].strip("| `"): row[2].strip() for row in rows}
 
-    assert said == {
+    assert defaults == {
         "speed": "0.5",
         "turns": "as many as it takes",
         "way": "in",
@@ -64,7 +64,7 @@ def test_the_reference_and_the_schema_say_what_applies_if_a_key_is_left_out() ->
     ],
 )
 def test_number_out_of_range_is_reported_with_its_bounds(shape: Number, expected: str) -> None:
-    problems = Faults()
+    problems = FileProblems()
     check_values({"speed": 0}, Record("pump", "A pump", (Key("speed", shape, "Speed"),)), problems)
 
     assert [problem.fix for problem in problems] == [f"use {expected}"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""YAML read with places, by YAML 1.2's rules, within limits."""
+"""The YAML tree: positions, YAML 1.2 scalars, limits and error messages."""
 
 from __future__ import annotations
 
@@ -14,31 +14,31 @@ import pytest
 import yaml
 
 from heliograph._util.files import yaml_tree
+from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.reading_and_writing import MAX_BYTES, MAX_DEPTH
 from heliograph._util.files.yaml_tree import MAX_NODES, parse, plain, read
-from heliograph.catalog.errors import Faults
 
 
 @pytest.fixture(params=["libyaml", "python"])
 def parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """Both of PyYAML's parsers, of which only one need be installed."""
+    """Run the test with both of PyYAML's parsers, because libyaml is optional."""
     if request.param == "python":
         monkeypatch.delattr(yaml, "CSafeLoader")
     return str(request.param)
 
 
-def value(text: str | bytes) -> Any:
-    faults = Faults()
-    tree = parse(text.encode() if isinstance(text, str) else text, "a.yaml", faults)
-    assert not faults
+def parse_valid(text: str | bytes) -> Any:
+    problems = FileProblems()
+    tree = parse(text.encode() if isinstance(text, str) else text, "a.yaml", problems)
+    assert not problems
     assert tree is not None
     return plain(tree)
 
 
-def faults_of(text: str | bytes) -> list[str]:
-    faults = Faults()
-    parse(text.encode() if isinstance(text, str) else text, "a.yaml", faults)
-    return [str(fault) for fault in faults]
+def problems_of(text: str | bytes) -> list[str]:
+    problems = FileProblems()
+    parse(text.encode() if isinstance(text, str) else text, "a.yaml", problems)
+    return [str(problem) for problem in problems]
 
 
 @pytest.mark.parametrize(
@@ -87,19 +87,23 @@ def faults_of(text: str | bytes) -> list[str]:
         ("!!map {a: 1}", {"a": 1}),
     ],
 )
-def test_a_scalar_means_what_yaml_1_2_says(written: str, expected: object, parser: str) -> None:
-    found = value(f"a: {written}\n")["a"]
+def test_scalars_follow_the_yaml_1_2_core_schema(
+    written: str, expected: object, parser: str
+) -> None:
+    actual = parse_valid(f"a: {written}\n")["a"]
 
-    assert (type(found), found) == (type(expected), expected)
+    assert (type(actual), actual) == (type(expected), expected)
 
 
 @pytest.mark.parametrize("written", [".nan", ".NaN", ".NAN"])
 def test_nan_is_a_number(written: str) -> None:
-    assert math.isnan(value(f"a: {written}")["a"])
+    assert math.isnan(parse_valid(f"a: {written}")["a"])
 
 
-def test_every_node_knows_its_place(parser: str) -> None:
-    tree = parse(b"\xef\xbb\xbfa: 1\nb:\n  - x\n  - {c: \xc3\xa4, d: 2}\n", "a.yaml", Faults())
+def test_nodes_have_their_line_and_column(parser: str) -> None:
+    tree = parse(
+        b"\xef\xbb\xbfa: 1\nb:\n  - x\n  - {c: \xc3\xa4, d: 2}\n", "a.yaml", FileProblems()
+    )
 
     assert tree is not None
     assert (tree.line, tree.column) == (1, 1)
@@ -112,29 +116,29 @@ def test_every_node_knows_its_place(parser: str) -> None:
     assert (inner.members["d"].line, inner.members["d"].column) == (4, 12)
 
 
-def test_an_alias_stands_for_its_anchor_and_has_its_own_place() -> None:
-    tree = parse(b"a: &one {x: 1}\nb: *one\n*one : 3\n", "a.yaml", faults := Faults())
+def test_alias_resolves_to_its_anchor_but_is_reported_at_its_own_position() -> None:
+    tree = parse(b"a: &one {x: 1}\nb: *one\n*one : 3\n", "a.yaml", problems := FileProblems())
 
     assert tree is not None
     assert tree.members["b"].node is tree.members["a"].node
-    assert [str(fault) for fault in faults] == [
+    assert [str(problem) for problem in problems] == [
         "a.yaml:3:1: a mapping as a key; write a name before the colon"
     ]
-    assert value("a: &n k\n*n : 1\n") == {"a": "k", "k": 1}
+    assert parse_valid("a: &n k\n*n : 1\n") == {"a": "k", "k": 1}
 
 
-def test_of_a_key_that_stands_twice_the_first_is_kept() -> None:
-    faults = Faults()
-    tree = parse(b"a: {b: 1, b: 2}\n", "a.yaml", faults)
+def test_duplicate_key_is_reported_and_keeps_the_first_value() -> None:
+    problems = FileProblems()
+    tree = parse(b"a: {b: 1, b: 2}\n", "a.yaml", problems)
 
     assert tree is not None
     assert plain(tree) == {"a": {"b": 1}}
-    assert [str(fault) for fault in faults] == [
+    assert [str(problem) for problem in problems] == [
         "a.yaml:1:11: duplicate key 'b' (first on line 1) in a; remove or rename one of them"
     ]
 
 
-def deep(levels: int) -> str:
+def nested_lists(levels: int) -> str:
     return "a: " + "[" * levels + "]" * levels
 
 
@@ -203,7 +207,7 @@ def deep(levels: int) -> str:
             ("a.yaml:1:4: tag 'tag:yaml.org,2002:set'; remove it; tags are not used here"),
         ),
         ("a: !!int b\n", "a.yaml:1:4: 'b' does not match its tag; remove the tag"),
-        (deep(64), "a.yaml:1:67: nested deeper than 64 levels; flatten it"),
+        (nested_lists(64), "a.yaml:1:67: nested deeper than 64 levels; flatten it"),
         (
             "a: &x " + "[" * 40 + "]" * 40 + "\nb: " + "[" * 30 + "*x" + "]" * 30,
             "a.yaml:2:34: nested deeper than 64 levels; flatten it",
@@ -221,23 +225,25 @@ def deep(levels: int) -> str:
 def test_unsupported_yaml_gives_a_one_line_error(
     text: str | bytes, expected: str, parser: str
 ) -> None:
-    assert "\n".join(faults_of(text)) == expected
+    assert "\n".join(problems_of(text)) == expected
 
 
 @pytest.mark.parametrize(
-    ("text", "place"),
+    ("text", "location"),
     [
         ("%YAML 3.0\n---\na: 1\n", "a.yaml:1"),
         ("a: {b: 1,, c: 2}\n", "a.yaml:1"),
     ],
 )
-def test_a_slip_in_the_syntax_is_located(text: str, place: str, parser: str) -> None:
-    [fault] = faults_of(text)
+def test_unrecognized_syntax_error_has_a_line_and_general_advice(
+    text: str, location: str, parser: str
+) -> None:
+    [problem] = problems_of(text)
 
-    # The two parsers differ in the column by one now and then.
-    assert fault.startswith(f"{place}:")
-    assert ": invalid YAML: " in fault
-    assert fault.endswith("; check quotes, colons and indentation here")
+    # The two parsers sometimes differ by one column.
+    assert problem.startswith(f"{location}:")
+    assert ": invalid YAML: " in problem
+    assert problem.endswith("; check quotes, colons and indentation here")
 
 
 NO_KEY = "a line without a key; write 'key: value', with a space after the colon"
@@ -275,74 +281,74 @@ NO_BREAK = "no-break space (U+00A0) used as whitespace; replace it with an ordin
     ],
 )
 def test_syntax_errors_are_explained(text: str, expected: str, parser: str) -> None:
-    assert faults_of(text) == [f"a.yaml:{expected}"]
+    assert problems_of(text) == [f"a.yaml:{expected}"]
 
 
-def test_as_deep_as_allowed_is_read() -> None:
-    assert faults_of(deep(MAX_DEPTH - 1)) == []
+def test_maximum_depth_is_accepted() -> None:
+    assert problems_of(nested_lists(MAX_DEPTH - 1)) == []
 
 
-def test_a_bomb_of_aliases_is_not_expanded() -> None:
+def test_alias_bomb_is_rejected_without_expanding_it() -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 10)}]" for n in range(1, 30)]
-    began = time.process_time()
+    started = time.process_time()
 
-    [fault] = faults_of("\n".join(lines))
+    [problem] = problems_of("\n".join(lines))
 
-    assert fault == (
+    assert problem == (
         "a.yaml:6:10: more than 200,000 values, after expanding aliases; split the file, or "
         "remove aliases"
     )
-    assert time.process_time() - began < 2
+    assert time.process_time() - started < 2
 
 
-def test_a_bomb_of_brackets_is_not_followed() -> None:
-    [fault] = faults_of("a: " + "[" * 1_000_000)
+def test_million_nested_brackets_stop_at_the_depth_limit() -> None:
+    [problem] = problems_of("a: " + "[" * 1_000_000)
 
-    assert fault == "a.yaml:1:67: nested deeper than 64 levels; flatten it"
+    assert problem == "a.yaml:1:67: nested deeper than 64 levels; flatten it"
 
 
 @pytest.mark.slow
-def test_too_many_values_are_refused() -> None:
-    [fault] = faults_of("a:\n" + "- 1\n" * MAX_NODES)
+def test_too_many_values_are_rejected() -> None:
+    [problem] = problems_of("a:\n" + "- 1\n" * MAX_NODES)
 
-    assert fault.startswith("a.yaml:199999:3: more than 200,000 values")
-
-
-def test_of_many_faults_the_first_are_told() -> None:
-    faults = faults_of("a: 1\n" * 1000)
-
-    assert len(faults) == Faults.LIMIT + 1
-    assert faults[-1] == "a.yaml:101:1: too many errors; fix these first"
+    assert problem.startswith("a.yaml:199999:3: more than 200,000 values")
 
 
-def test_a_file_of_50_megabytes_is_refused_unread(tmp_path: Path) -> None:
+def test_number_of_reported_problems_is_limited() -> None:
+    problems = problems_of("a: 1\n" * 1000)
+
+    assert len(problems) == FileProblems.LIMIT + 1
+    assert problems[-1] == "a.yaml:101:1: too many errors; fix these first"
+
+
+def test_oversized_file_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "huge.yaml"
     with path.open("wb") as file:
         file.truncate(50 * 1024 * 1024)
-    faults = Faults()
+    problems = FileProblems()
 
-    assert read(path, faults) is None
-    assert [str(fault) for fault in faults] == [
+    assert read(path, problems) is None
+    assert [str(problem) for problem in problems] == [
         f"{path}:1:1: larger than the 4 MiB limit; split it into several files"
     ]
 
 
-def test_a_file_as_large_as_allowed_is_read(tmp_path: Path) -> None:
+def test_file_of_the_maximum_size_is_accepted(tmp_path: Path) -> None:
     path = tmp_path / "large.yaml"
     path.write_bytes(b"a: 1\n#".ljust(MAX_BYTES, b"x"))
-    faults = Faults()
+    problems = FileProblems()
 
-    assert read(path, faults) is not None
-    assert not faults
+    assert read(path, problems) is not None
+    assert not problems
 
 
-@pytest.mark.skipif(os.name != "posix", reason="devices are POSIX's")
-def test_a_device_without_end_is_refused() -> None:
-    faults = Faults()
+@pytest.mark.skipif(os.name != "posix", reason="needs /dev/zero")
+def test_endless_device_is_rejected() -> None:
+    problems = FileProblems()
 
-    assert read("/dev/zero", faults) is None
-    assert "larger than" in str(faults[0])
+    assert read("/dev/zero", problems) is None
+    assert "larger than" in str(problems[0])
 
 
 @pytest.mark.parametrize(
@@ -353,21 +359,23 @@ def test_a_device_without_end_is_refused() -> None:
         ("nul\0.yaml", "embedded null byte"),
     ],
 )
-def test_an_unreadable_file_says_why(path: str, reason: str, tmp_path: Path) -> None:
+def test_unreadable_file_is_reported_with_the_reason(
+    path: str, reason: str, tmp_path: Path
+) -> None:
     (tmp_path / "folder").mkdir()
     where = f"{tmp_path}{os.sep}{path}"
-    faults = Faults()
+    problems = FileProblems()
 
-    assert read(where, faults) is None
-    assert [str(fault) for fault in faults] == [
+    assert read(where, problems) is None
+    assert [str(problem) for problem in problems] == [
         f"{where}:1:1: cannot be read: {reason}; specify a readable YAML file"
     ]
 
 
-def test_without_pyyaml_the_error_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_pyyaml_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "yaml", None)
 
     with pytest.raises(ImportError, match=r'pip install "heliograph\[catalog\]"') as caught:
-        parse(b"a: 1", "a.yaml", Faults())
+        parse(b"a: 1", "a.yaml", FileProblems())
 
     assert caught.value.name == "yaml"

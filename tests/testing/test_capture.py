@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Capturing: what is kept, what can be asked of it, and what a failed assertion says."""
+"""Capturing events, querying them, and the messages of failed assertions."""
 
 from __future__ import annotations
 
@@ -25,46 +25,42 @@ from tests.support.processes import run_python
 from tests.support.threads import run_concurrently
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.telemetry_lenient(reason="emits events of its own making")
+pytestmark = pytest.mark.telemetry_lenient(reason="emits undeclared events")
 
 Run = Callable[[Callable[[], Awaitable[Any]]], Any]
 
 
 @pytest.fixture(params=["asyncio", "trio"])
 def run(request: pytest.FixtureRequest) -> Run:
-    """Runs a coroutine function in one of the two libraries."""
+    """Run a coroutine function under asyncio or Trio."""
     return lambda main: anyio.run(main, backend=request.param)
 
 
-def executed(telemetry: Telemetry, *names: str) -> Captured:
-    """What a capture holds after these events, numbered from 0 by their measurement `n`."""
+def capture_events(telemetry: Telemetry, *names: str) -> Captured:
+    """Emit and capture these events. Their measurement `n` counts from 0."""
     with capture(telemetry=telemetry) as events:
         for number, name in enumerate(names):
             telemetry.execute(name, {"n": number}, {"who": "x"})
     return events
 
 
-def failure(assertion: Callable[..., object], *args: Any, **kwargs: Any) -> list[str]:
-    """The lines of a failed assertion."""
+def failure_lines(assertion: Callable[..., object], *args: Any, **kwargs: Any) -> list[str]:
+    """Call an assertion that must fail, and return the lines of its message."""
     with pytest.raises(AssertionError) as failed:
         assertion(*args, **kwargs)
     return str(failed.value).splitlines()
 
 
 class TestCapturing:
-    def test_every_event_is_kept_with_what_it_carries_and_its_thread(
-        self, telemetry: Telemetry
-    ) -> None:
+    def test_events_are_captured_with_their_values_and_thread(self, telemetry: Telemetry) -> None:
         thread = threading.get_ident()
 
-        assert list(executed(telemetry, "a.b", "Any Name")) == [
+        assert list(capture_events(telemetry, "a.b", "Any Name")) == [
             Snapshot("a.b", {"n": 0}, {"who": "x"}, thread),
             Snapshot("Any Name", {"n": 1}, {"who": "x"}, thread),
         ]
 
-    def test_the_default_dispatcher_is_captured_unless_another_is_given(
-        self, telemetry: Telemetry
-    ) -> None:
+    def test_only_the_selected_dispatcher_is_captured(self, telemetry: Telemetry) -> None:
         with capture("a.b") as events, capture(telemetry=telemetry) as others:
             heliograph.execute("a.b", {})
 
@@ -72,19 +68,19 @@ class TestCapturing:
 
     def test_events_outside_the_block_are_not_captured(self, telemetry: Telemetry) -> None:
         telemetry.execute("a.before", {})
-        events = executed(telemetry, "a.b")
+        events = capture_events(telemetry, "a.b")
         telemetry.execute("a.after", {})
 
         assert events.names == ["a.b"]
 
-    def test_guarded_handles_execute_while_something_captures(self, telemetry: Telemetry) -> None:
+    def test_capture_enables_the_handlers_guard(self, telemetry: Telemetry) -> None:
         handle = telemetry.event("a.b")
         assert not handle.handlers
         with capture(telemetry=telemetry):
             assert handle.handlers
         assert not handle.handlers
 
-    def test_later_changes_of_the_mappings_do_not_show(self, telemetry: Telemetry) -> None:
+    def test_snapshot_is_unaffected_by_later_mutation(self, telemetry: Telemetry) -> None:
         metadata = {"names": ["x"]}
         with capture(telemetry=telemetry) as events:
             telemetry.execute("a.b", {}, metadata)
@@ -104,7 +100,7 @@ class TestCapturing:
             (("z.**",), []),
         ],
     )
-    def test_with_patterns_only_what_matches_one_of_them_is_kept(
+    def test_patterns_filter_the_captured_events(
         self, telemetry: Telemetry, patterns: tuple[str, ...], names: list[str]
     ) -> None:
         with capture(*patterns, telemetry=telemetry) as events:
@@ -115,27 +111,25 @@ class TestCapturing:
 
     @pytest.mark.medium
     @pytest.mark.parametrize("pattern", ["", "a..b", "a.B", "a b", "a.9", "a.**.", "ä"])
-    def test_a_pattern_that_can_match_nothing_is_refused(self, pattern: str) -> None:
+    def test_malformed_pattern_is_rejected(self, pattern: str) -> None:
         with pytest.raises(EventNameError, match="can match no event: it must be segments of a-z"):
             capture(pattern).__enter__()
 
-    def test_a_pattern_that_is_no_string_is_refused(self) -> None:
+    def test_non_string_pattern_is_rejected(self) -> None:
         with pytest.raises(
             TypeError, match=r"pattern \['a'\] is not a string; use a value like 'shop"
         ):
-            capture(["a"]).__enter__()  # type: ignore[arg-type]  # wrong on purpose
+            capture(["a"]).__enter__()  # type: ignore[arg-type]  # deliberately invalid
 
-    def test_an_event_without_mappings_fails_where_it_is_executed(
-        self, telemetry: Telemetry
-    ) -> None:
-        with capture(telemetry=telemetry), pytest.raises(TypeError) as refused:
-            telemetry.execute("a.b", 7)  # type: ignore[arg-type]  # wrong on purpose
+    def test_non_mapping_measurements_raise_in_the_emitter(self, telemetry: Telemetry) -> None:
+        with capture(telemetry=telemetry), pytest.raises(TypeError) as raised:
+            telemetry.execute("a.b", 7)  # type: ignore[arg-type]  # deliberately invalid
 
-        assert str(refused.value) == (
+        assert str(raised.value) == (
             "a.b: measurements and metadata must be mappings, not int and mappingproxy"
         )
 
-    def test_events_of_all_threads_are_kept(self, telemetry: Telemetry) -> None:
+    def test_events_of_all_threads_are_captured(self, telemetry: Telemetry) -> None:
         def emit() -> None:
             for _ in range(200):
                 telemetry.execute("a.b", {})
@@ -163,30 +157,30 @@ class TestCapturing:
 
 class TestReading:
     def test_captured_is_a_sequence_of_snapshots(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.b", "a.c", "a.b")
+        events = capture_events(telemetry, "a.b", "a.c", "a.b")
 
         assert len(events) == 3
         assert events[-1] == list(events)[2]
-        assert [each.event for each in events[:2]] == ["a.b", "a.c"]
+        assert [snapshot.event for snapshot in events[:2]] == ["a.b", "a.c"]
         assert events[1] in events
 
     def test_in_operator_accepts_an_event_name(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.b")
+        events = capture_events(telemetry, "a.b")
 
         assert "a.b" in events
         assert "a.*" in events
         assert "a.c" not in events
 
     def test_names_are_in_order_and_repeated(self, telemetry: Telemetry) -> None:
-        assert executed(telemetry, "b", "a", "b").names == ["b", "a", "b"]
+        assert capture_events(telemetry, "b", "a", "b").names == ["b", "a", "b"]
 
-    def test_named_gives_those_whose_name_matches(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.b", "b", "a.c")
+    def test_named_returns_matching_events(self, telemetry: Telemetry) -> None:
+        events = capture_events(telemetry, "a.b", "b", "a.c")
 
-        assert [each.measurements["n"] for each in events.named("a.*")] == [0, 2]
+        assert [snapshot.measurements["n"] for snapshot in events.named("a.*")] == [0, 2]
         assert events.named("c") == []
 
-    def test_clear_forgets_and_goes_on(self, telemetry: Telemetry) -> None:
+    def test_clear_discards_events_and_continues_capturing(self, telemetry: Telemetry) -> None:
         with capture(telemetry=telemetry) as events:
             telemetry.execute("a.b", {})
             events.clear()
@@ -195,7 +189,7 @@ class TestReading:
         assert events.names == ["a.c"]
 
     @pytest.mark.parametrize(
-        ("names", "shown"),
+        ("names", "expected"),
         [
             ([], "<nothing captured>"),
             (["a.b"], "<1 captured: a.b>"),
@@ -204,23 +198,23 @@ class TestReading:
         ],
     )
     def test_repr_shows_the_count_and_names(
-        self, telemetry: Telemetry, names: list[str], shown: str
+        self, telemetry: Telemetry, names: list[str], expected: str
     ) -> None:
-        assert repr(executed(telemetry, *names)) == shown
+        assert repr(capture_events(telemetry, *names)) == expected
 
 
 class TestOne:
     def test_single_match_is_returned(self, telemetry: Telemetry) -> None:
-        assert executed(telemetry, "a.b", "a.c").one("a.c").measurements == {"n": 1}
+        assert capture_events(telemetry, "a.b", "a.c").one("a.c").measurements == {"n": 1}
 
-    def test_none_is_a_failure(self, telemetry: Telemetry) -> None:
-        assert failure(executed(telemetry).one, "a.b") == [
+    def test_no_match_fails(self, telemetry: Telemetry) -> None:
+        assert failure_lines(capture_events(telemetry).one, "a.b") == [
             "no 'a.b' was captured",
             "captured: nothing",
         ]
 
-    def test_more_than_one_is_a_failure_that_lists_them(self, telemetry: Telemetry) -> None:
-        assert failure(executed(telemetry, "a.b", "a.c", "b").one, "a.*") == [
+    def test_several_matches_fail_and_are_listed(self, telemetry: Telemetry) -> None:
+        assert failure_lines(capture_events(telemetry, "a.b", "a.c", "b").one, "a.*") == [
             "expected one 'a.*', but there are 2",
             "captured: 2 events",
             "  0  a.b  {'n': 0}  {'who': 'x'}",
@@ -230,18 +224,18 @@ class TestOne:
 
 class TestAssertEvent:
     def test_first_event_with_the_expected_values_is_returned(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.b", "a.c", "a.b")
+        events = capture_events(telemetry, "a.b", "a.c", "a.b")
 
         assert events.assert_event("a.b").measurements == {"n": 0}
         assert events.assert_event("a.*", {"n": 2}, {"who": "x"}).measurements == {"n": 2}
 
     @pytest.mark.parametrize("expected", [{"who": str}, {"who": mock.ANY}, {"who": "x"}, {}])
-    def test_a_value_expected_is_equal_or_the_class_of_the_value(
+    def test_expected_value_matches_by_equality_or_class(
         self, telemetry: Telemetry, expected: dict[str, object]
     ) -> None:
-        executed(telemetry, "a.b").assert_event("a.b", metadata=expected)
+        capture_events(telemetry, "a.b").assert_event("a.b", metadata=expected)
 
-    def test_arrays_of_numpy_and_nan_can_be_expected(self, telemetry: Telemetry) -> None:
+    def test_numpy_arrays_and_nan_match_equal_values(self, telemetry: Telemetry) -> None:
         with capture(telemetry=telemetry) as events:
             telemetry.execute("a.b", {"all": numpy.array([1, 2]), "none": math.nan})
 
@@ -257,31 +251,29 @@ class TestAssertEvent:
         events.assert_event("a.b", {"weights": mock.ANY})
         events.assert_event("a.b", {"weights": pytest.approx([0.3, 1])})
         for mismatch in (pytest.approx([0.4, 1]), 1, [1, 2, 3], numpy.array([1, 2, 3]), str):
-            assert failure(events.assert_event, "a.b", {"weights": mismatch})
+            assert failure_lines(events.assert_event, "a.b", {"weights": mismatch})
 
-    def test_a_class_is_also_equal_to_itself(self, telemetry: Telemetry) -> None:
+    def test_class_matches_itself(self, telemetry: Telemetry) -> None:
         with capture(telemetry=telemetry) as events:
             telemetry.execute("a.b", {}, {"type": KeyError})
 
         events.assert_event("a.b", metadata={"type": KeyError})
 
-    def test_a_name_that_was_not_captured_is_compared_with_those_that_were(
-        self, telemetry: Telemetry
-    ) -> None:
-        events = executed(telemetry, "shop.order.placed")
+    def test_failure_suggests_a_similar_name(self, telemetry: Telemetry) -> None:
+        events = capture_events(telemetry, "shop.order.placed")
 
-        assert failure(events.assert_event, "shop.order.place") == [
+        assert failure_lines(events.assert_event, "shop.order.place") == [
             "no 'shop.order.place' was captured; did you mean 'shop.order.placed'?",
             "captured: 1 event",
             "  0  shop.order.placed  {'n': 0}  {'who': 'x'}",
         ]
 
-    def test_the_nearest_is_the_latest_with_the_fewest_differences(
+    def test_failure_shows_the_event_with_the_fewest_differences(
         self, telemetry: Telemetry
     ) -> None:
-        events = executed(telemetry, "a.b", "a.b", "z", "a.b")
+        events = capture_events(telemetry, "a.b", "a.b", "z", "a.b")
 
-        assert failure(events.assert_event, "a.b", {"n": 1, "m": 3}, {"who": "x"}) == [
+        assert failure_lines(events.assert_event, "a.b", {"n": 1, "m": 3}, {"who": "x"}) == [
             "no 'a.b' with the expected values was captured",
             "the nearest is 1, a.b:",
             "  measurements.m: expected 3; it has n",
@@ -302,49 +294,49 @@ class TestAssertEvent:
             (None, {"n": 0}, "metadata.n: expected 0; it is in the measurements"),
         ],
     )
-    def test_each_difference_says_what_was_expected_and_what_was_there(
+    def test_failure_shows_expected_and_actual_values(
         self,
         telemetry: Telemetry,
         measurements: dict[str, object] | None,
         metadata: dict[str, object] | None,
         difference: str,
     ) -> None:
-        lines = failure(executed(telemetry, "a.b").assert_event, "a.b", measurements, metadata)
+        lines = failure_lines(
+            capture_events(telemetry, "a.b").assert_event, "a.b", measurements, metadata
+        )
 
         assert lines[2] == f"  {difference}"
 
-    def test_an_event_that_carries_nothing_has_nothing(self, telemetry: Telemetry) -> None:
+    def test_failure_describes_empty_measurements(self, telemetry: Telemetry) -> None:
         with capture(telemetry=telemetry) as events:
             telemetry.execute("a.b", {})
 
-        assert "  measurements.n: expected 1; it has nothing" in failure(
+        assert "  measurements.n: expected 1; it has nothing" in failure_lines(
             events.assert_event, "a.b", {"n": 1}
         )
 
-    def test_of_many_events_the_latest_are_listed_and_long_values_are_cut(
+    def test_failure_lists_the_latest_events_and_truncates_values(
         self, telemetry: Telemetry
     ) -> None:
         with capture(telemetry=telemetry) as events:
             for number in range(30):
                 telemetry.execute("a.b", {"n": number}, {"text": "x" * 1000})
-        lines = failure(events.assert_event, "q")
+        lines = failure_lines(events.assert_event, "q")
 
         assert lines[1] == "captured: 30 events, the last 20 of them"
         assert lines[2].startswith("  10  a.b  {'n': 10}  {'text': 'xxx")
         assert len(lines) == 22
         assert max(map(len, lines)) < 200
 
-    def test_a_value_that_cannot_be_shown_does_not_hide_the_failure(
-        self, telemetry: Telemetry
-    ) -> None:
-        class Unshowable:
+    def test_broken_repr_does_not_hide_the_failure(self, telemetry: Telemetry) -> None:
+        class BrokenRepr:
             def __repr__(self) -> str:
                 raise KeyError
 
         with capture(telemetry=telemetry) as events:
-            telemetry.execute("a.b", {}, {"it": Unshowable()})
+            telemetry.execute("a.b", {}, {"it": BrokenRepr()})
 
-        assert "<Unshowable instance at" in failure(events.assert_event, "q")[-1]
+        assert "<BrokenRepr instance at" in failure_lines(events.assert_event, "q")[-1]
 
     @pytest.mark.medium
     def test_pytest_shows_the_line_of_the_test(self, pytester: pytest.Pytester) -> None:
@@ -362,20 +354,20 @@ class TestAssertEvent:
 
 class TestAssertSequence:
     def test_matches_are_returned_in_order_despite_other_events(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "c", "a", "x", "b", "a", "c")
+        events = capture_events(telemetry, "c", "a", "x", "b", "a", "c")
 
-        found = events.assert_sequence("a", "b", "*")
-        assert [each.measurements["n"] for each in found] == [1, 3, 4]
+        matches = events.assert_sequence("a", "b", "*")
+        assert [snapshot.measurements["n"] for snapshot in matches] == [1, 3, 4]
 
     def test_one_event_does_not_count_twice(self, telemetry: Telemetry) -> None:
-        assert failure(executed(telemetry, "a").assert_sequence, "a", "a")[0] == (
+        assert failure_lines(capture_events(telemetry, "a").assert_sequence, "a", "a")[0] == (
             "a at 0, but no 'a' after that"
         )
 
-    def test_a_failure_says_how_far_it_went(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "c", "a", "b")
+    def test_failure_shows_the_part_that_matched(self, telemetry: Telemetry) -> None:
+        events = capture_events(telemetry, "c", "a", "b")
 
-        assert failure(events.assert_sequence, "a", "*", "c") == [
+        assert failure_lines(events.assert_sequence, "a", "*", "c") == [
             "a at 1, then b at 2, but no 'c' after that",
             "captured: 3 events",
             "  0  c  {'n': 0}  {'who': 'x'}",
@@ -383,25 +375,23 @@ class TestAssertSequence:
             "  2  b  {'n': 2}  {'who': 'x'}",
         ]
 
-    def test_without_even_the_first_it_is_the_failure_of_assert_event(
-        self, telemetry: Telemetry
-    ) -> None:
-        assert failure(executed(telemetry, "c").assert_sequence, "a", "c")[0] == (
+    def test_missing_first_event_fails_like_assert_event(self, telemetry: Telemetry) -> None:
+        assert failure_lines(capture_events(telemetry, "c").assert_sequence, "a", "c")[0] == (
             "no 'a' was captured"
         )
 
 
 class TestAssertNone:
-    def test_without_a_pattern_it_means_every_event(self, telemetry: Telemetry) -> None:
-        executed(telemetry).assert_none()
+    def test_without_patterns_any_event_fails(self, telemetry: Telemetry) -> None:
+        capture_events(telemetry).assert_none()
 
-        assert failure(executed(telemetry, "a").assert_none)[0] == "expected no event"
+        assert failure_lines(capture_events(telemetry, "a").assert_none)[0] == "expected no event"
 
-    def test_with_patterns_it_means_what_matches_one_of_them(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.b", "c")
+    def test_with_patterns_only_a_matching_event_fails(self, telemetry: Telemetry) -> None:
+        events = capture_events(telemetry, "a.b", "c")
 
         events.assert_none("b", "a")
-        assert failure(events.assert_none, "b", "a.*") == [
+        assert failure_lines(events.assert_none, "b", "a.*") == [
             "expected no 'b' or 'a.*'",
             "captured: 1 event",
             "  0  a.b  {'n': 0}  {'who': 'x'}",
@@ -409,7 +399,7 @@ class TestAssertNone:
 
 
 class TestSpans:
-    def test_a_span_is_put_together_from_its_events(self, telemetry: Telemetry) -> None:
+    def test_span_is_reconstructed_from_its_events(self, telemetry: Telemetry) -> None:
         with (
             frozen_clock(step_ns=5),
             capture(telemetry=telemetry) as events,
@@ -433,21 +423,19 @@ class TestSpans:
         assert span.end is not None
         assert span.end.metadata["kind"] == "error"
 
-    def test_nested_and_interleaved_ones_are_told_apart_by_their_contexts(
-        self, telemetry: Telemetry
-    ) -> None:
+    def test_overlapping_spans_are_distinguished_by_context(self, telemetry: Telemetry) -> None:
         with frozen_clock(), capture(telemetry=telemetry) as events:
             first, second = telemetry.span("a.b"), telemetry.span("a.b")
             first.__enter__()
             with second, telemetry.span("a.c"):
                 first.__exit__(None, None, None)
 
-        assert [(each.name, each.context) for each in events.spans()] == [
+        assert [(span.name, span.context) for span in events.spans()] == [
             ("a.b", 1),
             ("a.b", 2),
             ("a.c", 3),
         ]
-        assert all(each.outcome == "stop" for each in events.spans())
+        assert all(span.outcome == "stop" for span in events.spans())
 
     def test_names_that_share_a_context_are_different_spans(self, telemetry: Telemetry) -> None:
         shared = {"telemetry_span_context": ["not", "hashable"]}
@@ -458,7 +446,7 @@ class TestSpans:
         ):
             pass
 
-        assert [(each.name, each.outcome) for each in events.spans()] == [
+        assert [(span.name, span.outcome) for span in events.spans()] == [
             ("a.b", "stop"),
             ("a.c", "stop"),
         ]
@@ -487,7 +475,7 @@ class TestSpans:
         (span,) = events.spans()
         assert (span.start, span.outcome) == (None, "stop")
 
-    def test_only_those_whose_name_matches_are_given(self, telemetry: Telemetry) -> None:
+    def test_pattern_filters_spans(self, telemetry: Telemetry) -> None:
         with (
             capture(telemetry=telemetry) as events,
             telemetry.span("a.b"),
@@ -497,7 +485,7 @@ class TestSpans:
 
         assert [span.name for span in events.spans("a.*")] == ["a.b"]
 
-    def test_events_that_only_look_like_a_spans_are_left_out(self, telemetry: Telemetry) -> None:
+    def test_events_need_both_a_span_suffix_and_a_context(self, telemetry: Telemetry) -> None:
         with capture(telemetry=telemetry) as events:
             telemetry.execute("motor.stop", {})
             telemetry.execute("a.b", {}, {"telemetry_span_context": 1})
@@ -507,7 +495,7 @@ class TestSpans:
 
 class TestWaitingInAThread:
     def test_earlier_event_is_returned_immediately(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.b")
+        events = capture_events(telemetry, "a.b")
 
         assert events.wait_for("a.b", timeout=0) is events[0]
 
@@ -523,7 +511,7 @@ class TestWaitingInAThread:
                 telemetry.execute("a.b", {"n": number}, {"who": "x"})
             waiting.join()
 
-        assert [each.measurements["n"] for each in waited] == [2]
+        assert [snapshot.measurements["n"] for snapshot in waited] == [2]
         assert events._waiters == []
 
     def test_timeout_can_be_infinite(self, telemetry: Telemetry) -> None:
@@ -534,38 +522,36 @@ class TestWaitingInAThread:
         with capture(telemetry=telemetry) as events:
             run_concurrently(lambda: events.wait_for("a.b", timeout=math.inf), emit_when_awaited)
 
-    def test_the_last_of_so_many_is_given(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.b", "a.b", "a.b")
+    def test_count_selects_the_nth_match(self, telemetry: Telemetry) -> None:
+        events = capture_events(telemetry, "a.b", "a.b", "a.b")
 
         assert events.wait_for("a.b", count=2).measurements == {"n": 1}
 
     def test_timeout_is_a_failure(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.c")
+        events = capture_events(telemetry, "a.c")
 
-        assert failure(events.wait_for, "a.b", timeout=0.001) == [
+        assert failure_lines(events.wait_for, "a.b", timeout=0.001) == [
             "no 'a.b' was captured within 0.001 s; did you mean 'a.c'?",
             "captured: 1 event",
             "  0  a.c  {'n': 0}  {'who': 'x'}",
         ]
         assert events._waiters == []
 
-    def test_a_failure_says_how_many_of_them_came(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.b", "a.b")
+    def test_failure_shows_how_many_events_arrived(self, telemetry: Telemetry) -> None:
+        events = capture_events(telemetry, "a.b", "a.b")
 
-        assert failure(events.wait_for, "a.*", count=3, timeout=0)[:2] == [
+        assert failure_lines(events.wait_for, "a.*", count=3, timeout=0)[:2] == [
             "2 of 3 'a.*' arrived within 0 s",
             "captured: 2 events",
         ]
 
-    def test_waiting_for_less_than_one_is_refused(self, telemetry: Telemetry) -> None:
+    def test_count_below_one_is_rejected(self, telemetry: Telemetry) -> None:
         with pytest.raises(ValueError, match="count is 0; wait for at least 1 event"):
-            executed(telemetry).wait_for("a.b", count=0)
+            capture_events(telemetry).wait_for("a.b", count=0)
 
-    def test_a_failure_names_the_event_loop_it_blocked(
-        self, run: Run, telemetry: Telemetry
-    ) -> None:
+    def test_failure_in_an_event_loop_suggests_until(self, run: Run, telemetry: Telemetry) -> None:
         async def main() -> list[str]:
-            return failure(executed(telemetry).wait_for, "a.b", timeout=0)
+            return failure_lines(capture_events(telemetry).wait_for, "a.b", timeout=0)
 
         assert run(main)[-1] == (
             "wait_for blocked the event loop; use `await captured.until(...)` in a task"
@@ -574,7 +560,7 @@ class TestWaitingInAThread:
 
 class TestWaitingInATask:
     def test_earlier_event_is_returned_immediately(self, run: Run, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.b")
+        events = capture_events(telemetry, "a.b")
 
         async def main() -> Snapshot:
             return await events.until("a.b")
@@ -586,9 +572,9 @@ class TestWaitingInATask:
             with capture(telemetry=telemetry) as events:
                 async with anyio.create_task_group() as group:
                     group.start_soon(emit)
-                    found = await events.until("a.b", {"n": 2}, {"who": "x"})
+                    snapshot = await events.until("a.b", {"n": 2}, {"who": "x"})
             assert events._waiters == []
-            return found
+            return snapshot
 
         async def emit() -> None:
             for number in range(4):
@@ -602,14 +588,14 @@ class TestWaitingInATask:
             thread = threading.Thread(target=telemetry.execute, args=("a.b", {"n": 1}))
             with capture(telemetry=telemetry) as events:
                 thread.start()
-                found = await events.until("a.b")
+                snapshot = await events.until("a.b")
             thread.join()
-            return found
+            return snapshot
 
         assert run(main).measurements == {"n": 1}
 
     def test_timeout_is_a_failure(self, run: Run, telemetry: Telemetry) -> None:
-        events = executed(telemetry, "a.c")
+        events = capture_events(telemetry, "a.c")
 
         async def main() -> list[str]:
             with pytest.raises(AssertionError) as failed:
@@ -622,15 +608,15 @@ class TestWaitingInATask:
     def test_event_at_the_deadline_is_found(self, telemetry: Telemetry) -> None:
         async def main() -> Snapshot:
             loop = asyncio.get_running_loop()
-            # One turn later than the end of the time, and one before the task learns of it.
+            # Emit one loop iteration after the timeout expires, but before the task resumes.
             loop.call_soon(lambda: loop.call_soon(telemetry.execute, "a.b", {}))
             with capture(telemetry=telemetry) as events:
                 return await events.until("a.b", timeout=0)
 
         assert asyncio.run(main()).event == "a.b"
 
-    def test_trio_can_skip_the_wait_with_its_own_clock(self, telemetry: Telemetry) -> None:
-        events = executed(telemetry)
+    def test_timeout_uses_the_trio_clock(self, telemetry: Telemetry) -> None:
+        events = capture_events(telemetry)
 
         async def main() -> None:
             await events.until("a.b", timeout=3600)
@@ -638,15 +624,15 @@ class TestWaitingInATask:
         with pytest.raises(AssertionError, match="within 3600 s"):
             trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
 
-    def test_waiting_for_less_than_one_is_refused(self, run: Run, telemetry: Telemetry) -> None:
+    def test_count_below_one_is_rejected(self, run: Run, telemetry: Telemetry) -> None:
         async def main() -> None:
-            await executed(telemetry).until("a.b", count=0)
+            await capture_events(telemetry).until("a.b", count=0)
 
         with pytest.raises(ValueError, match="count is 0; wait for at least 1 event"):
             run(main)
 
-    def test_outside_of_a_task_it_is_refused(self, telemetry: Telemetry) -> None:
-        waiting = executed(telemetry).until("a.b")
+    def test_call_outside_a_task_raises(self, telemetry: Telemetry) -> None:
+        waiting = capture_events(telemetry).until("a.b")
 
         with pytest.raises(RuntimeError, match="no asyncio or trio task is running"):
             waiting.send(None)

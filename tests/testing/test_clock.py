@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The frozen clock: what stands still, what moves it, and that all is as before afterwards."""
+"""The frozen clock: advancing it, its effect on spans, and restoring the real clocks."""
 
 from __future__ import annotations
 
@@ -25,45 +25,45 @@ def test_time_stands_still_until_it_is_advanced() -> None:
         assert now() == (1_500_000_007, NEW_YEAR_2026_NS + 1_500_000_007)
 
 
-def test_the_wall_clock_begins_with_the_year_2026() -> None:
-    begin = datetime(2026, 1, 1, tzinfo=UTC)
+def test_default_wall_time_is_new_year_2026() -> None:
+    new_year = datetime(2026, 1, 1, tzinfo=UTC)
 
-    assert begin.timestamp() * 1_000_000_000 == NEW_YEAR_2026_NS
+    assert new_year.timestamp() * 1_000_000_000 == NEW_YEAR_2026_NS
 
 
-def test_a_span_lasts_as_long_as_the_clock_was_advanced(telemetry: Telemetry) -> None:
+def test_span_duration_is_the_time_advanced(telemetry: Telemetry) -> None:
     with (
         frozen_clock(monotonic_ns=100, time_ns=200) as clock,
-        capture(telemetry=telemetry) as seen,
+        capture(telemetry=telemetry) as events,
         telemetry.span("a.b"),
     ):
         clock.advance(ns=30)
 
-    start, stop = seen
+    start, stop = events
     assert start.measurements == {"monotonic_time": 100, "system_time": 200}
     assert stop.measurements == {"monotonic_time": 130, "duration": 30}
 
 
-def test_with_a_step_each_reading_moves_both_clocks_on(telemetry: Telemetry) -> None:
-    with frozen_clock(time_ns=0, step_ns=5), capture(telemetry=telemetry) as seen:
+def test_step_advances_both_clocks_on_each_read(telemetry: Telemetry) -> None:
+    with frozen_clock(time_ns=0, step_ns=5), capture(telemetry=telemetry) as events:
         with telemetry.span("a.b"):
             pass
         assert now() == (10, 15)
 
-    assert seen[0].measurements == {"monotonic_time": 0, "system_time": 5}
-    assert seen[1].measurements == {"monotonic_time": 5, "duration": 5}
+    assert events[0].measurements == {"monotonic_time": 0, "system_time": 5}
+    assert events[1].measurements == {"monotonic_time": 5, "duration": 5}
 
 
 def test_span_contexts_count_from_1(telemetry: Telemetry) -> None:
-    with frozen_clock(), capture("*.*.start", telemetry=telemetry) as seen:
+    with frozen_clock(), capture("*.*.start", telemetry=telemetry) as events:
         for _ in range(3):
             with telemetry.span("a.b"):
                 pass
 
-    assert [each.metadata["telemetry_span_context"] for each in seen] == [1, 2, 3]
+    assert [event.metadata["telemetry_span_context"] for event in events] == [1, 2, 3]
 
 
-def test_inside_another_it_is_fresh_and_gives_back_what_was_before(telemetry: Telemetry) -> None:
+def test_nested_clock_is_independent_and_restores_the_outer_one(telemetry: Telemetry) -> None:
     def context() -> object:
         return telemetry.span("a.b").context
 
@@ -77,7 +77,7 @@ def test_inside_another_it_is_fresh_and_gives_back_what_was_before(telemetry: Te
         assert now()[0] == 11
 
 
-def test_the_true_clocks_are_back_even_after_a_failure() -> None:
+def test_real_clocks_are_restored_after_an_exception() -> None:
     with pytest.raises(KeyError), frozen_clock():
         raise KeyError
 
@@ -85,14 +85,14 @@ def test_the_true_clocks_are_back_even_after_a_failure() -> None:
     assert all(read >= earlier for read, earlier in zip(now(), before, strict=True))
 
 
-def test_a_quarantined_handler_rests_by_the_frozen_clock(telemetry: Telemetry) -> None:
+def test_quarantine_backoff_uses_the_frozen_clock(telemetry: Telemetry) -> None:
     calls = []
 
     def fail(*_: object) -> None:
         calls.append(1)
         raise KeyError
 
-    telemetry.attach("rests", "a.b", fail, on_failure="quarantine")
+    telemetry.attach("failing", "a.b", fail, on_failure="quarantine")
     with frozen_clock() as clock:
         telemetry.execute("a.b", {})
         telemetry.execute("a.b", {})
@@ -102,7 +102,7 @@ def test_a_quarantined_handler_rests_by_the_frozen_clock(telemetry: Telemetry) -
         assert len(calls) == 2
 
 
-def test_going_back_is_refused() -> None:
+def test_negative_advance_and_step_are_rejected() -> None:
     clock = FrozenClock()
 
     with pytest.raises(ValueError, match=r"can't advance by -1 ns: a monotonic clock can't go"):
@@ -116,7 +116,7 @@ def test_clock_repr_shows_its_time() -> None:
 
 
 @given(st.lists(st.integers(min_value=0, max_value=10**12)))
-def test_advancing_adds_up_and_never_goes_back(moves: list[int]) -> None:
+def test_advances_accumulate_monotonically(moves: list[int]) -> None:
     clock = FrozenClock()
     readings = [clock.monotonic_ns()]
     for move in moves:

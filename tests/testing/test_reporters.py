@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The suite for reporters finds what breaks the contract."""
+"""The conformance suite passes correct reporters and fails incorrect ones."""
 
 from __future__ import annotations
 
 import pytest
 
-# Here, so that runs inside of a test find them imported and leave them so.
+# Imported here, because pytester unloads the modules that an in-process run imports first.
 from heliograph import Telemetry, metrics
 from heliograph.testing.reporters import Distribution, reported
 
@@ -40,7 +40,7 @@ def reporter(read: str = "reported(self.aggregate.collect())", close: str = "") 
 
 
 @pytest.mark.medium
-def test_a_sound_reporter_passes(pytester: pytest.Pytester) -> None:
+def test_correct_reporter_passes(pytester: pytest.Pytester) -> None:
     outcomes = run(pytester, reporter())
     assert set(outcomes) == {"passed"}
     assert outcomes["passed"] > 100
@@ -63,13 +63,13 @@ def test_order_of_tags_does_not_matter(pytester: pytest.Pytester) -> None:
         ("reported(self.aggregate.collect('delta'))", ""),
         ("reported(self.aggregate.collect())", "pass"),
     ],
-    ids=["it reports nothing", "it forgets", "it leaves handlers behind"],
+    ids=["reports nothing", "reports deltas", "leaks handlers"],
 )
-def test_a_faulty_reporter_does_not(pytester: pytest.Pytester, read: str, close: str) -> None:
+def test_incorrect_reporter_fails(pytester: pytest.Pytester, read: str, close: str) -> None:
     assert run(pytester, reporter(read, close))["failed"] > 0
 
 
-def test_a_suite_without_a_reporter_says_what_is_missing(pytester: pytest.Pytester) -> None:
+def test_suite_without_make_reporter_fails(pytester: pytest.Pytester) -> None:
     source = """
         from heliograph.testing.reporters import ReporterConformance
 
@@ -80,7 +80,7 @@ def test_a_suite_without_a_reporter_says_what_is_missing(pytester: pytest.Pytest
     assert outcomes["failed"] == 1
 
 
-def test_exponential_points_are_compared_by_what_all_histograms_have() -> None:
+def test_exponential_histogram_is_reported_without_buckets() -> None:
     telemetry = Telemetry()
     definition = metrics.histogram("a.b", buckets="exponential")
     with metrics.Aggregate([definition], telemetry=telemetry) as aggregate:
