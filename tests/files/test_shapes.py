@@ -68,3 +68,10 @@ def test_number_out_of_range_is_reported_with_its_bounds(shape: Number, expected
     check_values({"speed": 0}, Record("pump", "A pump", (Key("speed", shape, "Speed"),)), problems)
 
     assert [problem.fix for problem in problems] == [f"use {expected}"]
+
+
+def test_list_is_rejected_where_a_string_is_expected() -> None:
+    problems = FileProblems()
+    check_values({"name": ["north"]}, PUMP, problems)
+
+    assert [problem.message for problem in problems] == ["expected a string, got a list"]
