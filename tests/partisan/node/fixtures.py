@@ -122,4 +122,4 @@ def catalog_observer(request: pytest.FixtureRequest) -> Iterator[RunObserver]:
     with default().observe(observer.observe):
         yield observer
     violations = observer.current.take([lambda name: not name.startswith("partisan.")])
-    assert not violations, violations
+    assert violations.report() == ""
