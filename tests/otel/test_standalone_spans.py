@@ -238,6 +238,18 @@ def test_expect_may_be_called_inside_the_block(backend: Backend) -> None:
     backend.assert_recorded(Outcome({}))
 
 
+def test_expect_accumulates_and_accepts_a_group_class(backend: Backend) -> None:
+    with suppress(ExceptionGroup), backend.ship().expect(ExceptionGroup).expect(TimeoutError):
+        raise ExceptionGroup("expected as a whole", [ValueError()])
+
+    backend.assert_recorded(Outcome({}))
+
+
+def test_expect_rejects_anything_but_exception_classes(backend: Backend) -> None:
+    with pytest.raises(TypeError, match="exception class"):
+        backend.ship().expect("KeyError")
+
+
 def test_at_sets_the_start_and_the_duration(backend: Backend) -> None:
     with backend.ship().at(datetime.fromtimestamp(10, UTC), 12 * SECOND_NS):
         pass
