@@ -31,12 +31,12 @@ _KEY_SIZE_BYTES: Final = 8
 def read_cached(path: Path) -> Document | None:
     """Return the cached catalog for a YAML file, or None if the cache is missing or stale."""
     with suppress(OSError, ValueError):  # the cache may come from another version
-        sources, _, copy = path.with_suffix(".pickle").read_bytes().partition(b"\n")
-        if copy[:_KEY_SIZE_BYTES] == _cache_key(path, sources):
-            found: Document = _CatalogUnpickler(
-                io.BytesIO(copy[_KEY_SIZE_BYTES:]), path.parent
+        sources, _, payload = path.with_suffix(".pickle").read_bytes().partition(b"\n")
+        if payload[:_KEY_SIZE_BYTES] == _cache_key(path, sources):
+            document: Document = _CatalogUnpickler(
+                io.BytesIO(payload[_KEY_SIZE_BYTES:]), path.parent
             ).load()
-            return found
+            return document
     return None
 
 
@@ -58,16 +58,18 @@ def write_cache(directory: Path) -> None:
 @cache
 def _loader_hash() -> bytes:
     """Return a hash of the source code that loads and validates catalogs."""
-    parts = [
-        each for name in ("_util/files", "catalog") for each in (_PACKAGE / name).rglob("*.py")
+    modules = [
+        source for name in ("_util/files", "catalog") for source in (_PACKAGE / name).rglob("*.py")
     ]
-    return source_hash(b"".join([each.read_bytes() for each in sorted(parts)]))
+    return source_hash(b"".join([source.read_bytes() for source in sorted(modules)]))
 
 
 def _cache_key(path: Path, sources: bytes) -> bytes:
     """Return the cache key, which covers the loader, the catalog and the catalogs it imports."""
     others = [path.with_name(name) for name in sources.decode().split("/") if name]
-    return source_hash(_loader_hash() + b"".join([each.read_bytes() for each in (path, *others)]))
+    return source_hash(
+        _loader_hash() + b"".join([source.read_bytes() for source in (path, *others)])
+    )
 
 
 class _CatalogPickler(pickle.Pickler):
@@ -75,7 +77,7 @@ class _CatalogPickler(pickle.Pickler):
 
     def __init__(self, file: Any, directory: Path) -> None:
         super().__init__(file, pickle.HIGHEST_PROTOCOL)
-        self._names = {str(each): each.name for each in directory.glob("*.yaml")}
+        self._names = {str(source): source.name for source in directory.glob("*.yaml")}
         self.dispatch_table = {**copyreg.dispatch_table, MappingProxyType: _reduce_mapping_proxy}
 
     def persistent_id(self, value: Any) -> str | None:

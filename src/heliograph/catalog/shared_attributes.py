@@ -28,31 +28,38 @@ _logged: Final = set[str]()
 
 def attribute_conflicts(fields: Iterable[FieldSpec]) -> Iterator[tuple[FieldSpec, FieldSpec, str]]:
     """Yield each pair of fields that conflict over an attribute, with an error message."""
-    first: dict[str, FieldSpec] = {}
+    first_by_attribute: dict[str, FieldSpec] = {}
     for field in fields:
         if field.attribute is None or (not field.sensitive and attribute_type(field) is None):
             continue
-        other = first.setdefault(field.attribute, field)
-        if other is field or (field.sensitive, field.type) == (other.sensitive, other.type):
-            continue
-        one, two = (
-            f"field {each.name!r}{'' if other.catalog == field.catalog else f' of {each.catalog}'}"
-            for each in (other, field)
+        first = first_by_attribute.setdefault(field.attribute, field)
+        if (conflict := _describe_conflict(first, field)) is not None:
+            yield first, field, f"attribute {field.attribute!r} {conflict}"
+
+
+def _describe_conflict(first: FieldSpec, second: FieldSpec) -> str | None:
+    """Return how two fields with the same attribute conflict, or None if they don't."""
+
+    def label(field: FieldSpec) -> str:
+        if first.catalog == second.catalog:
+            return f"field {field.name!r}"
+        return f"field {field.name!r} of {field.catalog}"
+
+    def sensitivity(field: FieldSpec) -> str:
+        return "sensitive" if field.sensitive else "public"
+
+    if first.sensitive != second.sensitive:
+        return (
+            f"is {sensitivity(first)} in {label(first)} and {sensitivity(second)} in "
+            f"{label(second)}; use the same sensitivity in both"
         )
-        if other.sensitive != field.sensitive:
-            levels = ("sensitive", "public") if other.sensitive else ("public", "sensitive")
-            message = (
-                f"is {levels[0]} in {one} and {levels[1]} in {two}; use the same sensitivity in "
-                "both"
-            )
-        elif field.sensitive:
-            continue  # never exported, so the type doesn't matter
-        else:
-            message = (
-                f"is of type {other.type} in {one} and of type {field.type} in {two}; "
-                "rename one of them"
-            )
-        yield other, field, f"attribute {field.attribute!r} {message}"
+    # A sensitive attribute is never exported, so its type doesn't matter.
+    if first.type != second.type and not first.sensitive:
+        return (
+            f"is of type {first.type} in {label(first)} and of type {second.type} in "
+            f"{label(second)}; rename one of them"
+        )
+    return None
 
 
 def propagate_sensitivity(documents: Sequence[Document]) -> tuple[Document, ...]:
@@ -80,24 +87,25 @@ def propagate_sensitivity(documents: Sequence[Document]) -> tuple[Document, ...]
 def _mark_sensitive(document: Document, sensitive: AbstractSet[str | None]) -> Document:
     """Return a copy of a catalog in which the fields with the given attributes are sensitive."""
 
-    def hide(field: FieldSpec) -> FieldSpec:
+    def redact_field(field: FieldSpec) -> FieldSpec:
         if field.sensitive or field.attribute not in sensitive:
             return field
-        return replace(field, sensitive=True, context=field.context and "local")
+        # A sensitive field must not be propagated as baggage.
+        return replace(field, sensitive=True, context="local" if field.context else None)
 
-    def event(spec: EventSpec) -> EventSpec:
+    def redact_event(spec: EventSpec) -> EventSpec:
         measurements, metadata = (
-            tuple([replace(use, field=hide(use.field)) for use in uses])
+            tuple([replace(use, field=redact_field(use.field)) for use in uses])
             for uses in (spec.measurements, spec.metadata)
         )
-        context = tuple(map(hide, spec.context))
+        context = tuple(map(redact_field, spec.context))
         return replace(spec, measurements=measurements, metadata=metadata, context=context)
 
-    def span(spec: SpanSpec) -> SpanSpec:
-        start, stop, exception = map(event, spec.events)
+    def redact_span(spec: SpanSpec) -> SpanSpec:
+        start, stop, exception = map(redact_event, spec.events)
         return replace(spec, start=start, stop=stop, exception=exception)
 
-    def metric(spec: MetricSpec) -> MetricSpec:
+    def redact_tags(spec: MetricSpec) -> MetricSpec:
         return replace(
             spec, tags=tuple([tag for tag in spec.tags if tag.attribute not in sensitive])
         )
@@ -112,10 +120,10 @@ def _mark_sensitive(document: Document, sensitive: AbstractSet[str | None]) -> D
     }
     return replace(
         document,
-        fields=_map_values(document.fields, hide),
-        events=_map_values(document.events, event),
-        spans=_map_values(document.spans, span),
-        metrics=_map_values(metrics, metric),
+        fields=_map_values(document.fields, redact_field),
+        events=_map_values(document.events, redact_event),
+        spans=_map_values(document.spans, redact_span),
+        metrics=_map_values(metrics, redact_tags),
     )
 
 

@@ -19,8 +19,8 @@ _MAX_NAME_LENGTH: Final = 256
 
 def fields_in_name(span: SpanSpec) -> dict[str, FieldSpec | None]:
     """Return the fields in a span's name template. A field that no event carries maps to None."""
-    known = {use.field.name: use.field for event in span.events for use in event.metadata}
-    return {name: known.get(name) for name in _PLACEHOLDER.findall(span.span_name or "")}
+    carried = {use.field.name: use.field for event in span.events for use in event.metadata}
+    return {name: carried.get(name) for name in _PLACEHOLDER.findall(span.span_name or "")}
 
 
 def name_template_errors(span: SpanSpec) -> Iterator[str]:
@@ -59,13 +59,13 @@ def build_name_renderer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | 
     template = span.span_name or ""
 
     def name_of(metadata: Mapping[str, Any]) -> str:
-        def value(found: re.Match[str]) -> str:
-            if found[1] not in keys:
-                return found[0]
-            given = metadata.get(keys[found[1]])
-            if isinstance(given, Enum):
-                given = given.value
-            return "" if given is None else str(given)
+        def value(placeholder: re.Match[str]) -> str:
+            if placeholder[1] not in keys:
+                return placeholder[0]
+            field_value = metadata.get(keys[placeholder[1]])
+            if isinstance(field_value, Enum):
+                field_value = field_value.value
+            return "" if field_value is None else str(field_value)
 
         return normalize_span_name(_PLACEHOLDER.sub(value, template)) or span.name
 
@@ -86,8 +86,8 @@ def template_of_attributes(span: SpanSpec) -> str | None:
         return None
     fields = fields_in_name(span)
 
-    def attribute(found: re.Match[str]) -> str:
-        field = fields[found[1]]
-        return found[0] if field is None else f"{{{field.attribute or field.name}}}"
+    def attribute(placeholder: re.Match[str]) -> str:
+        field = fields[placeholder[1]]
+        return placeholder[0] if field is None else f"{{{field.attribute or field.name}}}"
 
     return _PLACEHOLDER.sub(attribute, span.span_name or "")

@@ -85,13 +85,13 @@ def drift(files: Mapping[Path, str], *, lines: int = 40) -> list[Drift]:
     Raises:
         OSError: A file exists and cannot be read.
     """
-    found = []
+    drifts = []
     for path, text in files.items():
         actual = _read(path)
         if actual == _normalize_newlines(text.encode()):
             continue
         if actual is None:
-            found.append(Drift(path, missing=True, diff=""))
+            drifts.append(Drift(path, missing=True, diff=""))
             continue
         diff = list(
             difflib.unified_diff(
@@ -105,8 +105,8 @@ def drift(files: Mapping[Path, str], *, lines: int = 40) -> list[Drift]:
         )
         if len(diff) > lines:
             diff[lines:] = [f"... {len(diff) - lines} more lines"]
-        found.append(Drift(path, missing=False, diff="\n".join(diff)))
-    return found
+        drifts.append(Drift(path, missing=False, diff="\n".join(diff)))
+    return drifts
 
 
 def _read(path: Path) -> bytes | None:

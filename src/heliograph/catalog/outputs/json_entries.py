@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 
 
 def _serialize_attributes(of: object, *names: str) -> dict[str, Any]:
-    found = {}
+    values = {}
     for name in names:
         value = getattr(of, name)
         if isinstance(value, tuple):
             value = list(value)
         elif isinstance(value, Deprecation):
             value = _serialize_attributes(value, "renamed_to", "note")
-        found[name] = value
-    return found
+        values[name] = value
+    return values
 
 
 def catalog(document: Document) -> dict[str, Any]:
@@ -38,8 +38,8 @@ def event(spec: EventSpec) -> dict[str, Any]:
     """Serialize an event and its fields."""
     return {
         **_serialize_attributes(spec, "name", "catalog", "kind", "span", "brief"),
-        "measurements": [use(each) for each in spec.measurements],
-        "metadata": [use(each) for each in spec.metadata],
+        "measurements": [use(field_use) for field_use in spec.measurements],
+        "metadata": [use(field_use) for field_use in spec.metadata],
         **_serialize_attributes(spec, "severity", "log", "stability", "deprecated", "note"),
     }
 
@@ -66,7 +66,7 @@ def span(spec: SpanSpec) -> dict[str, Any]:
         **_serialize_attributes(spec, "name", "catalog", "kind"),
         "span_name": spec.span_name or spec.name,
         **_serialize_attributes(spec, "expected", "brief"),
-        "events": [each.name for each in spec.events],
+        "events": [stage.name for stage in spec.events],
         **_serialize_attributes(spec, "stability", "deprecated", "note"),
     }
 
@@ -81,34 +81,32 @@ def metric(spec: MetricSpec) -> dict[str, Any]:
     }
 
 
-def fault(found: FileProblem) -> dict[str, Any]:
+def fault(problem: FileProblem) -> dict[str, Any]:
     """Serialize a validation error."""
     return {
-        **_serialize_location(found.where),
-        **_serialize_attributes(found, "path", "message"),
-        "mend": found.fix,
+        **_serialize_location(problem.where),
+        **_serialize_attributes(problem, "path", "message"),
+        "mend": problem.fix,
     }
 
 
-def finding(found: LintFinding) -> dict[str, Any]:
+def finding(lint_finding: LintFinding) -> dict[str, Any]:
     """Serialize a lint or scan finding."""
     return {
-        **_serialize_attributes(found, "level", "rule", "subject", "message"),
-        **_serialize_location(found.where),
+        **_serialize_attributes(lint_finding, "level", "rule", "subject", "message"),
+        **_serialize_location(lint_finding.where),
     }
 
 
-def change(found: CatalogChange) -> dict[str, Any]:
+def change(catalog_change: CatalogChange) -> dict[str, Any]:
     """Serialize a difference between two versions."""
-    return _serialize_attributes(found, "impact", "path", "reason")
+    return _serialize_attributes(catalog_change, "impact", "path", "reason")
 
 
-def execution(found: Execution) -> dict[str, Any]:
+def execution(call: Execution) -> dict[str, Any]:
     """Serialize a call site that emits an event or opens a span."""
     location_keys = ("file", "line", "column")
-    return _serialize_attributes(
-        found, "name", "kind", "dynamic", "used", "certain", *location_keys
-    )
+    return _serialize_attributes(call, "name", "kind", "dynamic", "used", "certain", *location_keys)
 
 
 def _serialize_location(where: Where | None) -> dict[str, Any]:

@@ -94,12 +94,12 @@ def _render_page(document: Document) -> Iterator[str]:
         yield f"Schema: {_code_span(document.schema_url, in_table=False)}"
     yield ""
     bound = [Use(field, required=False) for field in document.fields.values() if field.context]
-    yield from _metadata(
+    yield from _render_metadata(
         "Applications can bind these fields to a context, which adds them to every event", bound
     )
     if not events:
         fields = map(Use, document.own_fields.values())
-        yield from _metadata("Other catalogs can import these fields", fields)
+        yield from _render_metadata("Other catalogs can import these fields", fields)
     if spans:
         yield from ("## Spans", "")
         yield (
@@ -111,12 +111,12 @@ def _render_page(document: Document) -> Iterator[str]:
     if points:
         yield from ("## Events", "")
         for event in points:
-            yield from _event(event)
+            yield from _render_event(event)
     if metrics:
         yield from ("## Metrics", "")
         for metric in metrics:
             yield from _render_metric(metric, document)
-    yield from _old_names(document)
+    yield from _render_old_names(document)
 
 
 def _render_span(span: SpanSpec) -> Iterator[str]:
@@ -131,8 +131,10 @@ def _render_span(span: SpanSpec) -> Iterator[str]:
         )
     yield from _render_notes(span.note, span.deprecated)
     yield ""
-    common = [use for use in span.start.metadata if all(use in e.metadata for e in span.events)]
-    yield from _metadata("Metadata of all three events", common)
+    common = [
+        use for use in span.start.metadata if all(use in event.metadata for event in span.events)
+    ]
+    yield from _render_metadata("Metadata of all three events", common)
     fields = {use.field.name for use in (*span.stop.measurements, *span.stop.metadata)}
     for event in span.events:
         yield from _render_link_target(f"event-{event.name}")
@@ -146,7 +148,9 @@ def _render_span(span: SpanSpec) -> Iterator[str]:
         ]
         measured = [use for use in event.measurements if use not in inherited]
         yield from _render_measurements("Measurements", measured)
-        yield from _metadata("Additional metadata", [use for use in uses if use not in inherited])
+        yield from _render_metadata(
+            "Additional metadata", [use for use in uses if use not in inherited]
+        )
         if inherited:
             keys = ", ".join(_code_span(use.key) for use in inherited)
             yield from (
@@ -155,7 +159,7 @@ def _render_span(span: SpanSpec) -> Iterator[str]:
             )
 
 
-def _event(event: EventSpec) -> Iterator[str]:
+def _render_event(event: EventSpec) -> Iterator[str]:
     yield from _render_heading("event", event.name)
     yield from (_format_sentence(event.brief), "")
     log = f"Exported as a log record with severity {event.severity}" if event.log else "Not logged"
@@ -163,13 +167,15 @@ def _event(event: EventSpec) -> Iterator[str]:
     yield from _render_notes(event.note, event.deprecated)
     yield ""
     yield from _render_measurements("Measurements", event.measurements)
-    yield from _metadata("Metadata", event.metadata)
+    yield from _render_metadata("Metadata", event.metadata)
 
 
 def _render_metric(metric: MetricSpec, document: Document) -> Iterator[str]:
     yield from _render_heading("metric", metric.name)
     yield from (_format_sentence(metric.brief), "")
-    tags = ", ".join(_code_span(each.name) for each in metric_attributes(metric, document))
+    tags = ", ".join(
+        _code_span(attribute.name) for attribute in metric_attributes(metric, document)
+    )
     rows = [
         ("Instrument", f"{metric.instrument.replace('_', ' ')} ({otel_instrument(metric)})"),
         ("Unit", _code_span(metric.unit)),
@@ -238,7 +244,7 @@ def _render_alert(metric: MetricSpec, alert: Alert) -> str:
     )
 
 
-def _old_names(document: Document) -> Iterator[str]:
+def _render_old_names(document: Document) -> Iterator[str]:
     old = [
         (
             _code_span(event.name),
@@ -277,7 +283,7 @@ def _render_measurements(title: str, uses: Iterable[Use]) -> Iterator[str]:
         yield from _render_table(("Key", "Unit", "Type", "Attribute", "Description"), rows)
 
 
-def _metadata(title: str, uses: Iterable[Use]) -> Iterator[str]:
+def _render_metadata(title: str, uses: Iterable[Use]) -> Iterator[str]:
     rows = [
         (
             _render_key(use),

@@ -93,11 +93,11 @@ class _Registry:
     """Builds a registry, collecting attributes as the signals reference them."""
 
     def __init__(self, document: Document) -> None:
-        self._document = document
-        self._conventions = semconv.load()
+        self._document: Document = document
+        self._conventions: Final = semconv.load()
         self._declared: dict[str, dict[str, FieldSpec]] = {}
         self._bridge_attributes: set[str] = set()
-        self._uses_conventions = False
+        self._uses_conventions: bool = False
 
     def manifest(self) -> dict[str, Any]:
         manifest: dict[str, Any] = {
@@ -120,8 +120,8 @@ class _Registry:
     def events(self) -> list[dict[str, Any]]:
         logged = {event.name: event for event in log_events(self._document)}
         # Aliases are never exported, but are listed for consumers of historical data.
-        old = [event for event in self._document.events.values() if event.alias_of in logged]
-        return [self._event(event) for event in (*logged.values(), *old)]
+        aliases = [event for event in self._document.events.values() if event.alias_of in logged]
+        return [self._event(event) for event in (*logged.values(), *aliases)]
 
     def _event(self, event: EventSpec) -> dict[str, Any]:
         return {
@@ -225,15 +225,15 @@ class _Registry:
                     self._build_attribute_refs(
                         [Attribute(field.attribute, kind, "recommended", field)]
                     )
-        own = [
-            self._build_attribute(name, tuple(each.values()))
-            for name, each in self._declared.items()
+        declared = [
+            self._build_attribute(name, tuple(fields.values()))
+            for name, fields in self._declared.items()
         ]
-        marks = [
+        added_by_bridge = [
             {"key": name, **_BRIDGE_ATTRIBUTES[name], "stability": "development"}
             for name in self._bridge_attributes
         ]
-        return sorted([*own, *marks], key=lambda entry: str(entry["key"]))
+        return sorted([*declared, *added_by_bridge], key=lambda entry: str(entry["key"]))
 
     def _build_attribute(self, name: str, fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
         """Build one attribute definition for all the fields that are exported under a name."""
@@ -259,7 +259,9 @@ class _Registry:
             if kind != "any" or not isinstance(value, tuple)
         ]
         if examples:
-            entry["examples"] = [e for n, e in enumerate(examples) if e not in examples[:n]]
+            entry["examples"] = [
+                example for index, example in enumerate(examples) if example not in examples[:index]
+            ]
         if all(field.deprecated is not None for field in fields):
             entry["deprecated"] = self._deprecated_field(first)
         notes: dict[str, Any] = {"fields": [field.name for field in fields]}
@@ -314,7 +316,8 @@ def _build_enum(fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
             text = str(value).lower() if isinstance(value, bool) else str(value)
             base = re.sub(r"[^a-z0-9]+", "_", text.lower()).strip("_")
             base = base if base[:1].isalpha() else f"value_{base}".rstrip("_")
-            member_id, count = base, 1
+            member_id = base
+            count = 1
             while members.get(member_id, {"value": value})["value"] != value:
                 count += 1
                 member_id = f"{base}_{count}"
@@ -345,9 +348,8 @@ def _build_deprecation(
         renamed = {"reason": "renamed", "renamed_to": renamed_to}
         return {**renamed, "note": deprecation.note} if deprecation.note is not None else renamed
     note = deprecation.note or f"Use {deprecation.renamed_to}."
-    return {"reason": "obsoleted" if deprecation.renamed_to is None else "uncategorized"} | {
-        "note": note
-    }
+    reason = "obsoleted" if deprecation.renamed_to is None else "uncategorized"
+    return {"reason": reason, "note": note}
 
 
 def _convert_conditions(conditions: tuple[Condition, ...]) -> dict[str, list[Any]]:

@@ -254,13 +254,13 @@ def generate(ctx: click.Context, check: bool, below: Path | None, output: Output
     alternative = "or use --below DIR for a directory with several projects"
     projects = chosen_projects(ctx, below) or [_require_project(ctx, alternative)]
     files: dict[Path, str] = {}
-    taken: dict[Path, str] = {}
+    text_by_resolved_path: dict[Path, str] = {}
     for settings in projects:
         rendered = _render_project(settings, KINDS)
         if settings.schema is not None:
             rendered[settings.schema] = _schema()
         for path, text in rendered.items():
-            if taken.setdefault(path.resolve(), text) != text:
+            if text_by_resolved_path.setdefault(path.resolve(), text) != text:
                 msg = f"{settings.file} lists {path}, which another project also generates"
                 raise click.UsageError(f"{msg}; change one of them", ctx)
         files |= rendered
@@ -279,10 +279,10 @@ def _stale_files(files: Iterable[Path], below: Path) -> Iterator[str]:
     """
     from heliograph.catalog.project_settings import shorten
 
-    known = {path.resolve() for path in files}
-    for directory in sorted({path.parent for path in known}):
+    generated = {path.resolve() for path in files}
+    for directory in sorted({path.parent for path in generated}):
         if directory.is_relative_to(below.resolve()) and directory.is_dir():
-            for path in sorted({*directory.iterdir()} - known):
+            for path in sorted({*directory.iterdir()} - generated):
                 if path.suffix in {
                     ".py",
                     ".md",
@@ -315,19 +315,19 @@ def _render_project(settings: Project, kinds: tuple[str, ...]) -> dict[Path, str
     from heliograph.catalog import find
     from heliograph.catalog.stale_references import reject_stale_references
 
-    documents = find.load_all([each.catalog for each in settings.catalogs])
+    documents = find.load_all([entry.catalog for entry in settings.catalogs])
     reject_stale_references(documents)
     files: dict[Path, str] = {}
-    for each, document in zip(settings.catalogs, documents, strict=True):
-        project_name = "" if settings.owns(each.catalog) else settings.name
+    for entry, document in zip(settings.catalogs, documents, strict=True):
+        project_name = "" if settings.owns(entry.catalog) else settings.name
         for kind in kinds:
-            if kind in each.outputs:
+            if kind in entry.outputs:
                 rendered = _render_or_fail(
                     click.get_current_context(),
                     kind,
                     document,
-                    each.outputs[kind],
-                    each.licence,
+                    entry.outputs[kind],
+                    entry.licence,
                     project_name,
                 )
                 if duplicates := files.keys() & rendered.keys():
@@ -379,7 +379,7 @@ def _print(output: Output, files: Mapping[Path, str]) -> None:
 def _compare(output: Output, files: Mapping[Path, str]) -> ExitCode:
     from heliograph.catalog.outputs import drift
 
-    drifts = {each.path: each for each in drift(files)}
+    drifts = {outdated.path: outdated for outdated in drift(files)}
     if output.json:
         output.document(
             {
@@ -394,8 +394,8 @@ def _compare(output: Output, files: Mapping[Path, str]) -> ExitCode:
             }
         )
     else:
-        for each in drifts.values():
-            output.line(str(each))
+        for outdated in drifts.values():
+            output.line(str(outdated))
         count = plural(len(files), "file")
         output.note(f"{count}: {f'{len(drifts)} out of date' if drifts else 'up to date'}")
     return ExitCode.FINDINGS if drifts else ExitCode.OK
