@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What errors say, and what they are."""
+"""The messages and base classes of the catalog's exceptions."""
 
 from __future__ import annotations
 
@@ -32,17 +32,17 @@ WHERE = Where("shop.yaml", 3, 5, "events.shop.order")
         (Fault("broken", fix="fix it"), "broken; fix it"),
     ],
 )
-def test_a_fault_is_one_line(fault: Fault, text: str) -> None:
+def test_problem_is_formatted_as_one_line(fault: Fault, text: str) -> None:
     assert str(fault) == text
 
 
-def test_a_fault_without_a_file_has_no_place() -> None:
+def test_problem_without_a_file_has_no_location() -> None:
     fault = Fault("broken")
 
     assert (fault.file, fault.line, fault.column, fault.path) == (None, None, None, "")
 
 
-def test_a_located_error_has_a_line_for_each_fault() -> None:
+def test_located_error_has_one_line_per_problem() -> None:
     error = LocatedError([Fault("a"), Fault("b")])
 
     assert str(error) == "a\nb"
@@ -58,7 +58,7 @@ def test_a_located_error_has_a_line_for_each_fault() -> None:
         (ConformanceError("a", []), (ValueError,)),
     ],
 )
-def test_errors_are_what_python_calls_them(error: Exception, bases: tuple[type, ...]) -> None:
+def test_errors_derive_from_builtin_exceptions(error: Exception, bases: tuple[type, ...]) -> None:
     assert all(isinstance(error, base) for base in bases)
 
 
@@ -78,12 +78,12 @@ def test_errors_survive_pickling(error: Exception) -> None:
     assert copy.__dict__ == error.__dict__
 
 
-def test_a_pattern_error_suggests() -> None:
+def test_pattern_error_includes_its_suggestions() -> None:
     assert str(PatternError("a")) == "no event matches 'a'"
     assert str(PatternError("a", "try b")) == "no event matches 'a'; try b"
 
 
-def test_a_conformance_error_tells_all_violations() -> None:
+def test_conformance_error_lists_all_violations() -> None:
     error = ConformanceError("a.b", [Violation("a.b", "metadata.c", "missing"), UNKNOWN])
 
     assert str(error) == "a.b: metadata.c: missing; no catalog declares it"
@@ -108,12 +108,12 @@ def test_suggestion_for_a_misspelled_name(word: str, answer: str) -> None:
     assert did_you_mean(word, known, "look it up") == answer
 
 
-def test_a_long_text_is_cut() -> None:
+def test_long_text_is_truncated() -> None:
     assert shorten("x" * 60) == "x" * 60
     assert shorten("x" * 61) == "x" * 59 + "…"
 
 
-def test_a_fault_found_twice_is_told_once() -> None:
+def test_duplicate_problem_is_reported_once() -> None:
     faults = Faults()
 
     faults.add("broken", WHERE)
@@ -122,7 +122,7 @@ def test_a_fault_found_twice_is_told_once() -> None:
     assert len(faults) == 1
 
 
-def test_faults_end_at_their_limit() -> None:
+def test_problems_are_truncated_at_the_limit() -> None:
     faults = Faults()
     for number in range(Faults.LIMIT - 1):
         faults.add(str(number), WHERE)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Patterns over names, and what is suggested where none matches."""
+"""Glob patterns for event names, and the suggestions for a pattern without matches."""
 
 from __future__ import annotations
 
@@ -37,7 +37,9 @@ def matches(pattern: str, name: str) -> bool:
         ("a..b", [], ["a.b"]),
     ],
 )
-def test_a_pattern(pattern: str, matched: list[str], missed: list[str]) -> None:
+def test_pattern_matches_the_expected_names(
+    pattern: str, matched: list[str], missed: list[str]
+) -> None:
     assert [name for name in [*matched, *missed] if matches(pattern, name)] == matched
 
 
@@ -46,14 +48,14 @@ names = st.lists(segments, min_size=1, max_size=5).map(".".join)
 
 
 @given(names)
-def test_a_name_matches_itself_and_every_segment_a_star(name: str) -> None:
+def test_name_matches_itself_and_one_wildcard_per_segment(name: str) -> None:
     assert matches(name, name)
     assert matches(".".join("*" for _ in name.split(".")), name)
     assert matches("**", name)
 
 
 def reference(pattern: list[str], name: list[str]) -> bool:
-    """The same in the plainest words, for patterns of whole segments."""
+    """Match a pattern of whole segments with a naive implementation."""
     if not pattern:
         return not name
     if pattern[0] == "**":
@@ -62,11 +64,11 @@ def reference(pattern: list[str], name: list[str]) -> bool:
 
 
 @given(st.lists(st.sampled_from(["a", "b", "*", "**"]), min_size=1, max_size=5), names)
-def test_a_pattern_means_what_its_definition_says(pattern: list[str], name: str) -> None:
+def test_matching_agrees_with_the_reference_implementation(pattern: list[str], name: str) -> None:
     assert matches(".".join(pattern), name) == reference(pattern, name.split("."))
 
 
-def test_many_stars_take_no_time() -> None:
+def test_repeated_wildcards_do_not_backtrack_exponentially() -> None:
     began = time.process_time()
 
     assert not matches(".".join(["**"] * 50), "")
@@ -75,7 +77,7 @@ def test_many_stars_take_no_time() -> None:
     assert time.process_time() - began < 1
 
 
-def test_globs_are_known_by_their_stars() -> None:
+def test_is_glob_detects_wildcards() -> None:
     assert [pattern for pattern in ("a", "a.b", "a.*", "**", "a_*") if is_glob(pattern)] == [
         "a.*",
         "**",
@@ -101,11 +103,11 @@ KNOWN = ["shop.order.placed", "shop.order.paid", "shop.sale.start", "shop.sale.s
         ("", "event names start with shop, other"),
     ],
 )
-def test_a_suggestion(pattern: str, suggestion: str) -> None:
+def test_unmatched_pattern_gets_a_suggestion(pattern: str, suggestion: str) -> None:
     assert suggest(pattern, KNOWN) == suggestion
 
 
-def test_a_long_list_is_cut() -> None:
+def test_long_list_of_suggestions_is_truncated() -> None:
     known = [f"shop.{letter}" for letter in "abcdefghij"]
 
     assert suggest("shop.xyz*", known) == "available under 'shop': a, b, c, d, e, f, g, h, ..."

@@ -1,4 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
+"""Reading the `[tool.heliograph]` table of pyproject.toml."""
+
 from __future__ import annotations
 
 from pathlib import Path
@@ -9,12 +11,12 @@ from heliograph.catalog.find import installed
 from heliograph.catalog.project_settings import Project, ProjectError, find
 
 
-def settings(folder: Path, text: str) -> Project | None:
-    (folder / "pyproject.toml").write_text(text, encoding="utf-8")
-    return find(folder)
+def settings(directory: Path, text: str) -> Project | None:
+    (directory / "pyproject.toml").write_text(text, encoding="utf-8")
+    return find(directory)
 
 
-def test_everything_that_can_be_set(tmp_path: Path) -> None:
+def test_all_settings_are_read(tmp_path: Path) -> None:
     project = settings(
         tmp_path,
         """
@@ -50,7 +52,7 @@ def test_everything_that_can_be_set(tmp_path: Path) -> None:
     }
 
 
-def test_an_installed_catalog_can_be_named(tmp_path: Path) -> None:
+def test_installed_catalog_is_resolved_by_name(tmp_path: Path) -> None:
     text = """
         [[tool.heliograph.catalogs]]
         catalog = "gateway"
@@ -75,11 +77,11 @@ def test_settings_are_all_optional(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "[project]\nname = 'x'", "[tool.other]", "tool = 1"])
-def test_a_project_that_sets_nothing_is_none(tmp_path: Path, text: str) -> None:
+def test_pyproject_without_the_table_is_not_a_project(tmp_path: Path, text: str) -> None:
     assert settings(tmp_path, text) is None
 
 
-def test_the_nearest_file_with_the_table_counts(tmp_path: Path) -> None:
+def test_find_uses_the_nearest_file_with_the_table(tmp_path: Path) -> None:
     inner = tmp_path / "inner"
     inner.mkdir()
     (inner / "pyproject.toml").write_text("[project]\nname = 'x'")
@@ -88,7 +90,7 @@ def test_the_nearest_file_with_the_table_counts(tmp_path: Path) -> None:
     assert find(inner) == outer
 
 
-def test_the_working_directory_is_the_default(
+def test_find_starts_in_the_working_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -146,7 +148,7 @@ def test_the_working_directory_is_the_default(
         ),
     ],
 )
-def test_every_problem_is_named(tmp_path: Path, text: str, faults: list[str]) -> None:
+def test_every_invalid_setting_is_reported(tmp_path: Path, text: str, faults: list[str]) -> None:
     with pytest.raises(ProjectError) as caught:
         settings(tmp_path, text)
 
@@ -156,7 +158,7 @@ def test_every_problem_is_named(tmp_path: Path, text: str, faults: list[str]) ->
         assert line.startswith(f"{tmp_path / 'pyproject.toml'}: {fault}")
 
 
-def test_a_file_that_is_no_text(tmp_path: Path) -> None:
+def test_undecodable_file_raises_project_error(tmp_path: Path) -> None:
     (tmp_path / "pyproject.toml").write_bytes(b"\xff")
 
     with pytest.raises(ProjectError, match="invalid TOML"):

@@ -1,4 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
+"""The bundled list of names that the semantic conventions define."""
+
 from __future__ import annotations
 
 import importlib
@@ -9,7 +11,7 @@ import pytest
 from heliograph.catalog import semconv
 
 
-def test_the_names_taken_state_their_source_and_version() -> None:
+def test_conventions_record_their_source_and_version() -> None:
     conventions = semconv.load()
 
     assert conventions.source == "https://github.com/open-telemetry/semantic-conventions"
@@ -29,7 +31,7 @@ def test_the_names_taken_state_their_source_and_version() -> None:
         ("server", None),
     ],
 )
-def test_types_of_attributes(name: str, expected: str | None) -> None:
+def test_attribute_type_is_looked_up_by_name(name: str, expected: str | None) -> None:
     assert semconv.load().attribute_type(name) == expected
 
 

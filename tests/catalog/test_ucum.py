@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which units are UCUM codes, and what is meant by the others."""
+"""Validation of UCUM codes, and suggestions for invalid units."""
 
 import pytest
 
@@ -10,7 +10,7 @@ m3/h g/m3 (kW.h)/d 10*3/ul [ppm] [in_i] mm[Hg] deg %{rh} m2 mol/l Ohm a {req/s} 
 
 
 @pytest.mark.parametrize("unit", CODES.split())
-def test_a_code_is_what_it_is(unit: str) -> None:
+def test_valid_code_gets_no_suggestion(unit: str) -> None:
     assert suggest_ucum_code(unit) is None
 
 

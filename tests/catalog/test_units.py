@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Units that convert, and units that people mean."""
+"""Unit conversion, and the unit names that the loader rejects."""
 
 from __future__ import annotations
 
@@ -36,18 +36,18 @@ from heliograph.catalog.units import conversion, intended_ucum_code, is_count, s
         ("Cel", "K", None),
     ],
 )
-def test_a_conversion_is_exact(source: str, target: str, factor: Fraction | None) -> None:
+def test_conversion_factor_is_exact(source: str, target: str, factor: Fraction | None) -> None:
     assert conversion(source, target) == factor
 
 
-def test_counts_are_known_by_their_braces() -> None:
+def test_is_count_accepts_1_and_annotations() -> None:
     assert [unit for unit in ("1", "{order}", "s", "By", "{order}/s") if is_count(unit)] == [
         "1",
         "{order}",
     ]
 
 
-def test_a_unit_knows_its_family() -> None:
+def test_same_family_lists_convertible_units() -> None:
     assert same_family("ms") == ("ns", "us", "ms", "s", "min", "h", "d")
     assert same_family("kg") == ("ug", "mg", "g", "kg", "Mg", "Gg")
     assert same_family("Cel") == ("Cel",)
@@ -68,5 +68,5 @@ def test_a_unit_knows_its_family() -> None:
         ("{seconds}", None),
     ],
 )
-def test_words_are_no_units(written: str, meant: str | None) -> None:
+def test_rejected_unit_name_maps_to_its_ucum_code(written: str, meant: str | None) -> None:
     assert intended_ucum_code(written) == meant

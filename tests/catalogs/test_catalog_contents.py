@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What holds for every catalog of the house."""
+"""Conventions that all built-in catalogs follow."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_catalog_points_editors_to_the_json_schema(name: str) -> None:
     assert first_line == "# yaml-language-server: $schema=./catalog.schema.json"
 
 
-def test_catalog_lines_fit_a_screen(name: str) -> None:
+def test_catalog_lines_have_at_most_150_characters(name: str) -> None:
     lines = (CATALOGS / f"{name}.yaml").read_text("utf-8").splitlines()
 
     assert [number for number, line in enumerate(lines, 1) if len(line) > 150] == []
@@ -60,7 +60,7 @@ def test_every_event_field_and_metric_has_a_brief(name: str) -> None:
     assert [name for name, brief in briefs.items() if not brief.strip()] == []
 
 
-def test_lint_finds_nothing_worth_a_warning(name: str) -> None:
+def test_lint_reports_no_warnings_or_errors(name: str) -> None:
     [document] = load(name).documents
 
     findings = [finding for finding in lint(document) if finding.level != "info"]
@@ -90,7 +90,7 @@ def test_metrics_read_fields_that_their_events_carry(name: str) -> None:
     assert missing == []
 
 
-def test_some_of_its_metrics_ask_for_a_person_and_say_why(name: str) -> None:
+def test_catalog_has_at_least_three_alerts_with_summaries(name: str) -> None:
     [document] = load(name).documents
     alerts = [metric.alert for metric in document.metrics.values() if metric.alert is not None]
 
@@ -98,7 +98,7 @@ def test_some_of_its_metrics_ask_for_a_person_and_say_why(name: str) -> None:
     assert all(alert.summary for alert in alerts)
 
 
-def test_every_event_is_measured_by_some_metric_or_becomes_a_log_event(name: str) -> None:
+def test_every_event_has_a_metric_or_is_logged(name: str) -> None:
     [document] = load(name).documents
     measured = {event for metric in document.metrics.values() for event in metric.events}
     silent = [
@@ -110,7 +110,7 @@ def test_every_event_is_measured_by_some_metric_or_becomes_a_log_event(name: str
     assert [event for event in silent if event not in measured] == []
 
 
-def test_numbers_that_are_measured_have_units(name: str) -> None:
+def test_measurements_have_units(name: str) -> None:
     [document] = load(name).documents
     measured = [use.field for e in document.events.values() for use in e.measurements]
 

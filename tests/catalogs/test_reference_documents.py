@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The catalogs say what the reference documents say, and name what those leave open.
+"""The Partisan and ModBoss catalogs match the reference documents and fill in their gaps.
 
-The documents are written for people, each in its own way, and stay as they are; hence a parser for
-each of them.
+The documents are prose in different formats, so each has its own parser.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ if TYPE_CHECKING:
 
 REFERENCE = Path(__file__).parents[1] / "data" / "reference"
 
-# How the last line of the Partisan document spells what its sources spell otherwise.
+# Names that the last line of the Partisan document spells differently from Partisan's source.
 MISSPELT = {"plumbtree_broadcast": "plumtree_broadcast", "oustanding": "outstanding"}
 
 
 @dataclass(frozen=True)
 class Documented:
-    """What a document says one event carries; a list at its end says names only."""
+    """An event's documented fields. The list at the end of a document only has names."""
 
     name: str
     measurements: frozenset[str] = frozenset()
@@ -118,22 +117,22 @@ def modboss_events() -> dict[str, EventSpec]:
 
 
 class TestTheParsers:
-    def test_find_the_thirty_events_of_partisan(self) -> None:
+    def test_parser_finds_thirty_partisan_events(self) -> None:
         assert len(PARTISAN) == 30
         assert "partisan.queue.undelivered.bytes" in PARTISAN
         assert "partisan.plumtree_broadcast.outstanding" in PARTISAN
         assert "partisan.plumtree_broadcast.all_members" in PARTISAN
 
-    def test_find_the_twelve_events_of_modboss(self) -> None:
+    def test_parser_finds_twelve_modboss_events(self) -> None:
         assert len(MODBOSS) == 12
         assert {name.rpartition(".")[2] for name in MODBOSS} == {"start", "stop", "exception"}
 
-    def test_find_the_outermost_keys_only(self) -> None:
+    def test_parser_ignores_nested_keys(self) -> None:
         assert PARTISAN["partisan.channel.configured"] == Documented(
             "partisan.channel.configured", frozenset({"count"}), frozenset({"name", "config"})
         )
 
-    def test_find_the_counts_of_a_read(self) -> None:
+    def test_parser_finds_the_measurements_of_a_read(self) -> None:
         assert MODBOSS["modboss.read.stop"].measurements == {
             "duration",
             "monotonic_time",
@@ -146,7 +145,7 @@ class TestTheParsers:
         }
 
 
-# What nodes count of themselves as a whole, beside `connections`, of each peer and channel.
+# Node-wide counts, unlike `connections`, which is per peer and channel.
 POLLED = ("monitors", "new", "outstanding", "owners")
 
 
@@ -157,7 +156,7 @@ class TestPartisan:
         assert PARTISAN.keys() <= partisan_events.keys()
 
     @pytest.mark.parametrize("documented", PARTISAN.values(), ids=PARTISAN)
-    def test_an_event_always_carries_what_is_documented(
+    def test_event_requires_the_documented_fields(
         self, documented: Documented, partisan_events: dict[str, EventSpec]
     ) -> None:
         event = partisan_events[documented.name]
@@ -166,18 +165,20 @@ class TestPartisan:
         assert documented.metadata <= required(event.metadata)
 
     @pytest.mark.parametrize("name", PARTISAN)
-    def test_an_event_measures_something_where_the_document_is_silent(
+    def test_event_without_documented_measurements_has_one(
         self, name: str, partisan_events: dict[str, EventSpec]
     ) -> None:
         assert required(partisan_events[name].measurements)
 
-    def test_every_event_says_whose_it_is(self, partisan_events: dict[str, EventSpec]) -> None:
+    def test_every_event_requires_the_node_field(
+        self, partisan_events: dict[str, EventSpec]
+    ) -> None:
         without = [n for n, e in partisan_events.items() if "node" not in required(e.metadata)]
 
         assert without == []
 
     @pytest.mark.parametrize("name", [*PARTISAN, *HEARTBEATS])
-    def test_an_entry_says_how_the_running_system_differs(
+    def test_event_has_a_note_about_partisan(
         self, name: str, partisan_events: dict[str, EventSpec]
     ) -> None:
         note = partisan_events[name].note
@@ -187,7 +188,7 @@ class TestPartisan:
         assert "Partisan" in note
 
     @pytest.mark.parametrize("name", HEARTBEATS)
-    def test_a_heartbeat_measures_latency_in_nanoseconds(
+    def test_heartbeat_measures_latency_in_nanoseconds(
         self, name: str, partisan_events: dict[str, EventSpec]
     ) -> None:
         units = {use.key: use.field.unit for use in partisan_events[name].measurements}
@@ -195,7 +196,7 @@ class TestPartisan:
         assert units == {"latency": "ns"}
 
     @pytest.mark.parametrize("name", HEARTBEATS)
-    def test_a_misspelt_heartbeat_stands_for_the_right_one(self, name: str) -> None:
+    def test_misspelled_heartbeat_is_an_alias(self, name: str) -> None:
         catalog = load("partisan")
         misspelt = name.replace("heartbeat", "hearbeat")
 
@@ -253,13 +254,13 @@ class TestModboss:
         assert MODBOSS.keys() <= modboss_events.keys()
 
     @pytest.mark.parametrize("documented", MODBOSS.values(), ids=MODBOSS)
-    def test_an_event_always_carries_exactly_what_is_documented(
+    def test_event_requires_exactly_the_documented_fields(
         self, documented: Documented, modboss_events: dict[str, EventSpec]
     ) -> None:
         event = modboss_events[documented.name]
 
         assert required(event.measurements) == documented.measurements
-        # The document leaves out what the telemetry library adds to every span by itself.
+        # The document omits the fields that the telemetry library adds to every span.
         assert required(event.metadata) - {"telemetry_span_context"} == documented.metadata
 
     def test_operations_and_callbacks_are_client_spans(self) -> None:
@@ -268,7 +269,7 @@ class TestModboss:
         kinds = {spans[name.removesuffix(".start")].kind for name in MODBOSS if "start" in name}
         assert kinds == {"client"}
 
-    def test_the_positive_count_that_can_be_zero_has_a_note(
+    def test_total_attempts_documents_that_it_can_be_zero(
         self, modboss_events: dict[str, EventSpec]
     ) -> None:
         [attempts] = [

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The format, said as JSON Schema and as a page."""
+"""The JSON Schema and the reference page of the catalog format."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ def validator() -> jsonschema.Draft202012Validator:
     return jsonschema.Draft202012Validator(json_schema())
 
 
-def test_the_schema_is_one_of_draft_2020_12() -> None:
+def test_schema_conforms_to_draft_2020_12() -> None:
     jsonschema.Draft202012Validator.check_schema(json_schema())
 
 
-def test_the_schema_beside_the_catalogs_is_the_one_of_the_table() -> None:
+def test_committed_schema_is_up_to_date() -> None:
     stored = REPOSITORY.joinpath("catalogs", "catalog.schema.json").read_text("utf-8")
 
     assert stored == json.dumps(json_schema(), indent=2) + "\n"
 
 
 @pytest.mark.parametrize("path", CATALOGS, ids=lambda path: path.stem)
-def test_the_schema_accepts_what_the_loader_accepts(path: Path) -> None:
+def test_schema_accepts_valid_catalogs(path: Path) -> None:
     faults = Faults()
     tree = parse(path.read_bytes(), path.name, faults)
     assert tree is not None
@@ -61,14 +61,14 @@ def test_the_schema_accepts_what_the_loader_accepts(path: Path) -> None:
         ({"metrics": {"m": {"brief": "M", "instrument": "counter"}}}, "'event' is a required"),
     ],
 )
-def test_the_schema_refuses_what_the_loader_refuses(change: dict[str, Any], says: str) -> None:
+def test_schema_rejects_invalid_catalogs(change: dict[str, Any], says: str) -> None:
     catalog = {"catalog": "shop", "version": "1.0.0", "brief": "A shop", **change}
 
     with pytest.raises(jsonschema.ValidationError, match=says):
         validator().validate(catalog)
 
 
-def test_an_editor_can_explain_every_key() -> None:
+def test_schema_describes_every_key() -> None:
     pending: list[Any] = [json_schema()]
     explained = 0
     while pending:
@@ -83,7 +83,7 @@ def test_an_editor_can_explain_every_key() -> None:
     assert explained > 50
 
 
-def test_the_page_has_a_row_for_every_key_of_every_record() -> None:
+def test_reference_page_has_a_row_for_every_key() -> None:
     page = format_reference()
 
     for record in CATALOG.records():
@@ -92,13 +92,13 @@ def test_the_page_has_a_row_for_every_key_of_every_record() -> None:
             assert f"\n| `{key.name}` | " in page
 
 
-def test_the_example_on_the_page_is_a_catalog() -> None:
+def test_reference_page_example_is_a_valid_catalog() -> None:
     (example,) = re.findall(r"(?ms)^```yaml\n(.*?)^```", format_reference())
 
     assert len(load_text(example).events) == 4
 
 
-def test_the_page_is_made_of_tables_that_hold() -> None:
+def test_reference_page_rows_have_four_columns() -> None:
     rows = [line for line in format_reference().splitlines() if line.startswith("|")]
 
     assert {row.replace("\\|", "").count("|") for row in rows} == {5}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whatever a file holds, it is a catalog or it has located faults."""
+"""Any input either loads as a catalog or is rejected with located problems."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SCHEMA = jsonschema.Draft202012Validator(json_schema())
 
 
 def load_or_explain(text: str | bytes) -> None:
-    """Load the text, or see that there is at least one fault and each has a place."""
+    """Load the text, or assert that it has problems and that each has a location."""
     try:
         load_text(text, "any.yaml")
         return
@@ -45,17 +45,17 @@ def load_or_explain(text: str | bytes) -> None:
 
 
 @given(st.binary())
-def test_any_bytes(raw: bytes) -> None:
+def test_arbitrary_bytes_load_or_report_located_problems(raw: bytes) -> None:
     load_or_explain(raw)
 
 
 @given(st.text(st.characters(codec=None)))
-def test_any_text(text: str) -> None:
+def test_arbitrary_text_loads_or_reports_located_problems(text: str) -> None:
     load_or_explain(text)
 
 
 @given(st.text("ab:-[]{}&*!|>'\"%@`#,?~\n\t 01.", max_size=60))
-def test_any_text_that_looks_like_yaml(text: str) -> None:
+def test_yaml_like_text_loads_or_reports_located_problems(text: str) -> None:
     load_or_explain(text)
 
 
@@ -67,7 +67,7 @@ POOL = st.sampled_from(
 
 @st.composite
 def mutated(draw: st.DrawFn) -> str:
-    """A sound catalog with a few words, characters or lines changed."""
+    """Return a valid catalog with a few words, characters or lines changed."""
     lines = draw(st.sampled_from([SHOP, EVERYTHING])).splitlines()
     for _ in range(draw(st.integers(1, 4))):
         at = draw(st.integers(0, len(lines) - 1))
@@ -94,7 +94,7 @@ def mutated(draw: st.DrawFn) -> str:
 
 @pytest.mark.thorough
 @given(mutated())
-def test_a_sound_catalog_with_slips(text: str) -> None:
+def test_mutated_catalog_loads_or_reports_located_problems(text: str) -> None:
     load_or_explain(text)
 
 
@@ -116,7 +116,7 @@ ANYTHING = st.recursive(
 
 
 def of_shape(shape: Shape) -> st.SearchStrategy[Any]:
-    """Values that are of a shape, but for a few."""
+    """Return a strategy for values that mostly match a shape."""
     match shape:
         case Record():
             fixed = {key.name: of_shape(key.shape) for key in shape.keys if key.required}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The reference page: it says everything, and Sphinx has nothing to complain of."""
+"""The contents of a catalog's reference page, and its Sphinx build."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def test_every_link_has_its_target(any_catalog: Document) -> None:
         "| Attributes | none |",
     ],
 )
-def test_a_page_says(shop_catalog: Document, line: str) -> None:
+def test_shop_page_contains_the_expected_line(shop_catalog: Document, line: str) -> None:
     assert line in markdown.render(shop_catalog).splitlines()
 
 
@@ -134,11 +134,13 @@ def test_a_page_says(shop_catalog: Document, line: str) -> None:
         "| Alert | warning: 0.5 quantile over 5m above 1 for 5m. Too much rest |",
     ],
 )
-def test_a_page_says_of_everything(full_catalog: Document, line: str) -> None:
+def test_page_with_every_feature_contains_the_expected_line(
+    full_catalog: Document, line: str
+) -> None:
     assert line in markdown.render(full_catalog).splitlines()
 
 
-def test_a_metric_about_another_catalogs_event_has_no_link(full_catalog: Document) -> None:
+def test_foreign_event_is_not_linked(full_catalog: Document) -> None:
     metric = replace(full_catalog.metrics["all.work.duration"], events=("other.happened",))
     alert = replace(metric.alert, quantile=None) if metric.alert else None
     document = replace(full_catalog, metrics={metric.name: replace(metric, alert=alert)})
@@ -149,13 +151,13 @@ def test_a_metric_about_another_catalogs_event_has_no_link(full_catalog: Documen
     assert "| Alert | warning: mean over 5m above 2.5 for 5m |" in lines
 
 
-def test_a_catalog_without_anything_is_a_page_all_the_same() -> None:
+def test_empty_catalog_renders_a_page() -> None:
     page = markdown.render(load_text("{catalog: bare, version: 1.0.0, brief: Is it bare?}"))
 
     assert page.endswith("Is it bare?\n\nVersion 1.0.0, stability: development.\n")
 
 
-# Printable and no backticks, which mark code and stay what they are.
+# Printable text without backticks, which delimit code and are not escaped.
 plain = st.text(st.characters(min_codepoint=32, max_codepoint=0x17F, exclude_characters="`\x7f"))
 
 
@@ -169,7 +171,7 @@ plain = st.text(st.characters(min_codepoint=32, max_codepoint=0x17F, exclude_cha
 @example("a_b _c_ *d* <br> &amp; [link](x) ~~no~~ {role}x")
 @example("===")
 @example("\\")
-def test_a_text_reads_as_it_was_written(text: str) -> None:
+def test_escaped_text_renders_literally(text: str) -> None:
     once = " ".join(text.split())
 
     tokens = MarkdownIt("commonmark").enable("table").enable("strikethrough").parse(escaped(text))
@@ -181,7 +183,7 @@ def test_a_text_reads_as_it_was_written(text: str) -> None:
         assert "".join(child.content for child in children) == once
 
 
-def test_code_stays_code() -> None:
+def test_escaping_preserves_code_spans() -> None:
     assert escaped("see `a_b|c` and a*b") == "see `a_b|c` and a\\*b"
     assert escaped("see `a_b|c` and a|b", in_table=True) == "see `a_b\\|c` and a\\|b"
 
@@ -197,5 +199,5 @@ def test_code_stays_code() -> None:
         ("a``b", "```a``b```"),
     ],
 )
-def test_values_stand_as_code(value: object, code: str) -> None:
+def test_values_are_rendered_as_code_spans(value: object, code: str) -> None:
     assert markdown._code_span(value) == code

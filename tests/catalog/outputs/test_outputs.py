@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writing outputs, telling drift, and the outputs that lie in this repository."""
+"""Writing generated files, detecting drift, and the generated files in this repository."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from heliograph.catalog.outputs import (
 from tests.support.processes import REPOSITORY
 
 
-def test_writing_makes_folders_and_reports_what_changed(tmp_path: Path) -> None:
+def test_write_creates_directories_and_returns_changed_files(tmp_path: Path) -> None:
     old, new = tmp_path / "old.txt", tmp_path / "a" / "b" / "new.txt"
     old.write_text("same\n")
 
@@ -33,7 +33,7 @@ def test_writing_makes_folders_and_reports_what_changed(tmp_path: Path) -> None:
     assert new.read_bytes() == "ä\n".encode()
 
 
-def test_a_file_that_is_up_to_date_is_not_touched(tmp_path: Path) -> None:
+def test_up_to_date_file_is_not_touched(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write({path: "text\n"})
     path.chmod(0o444)
@@ -43,14 +43,14 @@ def test_a_file_that_is_up_to_date_is_not_touched(tmp_path: Path) -> None:
     assert path.stat() == before
 
 
-def test_files_that_hold_what_they_should_have_not_drifted(tmp_path: Path) -> None:
+def test_up_to_date_files_have_no_drift(tmp_path: Path) -> None:
     files = {tmp_path / "file": "text\n"}
     write(files)
 
     assert drift(files) == []
 
 
-def test_windows_line_ends_are_no_drift(tmp_path: Path) -> None:
+def test_crlf_line_endings_are_not_drift(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"one\r\ntwo\r\n")
 
@@ -58,14 +58,14 @@ def test_windows_line_ends_are_no_drift(tmp_path: Path) -> None:
     assert write({path: "one\ntwo\n"}) == []
 
 
-def test_a_missing_file_is_drift(tmp_path: Path) -> None:
+def test_missing_file_is_drift(tmp_path: Path) -> None:
     (found,) = drift({tmp_path / "file": "text\n"})
 
     assert found.missing
     assert str(found) == f"{tmp_path / 'file'} is missing"
 
 
-def test_drift_shows_what_differs(tmp_path: Path) -> None:
+def test_drift_includes_a_diff(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("one\ntwo\n")
 
@@ -77,7 +77,7 @@ def test_drift_shows_what_differs(tmp_path: Path) -> None:
     assert str(found).startswith(f"{path} is out of date\n--- ")
 
 
-def test_a_long_difference_is_cut(tmp_path: Path) -> None:
+def test_long_diff_is_truncated(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("")
 
@@ -87,7 +87,7 @@ def test_a_long_difference_is_cut(tmp_path: Path) -> None:
     assert found.diff.endswith("... 98 more lines")
 
 
-def test_a_file_that_is_no_text_has_drifted(tmp_path: Path) -> None:
+def test_undecodable_file_is_drift(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"\xff\xfe")
 
@@ -96,12 +96,12 @@ def test_a_file_that_is_no_text_has_drifted(tmp_path: Path) -> None:
     assert not found.missing
 
 
-def test_an_unreadable_path_is_an_error_not_drift(tmp_path: Path) -> None:
+def test_unreadable_path_raises(tmp_path: Path) -> None:
     with pytest.raises(IsADirectoryError):
         drift({tmp_path: "text\n"})
 
 
-def test_yaml_keeps_order_and_says_what_python_said() -> None:
+def test_to_yaml_keeps_key_order_and_round_trips() -> None:
     data = {"b": [1, 2], "a": "two\nlines", "c": [{"d": "{}"}], "e": "no"}
 
     text = to_yaml(data, "One comment.", "Another.")
@@ -111,7 +111,7 @@ def test_yaml_keeps_order_and_says_what_python_said() -> None:
 
 
 @pytest.mark.thorough
-def test_every_output_is_the_same_every_time(any_catalog: Document) -> None:
+def test_outputs_are_deterministic(any_catalog: Document) -> None:
     def render_all() -> list[object]:
         modules = (python, markdown, weaver, grafana, alerts)
         return [module.render(any_catalog) for module in modules]
@@ -120,7 +120,7 @@ def test_every_output_is_the_same_every_time(any_catalog: Document) -> None:
 
 
 @pytest.mark.thorough
-def test_the_outputs_in_this_repository_are_up_to_date(bundled_catalog: Document) -> None:
+def test_committed_outputs_are_up_to_date(bundled_catalog: Document) -> None:
     name = bundled_catalog.name
     package = REPOSITORY / "src" / "heliograph"
     places = {"heliograph": package, "gateway": package / "apps" / "gateway"}
@@ -142,8 +142,8 @@ def test_the_outputs_in_this_repository_are_up_to_date(bundled_catalog: Document
     assert [str(found) for found in drift(files)] == []
 
 
-def test_a_catalog_of_fields_describes_them() -> None:
-    """They are there for other catalogs, so no event of its own carries them."""
+def test_catalog_without_events_documents_its_fields() -> None:
+    """The fields exist for other catalogs to import, so no event lists them."""
     fields = """{order: {type: string, brief: Number of the order, examples: [A-17]},
                  weight: {type: float, unit: kg, brief: Weight of the parcel},
                  buyer: {type: string, brief: Name, sensitivity: sensitive}}"""

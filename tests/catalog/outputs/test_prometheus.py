@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Names in Prometheus."""
+"""Translation of metric and attribute names to Prometheus names."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ _RISE = ("ppm", "[ppm]")
         ("", "", "gauge", "_"),
     ],
 )
-def test_the_translation_of_the_specification(
+def test_metric_name_follows_the_specification(
     name: str, unit: str, instrument: OtelInstrument, expected: str
 ) -> None:
     assert metric_name(name, unit, instrument) == expected
@@ -58,7 +58,7 @@ def test_the_translation_of_the_specification(
 
 @pytest.mark.medium
 @given(name=st.text(), unit=st.text(), instrument=st.sampled_from(get_args(OtelInstrument)))
-def test_a_metric_name_is_always_valid(name: str, unit: str, instrument: OtelInstrument) -> None:
+def test_metric_name_is_always_valid(name: str, unit: str, instrument: OtelInstrument) -> None:
     translated = metric_name(name, unit, instrument)
 
     assert METRIC_NAME.fullmatch(translated)
@@ -66,7 +66,7 @@ def test_a_metric_name_is_always_valid(name: str, unit: str, instrument: OtelIns
 
 
 @given(st.text())
-def test_a_label_name_is_always_valid(attribute: str) -> None:
+def test_label_name_is_always_valid(attribute: str) -> None:
     assert LABEL_NAME.fullmatch(label_name(attribute))
 
 
@@ -120,7 +120,7 @@ def test_metric_names_cover_every_backend(
     assert found[0] == metric_name(name, unit, instrument)
 
 
-def test_a_query_asks_for_all_names(full_catalog: Document) -> None:
+def test_selector_matches_every_backend_name(full_catalog: Document) -> None:
     metric = full_catalog.metrics["all.last"]
     bracketed = replace(metric, unit="[ppm]")
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Alerts are right while processes end and begin.
+"""Alerts stay correct while processes exit and restart.
 
-A real Prometheus scrapes a service with two addresses. What it has after each scrape is a minute of
-the series over which its own tool evaluates the rules.
+A real Prometheus scrapes a service with two addresses. Its samples after each scrape become one
+minute of the series over which promtool evaluates the rules.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ class Depot:
         self._processes.pop(place).kill()
 
     def minutes(self, count: int = 1, *events: Event, place: int = 0) -> None:
-        """Execute events once, and let minutes pass."""
+        """Emit the events once, and then scrape for some minutes."""
         if events:
             self._processes[place].emit(*events)
         began = time.time()
@@ -194,7 +194,7 @@ def test_failures_before_and_after_a_restart_count_together(
 
 
 @pytest.mark.thorough
-def test_a_restart_is_no_lack_of_work(depot: Depot, promtool: Promtool) -> None:
+def test_restart_does_not_fire_a_below_alert(depot: Depot, promtool: Promtool) -> None:
     depot.start()
     for _ in range(15):
         depot.minutes(2, *sent(3))
@@ -210,18 +210,18 @@ def test_a_restart_is_no_lack_of_work(depot: Depot, promtool: Promtool) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("waiting", "alert"), [(200, "MostHigh"), (0, "LeastLow")])
-def test_a_last_value_outlives_its_process(
+def test_gauge_alert_keeps_firing_across_restarts(
     waiting: int, alert: str, depot: Depot, promtool: Promtool
 ) -> None:
     depot.start()
     depot.minutes(10, counted(50))
-    for _ in range(3):  # a crash loop: a minute of life, two minutes of rest
+    for _ in range(3):  # a crash loop: up for one minute, down for two
         depot.minutes(1, counted(waiting))
         depot.end()
         depot.minutes(2)
         depot.start()
     depot.minutes(1, counted(waiting))
-    depot.start(1)  # a deployment: the new process is there before the old one goes
+    depot.start(1)  # a rolling deployment: the new process starts before the old one exits
     depot.minutes(2, counted(waiting), place=1)
     depot.end()
     depot.minutes(2)

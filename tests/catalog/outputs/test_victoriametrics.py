@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Dashboards and alerts find what a real VictoriaMetrics gets over OTLP, whatever its unit."""
+"""Dashboards and alerts find metrics of every unit in a real VictoriaMetrics that receives OTLP."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ METRICS = (
 
 
 @pytest.fixture
-def ask(
+def run_query(
     foreign_tool: Callable[[str, str], Path], tmp_path: Path
 ) -> Iterator[Callable[[str], list[object]]]:
-    """Asks a database that has got the metrics twice."""
+    """Provide a function that queries a database that has received two exports."""
     foreign_tool("victoria-metrics", "victoria-metrics")
 
     path = tmp_path / "room.yaml"
@@ -71,7 +71,7 @@ def ask(
             assert bridge.flush()
         bridge.shutdown()
 
-        def ask(query: str) -> list[object]:
+        def run_query(query: str) -> list[object]:
             asked = urllib.parse.urlencode({"query": query})
             url = f"http://127.0.0.1:{database.port}/api/v1/query?{asked}"
             with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
@@ -83,12 +83,12 @@ def ask(
         urllib.request.urlopen(flush_url, timeout=WAIT_TIMEOUT_S).close()
         # A histogram has three names.
         names = 'count by (__name__) ({__name__=~"room_.*"})'
-        wait_until(lambda: len(ask(names)) == len(METRICS) + 2 * 3)
-        yield ask
+        wait_until(lambda: len(run_query(names)) == len(METRICS) + 2 * 3)
+        yield run_query
 
 
-def test_every_panel_has_data_and_every_alert_its_condition(
-    ask: Callable[[str], list[object]], tmp_path: Path
+def test_every_panel_and_alert_query_returns_data(
+    run_query: Callable[[str], list[object]], tmp_path: Path
 ) -> None:
     document = load_document(tmp_path / "room.yaml")
     panels = json.loads(grafana.render(document))["panels"]
@@ -103,5 +103,5 @@ def test_every_panel_has_data_and_every_alert_its_condition(
         assert metric.alert is not None
         queries.append(alerts.expression(metric, metric.alert, document))
 
-    assert [query for query in queries if not ask(query)] == []
+    assert [query for query in queries if not run_query(query)] == []
     assert len(queries) == 2 * (len(METRICS) + 4) + len(METRICS)

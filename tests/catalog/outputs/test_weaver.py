@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Weaver registries: valid by the official schema, complete, and nothing that is not exported."""
+"""Weaver registries conform to the official schema and describe exactly what is exported."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from heliograph.catalog.model import Document
 from heliograph.catalog.outputs import weaver
 
 SIGNALS = ("events", "spans", "metrics")
-# The quick one, where PyYAML was built with it: the registries of our own catalogs are long.
+# Use the C loader if PyYAML has it, because the built-in catalogs' registries are long.
 LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 def official(name: str) -> dict[str, Any]:
-    """One of Weaver's own schemas, which are no part of this repository."""
+    """Load one of Weaver's schemas, which are not part of this repository."""
     definition = os.environ.get("HELIOGRAPH_WEAVER_SCHEMA")
     if not definition:
         pytest.skip("HELIOGRAPH_WEAVER_SCHEMA does not name Weaver's semconv.schema.v2.json")
@@ -34,7 +34,7 @@ def official(name: str) -> dict[str, Any]:
 
 
 def registry(document: Document) -> dict[str, Any]:
-    """The registry's sections, read back."""
+    """Render a registry and return its parsed sections."""
     found: dict[str, Any] = {}
     for name, text in weaver.render(document).items():
         content = yaml.load(text, LOADER)
@@ -58,14 +58,14 @@ def references(found: dict[str, Any]) -> Iterator[str]:
 
 
 @pytest.mark.slow
-def test_the_registry_is_valid_by_the_official_schema(any_catalog: Document) -> None:
+def test_registry_conforms_to_the_official_schema(any_catalog: Document) -> None:
     schema = official("semconv.schema.v2.json")
     for name, text in weaver.render(any_catalog).items():
         if name != weaver.MANIFEST:
             jsonschema.validate(yaml.safe_load(text), schema)
 
 
-def test_the_manifest_is_valid_by_the_official_schema(any_catalog: Document) -> None:
+def test_manifest_conforms_to_the_official_schema(any_catalog: Document) -> None:
     schema = official("definition-manifest.v2.json")
     # Weaver derives this part from the fields of its own type, but reads and writes a plain string.
     schema["$defs"]["SchemaUrl"] = {"type": "string", "pattern": r"^https?://[^/]+/.+"}
@@ -86,7 +86,7 @@ def test_every_reference_is_defined_here_or_by_the_conventions(any_catalog: Docu
     assert bool(foreign) == ("dependencies" in found["manifest"])
 
 
-def test_the_conventions_are_a_dependency_at_the_version_checked_against(
+def test_manifest_depends_on_the_bundled_conventions_version(
     full_catalog: Document,
 ) -> None:
     version = semconv.load().version
@@ -100,7 +100,7 @@ def test_the_conventions_are_a_dependency_at_the_version_checked_against(
     ]
 
 
-def test_a_catalog_without_a_schema_url_gets_one_that_leads_nowhere(shop_catalog: Document) -> None:
+def test_missing_schema_url_becomes_an_invalid_domain(shop_catalog: Document) -> None:
     assert registry(shop_catalog)["manifest"] == {
         "description": "A small shop.",
         "schema_url": "https://shop.invalid/schemas/1.2.3",
@@ -109,7 +109,7 @@ def test_a_catalog_without_a_schema_url_gets_one_that_leads_nowhere(shop_catalog
     }
 
 
-def test_a_catalog_that_needs_no_conventions_depends_on_none(shop_catalog: Document) -> None:
+def test_catalog_without_convention_attributes_has_no_dependencies(shop_catalog: Document) -> None:
     pure = replace(
         shop_catalog,
         spans={},
@@ -126,7 +126,7 @@ def test_a_catalog_that_needs_no_conventions_depends_on_none(shop_catalog: Docum
 
 
 @pytest.mark.thorough
-def test_signals_are_those_that_are_exported(any_catalog: Document) -> None:
+def test_registry_lists_the_exported_signals(any_catalog: Document) -> None:
     found = registry(any_catalog)
     logged = {event.name for event in log_events(any_catalog)}
 
@@ -211,7 +211,7 @@ def test_registry_omits_sensitive_fields(any_catalog: Document) -> None:
         ("all.dead", {"deprecated": {"reason": "obsoleted", "note": "Nobody reads it"}}),
     ],
 )
-def test_an_attribute_is_defined_once_for_all_its_fields(
+def test_shared_attribute_is_defined_once(
     full_catalog: Document, key: str, expected: dict[str, Any]
 ) -> None:
     entry = by_name(registry(full_catalog)["attributes"], "key")[key]
@@ -249,7 +249,7 @@ def test_settings_outside_the_format_become_annotations(full_catalog: Document) 
     }
 
 
-def test_a_span_says_when_its_attributes_are_there(full_catalog: Document) -> None:
+def test_span_attributes_have_requirement_levels(full_catalog: Document) -> None:
     span = by_name(registry(full_catalog)["spans"], "type")["all.work"]
     refs = by_name(span["attributes"], "ref")
 
@@ -268,7 +268,7 @@ def test_a_span_says_when_its_attributes_are_there(full_catalog: Document) -> No
     assert "sampling_relevant" not in refs["all.number"]
 
 
-def test_a_field_that_says_more_than_the_definition_says_it_at_the_reference(
+def test_reference_overrides_a_different_brief(
     full_catalog: Document,
 ) -> None:
     events = by_name(registry(full_catalog)["events"])
@@ -283,7 +283,7 @@ def test_a_field_that_says_more_than_the_definition_says_it_at_the_reference(
     )
 
 
-def test_old_names_lead_to_new_ones(full_catalog: Document) -> None:
+def test_aliases_are_deprecated_as_renamed(full_catalog: Document) -> None:
     found = registry(full_catalog)
     events, metrics = by_name(found["events"]), by_name(found["metrics"])
 
@@ -313,7 +313,7 @@ def test_old_names_lead_to_new_ones(full_catalog: Document) -> None:
         ("all.rest.overall", "histogram", "s"),
     ],
 )
-def test_a_metric_has_its_instrument_and_unit(
+def test_metric_has_its_instrument_and_unit(
     full_catalog: Document, metric: str, instrument: str, unit: str
 ) -> None:
     entry = by_name(registry(full_catalog)["metrics"])[metric]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each thing that can be wrong with a catalog's head, fields and events has its one clear line."""
+"""Each error in a catalog's header, fields, events or spans produces one clear message."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ SHOP = Path(__file__).parents[2].joinpath("data", "catalogs", "shop.yaml").read_
 HEAD = "catalog: shop\nversion: 1.0.0\nbrief: A shop\n"
 
 
-def test_the_catalog_that_is_broken_below_is_sound() -> None:
+def test_base_catalog_is_valid() -> None:
     assert load_text(SHOP).name == "shop"
 
 
@@ -214,7 +214,7 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
             "fields:\n  a: {type: int, brief: A, deprecated: {note: []}}\n",
             "shop.yaml:5:41: expected a string, got a list in fields.a.deprecated.note; enter "
             "a string",
-            id="a deprecation that is broken",
+            id="a deprecation that is invalid",
         ),
         pytest.param(
             "fields:\n  a: {type: int, brief: A, deprecated: true}\n",
@@ -224,14 +224,14 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
     ],
 )
-def test_a_faulty_head_or_field(text: str, expected: str) -> None:
+def test_invalid_header_or_field_is_reported(text: str, expected: str) -> None:
     whole = text if text.startswith("catalog") else HEAD + text
 
     assert load_error(whole) == expected
 
 
 @pytest.mark.parametrize(
-    ("sound", "broken", "expected"),
+    ("valid", "invalid", "expected"),
     [
         pytest.param(
             "metadata: [schema]",
@@ -406,8 +406,8 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
         ),
     ],
 )
-def test_a_faulty_event_or_span(sound: str, broken: str, expected: str) -> None:
-    assert load_error(SHOP.replace(sound, broken, 1)) == expected
+def test_invalid_event_or_span_is_reported(valid: str, invalid: str, expected: str) -> None:
+    assert load_error(SHOP.replace(valid, invalid, 1)) == expected
 
 
 ORDERS = """\
@@ -536,13 +536,13 @@ def test_common_mistake_produces_a_single_message(right: str, wrong: str, expect
     assert only.startswith(f"shop.yaml:{expected}")
 
 
-def test_a_section_that_is_indented_too_far_is_reported_where_it_is() -> None:
+def test_overindented_section_is_reported_at_its_location() -> None:
     places = load_error(ORDERS.replace("events:", "  events:", 1)).splitlines()
 
     assert [place.split(": ")[0] for place in places] == ["shop.yaml:10:3", "shop.yaml:11:3"]
 
 
-def test_a_name_that_is_no_name_is_not_unknown_where_it_is_used() -> None:
+def test_invalid_name_is_not_reported_again_where_it_is_used() -> None:
     text = ORDERS.replace("shop.order.placed:", "shop.orderPlaced:", 1)
 
     [only] = load_error(text).splitlines()

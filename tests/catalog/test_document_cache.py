@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The catalogs that come with the package are the same with and without their copies."""
+"""The build-time cache of the built-in catalogs, and lazy loading of the catalog package."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NAMES = sorted(path.stem for path in builtin_folder().glob("*.yaml"))
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def directory(tmp_path: Path) -> Path:
     for name in NAMES:
         shutil.copy(builtin_folder() / f"{name}.yaml", tmp_path)
     write_cache(tmp_path)
@@ -26,25 +26,27 @@ def folder(tmp_path: Path) -> Path:
 
 @pytest.mark.medium
 @pytest.mark.parametrize("name", NAMES)
-def test_a_copy_says_what_its_catalog_says_wherever_it_lies(
-    name: str, folder: Path, tmp_path_factory: pytest.TempPathFactory
+def test_cached_document_equals_the_loaded_one_in_any_directory(
+    name: str, directory: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    elsewhere = shutil.copytree(folder, tmp_path_factory.mktemp("installed") / "catalogs")
+    elsewhere = shutil.copytree(directory, tmp_path_factory.mktemp("installed") / "catalogs")
     file = elsewhere / f"{name}.yaml"
 
     assert read_cached(file) == catalog.load_document(file)
 
 
-def test_a_program_reads_the_copy_alone(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    expected = catalog.load_document(folder / "hw.yaml")
+def test_builtin_catalog_is_read_from_the_cache(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expected = catalog.load_document(directory / "hw.yaml")
     monkeypatch.delattr("heliograph.catalog.loading.loader.load_document")
 
-    assert _read(folder / "hw.yaml", own=True) == expected
+    assert _read(directory / "hw.yaml", own=True) == expected
 
 
 @pytest.fixture
 def depot(tmp_path: Path) -> Path:
-    """A folder where one catalog takes fields from another one."""
+    """Return a directory in which one catalog imports fields from another."""
     (tmp_path / "common.yaml").write_text(
         "catalog: common\nversion: 1.0.0\nbrief: X\nfields: {order: {type: string, brief: Order}}\n"
     )
@@ -56,7 +58,7 @@ def depot(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_a_copy_has_the_fields_of_other_catalogs_with_their_places(
+def test_cached_document_keeps_imported_fields_and_their_locations(
     depot: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     elsewhere = shutil.copytree(depot, tmp_path_factory.mktemp("installed") / "catalogs")
@@ -69,7 +71,7 @@ def test_a_copy_has_the_fields_of_other_catalogs_with_their_places(
 
 
 @pytest.mark.parametrize("changed", ["depot.yaml", "common.yaml"])
-def test_a_catalog_that_has_changed_is_read_itself(
+def test_changed_catalog_invalidates_the_cache(
     changed: str, depot: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     elsewhere = shutil.copytree(depot, tmp_path_factory.mktemp("installed") / "catalogs")
@@ -79,19 +81,19 @@ def test_a_catalog_that_has_changed_is_read_itself(
     assert read_cached(elsewhere / "depot.yaml") is None
 
 
-def test_a_package_without_copies_reads_its_catalogs(folder: Path) -> None:
-    (folder / "hw.pickle").unlink()
+def test_catalog_loads_without_a_cache(directory: Path) -> None:
+    (directory / "hw.pickle").unlink()
 
-    assert read_cached(folder / "hw.yaml") is None
+    assert read_cached(directory / "hw.yaml") is None
 
 
-def test_names_that_are_imported_late_are_listed_and_others_are_not_there() -> None:
+def test_dir_lists_lazy_names_and_unknown_names_raise() -> None:
     assert {*catalog.__all__} <= {*dir(catalog)}
     assert not hasattr(catalog, "load_documents")
 
 
 @pytest.mark.medium
-def test_the_export_is_imported_without_the_code_that_checks_catalogs():
+def test_importing_the_exporter_does_not_import_the_loader():
     program = "import sys, heliograph.otel.bridge, heliograph.otel.setup; print(*sys.modules)"
     loaded = run_python("-c", program).split()
 

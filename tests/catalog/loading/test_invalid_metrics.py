@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each thing that can be wrong with a catalog's metrics has its one clear line."""
+"""Each error in a catalog's metrics produces one clear message."""
 
 from __future__ import annotations
 
@@ -361,7 +361,7 @@ SHOP = Path(__file__).parents[2].joinpath("data", "catalogs", "shop.yaml").read_
         ),
     ],
 )
-def test_a_faulty_metric(metric: str, expected: str) -> None:
+def test_invalid_metric_is_reported(metric: str, expected: str) -> None:
     text = f"{SHOP}metrics:\n  shop.m: {{brief: A metric, {metric}}}\n"
 
     assert load_error(text) == expected

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whatever a catalog's texts hold stays text in all that is made of it."""
+"""Text from a catalog is escaped in every generated file."""
 
 import ast
 import json
@@ -50,7 +50,7 @@ def document() -> Document:
     return load_text(CATALOG, "shop.yaml")
 
 
-def test_python_is_python(document: Document, tmp_path: Path) -> None:
+def test_generated_module_is_valid_python(document: Document, tmp_path: Path) -> None:
     source = python.render(document)
 
     assert not CONTROLS & set(source)
@@ -63,7 +63,7 @@ def test_python_is_python(document: Document, tmp_path: Path) -> None:
     assert checked.returncode == 0, checked.stdout
 
 
-def test_markdown_has_no_markup_of_users(document: Document) -> None:
+def test_markdown_escapes_catalog_text(document: Document) -> None:
     page = markdown.render(document)
 
     assert not CONTROLS & set(page)
@@ -72,7 +72,7 @@ def test_markdown_has_no_markup_of_users(document: Document) -> None:
     assert html.count("&lt;script&gt;") > 10
 
 
-def test_the_dashboard_the_rules_and_the_registry_say_what_was_written(
+def test_dashboard_rules_and_registry_preserve_catalog_text(
     document: Document,
 ) -> None:
     dashboard = json.loads(grafana.render(document))
@@ -100,7 +100,7 @@ def test_the_dashboard_the_rules_and_the_registry_say_what_was_written(
         (0.5, "0.5"),
     ],
 )
-def test_a_value_is_written_as_python_has_it(value: object, code: str) -> None:
+def test_value_is_rendered_as_a_python_literal(value: object, code: str) -> None:
     assert literal(value) == code
 
 
