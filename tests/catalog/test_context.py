@@ -93,7 +93,7 @@ def test_a_metric_cannot_be_split_by_a_bound_field_of_many_values() -> None:
     ("old", "new", "impact", "reason"),
     [
         ("context: baggage", "context: local", "breaking", "context baggage is now local"),
-        ("context: local", "context: baggage", "additive", "context local is now baggage"),
+        ("context: local", "context: baggage", "breaking", "sent to other services as baggage"),
     ],
 )
 def test_a_change_is_named(old: str, new: str, impact: str, reason: str) -> None:
