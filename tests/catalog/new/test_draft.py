@@ -11,6 +11,7 @@ from decimal import Decimal
 from fractions import Fraction
 from numbers import Integral
 from types import SimpleNamespace
+from uuid import UUID
 
 import pytest
 
@@ -28,6 +29,8 @@ brief: Fields of all services
 fields:
   order: {type: string, brief: Order, key: order_id}
   lines: {type: string, brief: Lines as a text}
+  patient: {type: string, brief: Patient, sensitivity: sensitive}
+  salary: {type: number, brief: Salary, sensitivity: sensitive}
 """
 
 
@@ -162,7 +165,7 @@ def test_types(values, kind):
         ("method", ["a", "b", "c", "Ada"] * 9, ()),
         ("method", ["a" * 200] * 9, ()),
         ("user", ["ada"] * 9, ()),
-        ("port", [80] * 9, (80,)),
+        ("pin", [4711] * 9, ()),
         ("port", [float("nan")] * 9, ()),
     ],
 )
@@ -172,8 +175,8 @@ def test_examples_are_words_and_numbers_that_came_again(key, values, examples):
     assert (found.examples, found.high_cardinality) == (examples, False)
 
 
-def test_measurements_always_have_examples():
-    assert field(1, 2, 3, 4, 5, 6, measured=True).examples == (1, 2, 3)
+def test_measurements_have_no_examples():
+    assert field(5321.17, measured=True).examples == ()
 
 
 def test_texts_that_differ_have_high_cardinality_and_no_examples():
@@ -368,6 +371,49 @@ def test_key_called_from_does_not_replace_the_import(tmp_path):
 
     assert fields["order_id"].catalog == "common"
     assert fields["from"].attribute == "shop.from"
+
+
+@pytest.mark.parametrize("value", [None, UUID(int=1), 17, {"name": "Ada"}])
+@pytest.mark.parametrize("key", ["patient", "salary"])
+def test_shared_sensitive_key_stays_sensitive_with_any_type(tmp_path, key, value):
+    assert draft_with_common(tmp_path, {key: value})[key].sensitive
+
+
+@pytest.mark.parametrize("value", [None, UUID(int=1)])
+def test_shared_field_keeps_the_name_that_it_has_without_a_catalog(tmp_path, value):
+    fields = draft_with_common(tmp_path, {"order_id": value})
+
+    assert fields["order_id"].attribute == "common.order_id"
+
+
+@pytest.mark.parametrize("value", [SimpleNamespace(name="Ada"), {"a": 1}, ["Ada"], b"raw", None])
+def test_value_that_is_not_a_scalar_is_not_exported(value):
+    assert field(value).attribute is None
+
+
+def test_value_with_a_standard_string_form_is_exported():
+    assert field(UUID(int=1)).attribute == "shop.x"
+
+
+def test_additions_reuse_the_name_and_fields_of_an_installed_catalog():
+    existing = load_text("""
+        catalog: modboss
+        version: 1.0.0
+        brief: An installed catalog
+        fields:
+          customer: {type: string, brief: Customer, sensitivity: sensitive}
+          pin: {type: string, brief: PIN, sensitivity: sensitive}
+          order: {type: string, brief: Order, key: order_id, attribute: modboss.order.id}
+        events: {modboss.sold: {brief: Sold, metadata: [customer, pin, order]}}
+    """)
+    recorder = Draft()
+    recorder.record("modboss.refunded", {}, {"customer": "Ada", "pin": 4711, "order_id": "A-17"})
+
+    additions = load_text(recorder.catalogs(existing=[load_text(COMMON), existing])["modboss"])
+
+    assert additions.fields["customer"] == existing.fields["customer"]
+    assert additions.fields["order"] == existing.fields["order"]
+    assert additions.fields["pin2"].sensitive
 
 
 @Integral.register

@@ -98,15 +98,16 @@ def _observe(directory: Path, output: Output) -> None:
         if os.getpid() != process:  # running in a forked child
             return
         observation.close()
-        declared: set[str] = set()
-        for name in recorder.catalogs():
+        existing = [*own_catalogs, *installed]
+        for name in recorder.catalogs(existing=existing):
             with suppress(CatalogError):  # there may be no such file
-                declared.update(load_document(cwd / f"{name}.yaml").events)
+                existing.append(load_document(cwd / f"{name}.yaml"))
+        declared = {event for document in existing for event in document.events}
         empty_message = (
             "heliograph: the application emitted no undeclared events; to list the declared "
             "events, run: heliograph catalog list"
         )
-        write_drafts(recorder.catalogs(declared), directory, output, empty_message)
+        write_drafts(recorder.catalogs(declared, existing), directory, output, empty_message)
         if recorder.invalid_names:
             output.note(
                 f"Skipped: {', '.join(recorder.invalid_names)}. Each segment of an event name "
