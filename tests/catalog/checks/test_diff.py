@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -84,7 +85,12 @@ def test_identical_catalogs_have_no_changes() -> None:
         # fields
         ("brief: Order,", "brief: The order,", "patch", "fields.order", "reworded"),
         ("note: As printed", "note: Printed", "patch", "fields.order", "reworded"),
-        ("type: number", "type: int", "additive", "fields.amount", "type number is now int"),
+        ("type: number", "type: int", "breaking", "fields.amount", "type number is now int"),
+        ("type: number", "type: float", "additive", "fields.amount", "number is now float"),
+        ("type: any", "type: int", "breaking", "fields.note", "type any is now int"),
+        ("spare: {type: int", "spare: {type: string", "breaking", "fields.spare", "now string"),
+        ("  spare:", "#", "breaking", "fields.spare", "catalogs that use it fail to load"),
+        ("spare: {", "spare: {key: x, attribute: shop.spare, ", "breaking", "fields.spare", "key"),
         ("type: any", "type: map", "additive", "fields.note", "type any is now map"),
         (
             ORDER,
@@ -101,7 +107,7 @@ def test_identical_catalogs_have_no_changes() -> None:
         (
             ORDER,
             ORDER.replace("{", "{cardinality: high, "),
-            "additive",
+            "breaking",
             "fields.order",
             "now has high cardinality",
         ),
@@ -117,7 +123,7 @@ def test_identical_catalogs_have_no_changes() -> None:
         (
             ORDER,
             ORDER.replace("{", "{values: [a], "),
-            "additive",
+            "breaking",
             "fields.order",
             "now restricted",
         ),
@@ -347,15 +353,13 @@ def test_changing_the_redaction_of_exceptions_is_breaking() -> None:
     assert diff(document(silent), document(spoken)).impact == "breaking"
 
 
-def test_a_field_that_nothing_uses_does_not_count() -> None:
-    assert changed("spare: {type: int", "spare: {type: string").changes == ()
-
-
-def test_a_field_may_get_another_name_while_its_key_stays() -> None:
+def test_renaming_a_field_only_breaks_the_catalogs_that_import_it() -> None:
     text = SHOP.replace(ORDER, ORDER.replace("order: {", "order_id: {key: order, "))
     text = text.replace("metadata: [order,", "metadata: [order_id,")
 
-    assert diff(document(), document(text)).changes == ()
+    [change] = diff(document(), document(text)).changes
+
+    assert (change.impact, change.path) == ("breaking", "fields.order")
 
 
 def test_another_field_under_the_same_key_is_compared_where_it_is_used() -> None:
@@ -520,7 +524,7 @@ BOUND = f"{COMMON}events: {{common.seen: {{brief: X}}}}\n"
         (
             "context: baggage",
             "context: baggage, key: client, attribute: common.tenant",
-            "is bound as 'client'",
+            "key 'tenant' is now 'client'",
         ),
         ("context: baggage", "context: local", "it no longer propagates to other services"),
     ],
@@ -630,7 +634,8 @@ def test_changes_come_gravest_first() -> None:
         ("0.4.2", "breaking", "0.5.0"),
         ("0.4.2", "additive", "0.4.3"),
         ("0.4.2", "patch", "0.4.3"),
-        ("1.0.0-rc.1", "patch", "1.0.1"),
+        ("1.0.0-rc.1", "breaking", "1.0.0-rc.2"),
+        ("1.0.0-beta", "patch", "1.0.0-beta.1"),
         ("1.2.3+build", "patch", "1.2.4"),
     ],
 )
@@ -649,6 +654,8 @@ def test_the_version_that_announces_a_change(old: str, impact: Impact, expected:
         ("1.4.2", "1.3.0", None, False),
         ("1.4.2", "1.4.2", None, True),
         ("1.0.0-rc.1", "1.0.0-rc.2", "breaking", True),
+        ("1.0.0-rc.2", "1.0.0-rc.1", "breaking", False),
+        ("1.0.0-rc.9", "1.0.0-rc.10", "breaking", True),
         ("1.0.0-rc.1", "1.0.0", "breaking", True),
         ("1.0.0-rc.1", "1.0.0-rc.1", "breaking", False),
         ("1.0.0", "1.0.0-rc.1", "breaking", False),
@@ -756,10 +763,50 @@ def test_loss_of_privacy_is_breaking(replacements: dict[str, str]) -> None:
     assert diff(document(PRIVATE), document(text)).impact == "breaking"
 
 
-def test_renaming_an_unused_sensitive_field_changes_nothing() -> None:
-    renamed = PRIVATE.replace("  email: {", "  address: {key: email, ")
+EMAIL = "fields: {email: {type: string, brief: Email, %s}}\n"
+IMPORT = "fields: {from: common.yaml}\n"
+EVENT = "events: {shop.paid: {brief: Paid}}\n"
+EVENT_WITH_EMAIL = "events: {shop.paid: {brief: Paid, metadata: [email]}}\n"
 
-    assert diff(document(PRIVATE), document(renamed)).changes == ()
+
+def load_shop(directory: Path, body: str, shared_properties: str = "context: local") -> Document:
+    """Load a catalog that may import the field `email` from `common.yaml`."""
+    header = "version: 1.0.0\nbrief: A catalog\n"
+    (directory / "common.yaml").write_text(f"catalog: common\n{header}{EMAIL % shared_properties}")
+    return load_text(f"catalog: shop\n{header}{body}", beside=directory / "shop.yaml")
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        pytest.param(EMAIL % "sensitivity: sensitive", EMAIL % "" + EVENT, id="first event"),
+        pytest.param(EMAIL % "" + EVENT, EMAIL % "context: baggage" + EVENT, id="baggage"),
+        pytest.param(
+            EMAIL % "attribute: none" + EVENT, EMAIL % "" + EVENT_WITH_EMAIL, id="first use"
+        ),
+        pytest.param(EMAIL % "context: local", IMPORT, id="replaced by an import"),
+        pytest.param(IMPORT, EMAIL % "attribute: common.email, context: baggage", id="shadowed"),
+    ],
+)
+def test_field_that_no_event_lists_is_compared(tmp_path: Path, old: str, new: str) -> None:
+    result = diff(load_shop(tmp_path, old), load_shop(tmp_path, new))
+
+    assert (result.impact, result.changes[0].path) == ("breaking", "fields.email")
+
+
+def test_unused_imported_field_is_not_compared(tmp_path: Path) -> None:
+    old = load_shop(tmp_path, IMPORT + EVENT, "")
+    new = load_shop(tmp_path, IMPORT + EVENT, "cardinality: high")
+
+    assert diff(old, new).changes == ()
+
+
+def test_imported_field_may_be_replaced_by_an_equivalent_one(tmp_path: Path) -> None:
+    replacement = EMAIL.replace("email:", "address:") % "key: email, attribute: common.email"
+    old = load_shop(tmp_path, IMPORT + EVENT_WITH_EMAIL, "")
+    new = load_shop(tmp_path, replacement + EVENT_WITH_EMAIL.replace("email", "address"))
+
+    assert diff(old, new).changes == ()
 
 
 def test_removed_field_is_reported_once_with_its_event() -> None:
