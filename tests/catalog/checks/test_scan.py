@@ -105,6 +105,7 @@ def rules(result: Scan) -> list[tuple[str, str]]:
         ),
         ("from heliograph import Span, execute\nexecute(Span('a.b').prefix)", ["a.b", "a.b()"]),
         ("from heliograph import attach\nattach('id', 'a.b', print)", []),
+        ("from heliograph import span\nfrom x import fallback as span\nspan('a.b')", ["a.b()"]),
         ("from heliograph import Ok\nOk('a.b')", []),
         ("from another import execute\nexecute('a.b', {})", []),
         ("cursor.execute('select a.b')", []),
@@ -150,7 +151,11 @@ def test_the_functions_and_classes_of_the_toolkit(
             ["a.b", "a.c"],
         ),
         ("class C(Telemetry):\n  def f(self): self.execute('a.b'); self.x('a.b')", ["a.b"]),
-        ("class MyTelemetry(x[0]):\n  def f(self): self.execute('a.b')", ["a.b"]),
+        ("class MyTelemetry(x[0]):\n  def f(self): self.execute('a.b')", []),
+        ("class C(Telemetry): pass\nC().execute('a.b')", ["a.b"]),
+        ("class C(C):\n  def f(self): self.execute('a.b')", []),
+        ("heliograph.default().execute('a.b')", ["a.b"]),
+        ("def f(bus=None):\n  bus = bus or Telemetry()\n  bus.execute('a.b')", ["a.b"]),
         ("class C:\n  def f(self): self.execute('a.b')", []),
         ("class C:\n  def f(self, x): x.bus.execute('a.b')", []),
         ("(lambda self: self.bus.execute('a.b'))(1)", []),
@@ -172,6 +177,8 @@ def test_dispatchers(project: Project, source: str, expected: list[str]) -> None
         ("p = Poller()\np.remove('a.b')", []),
         ("p = heliograph.poller.Poller()\np.add('a.b', f)", [("a.b", False)]),
         ("async def f():\n  async with Poller(1) as p: p.add('a.b', f)", [("a.b", False)]),
+        ("class P(Poller): pass\npoller = P()\npoller.add('a.b', f)", [("a.b", False)]),
+        ("class P:\n  def add(self): pass\npoller = P()\npoller.add('a.b', f)", []),
         ("def f(p: Poller): p.add('a.b', f)", [("a.b", False)]),
         ("def f(poller): poller.add('a.b', f)", [("a.b", False)]),
         ("def f(self): self._poller.add('a.b', f)", [("a.b", False)]),
@@ -218,7 +225,10 @@ def test_pollers(project: Project, source: str, expected: list[tuple[str, bool]]
         ("N = 'a.b'\ndef f(*, x=N, y): execute(x); execute(N)", ["*", "a.b"]),
         ("def f():\n  N = 'a.b'\n  def g(): execute(N)", ["a.b"]),
         ("f = lambda n='a.b': execute('a.c')", ["a.c"]),
-        ("class C:\n  N = 'a.b'\n  execute(N)\n  def f(self): execute(self.N)", ["a.b", "a.b"]),
+        (
+            "class C:\n  N = 'a.b'\n  execute(N)\n  def f(self): execute(self.N)",
+            ["a.b", "*", "a.b"],
+        ),
         ("class C:\n  N = 'a.b'\n  def f(self): execute(N)", ["*"]),
         ("class C:\n  N = 'a.b'\nexecute(C.N); execute(C.M)", ["a.b", "*"]),
         ("class C(D):\n  @staticmethod\n  def f(): x.y = 'a.b'; execute(x.y)", ["*"]),
@@ -229,7 +239,7 @@ def test_pollers(project: Project, source: str, expected: list[tuple[str, bool]]
         ("execute(names['x'])", ["*"]),
         ("execute(1)", ["*"]),
         ("execute(" + "'' + " * 60 + "'a.b')", ["*a.b"]),
-        ("execute(" + "(x or 'a')" + " + ('b' if x else 'c')" * 7 + ")", ["*"]),
+        ("execute(x" + " + ('b' if x else 'c')" * 7 + ")", ["*"]),
     ],
 )
 def test_names_are_followed(project: Project, source: str, expected: list[str]) -> None:
@@ -402,6 +412,46 @@ def test_findings_name_the_mend(project: Project, source: str, words: str) -> No
     assert words in finding.message
     assert finding.where is not None
     assert finding.where.line == 2
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "class Job:\n  event = ''\n  def run(self): execute(self.event)",
+        "class Job:\n  name: str = 'job'\n  def run(self): execute(f'shop.order.{self.name}')",
+        "class Job:\n  name = 'job'\nexecute(Job('shop.order.placed').name)",
+        "name = 'shop.order.placed'\nexecute(name, {name: 1 for name in ('id', 'total')})",
+        "for n in ['placed']: execute(f'shop.order.{n}')\nfor n in ['x.csv']: print(n)",
+        "name = 'shop'\nname = name + '.order.placed'\nexecute(name)",
+        "name = 'shop'\ndef f():\n  global name\n  name = get()\nexecute(name)",
+    ],
+)
+def test_name_that_may_change_is_only_known_at_run_time(project: Project, source: str) -> None:
+    assert {rule for rule, _ in judged(project, source)} == {"dynamic-event"}
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "N = ['shop.order.placed']\ndef f():\n  global N\n  N = [*N, 'x']\n  attach_many('a', N)",
+        "N = [*N, *N]\nattach_many('a', N)",
+        "class Log:\n  event = ''\n  def start(self): attach('a', self.event)",
+    ],
+)
+def test_handler_whose_events_may_change_is_not_reported(project: Project, source: str) -> None:
+    assert judged(project, f"from heliograph import attach, attach_many\n{source}") == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "class A:\n  event = Event('a.b')\nclass B(A):\n  def run(self): self.event.execute({})",
+        "class Events:\n  b = Event('a.b')\nevents = Events()\nevents.b.execute({})",
+        "B = None\ndef setup():\n  global B\n  B = Event('a.b')\ndef run(): B.execute({})",
+    ],
+)
+def test_inherited_instance_and_global_handles_are_resolved(project: Project, source: str) -> None:
+    assert names(project(main=f"from heliograph import Event\n{source}")) == ["a.b"]
 
 
 def unexecuted(folder: Path, complete: list[str] | None) -> list[str]:

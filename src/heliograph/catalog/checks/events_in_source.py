@@ -10,8 +10,11 @@ The analysis recognizes:
 
 Event names are resolved through constants, instance and class attributes, concatenation,
 f-strings, conditional expressions and loops over literals, across all scanned modules. Parts of a
-name that can't be resolved become `*`. Defining a handle doesn't count as emitting its event, but
-using the handle in any module does.
+name that can't be resolved become `*`. The analysis doesn't follow control flow, so a variable that
+is assigned more than once and an attribute of an instance also have the alternative `*`, which
+makes their other values mere candidates.
+
+Defining a handle doesn't count as emitting its event, but using the handle in any module does.
 """
 
 from __future__ import annotations
@@ -19,20 +22,21 @@ from __future__ import annotations
 import ast
 import itertools
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 from heliograph.catalog.checks.python_modules import Import, Local, Module, Project, Scope
 from heliograph.catalog.model import SPAN_EVENTS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Collection, Iterator, Sequence
 
     from heliograph.catalog.checks.python_modules import Binding
 
 _API_MODULES: Final = frozenset({"heliograph", "heliograph.telemetry"})
 _ATTACH_FUNCTIONS: Final = frozenset({"attach", "attach_many", "on"})
 _API: Final = frozenset(
-    {"execute", "span", "traced", "Event", "Span", "Telemetry", *_ATTACH_FUNCTIONS}
+    {"execute", "span", "traced", "Event", "Span", "Telemetry", "default", *_ATTACH_FUNCTIONS}
 )
 _STREAM: Final = ("heliograph.stream", "events")
 _POLLER: Final = ("heliograph.poller", "Poller")
@@ -68,7 +72,7 @@ class Execution:
     used: bool = True
     """False if the call site only defines a handle, which emits nothing."""
     certain: bool = True
-    """False if the event name depends on the return value of a function that a poller calls."""
+    """False if the name is only a candidate, such as a default that a subclass may override."""
 
     @property
     def dynamic(self) -> bool:
@@ -118,6 +122,13 @@ class _Poller:
 
 
 @dataclass(frozen=True, slots=True)
+class _Instance:
+    """An instance of a class whose source was scanned."""
+
+    class_scope: Scope
+
+
+@dataclass(frozen=True, slots=True)
 class _Unscanned:
     """An imported module, or a member of one, whose source wasn't scanned."""
 
@@ -126,7 +137,16 @@ class _Unscanned:
 
 
 _Value: TypeAlias = (
-    _PossibleStrings | _Handle | _Api | _Dispatcher | _Poller | _Unscanned | Module | Scope | None
+    _PossibleStrings
+    | _Handle
+    | _Api
+    | _Dispatcher
+    | _Poller
+    | _Instance
+    | _Unscanned
+    | Module
+    | Scope
+    | None
 )
 
 _ANYTHING: Final = frozenset({"*"})
@@ -144,7 +164,17 @@ def _merge_alternatives(values: Sequence[_Value]) -> _Value:
     handles = [value for value in values if isinstance(value, _Handle)]
     if handles:
         return _Handle(handles[0].kind, frozenset[str]().union(*(each.names for each in handles)))
+    for value in values:
+        if isinstance(value, _Api | _Dispatcher | _Poller):  # the others are fallbacks
+            return value
     return next((value for value in reversed(values) if value is not None), None)
+
+
+def _allow_other_strings(value: _Value) -> _Value:
+    """Add the alternative `*` to a string that may have a different value at run time."""
+    if isinstance(value, _PossibleStrings):
+        return _PossibleStrings(value.alternatives | _ANYTHING)
+    return value
 
 
 def _concatenate_strings(parts: Sequence[frozenset[str]]) -> _PossibleStrings:
@@ -192,6 +222,8 @@ class _Evaluator:
                 return _merge_alternatives(
                     [self.evaluate(body, scope), self.evaluate(orelse, scope)]
                 )
+            case ast.BoolOp(values=operands):
+                return _merge_alternatives([self.evaluate(operand, scope) for operand in operands])
             case ast.NamedExpr(value=inner):
                 return self.evaluate(inner, scope)
             case ast.Subscript(value=inner):
@@ -223,28 +255,33 @@ class _Evaluator:
             return _ANYTHING if given is None else self._evaluate_items(given, scope)
         return self._evaluate_items(ast.Tuple(node.args, ast.Load()), scope)
 
-    def _evaluate_items(self, node: ast.expr, scope: Scope) -> frozenset[str]:
-        """Return the possible items of a collection literal, or of a variable bound to one."""
+    def _evaluate_items(
+        self, node: ast.expr, scope: Scope, expanding: tuple[str, ...] = ()
+    ) -> frozenset[str]:
+        """Return the possible items of a collection literal, or of a constant bound to one.
+
+        `expanding` holds the constants that are being resolved, to stop at a self-reference.
+        """
         match node:
             case ast.Tuple(elts=items) | ast.List(elts=items) | ast.Set(elts=items):
                 names = [
-                    self._evaluate_items(item.value, scope)
+                    self._evaluate_items(item.value, scope, expanding)
                     if isinstance(item, ast.Starred)
                     else _get_alternatives(self.evaluate(item, scope))
                     for item in items
                 ]
                 return frozenset[str]().union(*names)
-            case ast.Name(id=name):
-                match [*scope.bindings.get(name, ()), *scope.module.scope.bindings.get(name, ())]:
-                    case [ast.Tuple() | ast.List() | ast.Set() as literal, *_]:
-                        return self._evaluate_items(literal, scope)
+            case ast.Name(id=name) if name not in expanding and len(expanding) < _MAX_DEPTH:
+                match scope.bindings.get(name) or scope.module.scope.bindings.get(name):
+                    case [ast.Tuple() | ast.List() | ast.Set() as literal]:
+                        return self._evaluate_items(literal, scope, (*expanding, name))
         return _ANYTHING
 
     def _evaluate_call(self, node: ast.Call, scope: Scope) -> _Value:
         if _is_cast(node):
             return self.evaluate(node.args[1], scope)
         match self.evaluate(node.func, scope):
-            case _Api(name="Telemetry"):
+            case _Api(name="Telemetry" | "default"):
                 return _Dispatcher()
             case _Api(name="Poller"):
                 return _Poller()
@@ -252,6 +289,8 @@ class _Evaluator:
                 return _Handle("event", self.first_argument(node, scope))
             case _Api(name="Span"):
                 return _Handle("span", self.first_argument(node, scope))
+            case Scope() as class_scope:
+                return _Instance(class_scope)
             case _:
                 return None
 
@@ -270,21 +309,37 @@ class _Evaluator:
                 return self._from_unscanned(package, name, importer)
             case Module() as module:
                 return self._resolve_member(module, name)
+            case _Instance(class_scope=class_scope):
+                value = self._attribute_of_instance(class_scope, name)
+                if value is None and class_scope.bases:  # the method may be inherited
+                    return self._attribute_of_unknown(node, scope)
+                return value
             case Scope() as owner if name in owner.bindings:
                 return self._resolve_bound_name(owner, name)
             case _:
                 return self._attribute_of_unknown(node, scope)
+
+    def _attribute_of_instance(self, class_scope: Scope, name: str) -> _Value:
+        """Resolve an attribute in a class or its bases. A subclass may override a string."""
+        classes = [class_scope]
+        for current in classes:  # the list grows as bases are discovered
+            if name in current.bindings or name in current.annotations:
+                return _allow_other_strings(self._resolve_bound_name(current, name))
+            for base in current.bases:
+                value = self.evaluate(base, current.parent or current)
+                if isinstance(value, Scope):
+                    if value not in classes:
+                        classes.append(value)
+                elif name in _METHODS and _is_telemetry(ast.unparse(base)):
+                    return _method(name)
+        return None
 
     def _attribute_of_unknown(self, node: ast.Attribute, scope: Scope) -> _Value:
         """Resolve `self.x` in the enclosing class, or infer a dispatcher or poller by name."""
         match node.value:
             case ast.Name(id="self" | "cls"):
                 enclosing = scope.enclosing_class()
-                if enclosing is None:
-                    return None
-                if any(map(_is_telemetry, enclosing.labels)) and node.attr in _METHODS:
-                    return _method(node.attr)
-                return self._resolve_bound_name(enclosing, node.attr)
+                return self._attribute_of_instance(enclosing, node.attr) if enclosing else None
             case ast.Name(id=label) | ast.Attribute(attr=label) if _is_telemetry(label):
                 return _method(node.attr)
             case ast.Name(id=label) | ast.Attribute(attr=label) if _is_poller(label):
@@ -327,6 +382,8 @@ class _Evaluator:
             value = _merge_alternatives(values)
             if name in scope.modified and isinstance(value, _PossibleStrings):
                 value = _PossibleStrings(_ANYTHING)
+            elif len(scope.targets.get(name, ())) > 1:
+                value = _allow_other_strings(value)
             if value is None and name in scope.annotations:
                 value = self._evaluate_annotation(scope.annotations[name], scope)
             self._cache[key] = value
@@ -470,14 +527,15 @@ class _ModuleReader:
         self,
         node: ast.expr,
         kind: _Kind,
-        names: Iterable[str],
+        names: Collection[str],
         *,
         used: bool = True,
         certain: bool = True,
     ) -> Iterator[Execution]:
         location = (self._module.file, node.lineno, node.col_offset + 1)
         for name in names:
-            yield Execution(name, kind, *location, used, certain)
+            is_candidate = any(other != name and fnmatchcase(name, other) for other in names)
+            yield Execution(name, kind, *location, used, certain and not is_candidate)
 
 
 def _find_argument(node: ast.Call, position: int, *keywords: str) -> ast.expr | None:

@@ -49,10 +49,13 @@ class Scope:
     module: Module
     parent: Scope | None = None
     is_class: bool = False
-    labels: tuple[str, ...] = ()
-    """The names of a class and its base classes."""
+    bases: tuple[ast.expr, ...] = ()
+    """The base classes of a class."""
     bindings: dict[str, list[Binding]] = field(default_factory=dict)
     """All the values that each name is bound to anywhere in the scope."""
+    targets: dict[str, set[ast.expr]] = field(default_factory=dict)
+    """The assignment and loop targets that bind each name."""
+    global_names: set[str] = field(default_factory=set)
     modified: set[str] = field(default_factory=set)
     """The names that are changed in place, as with `+=`, so their bindings may be partial."""
     annotations: dict[str, ast.expr] = field(default_factory=dict)
@@ -267,6 +270,9 @@ class _Binder(ast.NodeVisitor):
             self._bind(node.optional_vars, node.context_expr)
         self.visit(node.context_expr)
 
+    def visit_Global(self, node: ast.Global) -> None:
+        self._scope.global_names.update(node.names)
+
     def visit_Import(self, node: ast.Import) -> None:
         for alias in node.names:
             first = alias.name.split(".", 1)[0]
@@ -282,9 +288,7 @@ class _Binder(ast.NodeVisitor):
                 self._scope.bind(alias.asname or alias.name, imported)
 
     def visit_ClassDef(self, node: ast.ClassDef) -> None:
-        bases = (getattr(base, "attr", getattr(base, "id", "")) for base in node.bases)
-        labels = (node.name, *bases)
-        inner = Scope(self._scope.module, self._scope, is_class=True, labels=labels)
+        inner = Scope(self._scope.module, self._scope, is_class=True, bases=tuple(node.bases))
         self._scope.children[node] = inner
         self._scope.bind(node.name, inner)
         for expression in (*node.decorator_list, *node.bases):
@@ -337,6 +341,8 @@ class _Binder(ast.NodeVisitor):
     def _find_variable(self, target: ast.expr) -> tuple[Scope, str] | None:
         """Return the scope and name of `x` or `self.x`. Other targets are not tracked."""
         match target:
+            case ast.Name(id=name) if name in self._scope.global_names:
+                return self._scope.module.scope, name
             case ast.Name(id=name):
                 return self._scope, name
             case ast.Attribute(value=ast.Name(id=owner), attr=name) if owner == self._self_name:
@@ -349,6 +355,7 @@ class _Binder(ast.NodeVisitor):
     def _bind(self, target: ast.expr, value: ast.expr | None) -> None:
         if (variable := self._find_variable(target)) is not None:
             scope, name = variable
+            scope.targets.setdefault(name, set()).add(target)
             if value is None or scope is self._scope:
                 scope.bind(name, value)
             else:

@@ -176,7 +176,9 @@ class _DeclaredNames:
 
     def unexecuted_handlers(self, found: Iterable[Execution]) -> Iterator[LintFinding]:
         """Yield a finding for each handler whose event is neither declared nor emitted."""
-        handlers = [each for each in found if each.kind == "handler" and not each.dynamic]
+        handlers = [
+            each for each in found if each.kind == "handler" and each.certain and not each.dynamic
+        ]
         used = [each for each in found if each.kind != "handler" and each.used]
         executed = {name for each in used for name in _event_names(each)}
         patterns = [_compile_pattern(name) for name in executed if "*" in name and name.strip("*.")]
