@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import builtins
 import sys
-from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
@@ -35,11 +34,18 @@ def unknown_exceptions(span: SpanSpec) -> Iterator[str]:
                 fix = "qualify it with its module, as in json.JSONDecodeError"
                 yield f"{name!r} is not a built-in exception; {did_you_mean(name, names, fix)}"
         elif module.partition(".")[0] in sys.stdlib_module_names - _UNSAFE_TO_IMPORT:
-            with suppress(ImportError):  # a nested class, or a module for another platform
-                known = _exception_names(vars(import_module(module)).items())
-                if not _is_exception(find_loaded(name)):
-                    fix = did_you_mean(last, known, "correct its name")
-                    yield f"{module!r} has no exception {last!r}; {fix}"
+            try:
+                members = vars(import_module(module))
+            except ImportError as error:
+                # Other import errors mean that the module isn't available on this platform.
+                missing = error.name or ""
+                is_misspelled = "." in missing and name.startswith(f"{missing}.")
+                if is_misspelled and find_loaded(name) is None:  # it may be a nested class
+                    yield f"there is no module {missing!r}; correct its name"
+                continue
+            if not _is_exception(find_loaded(name)):
+                fix = did_you_mean(last, _exception_names(members.items()), "correct its name")
+                yield f"{module!r} has no exception {last!r}; {fix}"
 
 
 def _is_exception(found: object) -> bool:

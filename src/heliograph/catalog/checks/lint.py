@@ -264,9 +264,7 @@ def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator
     where = field.where
     namespace, dot, _ = name.partition(".")
     standard_type = conventions.attribute_type(name)
-    if not VALID_NAME.fullmatch(name):
-        yield "attribute-name", name, describe_invalid_name("attribute", name), where
-    elif standard_type is not None:
+    if standard_type is not None:
         replacement = conventions.deprecated_attributes.get(name)
         if replacement is not None:
             fix = f"use {replacement}" if replacement else "it has no replacement"
@@ -280,6 +278,8 @@ def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator
                 f"name the attribute '{document.name}.{field.key}'"
             )
             yield "attribute-type", name, message, where
+    elif not VALID_NAME.fullmatch(name):
+        yield "attribute-name", name, describe_invalid_name("attribute", name), where
     elif namespace == "otel":
         message = (
             f"attribute {name!r}: otel.* is reserved for OpenTelemetry itself; "

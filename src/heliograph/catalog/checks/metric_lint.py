@@ -14,6 +14,8 @@ from heliograph.catalog.checks.lint_common import (
     describe_invalid_name,
     is_more_stable,
 )
+from heliograph.catalog.exported import otel_instrument
+from heliograph.catalog.prometheus_names import metric_name
 from heliograph.catalog.units import conversion, is_count, singular
 
 if TYPE_CHECKING:
@@ -68,21 +70,33 @@ _BASE_UNITS: Final = MappingProxyType(
 
 def find_metric_collisions(metrics: Iterable[MetricSpec]) -> Iterator[RawFinding]:
     """Find different metrics that have the same name in Prometheus."""
-    flat: dict[str, MetricSpec] = {}
+    by_name: dict[str, MetricSpec] = {}
+    by_series: dict[str, MetricSpec] = {}
     for metric in metrics:
-        other = flat.setdefault(metric.name.replace(".", "_"), metric)
-        if other.name != metric.name:
-            message = (
-                f"metrics {other.name!r} and {metric.name!r} differ only in their delimiters; "
-                f"they have the same name in Prometheus"
-            )
-            yield "metric-collision", metric.name, message, metric.where
-        elif (other.instrument, other.unit) != (metric.instrument, metric.unit):
+        for series in _series_names(metric):
+            other = by_series.setdefault(series, metric)
+            if other.name != metric.name:
+                message = (
+                    f"metrics {other.name!r} and {metric.name!r} have the same name in "
+                    f"Prometheus, {series}; rename one"
+                )
+                yield "metric-collision", metric.name, message, metric.where
+                break
+        other = by_name.setdefault(metric.name, metric)
+        if (other.instrument, other.unit) != (metric.instrument, metric.unit):
             message = (
                 f"metric {metric.name!r} is a {metric.instrument} in {metric.unit!r}, but a "
                 f"{other.instrument} in {other.unit!r} in the catalog {other.catalog}; rename one"
             )
             yield "metric-collision", metric.name, message, metric.where
+
+
+def _series_names(metric: MetricSpec) -> list[str]:
+    """Return the names that a metric occupies in Prometheus."""
+    name = metric_name(metric.name, metric.unit, otel_instrument(metric))
+    if metric.instrument in {"histogram", "summary"}:
+        return [name, f"{name}_bucket", f"{name}_count", f"{name}_sum"]
+    return [name]
 
 
 def lint_metrics(document: Document) -> Iterator[RawFinding]:
