@@ -677,3 +677,29 @@ if __name__ == "__main__":
     run_script(Path("app.py"), export_to=collector, cwd=Path.cwd())
 
     assert collector.log("vault.opened").attributes == {"vault.door": PUBLIC}
+
+
+def test_metric_defined_in_code_skips_a_sensitive_measurement():
+    payroll = load_text(
+        """
+        catalog: payroll
+        version: 1.0.0
+        brief: Payroll
+        fields:
+          salary: {type: int, brief: Salary, sensitivity: sensitive}
+          days: {type: int, brief: Days worked}
+        events:
+          payroll.paid: {brief: Paid, measurements: [salary, days]}
+        """
+    )
+    definitions = [
+        metrics.last_value("payroll.paid.salary"),
+        metrics.last_value("payroll.paid.days"),
+    ]
+
+    with metrics.Aggregate(definitions) as aggregate:
+        Catalog([payroll]).govern(heliograph.default())
+        heliograph.execute("payroll.paid", {"salary": 987654, "days": 20})
+        values = [point.value for metric in aggregate.collect() for point in metric.points]
+
+    assert values == [20]
