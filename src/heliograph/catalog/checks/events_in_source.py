@@ -83,8 +83,8 @@ class Execution:
 def executions(modules: Sequence[Module]) -> list[Execution]:
     """Return all call sites that emit, open a span or attach a handler, sorted by location."""
     evaluator = _Evaluator(Project(modules))
-    found = {each for module in modules for each in _ModuleReader(evaluator, module).run()}
-    return sorted(found, key=lambda each: (each.file, each.line, each.column, each.name, each.kind))
+    sites = {site for module in modules for site in _ModuleReader(evaluator, module).run()}
+    return sorted(sites, key=lambda site: (site.file, site.line, site.column, site.name, site.kind))
 
 
 # --- abstract values of expressions ---
@@ -148,6 +148,11 @@ _Value: TypeAlias = (
     | Scope
     | None
 )
+"""What an expression may evaluate to.
+
+None means that the analysis can't tell, which includes circular and too deeply nested definitions.
+A `Scope` stands for a class.
+"""
 
 _ANYTHING: Final = frozenset({"*"})
 
@@ -163,7 +168,9 @@ def _merge_alternatives(values: Sequence[_Value]) -> _Value:
         return _PossibleStrings(joined if len(joined) <= _MAX_ALTERNATIVES else _ANYTHING)
     handles = [value for value in values if isinstance(value, _Handle)]
     if handles:
-        return _Handle(handles[0].kind, frozenset[str]().union(*(each.names for each in handles)))
+        return _Handle(
+            handles[0].kind, frozenset[str]().union(*(handle.names for handle in handles))
+        )
     for value in values:
         if isinstance(value, _Api | _Dispatcher | _Poller):  # the others are fallbacks
             return value
@@ -183,15 +190,15 @@ def _concatenate_strings(parts: Sequence[frozenset[str]]) -> _PossibleStrings:
         count *= len(part)
     if count > _MAX_ALTERNATIVES:
         return _PossibleStrings(_ANYTHING)
-    return _PossibleStrings(frozenset("".join(each) for each in itertools.product(*parts)))
+    return _PossibleStrings(frozenset("".join(pieces) for pieces in itertools.product(*parts)))
 
 
 class _Evaluator:
     """Finds the possible values of expressions."""
 
     def __init__(self, project: Project) -> None:
-        self._project = project
-        self._depth = 0
+        self._project: Project = project
+        self._depth: int = 0
         self._cache: dict[tuple[Scope, str], _Value] = {}
 
     def evaluate(self, node: ast.expr, scope: Scope) -> _Value:
@@ -210,14 +217,15 @@ class _Evaluator:
                 return _PossibleStrings(frozenset({text}))
             case ast.JoinedStr(values=parts):
                 return _concatenate_strings(
-                    [_get_alternatives(self.evaluate(each, scope)) for each in parts]
+                    [_get_alternatives(self.evaluate(part, scope)) for part in parts]
                 )
             case ast.FormattedValue(value=inner, format_spec=None, conversion=-1):
                 return self.evaluate(inner, scope)
             case ast.BinOp(left=left, op=ast.Add(), right=right):
                 sides = [self.evaluate(left, scope), self.evaluate(right, scope)]
-                known = any(isinstance(side, _PossibleStrings) for side in sides)
-                return _concatenate_strings([*map(_get_alternatives, sides)]) if known else None
+                if not any(isinstance(side, _PossibleStrings) for side in sides):
+                    return None
+                return _concatenate_strings([_get_alternatives(side) for side in sides])
             case ast.IfExp(body=body, orelse=orelse):
                 return _merge_alternatives(
                     [self.evaluate(body, scope), self.evaluate(orelse, scope)]
@@ -239,21 +247,21 @@ class _Evaluator:
             case _:
                 return None
 
-    def first_argument(self, node: ast.Call, scope: Scope) -> frozenset[str]:
+    def event_names(self, node: ast.Call, scope: Scope) -> frozenset[str]:
         """Return the possible values of a call's event name argument."""
-        given = _find_argument(node, 0, "name", "prefix", "event")
-        return _ANYTHING if given is None else _get_alternatives(self.evaluate(given, scope))
+        return self._possible_names(_find_argument(node, 0, "name", "prefix", "event"), scope)
 
-    def attached(self, node: ast.Call, function: str, scope: Scope) -> frozenset[str]:
+    def attached_events(self, node: ast.Call, function: str, scope: Scope) -> frozenset[str]:
         """Return the possible names of the events that a handler is attached to."""
-        given: ast.expr | None
         if function == "attach":
-            given = _find_argument(node, 1, "event")
-            return _ANYTHING if given is None else _get_alternatives(self.evaluate(given, scope))
+            return self._possible_names(_find_argument(node, 1, "event"), scope)
         if function == "attach_many":
-            given = _find_argument(node, 1, "events")
-            return _ANYTHING if given is None else self._evaluate_items(given, scope)
+            events = _find_argument(node, 1, "events")
+            return _ANYTHING if events is None else self._evaluate_items(events, scope)
         return self._evaluate_items(ast.Tuple(node.args, ast.Load()), scope)
+
+    def _possible_names(self, argument: ast.expr | None, scope: Scope) -> frozenset[str]:
+        return _ANYTHING if argument is None else _get_alternatives(self.evaluate(argument, scope))
 
     def _evaluate_items(
         self, node: ast.expr, scope: Scope, expanding: tuple[str, ...] = ()
@@ -286,9 +294,9 @@ class _Evaluator:
             case _Api(name="Poller"):
                 return _Poller()
             case _Api(name="Event"):
-                return _Handle("event", self.first_argument(node, scope))
+                return _Handle("event", self.event_names(node, scope))
             case _Api(name="Span"):
-                return _Handle("span", self.first_argument(node, scope))
+                return _Handle("span", self.event_names(node, scope))
             case Scope() as class_scope:
                 return _Instance(class_scope)
             case _:
@@ -298,7 +306,7 @@ class _Evaluator:
         name = node.attr
         match self.evaluate(node.value, scope):
             case _Handle(kind="span", names=prefixes) if name in SPAN_EVENTS:
-                return _Handle("event", frozenset(f"{each}.{name}" for each in prefixes))
+                return _Handle("event", frozenset(f"{prefix}.{name}" for prefix in prefixes))
             case _Handle(names=names):
                 return _PossibleStrings(names) if name in {"name", "prefix"} else None
             case _Dispatcher():
@@ -378,7 +386,9 @@ class _Evaluator:
         key = (scope, name)
         if key not in self._cache:
             self._cache[key] = None  # stops recursion on self-references such as `x = x + ".a"`
-            values = [self._evaluate_binding(each, scope) for each in scope.bindings.get(name, ())]
+            values = [
+                self._evaluate_binding(binding, scope) for binding in scope.bindings.get(name, ())
+            ]
             value = _merge_alternatives(values)
             if name in scope.modified and isinstance(value, _PossibleStrings):
                 value = _PossibleStrings(_ANYTHING)
@@ -408,7 +418,7 @@ class _Evaluator:
             except SyntaxError:
                 return None
         parts = [
-            each for each in ast.walk(annotation) if isinstance(each, ast.Name | ast.Attribute)
+            node for node in ast.walk(annotation) if isinstance(node, ast.Name | ast.Attribute)
         ]
         mentioned = [self.evaluate(part, scope) for part in parts]
         if _Api("Telemetry") in mentioned:
@@ -424,17 +434,17 @@ class _Evaluator:
             if isinstance(package, _Unscanned):
                 return self._from_unscanned(package.name, name, importer)
             return self._resolve_member(package, name)
-        found = self._project.find(imported.module, imported.level, importer)
-        value = self._resolve_member(found, name) if found is not None else None
+        module = self._project.find(imported.module, imported.level, importer)
+        value = self._resolve_member(module, name) if module is not None else None
         if value is not None:
             return value
         return self._project.find(f"{imported.module}.{name}", imported.level, importer)
 
     def _find_module(self, name: str, importer: Module) -> Module | _Unscanned:
         """Find a module by name. heliograph's API modules are recognized without being scanned."""
-        known = name in _API_MODULES or name == _POLLER[0]
-        found = None if known else self._project.find(name, 0, importer)
-        return found or _Unscanned(name, importer)
+        is_api = name in _API_MODULES or name == _POLLER[0]
+        module = None if is_api else self._project.find(name, 0, importer)
+        return module or _Unscanned(name, importer)
 
     def _from_unscanned(self, package: str, name: str, importer: Module) -> _Value:
         if (package in _API_MODULES and name in _API) or (package, name) == _POLLER:
@@ -473,8 +483,8 @@ class _ModuleReader:
     """Finds the call sites in one module."""
 
     def __init__(self, evaluator: _Evaluator, module: Module) -> None:
-        self._evaluator = evaluator
-        self._module = module
+        self._evaluator: _Evaluator = evaluator
+        self._module: Module = module
 
     def run(self) -> Iterator[Execution]:
         for statement in self._module.tree.body:
@@ -504,21 +514,24 @@ class _ModuleReader:
             case _Api(name="Event" | "Span" as class_name):
                 kind: _Kind = "event" if class_name == "Event" else "span"
                 used = not isinstance(parent, _ASSIGNMENTS)
-                names = self._evaluator.first_argument(node, scope)
+                names = self._evaluator.event_names(node, scope)
                 yield from self._build_executions(node, kind, names, used=used)
             case _Api(name="execute"):
-                names = self._evaluator.first_argument(node, scope)
+                names = self._evaluator.event_names(node, scope)
                 yield from self._build_executions(node, "event", names)
             case _Api(name="poll"):
-                named = [each for each in node.keywords if each.arg == "event"]
-                given = ast.Call(node.func, [], named) if named else node
-                names = self._evaluator.first_argument(given, scope)
-                yield from self._build_executions(node, "event", names, certain=bool(named))
+                event_keywords = [keyword for keyword in node.keywords if keyword.arg == "event"]
+                call = ast.Call(node.func, [], event_keywords) if event_keywords else node
+                names = self._evaluator.event_names(call, scope)
+                # Without `event=`, the event depends on what the polled function returns.
+                yield from self._build_executions(
+                    node, "event", names, certain=bool(event_keywords)
+                )
             case _Api(name="span" | "traced"):
-                names = self._evaluator.first_argument(node, scope)
+                names = self._evaluator.event_names(node, scope)
                 yield from self._build_executions(node, "span", names)
             case _Api(name="attach" | "attach_many" | "on" | "stream" as function):
-                names = self._evaluator.attached(node, function, scope)
+                names = self._evaluator.attached_events(node, function, scope)
                 yield from self._build_executions(node, "handler", names)
             case _:
                 pass
@@ -542,7 +555,7 @@ def _find_argument(node: ast.Call, position: int, *keywords: str) -> ast.expr | 
     """Return a call's argument by position or by any of the keywords."""
     if len(node.args) > position:
         return node.args[position]
-    return next((each.value for each in node.keywords if each.arg in keywords), None)
+    return next((keyword.value for keyword in node.keywords if keyword.arg in keywords), None)
 
 
 def _uses_only_name(parent: ast.AST | None) -> bool:
@@ -552,6 +565,6 @@ def _uses_only_name(parent: ast.AST | None) -> bool:
 
 def _iter_children(node: ast.AST) -> Iterator[tuple[str, ast.AST]]:
     for name, value in ast.iter_fields(node):
-        for each in value if isinstance(value, list) else (value,):
-            if isinstance(each, ast.AST):
-                yield name, each
+        for child in value if isinstance(value, list) else (value,):
+            if isinstance(child, ast.AST):
+                yield name, child

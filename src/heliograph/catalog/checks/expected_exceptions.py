@@ -48,9 +48,9 @@ def unknown_exceptions(span: SpanSpec) -> Iterator[str]:
                 yield f"{module!r} has no exception {last!r}; {fix}"
 
 
-def _is_exception(found: object) -> bool:
-    return isinstance(found, type) and issubclass(found, BaseException)
+def _is_exception(value: object) -> bool:
+    return isinstance(value, type) and issubclass(value, BaseException)
 
 
 def _exception_names(names: Iterable[tuple[str, object]]) -> list[str]:
-    return [name for name, found in names if _is_exception(found)]
+    return [name for name, value in names if _is_exception(value)]

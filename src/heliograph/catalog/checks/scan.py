@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from heliograph._util.files.problems import Where, did_you_mean
-from heliograph.catalog.checks import python_modules as _sources
+from heliograph.catalog.checks import python_modules
 from heliograph.catalog.checks.events_in_source import executions
 from heliograph.catalog.checks.lint import LEVELS, LintFinding, check_rule_names
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from heliograph.catalog.checks.events_in_source import Execution
     from heliograph.catalog.checks.lint import Level
-    from heliograph.catalog.model import Deprecation, Document
+    from heliograph.catalog.model import Deprecation, Document, EventSpec, SpanSpec
 
 SCAN_RULES: Final[dict[str, tuple[Level, str]]] = {
     "unreadable-source": ("error", "A file is unreadable or is not valid Python"),
@@ -62,31 +62,36 @@ def scan(
     """
     ignored = frozenset(ignore)
     check_rule_names(ignored, SCAN_RULES)
-    modules, unreadable = _sources.read(sources)
-    everything = executions(modules)
-    found = tuple(each for each in everything if each.kind != "handler")
-    known = _DeclaredNames(documents)
-    findings = [
-        _create_finding(
-            "unreadable-source", each.file, f"{each.file}: {each.reason}", _get_location(each)
-        )
-        for each in unreadable
-    ]
-    for execution in found:
-        findings.extend(known.check(execution))
-    findings.extend(known.find_unemitted(found, complete))
-    findings.extend(known.unexecuted_handlers(everything))
+    modules, unreadable = python_modules.read(sources)
+    sites = executions(modules)
+    emissions = tuple(site for site in sites if site.kind != "handler")
+    handlers = [site for site in sites if site.kind == "handler"]
+    used_emissions = [site for site in emissions if site.used]
+    declarations = _DeclaredNames(documents)
+
+    findings = []
+    for source in unreadable:
+        message = f"{source.file}: {source.reason}"
+        location = _get_location(source)
+        findings.append(_create_finding("unreadable-source", source.file, message, location))
+    for emission in emissions:
+        findings.extend(declarations.check(emission))
+    findings.extend(declarations.find_unemitted(used_emissions, complete))
+    findings.extend(declarations.find_dead_handlers(handlers, used_emissions))
+
     reported = [
-        each for each in findings if ignored.isdisjoint((each.rule, f"{each.rule}:{each.subject}"))
+        finding
+        for finding in findings
+        if ignored.isdisjoint((finding.rule, f"{finding.rule}:{finding.subject}"))
     ]
     return Scan(
         files=tuple(module.file for module in modules),
-        executions=found,
+        executions=emissions,
         findings=tuple(sorted(reported, key=_sort_key)),
     )
 
 
-def _get_location(site: Execution | _sources.Unreadable) -> Where:
+def _get_location(site: Execution | python_modules.Unreadable) -> Where:
     return Where(site.file, site.line, site.column, "")
 
 
@@ -103,11 +108,12 @@ class _DeclaredNames:
     """An index of the events and spans that the catalogs declare."""
 
     def __init__(self, documents: Iterable[Document]) -> None:
-        self._documents = list(documents)
-        self._events = {
-            name: event for each in self._documents for name, event in each.events.items()
-        }
-        self._spans = {name: span for each in self._documents for name, span in each.spans.items()}
+        self._documents: list[Document] = list(documents)
+        self._events: dict[str, EventSpec] = {}
+        self._spans: dict[str, SpanSpec] = {}
+        for document in self._documents:
+            self._events.update(document.events)
+            self._spans.update(document.spans)
 
     def check(self, execution: Execution) -> Iterator[LintFinding]:
         name = execution.name
@@ -116,7 +122,7 @@ class _DeclaredNames:
         if execution.dynamic:
             if not execution.used:
                 return
-            if any(_compile_pattern(name).fullmatch(each) for each in declared):
+            if any(map(_compile_pattern(name).fullmatch, declared)):
                 message = f"the {noun} {name!r} is only known at run time"
                 yield _create_finding("dynamic-event", name, message, _get_location(execution))
                 return
@@ -149,15 +155,14 @@ class _DeclaredNames:
         return f"the {noun} {name!r} {verb} catalog; {fix}"
 
     def find_unemitted(
-        self, found: Iterable[Execution], complete: Collection[str] | None
+        self, emissions: Iterable[Execution], complete: Collection[str] | None
     ) -> Iterator[LintFinding]:
         """Yield a finding for each declared event or span that is never emitted."""
-        used = [execution for execution in found if execution.used]
-        executed = set(self._iter_emitted_names(used))
+        emitted = set(self._iter_emitted_names(emissions))
         for document in self._documents:
             expected = set(document.events)
             if complete is None:
-                must_be_complete = not expected.isdisjoint(executed)
+                must_be_complete = not expected.isdisjoint(emitted)
             else:
                 must_be_complete = document.name in complete
             if not must_be_complete:
@@ -165,57 +170,53 @@ class _DeclaredNames:
             for span in document.spans.values():
                 names = {event.name for event in span.events}
                 expected -= names
-                if names.isdisjoint(executed) and span.deprecated is None:
+                if names.isdisjoint(emitted) and span.deprecated is None:
                     message = f"the span {span.name!r} is never opened"
                     yield _create_finding("unexecuted-event", span.name, message, span.where)
-            for name in expected - executed:
+            for name in expected - emitted:
                 event = document.events[name]
                 if event.deprecated is None:
                     message = f"the event {name!r} is never emitted"
                     yield _create_finding("unexecuted-event", name, message, event.where)
 
-    def unexecuted_handlers(self, found: Iterable[Execution]) -> Iterator[LintFinding]:
+    def find_dead_handlers(
+        self, handlers: Iterable[Execution], emissions: Iterable[Execution]
+    ) -> Iterator[LintFinding]:
         """Yield a finding for each handler whose event is neither declared nor emitted."""
-        handlers = [
-            each for each in found if each.kind == "handler" and each.certain and not each.dynamic
-        ]
-        used = [each for each in found if each.kind != "handler" and each.used]
-        executed = {name for each in used for name in _event_names(each)}
-        patterns = [_compile_pattern(name) for name in executed if "*" in name and name.strip("*.")]
-        has_wildcard = any(not name.strip("*.") for name in executed)
+        declared = [name for name, event in self._events.items() if event.alias_of is None]
+        emitted = {name for emission in emissions for name in _event_names(emission)}
+        patterns = [_compile_pattern(name) for name in emitted if _is_partly_known(name)]
+        may_emit_anything = not all(map(_is_partly_known, emitted))
         for handler in handlers:
             name = handler.name
-            event = self._events.get(name)
-            if (event is not None and event.alias_of is None) or name in executed:
+            if handler.dynamic or not handler.certain:
                 continue
-            if any(pattern.fullmatch(name) for pattern in patterns):
+            if name in declared or any(pattern.fullmatch(name) for pattern in patterns):
                 continue
-            if event is not None:
-                fix = f"it was renamed to {event.alias_of!r}"
+            if name in self._events:
+                hint = f"it was renamed to {self._events[name].alias_of!r}"
             else:
-                present = [each for each, spec in self._events.items() if spec.alias_of is None]
-                fix = did_you_mean(name, [*present, *executed])
-            if has_wildcard and not fix:
-                continue  # the event may be emitted under a dynamic name
+                hint = did_you_mean(name, [*declared, *emitted])
             message = f"a handler is attached to the event {name!r}, which is never emitted"
-            yield _create_finding(
-                "unexecuted-handler", name, f"{message}{fix and f'; {fix}'}", _get_location(handler)
-            )
+            if hint:
+                message += f"; {hint}"
+            elif may_emit_anything:
+                continue  # nothing suggests a typo, and a dynamic name may match
+            yield _create_finding("unexecuted-handler", name, message, _get_location(handler))
 
-    def _iter_emitted_names(self, used: Iterable[Execution]) -> Iterator[str]:
-        for execution in used:
-            names = _event_names(execution)
-            if execution.dynamic:
+    def _iter_emitted_names(self, emissions: Iterable[Execution]) -> Iterator[str]:
+        for emission in emissions:
+            if not emission.dynamic:
+                yield from _event_names(emission)
+            elif _is_partly_known(emission.name):
                 # A dynamic name counts as emitting every event that it could match.
-                known = bool(execution.name.strip("*."))
-                matchers = [_compile_pattern(name) for name in names if known]
-                yield from (
-                    name
-                    for name in self._events
-                    if any(matcher.fullmatch(name) for matcher in matchers)
-                )
-            else:
-                yield from names
+                for name in _event_names(emission):
+                    yield from filter(_compile_pattern(name).fullmatch, self._events)
+
+
+def _is_partly_known(name: str) -> bool:
+    """Return whether a name consists of more than wildcards."""
+    return bool(name.strip("*."))
 
 
 def _event_names(execution: Execution) -> list[str]:

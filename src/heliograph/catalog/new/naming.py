@@ -59,4 +59,4 @@ def candidates(name: str) -> Iterator[str]:
 
 def unique_name(name: str, used_names: Container[str]) -> str:
     """Return `name`, with a numeric suffix if necessary to make it unique."""
-    return next(each for each in candidates(name) if each not in used_names)
+    return next(candidate for candidate in candidates(name) if candidate not in used_names)

@@ -76,15 +76,15 @@ def _observe(directory: Path, output: Output) -> None:
     from heliograph.catalog.registry import own_files
 
     find()  # report invalid settings before the application starts
-    own_catalogs = [*{each.name: each for each in load_all(own_files())}.values()]
+    own_catalogs = [*{document.name: document for document in load_all(own_files())}.values()]
     installed = load_installed(own_catalogs)
     shared = {
-        **{os.path.relpath(each.file, directory): each for each in own_catalogs},
-        **{each.name: each for each in installed},
+        **{os.path.relpath(document.file, directory): document for document in own_catalogs},
+        **{document.name: document for document in installed},
     }
     recorder = Draft(
         Catalog([*own_catalogs, *installed]).events,
-        shared={name: each for name, each in shared.items() if not each.events},
+        shared={name: document for name, document in shared.items() if not document.events},
     )
 
     def record(event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
@@ -92,10 +92,12 @@ def _observe(directory: Path, output: Output) -> None:
         if not is_standalone_event(event):
             recorder.record(event, measurements, metadata)
 
-    observation, process, cwd = observe(record), os.getpid(), Path.cwd()
+    observation = observe(record)
+    pid = os.getpid()
+    cwd = Path.cwd()
 
     def write() -> None:
-        if os.getpid() != process:  # running in a forked child
+        if os.getpid() != pid:  # running in a forked child
             return
         observation.close()
         existing = [*own_catalogs, *installed]
@@ -111,8 +113,7 @@ def _observe(directory: Path, output: Output) -> None:
         if recorder.invalid_names:
             output.note(
                 f"Skipped: {', '.join(recorder.invalid_names)}. Each segment of an event name "
-                "must start "
-                "with a letter and contain only a-z, 0-9 and _."
+                "must start with a letter and contain only a-z, 0-9 and _."
             )
 
     final_callbacks.append(write)

@@ -26,15 +26,15 @@ def strict_option(text: str) -> Callable[[Callable[..., Any]], Callable[..., Any
     return click.option("--strict", is_flag=True, help=text)
 
 
-def print_finding(output: Output, place: str, word: str, message: str) -> None:
+def print_finding(output: Output, location: str, label: str, message: str) -> None:
     """Print one finding. In a terminal, its level is colored."""
     from heliograph._util.files.problems import single_line
 
-    place, message = single_line(place), single_line(message)
+    location, message = single_line(location), single_line(message)
     if not output.rich:
-        output.line(f"{place}{word}: {message}")
+        output.line(f"{location}{label}: {message}")
         return
     from rich.text import Text
 
-    styled = Text.assemble((place, "bold"), (f"{word}: ", _STYLES.get(word, "cyan")), message)
+    styled = Text.assemble((location, "bold"), (f"{label}: ", _STYLES.get(label, "cyan")), message)
     output.show(styled)

@@ -70,9 +70,9 @@ def checkout_catalogs(commit: str, directory: Path) -> Iterator[Checkout]:
         checkout.mkdir(parents=True)
         for mirror, original in zip(checkout.parents, root.parents, strict=False):
             with suppress(OSError):  # an unreadable directory
-                for each in original.iterdir():
-                    if not (mirror / each.name).exists():
-                        (mirror / each.name).symlink_to(each)
+                for entry in original.iterdir():
+                    if not (mirror / entry.name).exists():
+                        (mirror / entry.name).symlink_to(entry)
         _write(root, base.decode().strip(), checkout)
         yield Checkout(root, checkout, commit, "" if base == tip else base.decode()[:9])
 
@@ -98,7 +98,7 @@ def _write(repository: Path, commit: str, directory: Path) -> None:
             _write_submodule(repository / name, type_and_id.split()[1], directory / name)
         elif mode == _SYMLINK_MODE or name.endswith(_SUFFIXES):
             files.append((type_and_id.split()[1], mode, name))
-    wanted = "".join(f"{each}\n" for each, _, _ in files)
+    wanted = "".join(f"{blob_id}\n" for blob_id, _, _ in files)
     content = _git(repository, "cat-file", "--batch", stdin=wanted)
     for _, mode, name in files:
         head, _, content = content.partition(b"\n")

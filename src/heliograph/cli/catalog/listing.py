@@ -33,19 +33,19 @@ def list_events(catalogs: tuple[str, ...], output: Output) -> None:
     from heliograph.catalog import find
     from heliograph.catalog.outputs import json_entries as entries
 
-    found = find.catalogs(catalogs)
+    catalog = find.catalogs(catalogs)
     if output.json:
         output.document(
             {
-                "catalogs": [entries.catalog(each) for each in found.documents],
-                "events": [entries.event(each) for each in found.events.values()],
+                "catalogs": [entries.catalog(document) for document in catalog.documents],
+                "events": [entries.event(event) for event in catalog.events.values()],
             }
         )
         return
-    rows = [(each.name, each.kind, _summarize_event(each)) for each in found.events.values()]
+    rows = [(event.name, event.kind, _summarize_event(event)) for event in catalog.events.values()]
     output.table(("Event", "Kind", "Brief"), rows)
     if output.rich:
-        names = ", ".join(f"{each.name} {each.version}" for each in found.documents)
+        names = ", ".join(f"{document.name} {document.version}" for document in catalog.documents)
         output.note(f"{plural(len(rows), 'event')} in {names or 'no catalog'}")
 
 

@@ -32,8 +32,8 @@ def chosen_projects(ctx: click.Context, below: Path | None) -> Sequence[Project]
     if below is None:
         enclosing = project_settings.find()
         return [enclosing] if enclosing is not None else []
-    found = project_settings.find_below(below)
-    if not found:
+    projects = project_settings.find_below(below)
+    if not projects:
         msg = f"no pyproject.toml with [tool.heliograph] found in {below} or its subdirectories"
         raise click.UsageError(msg, ctx)
-    return found
+    return projects

@@ -62,21 +62,21 @@ def show(ctx: click.Context, event: str, catalogs: tuple[str, ...], output: Outp
     catalog = find.catalogs(catalogs)
     if not catalogs:
         catalog = find.with_namespaces(catalog, [event])
-    found = _find(catalog, event)
-    if found is None:
+    selection = _find(catalog, event)
+    if selection is None:
         fix = did_you_mean(event, [*catalog.events, *catalog.spans])
         if (metric := catalog.metrics.get(event)) is not None:
             fix = f"it is a metric of {' and '.join(metric.events)}"
         missing = f"no event {shorten(event)!r} in {_names(catalog)}"
-        output.fail(ctx, ExitCode.FINDINGS, f"{missing}{fix and f'; {fix}'}")
+        output.fail(ctx, ExitCode.FINDINGS, f"{missing}; {fix}" if fix else missing)
     if output.json:
-        output.document(_document(catalog, found))
+        output.document(_document(catalog, selection))
     elif output.rich:
         from rich.text import Text
 
-        output.show(*(_style_line(line, Text) for line in _lines(catalog, found)))
+        output.show(*(_style_line(line, Text) for line in _lines(catalog, selection)))
     else:
-        for line in _lines(catalog, found):
+        for line in _lines(catalog, selection):
             output.line(line)
 
 
@@ -99,36 +99,36 @@ def _find(catalog: Catalog, requested_name: str) -> _Selection | None:
         events = (event,)
     else:
         return None
-    names = {each.name for each in events}
+    names = {spec.name for spec in events}
     return _Selection(
         requested_name=requested_name,
         name=span.name if span is not None else events[0].name,
         events=events,
         span=span if span is not None else catalog.spans.get(events[0].span or ""),
         metrics=tuple(
-            each
+            metric
             for document in catalog.documents
-            for each in document.metrics.values()
-            if names & {*each.events}
+            for metric in document.metrics.values()
+            if names & {*metric.events}
         ),
         whole_span=span is not None,
     )
 
 
-def _document(catalog: Catalog, found: _Selection) -> dict[str, Any]:
+def _document(catalog: Catalog, selection: _Selection) -> dict[str, Any]:
     from heliograph.catalog.outputs import json_entries as entries
 
-    aliases = [old for old, new in catalog.aliases.items() if new == found.name]
+    aliases = [old for old, new in catalog.aliases.items() if new == selection.name]
     return {
-        "asked": found.requested_name,
-        "name": found.name,
+        "asked": selection.requested_name,
+        "name": selection.name,
         "aliases": aliases,
-        "events": [entries.event(each) for each in found.events],
-        "span": None if found.span is None else entries.span(found.span),
-        "metrics": [entries.metric(each) for each in found.metrics],
+        "events": [entries.event(event) for event in selection.events],
+        "span": None if selection.span is None else entries.span(selection.span),
+        "metrics": [entries.metric(metric) for metric in selection.metrics],
         "examples": {
-            "execute": "\n".join(_emit_example(found)),
-            "attach": "\n".join(_attach_example(catalog, found)),
+            "execute": "\n".join(_emit_example(selection)),
+            "attach": "\n".join(_attach_example(catalog, selection)),
         },
     }
 
@@ -141,37 +141,43 @@ def _style_line(line: str, text: Any) -> Any:
     return text(line, style="" if line.startswith(" ") else "bold")
 
 
-def _lines(catalog: Catalog, found: _Selection) -> Iterator[str]:
-    if found.requested_name != found.name:
-        yield f"{found.requested_name} is an old name of {found.name}"
+def _lines(catalog: Catalog, selection: _Selection) -> Iterator[str]:
+    if selection.requested_name != selection.name:
+        yield f"{selection.requested_name} is an old name of {selection.name}"
         yield ""
-    about = found.span if found.whole_span and found.span is not None else found.events[0]
-    yield found.name
+    about = (
+        selection.span
+        if selection.whole_span and selection.span is not None
+        else selection.events[0]
+    )
+    yield selection.name
     yield f"  {about.brief}"
-    yield from _properties(catalog, found)
-    for event in found.events:
-        prefix = f"{event.kind}: " if found.whole_span else ""
+    yield from _properties(catalog, selection)
+    for event in selection.events:
+        prefix = f"{event.kind}: " if selection.whole_span else ""
         yield from _field_table(f"{prefix}measurements", event.measurements)
         yield from _field_table(f"{prefix}metadata", event.metadata)
-    if found.metrics:
+    if selection.metrics:
         yield ""
         yield "metrics"
-        yield from _columns((f"{each.name}", _metric(each), each.brief) for each in found.metrics)
+        yield from _columns(
+            (metric.name, _metric(metric), metric.brief) for metric in selection.metrics
+        )
     yield ""
     yield "execute"
-    yield from (f"  {line}".rstrip() for line in _emit_example(found))
+    yield from (f"  {line}".rstrip() for line in _emit_example(selection))
     yield ""
     yield "listen"
-    yield from (f"  {line}".rstrip() for line in _attach_example(catalog, found))
+    yield from (f"  {line}".rstrip() for line in _attach_example(catalog, selection))
 
 
-def _properties(catalog: Catalog, found: _Selection) -> Iterator[str]:
-    event, span = found.events[0], found.span
-    about = span if found.whole_span and span is not None else event
-    [document] = [each for each in catalog.documents if each.name == event.catalog]
+def _properties(catalog: Catalog, selection: _Selection) -> Iterator[str]:
+    event, span = selection.events[0], selection.span
+    about = span if selection.whole_span and span is not None else event
+    [document] = [document for document in catalog.documents if document.name == event.catalog]
     properties = [("catalog", f"{document.name} {document.version}, {document.file}")]
     if span is not None:
-        others = ", ".join(each.name for each in span.events)
+        others = ", ".join(spec.name for spec in span.events)
         properties.append(("span", f"{span.name}, kind {span.kind}: {others}"))
     else:
         logged = f"severity {event.severity}" if event.log else "none"
@@ -179,7 +185,7 @@ def _properties(catalog: Catalog, found: _Selection) -> Iterator[str]:
     properties.append(("stability", about.stability))
     if about.deprecated is not None:
         properties.append(("deprecated", about.deprecated.note or "yes"))
-    aliases = [old for old, new in catalog.aliases.items() if new == found.name]
+    aliases = [old for old, new in catalog.aliases.items() if new == selection.name]
     if aliases:
         properties.append(("old names", ", ".join(aliases)))
     if about.note:
@@ -238,21 +244,21 @@ def _columns(rows: Iterable[tuple[str, ...]]) -> Iterator[str]:
 # --- examples ---
 
 
-def _emit_example(found: _Selection) -> list[str]:
+def _emit_example(selection: _Selection) -> list[str]:
     """Return example code that emits the event, with a value for each required key."""
-    event, span = found.events[0], found.span
+    event, span = selection.events[0], selection.span
     if span is None:
-        given = [
+        arguments = [
             _values(event.measurements),
             *([_values(event.metadata)] if event.metadata else []),
         ]
-        return [f'heliograph.execute("{event.name}", {", ".join(given)})']
+        return [f'heliograph.execute("{event.name}", {", ".join(arguments)})']
     standard = {"telemetry_span_context"}
     start_fields = [use for use in span.start.metadata if use.key not in standard]
     metadata = f", {_values(start_fields)}" if start_fields else ""
     lines = [f'with heliograph.span("{span.name}"{metadata}) as span:']
     implied = {"duration", "monotonic_time"}
-    known = standard | {use.key for use in start_fields}
+    start_keys = standard | {use.key for use in start_fields}
     lines += [
         f'    span.measurements["{use.key}"] = {_value(use)}'
         for use in span.stop.measurements
@@ -261,22 +267,26 @@ def _emit_example(found: _Selection) -> list[str]:
     lines += [
         f'    span.metadata["{use.key}"] = {_value(use)}'
         for use in span.stop.metadata
-        if use.required and use.key not in known
+        if use.required and use.key not in start_keys
     ]
     return lines if len(lines) > 1 else [*lines, "    ..."]
 
 
-def _attach_example(catalog: Catalog, found: _Selection) -> list[str]:
+def _attach_example(catalog: Catalog, selection: _Selection) -> list[str]:
     from heliograph.catalog.find import installed, is_path
     from heliograph.catalog.outputs.python_layout import literal
 
-    attach = f'heliograph.attach("mine", "{found.name}", handle)'
-    if found.whole_span:
-        [document] = [each for each in catalog.documents if each.name == found.events[0].catalog]
+    attach = f'heliograph.attach("mine", "{selection.name}", handle)'
+    if selection.whole_span:
+        [document] = [
+            document
+            for document in catalog.documents
+            if document.name == selection.events[0].catalog
+        ]
         has_name = document.name in installed() or not is_path(document.file)
         name = document.name if has_name else document.file
         load = f"load({literal(name)})"
-        attach = f'heliograph.catalog.{load}.attach("mine", "{found.name}.*", handle)'
+        attach = f'heliograph.catalog.{load}.attach("mine", "{selection.name}.*", handle)'
     return [
         "def handle(event, measurements, metadata, config):",
         "    print(event, measurements, metadata)",
