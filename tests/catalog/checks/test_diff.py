@@ -328,29 +328,29 @@ def test_identical_catalogs_have_no_changes() -> None:
         ),
     ],
 )
-def test_the_impact_of_one_change(
+def test_single_change_is_classified(
     old: str, new: str, impact: Impact, path: str, reason: str
 ) -> None:
     result = changed(old, new)
 
     assert result.impact == impact
     assert any(
-        each.impact == impact and each.path == path and reason in each.reason
-        for each in result.changes
+        change.impact == impact and change.path == path and reason in change.reason
+        for change in result.changes
     ), result.changes
 
 
 def test_changing_the_redaction_of_exceptions_is_breaking() -> None:
-    spoken = SHOP.replace("stability: beta", "stability: beta\nexceptions: text")
-    silent = spoken.replace("exceptions: text", "exceptions: class")
+    with_messages = SHOP.replace("stability: beta", "stability: beta\nexceptions: text")
+    class_only = with_messages.replace("exceptions: text", "exceptions: class")
 
-    found = diff(document(spoken), document(silent))
+    result = diff(document(with_messages), document(class_only))
 
-    assert found.impact == "breaking"
+    assert result.impact == "breaking"
     assert "exception messages and stack traces are now redacted" in {
-        c.reason for c in found.changes
+        change.reason for change in result.changes
     }
-    assert diff(document(silent), document(spoken)).impact == "breaking"
+    assert diff(document(class_only), document(with_messages)).impact == "breaking"
 
 
 def test_renaming_a_field_only_breaks_the_catalogs_that_import_it() -> None:
@@ -362,7 +362,7 @@ def test_renaming_a_field_only_breaks_the_catalogs_that_import_it() -> None:
     assert (change.impact, change.path) == ("breaking", "fields.order")
 
 
-def test_another_field_under_the_same_key_is_compared_where_it_is_used() -> None:
+def test_replacement_field_with_the_same_key_is_compared_in_its_event() -> None:
     other = (
         "other: {key: order, type: string, brief: Other, attribute: shop.order, note: As printed}"
     )
@@ -374,25 +374,25 @@ def test_another_field_under_the_same_key_is_compared_where_it_is_used() -> None
     assert (change.impact, change.path) == ("patch", "events.shop.order.placed.metadata.order")
 
 
-def test_a_unit_where_none_was_said_is_additive() -> None:
-    vague = document(SHOP.replace(', unit: "{euro}"', ""))
+def test_adding_a_unit_is_additive() -> None:
+    without_unit = document(SHOP.replace(', unit: "{euro}"', ""))
 
-    impacts = {change.path: change.impact for change in diff(vague, document()).changes}
+    impacts = {change.path: change.impact for change in diff(without_unit, document()).changes}
 
     assert impacts["fields.amount"] == "additive"
 
 
-def test_a_removed_span_is_told_once() -> None:
-    cut = SHOP[: SHOP.index("spans:")] + SHOP[SHOP.index("  shop.order.amount:") :].replace(
-        "  shop.order.amount:", "metrics:\n  shop.order.amount:", 1
-    )
+def test_removed_span_is_reported_once() -> None:
+    without_span = SHOP[: SHOP.index("spans:")] + SHOP[
+        SHOP.index("  shop.order.amount:") :
+    ].replace("  shop.order.amount:", "metrics:\n  shop.order.amount:", 1)
 
-    paths = [change.path for change in diff(document(), document(cut)).changes]
+    paths = [change.path for change in diff(document(), document(without_span)).changes]
 
     assert paths == ["metrics.shop.payment.duration", "spans.shop.payment"]
 
 
-def test_other_events_that_end_a_series_are_additive() -> None:
+def test_adding_ended_by_is_additive() -> None:
     last = SHOP.replace(AMOUNT, f"{AMOUNT.replace('sum', 'last_value')}, tags: [method]")
     ended = last.replace("tags: [method]", "tags: [method], ended_by: shop.payment.stop")
 
@@ -413,11 +413,11 @@ def test_exporting_every_value_is_additive() -> None:
     assert less.reason == "only the last value is exported"
 
 
-def test_combining_workers_otherwise_is_additive() -> None:
+def test_worker_aggregation_from_last_to_max_is_additive() -> None:
     last = SHOP.replace(AMOUNT, AMOUNT.replace("sum", "last_value"))
-    greatest = SHOP.replace(AMOUNT, f"{AMOUNT.replace('sum', 'last_value')}, workers: max")
+    maximum = SHOP.replace(AMOUNT, f"{AMOUNT.replace('sum', 'last_value')}, workers: max")
 
-    [change] = diff(document(last), document(greatest)).changes
+    [change] = diff(document(last), document(maximum)).changes
 
     assert (change.impact, change.reason) == (
         "additive",
@@ -438,21 +438,21 @@ def test_worker_aggregation_change_is_classified(old: str, new: str, impact: Imp
     every = SHOP.replace(AMOUNT, f"{AMOUNT.replace('sum', 'last_value')}, workers: last")
 
     changes = diff(
-        *(document(every.replace("workers: last", f"workers: {each}")) for each in (old, new))
+        *(document(every.replace("workers: last", f"workers: {mode}")) for mode in (old, new))
     ).changes
 
-    assert [each.impact for each in changes] == [impact]
+    assert [change.impact for change in changes] == [impact]
 
 
-def test_new_words_in_a_brief_change_no_alert() -> None:
+def test_rewording_a_metric_is_not_reported_for_its_alert() -> None:
     result = changed("brief: Time to pay", "brief: Time it takes to pay")
 
-    assert [(each.impact, each.path) for each in result.changes] == [
+    assert [(change.impact, change.path) for change in result.changes] == [
         ("patch", "metrics.shop.payment.duration")
     ]
 
 
-def test_an_exception_that_is_no_failure_now_breaks_alerts() -> None:
+def test_newly_expected_exception_is_breaking() -> None:
     expecting, other = (
         document(SHOP.replace("metadata: [method], stop", f"metadata: [method], {expected}, stop"))
         for expected in ("expected: [KeyError]", "expected: [OSError]")
@@ -465,12 +465,12 @@ def test_an_exception_that_is_no_failure_now_breaks_alerts() -> None:
     assert (additive.impact, additive.reason) == ("additive", "KeyError: now counts as a failure")
 
 
-def test_a_catalog_that_comes_is_additive_and_one_that_goes_is_breaking() -> None:
-    came, went = compare(None, document()), compare(document(), None)
+def test_added_catalog_is_additive_and_removed_catalog_is_breaking() -> None:
+    added, removed = compare(None, document()), compare(document(), None)
 
-    assert came.impact == "additive"
-    assert came.version_fits
-    assert went.impact == "breaking"
+    assert added.impact == "additive"
+    assert added.version_fits
+    assert removed.impact == "breaking"
 
 
 COMMON = """
@@ -483,7 +483,7 @@ fields:
 """
 
 
-def test_the_fields_of_a_catalog_without_events_are_compared() -> None:
+def test_fields_of_a_catalog_without_events_are_compared() -> None:
     common = document(COMMON)
 
     for new, reason in (
@@ -505,8 +505,8 @@ def test_the_fields_of_a_catalog_without_events_are_compared() -> None:
             ),
         ),
     ):
-        found = diff(common, document(COMMON.replace("order: {type: string", new)))
-        assert (found.impact, found.changes[0].reason) == ("breaking", reason)
+        result = diff(common, document(COMMON.replace("order: {type: string", new)))
+        assert (result.impact, result.changes[0].reason) == ("breaking", reason)
 
 
 TENANT = "  tenant: {type: string, brief: Tenant, context: baggage}\n"
@@ -529,7 +529,7 @@ BOUND = f"{COMMON}events: {{common.seen: {{brief: X}}}}\n"
         ("context: baggage", "context: local", "it no longer propagates to other services"),
     ],
 )
-def test_a_bound_field_that_is_lost_breaks_others(old: str, new: str, reason: str) -> None:
+def test_removing_or_changing_a_context_field_is_breaking(old: str, new: str, reason: str) -> None:
     [change] = diff(document(BOUND), document(BOUND.replace(old, new))).changes
 
     assert change.impact == "breaking"
@@ -543,13 +543,13 @@ def test_new_bound_field_is_additive(context: str) -> None:
     assert diff(document(old), document(BOUND.replace("baggage", context))).impact == "additive"
 
 
-def test_an_added_span_is_told_once() -> None:
+def test_added_span_is_reported_once() -> None:
     result = changed("spans:\n", "spans:\n  shop.x: {brief: X}\n")
 
     assert [change.path for change in result.changes] == ["spans.shop.x"]
 
 
-def test_a_point_event_that_becomes_part_of_a_span() -> None:
+def test_point_event_that_becomes_a_span_event_is_reported() -> None:
     pair = "  shop.visit.start: {brief: A}\n  shop.visit.stop: {brief: B}\n"
     span = "spans:\n  shop.visit: {brief: A visit}\n"
     old = document(SHOP.replace("events:\n", f"events:\n{pair}"))
@@ -559,11 +559,11 @@ def test_a_point_event_that_becomes_part_of_a_span() -> None:
 
     assert reasons["events.shop.visit.start.metadata.telemetry_span_context"] == "added"
     assert any(
-        "was a point event, is a start event" in each.reason for each in diff(old, new).changes
+        "was a point event, is a start event" in change.reason for change in diff(old, new).changes
     )
 
 
-def test_an_old_name_kept_as_an_alias_is_additive() -> None:
+def test_rename_with_an_alias_is_additive() -> None:
     old = document(
         SHOP.replace(
             "shop.order.gone: {brief: An order is gone, deprecated: {note: Rare}}",
@@ -584,10 +584,10 @@ def test_an_old_name_kept_as_an_alias_is_additive() -> None:
     assert (
         "is deprecated in favor of shop.order.lost: "
         "backend queries and handlers attached without a catalog must use the new name"
-    ) in {each.reason for each in result.changes}
+    ) in {change.reason for change in result.changes}
 
 
-def test_a_metric_goes_on_with_a_renamed_event() -> None:
+def test_renaming_an_event_does_not_change_its_metrics() -> None:
     old = "shop.order.placed"
     events = SHOP.replace(old, "shop.order.made").replace(
         "events:\n", f"events:\n  {old}: {{deprecated: {{renamed_to: shop.order.made}}}}\n", 1
@@ -599,7 +599,7 @@ def test_a_metric_goes_on_with_a_renamed_event() -> None:
     assert not [change for change in changes if change.path.startswith("metrics.")]
 
 
-def test_a_change_of_what_an_alias_leads_to_is_told_once() -> None:
+def test_change_of_an_alias_target_is_reported_once() -> None:
     text = SHOP.replace(
         "events:\n", "events:\n  shop.order.made: {deprecated: {renamed_to: shop.order.placed}}\n"
     )
@@ -609,14 +609,14 @@ def test_a_change_of_what_an_alias_leads_to_is_told_once() -> None:
     assert [change.path for change in result.changes] == ["events.shop.order.placed.metadata.note"]
 
 
-def test_a_renamed_catalog_is_another_catalog() -> None:
+def test_renaming_the_catalog_is_breaking() -> None:
     result = diff(document(), replace(document(), name="store"))
 
     [change] = result.changes
     assert (change.impact, change.path) == ("breaking", "catalog")
 
 
-def test_changes_come_gravest_first() -> None:
+def test_changes_are_sorted_by_impact() -> None:
     text = SHOP.replace("brief: A shop", "brief: Shop").replace("unit: s\n", "unit: ms\n")
     text = text.replace("events:\n", "events:\n  shop.x: {brief: X}\n")
 
@@ -639,7 +639,9 @@ def test_changes_come_gravest_first() -> None:
         ("1.2.3+build", "patch", "1.2.4"),
     ],
 )
-def test_the_version_that_announces_a_change(old: str, impact: Impact, expected: str) -> None:
+def test_suggested_version_follows_semantic_versioning(
+    old: str, impact: Impact, expected: str
+) -> None:
     assert with_impact(old, old, impact).suggested_version == expected
 
 
@@ -661,14 +663,14 @@ def test_the_version_that_announces_a_change(old: str, impact: Impact, expected:
         ("1.0.0", "1.0.0-rc.1", "breaking", False),
     ],
 )
-def test_whether_a_version_announces_enough(
+def test_version_fits_only_if_it_covers_the_changes(
     old: str, new: str, impact: Impact | None, *, fits: bool
 ) -> None:
     assert with_impact(old, new, impact).version_fits is fits
 
 
 def with_impact(old: str, new: str, impact: Impact | None) -> Diff:
-    """A diff of that impact between two versions."""
+    """Return a diff between two versions that has the given impact."""
     text = {
         None: SHOP,
         "patch": SHOP.replace("brief: A shop", "brief: Shop"),
@@ -678,12 +680,12 @@ def with_impact(old: str, new: str, impact: Impact | None) -> Diff:
     return diff(replace(document(), version=old), replace(document(text), version=new))
 
 
-def test_a_version_that_is_none_is_refused() -> None:
+def test_invalid_version_is_rejected() -> None:
     with pytest.raises(ValueError, match="'latest' is not a version"):
         diff(document(), replace(document(), version="latest"))
 
 
-def test_the_metrics_of_a_renamed_attribute_are_named() -> None:
+def test_renamed_attribute_is_reported_as_a_changed_prometheus_label() -> None:
     text = SHOP.replace("  method: {", "  method: {attribute: shop.way, ", 1)
 
     reasons = {(change.path, change.reason) for change in diff(document(), document(text)).changes}
@@ -697,13 +699,13 @@ def test_the_metrics_of_a_renamed_attribute_are_named() -> None:
     [
         ("instrument: counter, alert: {above: 3}", "breaking"),
         ("instrument: sum, measurement: amount, monotonic: false, alert: {above: 3}", "breaking"),
-        # With fewer in each series, it fires sooner.
+        # Each series has a smaller count, so the alert fires sooner.
         ("instrument: counter, alert: {below: 3}", "additive"),
-        # The greatest value stays the greatest.
+        # Splitting a gauge doesn't change its maximum.
         ("instrument: last_value, measurement: amount, alert: {above: 3}", "additive"),
     ],
 )
-def test_a_new_tag_splits_the_sum_that_an_alert_compares(metric: str, impact: Impact) -> None:
+def test_new_tag_is_breaking_if_it_splits_the_sum_of_an_alert(metric: str, impact: Impact) -> None:
     def with_tags(tags: str) -> str:
         entry = f"{{brief: X, event: shop.order.placed, tags: [{tags}], {metric}}}"
         return SHOP.replace("metrics:\n", f"metrics:\n  shop.x: {entry}\n", 1)

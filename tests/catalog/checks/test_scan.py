@@ -33,7 +33,7 @@ Project = Callable[..., Path]
 
 @pytest.fixture
 def project(tmp_path: Path) -> Project:
-    """Writes a file for each keyword, `shop__events` being shop/events.py, and says where."""
+    """Return a function that writes modules, such as `shop__events` for shop/events.py."""
 
     def write(**files: str) -> Path:
         for name, text in files.items():
@@ -49,16 +49,18 @@ def document() -> Document:
     return load_text(SHOP, "shop.yaml")
 
 
-def scanned(folder: Path) -> Scan:
-    return scan([folder], [document()], complete=[])
+def run_scan(directory: Path) -> Scan:
+    return scan([directory], [document()], complete=[])
 
 
-def names(folder: Path) -> list[str]:
-    """What a folder executes, spans marked by a bracket."""
+def emitted_names(directory: Path) -> list[str]:
+    """Return the names that a directory emits, with parentheses after those of spans."""
     return [
-        f"{each.name}({'' if each.used else 'unused'})" if each.kind == "span" else each.name
-        for each in scanned(folder).executions
-        if each.used or each.kind == "span"
+        f"{execution.name}({'' if execution.used else 'unused'})"
+        if execution.kind == "span"
+        else execution.name
+        for execution in run_scan(directory).executions
+        if execution.used or execution.kind == "span"
     ]
 
 
@@ -112,10 +114,8 @@ def rules(result: Scan) -> list[tuple[str, str]]:
         ("from heliograph import *\nexecute('a.b')", ["a.b"]),
     ],
 )
-def test_the_functions_and_classes_of_the_toolkit(
-    project: Project, source: str, expected: list[str]
-) -> None:
-    assert names(project(main=source)) == expected
+def test_core_api_calls_are_recognized(project: Project, source: str, expected: list[str]) -> None:
+    assert emitted_names(project(main=source)) == expected
 
 
 @pytest.mark.parametrize(
@@ -162,10 +162,12 @@ def test_the_functions_and_classes_of_the_toolkit(
         ("self.bus.execute('a.b')", []),
     ],
 )
-def test_dispatchers(project: Project, source: str, expected: list[str]) -> None:
+def test_dispatcher_methods_are_recognized(
+    project: Project, source: str, expected: list[str]
+) -> None:
     text = f"import heliograph\nfrom heliograph import Telemetry\n{source}"
 
-    assert names(project(main=text)) == expected
+    assert emitted_names(project(main=text)) == expected
 
 
 @pytest.mark.parametrize(
@@ -186,12 +188,14 @@ def test_dispatchers(project: Project, source: str, expected: list[str]) -> None
         ("names.add('a.b')", []),
     ],
 )
-def test_pollers(project: Project, source: str, expected: list[tuple[str, bool]]) -> None:
+def test_poller_measurements_are_recognized(
+    project: Project, source: str, expected: list[tuple[str, bool]]
+) -> None:
     text = f"import heliograph.poller\nfrom heliograph.poller import Poller\n{source}"
 
-    found = scanned(project(main=text)).executions
+    executions = run_scan(project(main=text)).executions
 
-    assert [(each.name, each.certain) for each in found] == expected
+    assert [(execution.name, execution.certain) for execution in executions] == expected
 
 
 @pytest.mark.parametrize(
@@ -242,15 +246,17 @@ def test_pollers(project: Project, source: str, expected: list[tuple[str, bool]]
         ("execute(x" + " + ('b' if x else 'c')" * 7 + ")", ["*"]),
     ],
 )
-def test_names_are_followed(project: Project, source: str, expected: list[str]) -> None:
-    assert names(project(main=f"from heliograph import execute\n{source}")) == expected
+def test_event_name_expressions_are_resolved(
+    project: Project, source: str, expected: list[str]
+) -> None:
+    assert emitted_names(project(main=f"from heliograph import execute\n{source}")) == expected
 
 
-def test_a_name_with_too_many_values_is_unknown(project: Project) -> None:
+def test_name_with_too_many_alternatives_is_dynamic(project: Project) -> None:
     values = ", ".join(f"'a.b{number}'" for number in range(70))
     source = f"from heliograph import execute\nfor n in ({values}): execute(n)"
 
-    assert names(project(main=source)) == ["*"]
+    assert emitted_names(project(main=source)) == ["*"]
 
 
 EVENTS = """
@@ -277,7 +283,7 @@ EVENTS = """
     ],
 )
 @pytest.mark.parametrize("package", [True, False])
-def test_names_and_handles_are_followed_between_modules(
+def test_names_and_handles_are_resolved_across_modules(
     project: Project, source: str, *, package: bool
 ) -> None:
     files = {
@@ -294,9 +300,11 @@ def test_names_and_handles_are_followed_between_modules(
     if package:
         files["shop____init__"] = ""
 
-    result = scanned(project(**files))
+    result = run_scan(project(**files))
 
-    assert [each.name for each in result.executions if each.used] == ["shop.order.placed"]
+    assert [execution.name for execution in result.executions if execution.used] == [
+        "shop.order.placed"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -313,57 +321,59 @@ def test_names_and_handles_are_followed_between_modules(
     ],
 )
 def test_unresolvable_expression_counts_as_no_emission(project: Project, source: str) -> None:
-    folder = project(shop____init__="", shop__events=EVENTS, shop__main=source)
+    directory = project(shop____init__="", shop__events=EVENTS, shop__main=source)
 
-    assert [each for each in scanned(folder).executions if each.used] == []
+    assert [execution for execution in run_scan(directory).executions if execution.used] == []
 
 
-def test_a_handle_re_exported_by_its_package(project: Project) -> None:
-    folder = project(
+def test_reexported_handle_is_resolved(project: Project) -> None:
+    directory = project(
         shop____init__="from .events import PLACED",
         shop__events=EVENTS,
         main="import shop\nshop.PLACED.execute({})",
     )
 
-    assert [each.name for each in scanned(folder).executions if each.used] == ["shop.order.placed"]
+    assert [execution.name for execution in run_scan(directory).executions if execution.used] == [
+        "shop.order.placed"
+    ]
 
 
-def test_the_handles_of_a_standalone_module(project: Project) -> None:
+def test_handles_of_a_standalone_module_are_recognized(project: Project) -> None:
     entries = "events: {a.b: {brief: B}}, spans: {a.c: {brief: C}}"
     module = standalone.render(load_text(f"{{catalog: a, version: 1.0.0, brief: A, {entries}}}"))
     use = "from a._telemetry import B, C\nB.execute({})\nwith C(): pass"
 
-    assert names(project(a___telemetry=module, use=use)) == ["a.c(unused)", "a.b", "a.c()"]
+    assert emitted_names(project(a___telemetry=module, use=use)) == ["a.c(unused)", "a.b", "a.c()"]
 
 
-def test_among_modules_of_one_name_the_nearest_is_meant(project: Project) -> None:
-    folder = project(
+def test_ambiguous_import_resolves_to_the_nearest_module(project: Project) -> None:
+    directory = project(
         one__events="N = 'one.a'",
         one__main="from events import N\nfrom heliograph import execute\nexecute(N)",
         two__events="N = 'two.a'",
         two__main="from events import N\nfrom heliograph import execute\nexecute(N)",
     )
 
-    result = scan([folder / "one", folder / "two"], [], complete=[])
+    result = scan([directory / "one", directory / "two"], [], complete=[])
 
-    assert [each.name for each in result.executions] == ["one.a", "two.a"]
+    assert [execution.name for execution in result.executions] == ["one.a", "two.a"]
 
 
-def test_executions_say_where_they_are(project: Project) -> None:
-    folder = project(main="import heliograph\n\nif 1:\n    heliograph.execute('a.b', {})\n")
+def test_execution_has_its_file_line_and_column(project: Project) -> None:
+    directory = project(main="import heliograph\n\nif 1:\n    heliograph.execute('a.b', {})\n")
 
-    [execution] = scanned(folder).executions
+    [execution] = run_scan(directory).executions
 
-    place = (execution.file, execution.line, execution.column)
-    assert place == (str(folder / "main.py"), 4, 5)
+    location = (execution.file, execution.line, execution.column)
+    assert location == (str(directory / "main.py"), 4, 5)
 
 
 # --- findings ---
 
 
-def judged(project: Project, source: str) -> list[tuple[str, str]]:
+def findings_for(project: Project, source: str) -> list[tuple[str, str]]:
     text = f"from heliograph import Event, Span, execute, span\n{source}"
-    return rules(scanned(project(main=text)))
+    return rules(run_scan(project(main=text)))
 
 
 @pytest.mark.parametrize(
@@ -388,12 +398,14 @@ def judged(project: Project, source: str) -> list[tuple[str, str]]:
         ("poller.add('x', f, event='shop.x')", [("unknown-event", "shop.x")]),
     ],
 )
-def test_findings(project: Project, source: str, expected: list[tuple[str, str]]) -> None:
-    assert judged(project, source) == expected
+def test_emitted_names_are_checked_against_the_catalog(
+    project: Project, source: str, expected: list[tuple[str, str]]
+) -> None:
+    assert findings_for(project, source) == expected
 
 
 @pytest.mark.parametrize(
-    ("source", "words"),
+    ("source", "expected_text"),
     [
         ("execute('shop.order.plaecd')", "did you mean 'shop.order.placed'"),
         ("execute('unheard.of')", "declare it, or specify the catalog that does"),
@@ -404,12 +416,12 @@ def test_findings(project: Project, source: str, expected: list[tuple[str, str]]
         ("execute('shop.order.lost')", "deprecated: Nothing is lost any more"),
     ],
 )
-def test_findings_name_the_mend(project: Project, source: str, words: str) -> None:
+def test_finding_suggests_a_fix(project: Project, source: str, expected_text: str) -> None:
     text = f"from heliograph import execute, span\n{source}"
 
-    [finding] = scanned(project(main=text)).findings
+    [finding] = run_scan(project(main=text)).findings
 
-    assert words in finding.message
+    assert expected_text in finding.message
     assert finding.where is not None
     assert finding.where.line == 2
 
@@ -427,7 +439,7 @@ def test_findings_name_the_mend(project: Project, source: str, words: str) -> No
     ],
 )
 def test_name_that_may_change_is_only_known_at_run_time(project: Project, source: str) -> None:
-    assert {rule for rule, _ in judged(project, source)} == {"dynamic-event"}
+    assert {rule for rule, _ in findings_for(project, source)} == {"dynamic-event"}
 
 
 @pytest.mark.parametrize(
@@ -439,7 +451,7 @@ def test_name_that_may_change_is_only_known_at_run_time(project: Project, source
     ],
 )
 def test_handler_whose_events_may_change_is_not_reported(project: Project, source: str) -> None:
-    assert judged(project, f"from heliograph import attach, attach_many\n{source}") == []
+    assert findings_for(project, f"from heliograph import attach, attach_many\n{source}") == []
 
 
 @pytest.mark.parametrize(
@@ -451,68 +463,68 @@ def test_handler_whose_events_may_change_is_not_reported(project: Project, sourc
     ],
 )
 def test_inherited_instance_and_global_handles_are_resolved(project: Project, source: str) -> None:
-    assert names(project(main=f"from heliograph import Event\n{source}")) == ["a.b"]
+    assert emitted_names(project(main=f"from heliograph import Event\n{source}")) == ["a.b"]
 
 
-def unexecuted(folder: Path, complete: list[str] | None) -> list[str]:
+def unemitted_events(directory: Path, complete: list[str] | None) -> list[str]:
     documents = [document(), load_text(OTHER, "other.yaml")]
-    found = scan([folder], documents, complete).findings
-    return [each.subject for each in found if each.rule == "unexecuted-event"]
+    findings = scan([directory], documents, complete).findings
+    return [finding.subject for finding in findings if finding.rule == "unexecuted-event"]
 
 
-def test_events_that_nothing_executes(project: Project) -> None:
-    folder = project(main="from heliograph import execute\nexecute('shop.order.placed')")
+def test_unemitted_events_of_complete_catalogs_are_reported(project: Project) -> None:
+    directory = project(main="from heliograph import execute\nexecute('shop.order.placed')")
 
-    assert unexecuted(folder, ["shop"]) == ["shop.order.shipped", "shop.payment"]
-    assert unexecuted(folder, ["other"]) == ["other.thing"]
-    assert unexecuted(folder, []) == []
-
-
-def test_only_catalogs_in_use_are_expected_to_be_used_up(project: Project) -> None:
-    folder = project(main="from heliograph import execute\nexecute('shop.order.placed')")
-
-    assert unexecuted(folder, None) == ["shop.order.shipped", "shop.payment"]
+    assert unemitted_events(directory, ["shop"]) == ["shop.order.shipped", "shop.payment"]
+    assert unemitted_events(directory, ["other"]) == ["other.thing"]
+    assert unemitted_events(directory, []) == []
 
 
-def test_a_defined_handle_executes_nothing(project: Project) -> None:
-    folder = project(shop__events=EVENTS)
+def test_only_catalogs_in_use_must_be_complete_by_default(project: Project) -> None:
+    directory = project(main="from heliograph import execute\nexecute('shop.order.placed')")
 
-    assert unexecuted(folder, ["shop"]) == [
+    assert unemitted_events(directory, None) == ["shop.order.shipped", "shop.payment"]
+
+
+def test_defining_a_handle_is_not_an_emission(project: Project) -> None:
+    directory = project(shop__events=EVENTS)
+
+    assert unemitted_events(directory, ["shop"]) == [
         "shop.order.placed",
         "shop.order.shipped",
         "shop.payment",
     ]
 
 
-def test_a_second_name_of_a_handle_executes_nothing_until_it_is_used(project: Project) -> None:
+def test_handle_alias_is_only_an_emission_when_used(project: Project) -> None:
     events = """
     from heliograph import Event
     PLACED = Event("shop.order.placed")
     MADE = PLACED
     """
-    folder = project(events=events)
-    assert names(folder) == []
+    directory = project(events=events)
+    assert emitted_names(directory) == []
 
-    folder = project(events=events, shop="from events import MADE\nMADE.execute({})\n")
-    assert names(folder) == ["shop.order.placed"]
+    directory = project(events=events, shop="from events import MADE\nMADE.execute({})\n")
+    assert emitted_names(directory) == ["shop.order.placed"]
 
 
 def test_span_counts_as_emitted_if_any_of_its_events_is(project: Project) -> None:
-    folder = project(main="from heliograph import execute\nexecute('shop.payment.stop')")
+    directory = project(main="from heliograph import execute\nexecute('shop.payment.stop')")
 
-    assert unexecuted(folder, ["shop"]) == ["shop.order.placed", "shop.order.shipped"]
-
-
-def test_a_dynamic_name_may_execute_whatever_it_matches(project: Project) -> None:
-    folder = project(main="from heliograph import execute\nexecute(f'shop.order.{x}')")
-
-    assert unexecuted(folder, ["shop"]) == ["shop.payment"]
+    assert unemitted_events(directory, ["shop"]) == ["shop.order.placed", "shop.order.shipped"]
 
 
-def test_a_name_of_which_nothing_is_known_executes_nothing(project: Project) -> None:
-    folder = project(main="from heliograph import execute, span\nexecute(x)\nspan(x)")
+def test_dynamic_name_counts_as_emitting_the_events_it_matches(project: Project) -> None:
+    directory = project(main="from heliograph import execute\nexecute(f'shop.order.{x}')")
 
-    assert unexecuted(folder, ["shop"]) == [
+    assert unemitted_events(directory, ["shop"]) == ["shop.payment"]
+
+
+def test_fully_dynamic_name_counts_as_emitting_nothing(project: Project) -> None:
+    directory = project(main="from heliograph import execute, span\nexecute(x)\nspan(x)")
+
+    assert unemitted_events(directory, ["shop"]) == [
         "shop.order.placed",
         "shop.order.shipped",
         "shop.payment",
@@ -520,16 +532,16 @@ def test_a_name_of_which_nothing_is_known_executes_nothing(project: Project) -> 
 
 
 @pytest.mark.parametrize("ignore", ["unknown-event", "unknown-event:shop.x"])
-def test_deliberate_exceptions(project: Project, ignore: str) -> None:
-    folder = project(main="from heliograph import execute\nexecute('shop.x')\nexecute('shop.y')")
+def test_ignore_suppresses_a_rule_or_one_subject(project: Project, ignore: str) -> None:
+    directory = project(main="from heliograph import execute\nexecute('shop.x')\nexecute('shop.y')")
 
-    result = scan([folder], [document()], [], [ignore])
+    result = scan([directory], [document()], [], [ignore])
 
     expected = [] if ignore == "unknown-event" else [("unknown-event", "shop.y")]
     assert rules(result) == expected
 
 
-def test_an_exception_from_an_unknown_rule_is_refused() -> None:
+def test_ignoring_an_unknown_rule_is_rejected() -> None:
     with pytest.raises(ValueError, match="did you mean 'unknown-event'"):
         scan([], [], ignore=["unkown-event"])
 
@@ -538,7 +550,7 @@ def test_an_exception_from_an_unknown_rule_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("raw", "line", "words"),
+    ("raw", "line", "expected_text"),
     [
         (b"x = 1\ndef f(:\n", 2, "invalid syntax"),
         (b"x = '\0'\n", 1, "null bytes"),
@@ -554,63 +566,63 @@ def test_unparsable_file_produces_one_finding(
     project: Project,
     raw: bytes,
     line: int,
-    words: str,  # by version of Python
+    expected_text: str,  # a pattern, because the message depends on the Python version
 ) -> None:
-    folder = project(main="from heliograph import execute\nexecute('shop.order.placed')")
-    (folder / "broken.py").write_bytes(raw)
+    directory = project(main="from heliograph import execute\nexecute('shop.order.placed')")
+    (directory / "broken.py").write_bytes(raw)
 
-    result = scanned(folder)
+    result = run_scan(directory)
 
     [finding] = result.findings
     assert finding.rule == "unreadable-source"
-    assert re.search(words, finding.message)
+    assert re.search(expected_text, finding.message)
     assert finding.where is not None
-    assert (finding.where.file, finding.where.line) == (str(folder / "broken.py"), line)
-    assert result.files == (str(folder / "main.py"),)
+    assert (finding.where.file, finding.where.line) == (str(directory / "broken.py"), line)
+    assert result.files == (str(directory / "main.py"),)
 
 
-def test_a_file_that_cannot_be_read_is_one_finding(project: Project) -> None:
-    folder = project(main="")
-    (folder / "gone.py").symlink_to(folder / "nowhere.py")
+def test_unreadable_file_produces_one_finding(project: Project) -> None:
+    directory = project(main="")
+    (directory / "gone.py").symlink_to(directory / "nowhere.py")
 
-    [finding] = scanned(folder).findings
+    [finding] = run_scan(directory).findings
 
-    assert (finding.rule, finding.subject) == ("unreadable-source", str(folder / "gone.py"))
+    assert (finding.rule, finding.subject) == ("unreadable-source", str(directory / "gone.py"))
     assert "No such file" in finding.message
 
 
-def test_folders_of_others_are_left_alone(project: Project) -> None:
-    folder = project(
+def test_hidden_build_and_virtualenv_directories_are_skipped(project: Project) -> None:
+    directory = project(
         main="",
         env__main="",
         build__main="",
         deep__main="",
     )
-    (folder / "env" / "pyvenv.cfg").write_text("")
-    (folder / ".hidden").mkdir()
-    (folder / ".hidden" / "main.py").write_text("")
-    (folder / "notes.txt").write_text("no source")
+    (directory / "env" / "pyvenv.cfg").write_text("")
+    (directory / ".hidden").mkdir()
+    (directory / ".hidden" / "main.py").write_text("")
+    (directory / "notes.txt").write_text("no source")
 
-    files = {Path(file).relative_to(folder).as_posix() for file in scanned(folder).files}
+    files = {Path(file).relative_to(directory).as_posix() for file in run_scan(directory).files}
 
     assert files == {"main.py", "deep/main.py"}
 
 
-def test_a_file_named_twice_is_read_once(project: Project) -> None:
-    folder = project(main="from heliograph import execute\nexecute('a.b')")
+def test_file_listed_twice_is_read_once(project: Project) -> None:
+    directory = project(main="from heliograph import execute\nexecute('a.b')")
 
-    result = scan([folder, folder / "main.py"], [], [])
+    result = scan([directory, directory / "main.py"], [], [])
 
-    assert result.files == (str(folder / "main.py"),)
+    assert result.files == (str(directory / "main.py"),)
     assert len(result.executions) == 1
 
 
-def test_a_path_that_does_not_exist_is_an_error(tmp_path: Path) -> None:
+def test_missing_path_raises_file_not_found(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError, match="no such file or directory"):
         scan([tmp_path / "nowhere"], [])
 
 
-def test_every_rule_has_a_level_and_says_what_it_is() -> None:
+def test_every_rule_has_a_level_and_a_description() -> None:
     for level, brief in SCAN_RULES.values():
         assert level in LEVELS
         assert brief
@@ -645,11 +657,11 @@ with heliograph.span("shop.visit"):
 """
 
 
-def test_a_handler_of_an_event_that_nothing_executes_is_an_error(project: Project) -> None:
-    result = scanned(project(app=ATTACHED))
+def test_handler_of_an_unemitted_event_is_reported(project: Project) -> None:
+    result = run_scan(project(app=ATTACHED))
 
-    found = [each for each in result.findings if each.rule == "unexecuted-handler"]
-    assert [(each.where and each.where.line, each.subject) for each in found] == [
+    findings = [finding for finding in result.findings if finding.rule == "unexecuted-handler"]
+    assert [(finding.where and finding.where.line, finding.subject) for finding in findings] == [
         (8, "shop.order.shiped"),
         (10, "shop.order.plcaed"),
         (11, "shop.order.plcaed"),
@@ -658,15 +670,15 @@ def test_a_handler_of_an_event_that_nothing_executes_is_an_error(project: Projec
         (13, "shop.order.gone"),
         (21, "shop.visit.ended"),
     ]
-    assert found[0].message == (
+    assert findings[0].message == (
         "a handler is attached to the event 'shop.order.shiped', which is never emitted; "
         "did you mean 'shop.order.shipped', 'shop.order.placed' or 'shop.order.lost'?"
     )
-    assert "it was renamed to 'shop.order.placed'" in found[4].message
-    assert all(each.kind != "handler" for each in result.executions)
+    assert "it was renamed to 'shop.order.placed'" in findings[4].message
+    assert all(finding.kind != "handler" for finding in result.executions)
 
 
-def test_handlers_of_what_may_be_executed_are_left_alone(project: Project) -> None:
+def test_handler_that_a_dynamic_name_may_match_is_not_reported(project: Project) -> None:
     source = """
         import heliograph
 
@@ -680,13 +692,13 @@ def test_handlers_of_what_may_be_executed_are_left_alone(project: Project) -> No
         heliograph.attach("d", "shop.order.plaaced", print)
     """
 
-    found = [
-        each.subject
-        for each in scanned(project(app=source)).findings
-        if each.rule == "unexecuted-handler"
+    findings = [
+        finding.subject
+        for finding in run_scan(project(app=source)).findings
+        if finding.rule == "unexecuted-handler"
     ]
 
-    assert found == ["shop.order.plaaced"]
+    assert findings == ["shop.order.plaaced"]
 
 
 def test_imports_resolve_in_a_namespace_package_below_src(tmp_path: Path) -> None:
@@ -696,4 +708,4 @@ def test_imports_resolve_in_a_namespace_package_below_src(tmp_path: Path) -> Non
     (package / "events.py").write_text("import heliograph\nSOLD = heliograph.Event('shop.sold')")
     (package / "app.py").write_text("from acme.shop.events import SOLD\nSOLD.execute({})")
 
-    assert names(tmp_path) == ["shop.sold"]
+    assert emitted_names(tmp_path) == ["shop.sold"]

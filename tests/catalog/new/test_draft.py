@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Catalogs that are drafted from the events of a program."""
+"""Drafting catalogs from an application's events."""
 
 from __future__ import annotations
 
@@ -34,39 +34,39 @@ fields:
 """
 
 
-def test_fields_that_a_shared_catalog_has_are_taken_from_there(tmp_path):
+def test_matching_shared_fields_are_imported(tmp_path):
     (tmp_path / "common.yaml").write_text(COMMON)
     telemetry = Telemetry()
-    noted = Draft(shared={"common.yaml": load_document(tmp_path / "common.yaml")})
-    with telemetry.observe(noted.record, on_failure="raise"):
+    recorder = Draft(shared={"common.yaml": load_document(tmp_path / "common.yaml")})
+    with telemetry.observe(recorder.record, on_failure="raise"):
         telemetry.execute("shop.sent", {"lines": 3}, {"order_id": "A-17", "way": "post"})
 
-    document = load_text(noted.catalogs()["shop"], beside=tmp_path / "shop.yaml")
+    document = load_text(recorder.catalogs()["shop"], beside=tmp_path / "shop.yaml")
 
     event = document.events["shop.sent"]
     assert [use.field.attribute for use in event.metadata] == ["common.order_id", "shop.way"]
-    # The shared field of that name is a text.
+    # The shared field of that name is a string.
     assert [use.field.name for use in event.measurements] == ["lines2"]
 
 
-def test_fields_are_taken_from_one_of_two_catalogs_with_the_same_names():
+def test_only_one_of_two_catalogs_with_the_same_field_names_is_imported():
     other = COMMON.replace("catalog: common", "catalog: other").replace("order_id", "way")
     telemetry = Telemetry()
-    noted = Draft(shared={"common": load_text(COMMON), "other": load_text(other)})
-    with telemetry.observe(noted.record, on_failure="raise"):
+    recorder = Draft(shared={"common": load_text(COMMON), "other": load_text(other)})
+    with telemetry.observe(recorder.record, on_failure="raise"):
         telemetry.execute("shop.sent", {}, {"order_id": "A-17", "way": "post"})
 
-    text = noted.catalogs()["shop"]
+    text = recorder.catalogs()["shop"]
 
     assert "  from: common\n  way:\n" in text
 
 
-def test_ten_events_are_named_that_no_catalog_can_declare():
-    noted = Draft()
+def test_at_most_ten_invalid_event_names_are_recorded():
+    recorder = Draft()
     for number in range(12):
-        noted.record(f"Shop sent {number}", {}, {})
+        recorder.record(f"Shop sent {number}", {}, {})
 
-    assert len(noted.invalid_names) == 10
+    assert len(recorder.invalid_names) == 10
 
 
 class Method(enum.StrEnum):
@@ -74,29 +74,29 @@ class Method(enum.StrEnum):
 
 
 def drafted(emit, name="shop", known=()):
-    """The one catalog of what `emit` emits, which its events fit and nothing is wrong with."""
-    telemetry, noted = Telemetry(), Draft(known)
-    with telemetry.observe(noted.record, on_failure="raise"):
+    """Draft the only catalog for the events of `emit`, and check that it has no lint errors."""
+    telemetry, recorder = Telemetry(), Draft(known)
+    with telemetry.observe(recorder.record, on_failure="raise"):
         emit(telemetry)
-    (found,) = noted.catalogs().items()
-    assert found[0] == name
-    document = load_text(found[1])
-    assert [each for each in lint(document) if each.level == "error"] == []
+    [(drafted_name, text)] = recorder.catalogs().items()
+    assert drafted_name == name
+    document = load_text(text)
+    assert [finding for finding in lint(document) if finding.level == "error"] == []
     return document
 
 
 def field(*values, key="x", measured=False):
-    """The field drafted for a key with these values, each in an event of its own."""
+    """Return the field that is drafted for a key, after emitting one event per value."""
 
     def emit(telemetry):
         for value in values:
-            given = {key: value}
-            telemetry.execute("shop.a", given if measured else {}, {} if measured else given)
+            payload = {key: value}
+            telemetry.execute("shop.a", payload if measured else {}, {} if measured else payload)
 
     return drafted(emit).fields.get(key)
 
 
-def test_events_and_spans_are_declared_as_they_came():
+def test_observed_events_and_spans_are_declared():
     def emit(telemetry):
         for number in range(2):
             with telemetry.span("shop.checkout", {"order_id": f"A-{number}"}) as span:
@@ -120,7 +120,7 @@ def test_events_and_spans_are_declared_as_they_came():
     )
 
 
-def test_a_span_that_only_failed():
+def test_failed_span_declares_its_measurements():
     def emit(telemetry):
         with suppress(ValueError), telemetry.span("shop.checkout") as span:
             span.measurements["lines"] = 3
@@ -152,7 +152,7 @@ def test_a_span_that_only_failed():
         ([None], "any"),
     ],
 )
-def test_types(values, kind):
+def test_field_type_is_inferred_from_the_values(values, kind):
     assert field(*values).type == kind
 
 
@@ -161,7 +161,7 @@ def test_types(values, kind):
     ("key", "values", "examples"),
     [
         ("method", [Method.CARD, "cash"] * 3, ("card", "cash")),
-        ("method", ["card", "cash"], ()),  # too few to know
+        ("method", ["card", "cash"], ()),  # too few observations
         ("method", ["a", "b", "c", "Ada"] * 9, ()),
         ("method", ["a" * 200] * 9, ()),
         ("user", ["ada"] * 9, ()),
@@ -169,28 +169,28 @@ def test_types(values, kind):
         ("port", [float("nan")] * 9, ()),
     ],
 )
-def test_examples_are_words_and_numbers_that_came_again(key, values, examples):
-    found = field(*values, key=key)
+def test_only_repeated_plain_words_become_examples(key, values, examples):
+    spec = field(*values, key=key)
 
-    assert (found.examples, found.high_cardinality) == (examples, False)
+    assert (spec.examples, spec.high_cardinality) == (examples, False)
 
 
 def test_measurements_have_no_examples():
     assert field(5321.17, measured=True).examples == ()
 
 
-def test_texts_that_differ_have_high_cardinality_and_no_examples():
-    for found in (field(*map(str, range(200))), field("a", "a", "a", key="id")):
-        assert found.high_cardinality
-        assert found.examples == ()
+def test_unique_strings_and_ids_have_high_cardinality_and_no_examples():
+    for spec in (field(*map(str, range(200))), field("a", "a", "a", key="id")):
+        assert spec.high_cardinality
+        assert spec.examples == ()
 
 
-def test_secrets_are_not_exported():
+def test_key_that_names_a_secret_is_sensitive():
     assert field("hunter2", key="password").sensitive
     assert not field(300, key="tokens", measured=True).sensitive
 
 
-def test_keys_that_clash_get_names_of_their_own():
+def test_conflicting_keys_get_unique_field_names():
     def emit(telemetry):
         with telemetry.span("shop.checkout", {"reason": "new", "kind": "a"}):
             pass
@@ -198,7 +198,7 @@ def test_keys_that_clash_get_names_of_their_own():
 
     shop = drafted(emit)
 
-    assert {name: (each.key, each.attribute) for name, each in shop.fields.items()} == {
+    assert {name: (spec.key, spec.attribute) for name, spec in shop.fields.items()} == {
         "shop_reason": ("reason", "shop.reason"),
         "shop_kind": ("kind", "shop.kind"),
         "count": ("count", "shop.count"),
@@ -208,7 +208,7 @@ def test_keys_that_clash_get_names_of_their_own():
     }
 
 
-def test_a_span_measures_at_its_end():
+def test_span_measurements_are_only_declared_on_stop():
     def emit(telemetry):
         with telemetry.span("shop.checkout", {"lines": "all"}) as span:
             span.measurements["lines"] = 3
@@ -222,7 +222,7 @@ def test_a_span_measures_at_its_end():
     assert "early" not in {use.key for use in checkout.start.measurements}
 
 
-def test_a_name_that_is_taken_is_changed():
+def test_reserved_namespace_gets_a_prefix():
     def emit(telemetry):
         with telemetry.span("http.call_"):
             pass
@@ -231,29 +231,29 @@ def test_a_name_that_is_taken_is_changed():
 
 
 def test_undeclarable_items_are_reported():
-    noted = Draft()
-    noted.record("shop.a", {"size": "large"}, {"orderId": 1})
-    noted.record("Shop.a", {}, {})
+    recorder = Draft()
+    recorder.record("shop.a", {"size": "large"}, {"orderId": 1})
+    recorder.record("Shop.a", {}, {})
 
-    (text,) = noted.catalogs().values()
+    (text,) = recorder.catalogs().values()
 
     assert "# Omitted from the measurements: 'size'; emit it as metadata." in text
     assert "# Omitted from the metadata: 'orderId'; keys may only contain a-z, 0-9 and _" in text
     assert load_text(text).events["shop.a"].measurements == ()
 
 
-def test_declared_events_are_left_out():
+def test_declared_events_are_omitted():
     def emit(telemetry):
         telemetry.execute("shop.a", {})
         telemetry.execute("shop.b", {})
 
     assert list(drafted(emit, known=["shop.a"]).events) == ["shop.b"]
-    noted = Draft()
-    noted.record("shop.a", {}, {})
-    assert noted.catalogs(declared=["shop.a"]) == {}
+    recorder = Draft()
+    recorder.record("shop.a", {}, {})
+    assert recorder.catalogs(declared=["shop.a"]) == {}
 
 
-def test_limits(monkeypatch):
+def test_events_and_keys_beyond_the_limits_are_dropped(monkeypatch):
     monkeypatch.setattr(draft, "_MAX_EVENTS", 1)
     monkeypatch.setattr(draft, "_MAX_ITEMS", 2)
 
@@ -268,8 +268,8 @@ def test_limits(monkeypatch):
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(20))
-def test_awkward_names_and_values_still_give_a_sound_catalog(seed):
-    pick, noted, telemetry = random.Random(seed), Draft(), Telemetry()
+def test_unusual_names_and_values_produce_a_valid_catalog(seed):
+    rng, recorder, telemetry = random.Random(seed), Draft(), Telemetry()
     keys = ["kind", "reason", "duration", "x", "x_", "x2", "shop_kind", "token", "Big", "order_id"]
     values = [
         1,
@@ -285,24 +285,24 @@ def test_awkward_names_and_values_still_give_a_sound_catalog(seed):
         OSError(),
     ]
 
-    def some(values):
-        return {pick.choice(keys): pick.choice(values) for _ in range(3)}
+    def random_payload(values):
+        return {rng.choice(keys): rng.choice(values) for _ in range(3)}
 
-    with telemetry.observe(noted.record, on_failure="raise"):
+    with telemetry.observe(recorder.record, on_failure="raise"):
         for _ in range(12):
-            parts = pick.choices(["a", "a_b", "b", "b_", "start", "stop"], k=pick.randrange(3))
-            name = ".".join([pick.choice(["shop", "http"]), *parts])
-            telemetry.execute(name, some(values), some(values))
-            with telemetry.span(name, some(values)) as span:
-                span.measurements.update(some(values[:3]))
-                span.metadata.update(some(values))
+            parts = rng.choices(["a", "a_b", "b", "b_", "start", "stop"], k=rng.randrange(3))
+            name = ".".join([rng.choice(["shop", "http"]), *parts])
+            telemetry.execute(name, random_payload(values), random_payload(values))
+            with telemetry.span(name, random_payload(values)) as span:
+                span.measurements.update(random_payload(values[:3]))
+                span.metadata.update(random_payload(values))
 
-    for text in noted.catalogs().values():
-        assert [each for each in lint(load_text(text)) if each.level == "error"] == []
+    for text in recorder.catalogs().values():
+        assert [finding for finding in lint(load_text(text)) if finding.level == "error"] == []
 
 
 @pytest.mark.parametrize("measured", [False, True])
-def test_a_price_is_a_number(measured):
+def test_decimal_is_declared_as_float(measured):
     assert field(Decimal("9.90"), Decimal(3), key="price", measured=measured).type == "float"
 
 
@@ -316,18 +316,18 @@ def test_a_price_is_a_number(measured):
         SimpleNamespace(password="hunter2"),
     ],
 )
-def test_a_field_whose_value_held_a_secret_is_sensitive(value):
+def test_field_whose_value_contains_a_secret_is_sensitive(value):
     assert field(value, value).sensitive
     assert not field("sent").sensitive
 
 
-def test_types_that_may_hold_anything_can_be_sensitive():
-    telemetry, noted = Telemetry(), Draft(sensitive={"map"})
-    with telemetry.observe(noted.record):
+def test_fields_of_the_selected_types_are_sensitive():
+    telemetry, recorder = Telemetry(), Draft(sensitive={"map"})
+    with telemetry.observe(recorder.record):
         telemetry.execute("shop.a", {}, {"request": {"cookie": "x"}, "till": 3})
 
-    fields = load_text(noted.catalogs()["shop"]).fields
-    assert {name: each.sensitive for name, each in fields.items()} == {
+    fields = load_text(recorder.catalogs()["shop"]).fields
+    assert {name: spec.sensitive for name, spec in fields.items()} == {
         "request": True,
         "till": False,
     }

@@ -14,14 +14,14 @@ from tests.support.exporting import exporting
 
 
 @pytest.mark.parametrize("name", ["shop", "x", "night_train_2", "a" * 60])
-def test_the_starter_loads_and_nothing_is_questionable_about_it(name: str) -> None:
+def test_starter_loads_without_lint_findings(name: str) -> None:
     document = load_text(render(name), f"{name}.yaml")
 
     assert document.name == name
     assert lint(document) == ()
 
 
-def test_the_starter_shows_every_kind_of_entry() -> None:
+def test_starter_has_every_kind_of_entry() -> None:
     document = load_text(render("shop"), "shop.yaml")
 
     assert {event.kind for event in document.events.values()} == {
@@ -61,7 +61,7 @@ def test_the_starter_shows_every_kind_of_entry() -> None:
         ("modboss", "is already installed; try 'my_modboss'"),
     ],
 )
-def test_names_that_cannot_be_a_catalogs(name: str, words: str) -> None:
+def test_invalid_catalog_name_is_rejected_with_a_hint(name: str, words: str) -> None:
     with pytest.raises(ValueError, match="invalid catalog name") as caught:
         render(name)
 
@@ -75,7 +75,7 @@ def test_starter_is_written_to_a_new_file(tmp_path: Path) -> None:
     assert path.read_text(encoding="utf-8") == render("shop")
 
 
-def test_an_existing_file_is_left_as_it_is(tmp_path: Path) -> None:
+def test_existing_file_is_not_overwritten(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").write_text("mine", encoding="utf-8")
 
     with pytest.raises(FileExistsError, match="already exists"):
@@ -84,14 +84,14 @@ def test_an_existing_file_is_left_as_it_is(tmp_path: Path) -> None:
     assert (tmp_path / "shop.yaml").read_text(encoding="utf-8") == "mine"
 
 
-def test_a_bad_name_makes_no_folder(tmp_path: Path) -> None:
+def test_invalid_name_creates_no_directory(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="invalid catalog name"):
         write("Shop", tmp_path / "catalogs")
 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_collector_receives_nine_failures_in_ten_checkouts(collector) -> None:
+def test_starter_histogram_counts_successes_and_exceptions(collector) -> None:
     order = {"order_id": "A-1", "method": "card"}
     with exporting(collector, render("shop"), signals=["metrics"]) as app:
         with app.telemetry.span("shop.checkout", order) as span:
