@@ -817,3 +817,10 @@ def test_removed_field_is_reported_once_with_its_event() -> None:
     [change] = diff(document(PRIVATE), document(text)).changes
 
     assert (change.impact, change.path) == ("breaking", "events.shop.paid.metadata.card")
+
+
+def test_rewording_an_imported_field_is_not_reported(tmp_path: Path) -> None:
+    old = load_shop(tmp_path, IMPORT + EVENT_WITH_EMAIL, "note: Verified")
+    new = load_shop(tmp_path, IMPORT + EVENT_WITH_EMAIL, "note: Confirmed")
+
+    assert diff(old, new).changes == ()
