@@ -316,3 +316,11 @@ def test_a_catalog_must_be_called_what_it_is_registered_as(site: Path) -> None:
         f"{site}/shop_pkg/catalog.yaml: the catalog is named 'shop', but my-shop "
         "(shop_pkg:catalog.yaml) registers it as 'store'; use the same name in both places"
     )
+
+
+def test_catalog_may_be_registered_in_a_directory_without_an_init_file(site: Path) -> None:
+    package(site, "my_shop.data", {"shop.yaml": SHOP})
+    (site / "my_shop" / "data" / "__init__.py").unlink()
+    register(site, "my_shop.data:shop.yaml")
+
+    assert load("shop").documents[0].name == "shop"

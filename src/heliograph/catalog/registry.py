@@ -52,14 +52,37 @@ def find_project(start: Path | None = None) -> Project | None:
     Raises:
         ProjectError: The project's settings are invalid.
     """
-    file = getattr(sys.modules["__main__"], "__file__", None)
-    if (found := project_settings.find(start)) is not None or file is None or start is not None:
-        return found
-    # A launcher script such as uvicorn may be in another project's virtual environment, and
-    # heliograph's own command may be in its source tree.
-    launchers = (Path(sys.prefix), Path(__file__).parents[1])
-    is_launcher = any(Path(file).is_relative_to(each) for each in launchers)
-    return None if is_launcher else project_settings.find(Path(file).parent)
+    if start is not None:
+        return project_settings.find(start)
+    for directory in _default_search_directories():
+        if (project := project_settings.find(directory)) is not None:
+            return project
+    return None
+
+
+def _default_search_directories() -> list[Path]:
+    """Return the working directory, and those of the main script and of its symlink's target."""
+    directories: list[Path] = []
+    with suppress(FileNotFoundError):  # the working directory was deleted
+        directories.append(Path.cwd())
+    if (file := getattr(sys.modules["__main__"], "__file__", None)) is not None:
+        scripts = [Path(file)]
+        with suppress(FileNotFoundError):  # a relative path also needs the working directory
+            scripts.append(Path(file).resolve())
+        directories += [script.parent for script in scripts if not _is_launcher(script)]
+    return directories
+
+
+def _is_launcher(script: Path) -> bool:
+    """Return whether a script is an installed tool, whose location doesn't identify the project.
+
+    A server such as uvicorn may be in another project's virtual environment, and heliograph's own
+    command may be in its source tree.
+    """
+    directories = [Path(sys.prefix, name) for name in ("bin", "Scripts", "lib", "lib64")]
+    directories.append(Path(__file__).parents[1])
+    directories += [directory.resolve() for directory in directories]
+    return any(script.is_relative_to(directory) for directory in directories)
 
 
 def own_files(start: Path | None = None) -> list[Path]:
