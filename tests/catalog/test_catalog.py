@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -208,6 +209,11 @@ def test_on_refuses_at_the_function(catalog: Catalog, telemetry: Telemetry) -> N
         catalog.on("nothing", telemetry=telemetry)(print)
 
 
+def test_on_requires_an_id_for_a_handler_without_a_name(catalog: Catalog) -> None:
+    with pytest.raises(TypeError, match="id="):
+        catalog.on("shop.**")(partial(print))
+
+
 def test_stream_gives_snapshots_of_what_matches(catalog: Catalog, telemetry: Telemetry) -> None:
     async def read() -> list[str]:
         with_names = catalog.stream("shop.order.*", capacity=2, name="s", telemetry=telemetry)
@@ -284,8 +290,9 @@ def test_load_without_names_loads_all_that_are_installed(
 def test_catalog_listed_twice_is_loaded_once(tmp_path: Path) -> None:
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP)
+    indirect_path = tmp_path / ".." / tmp_path.name / "shop.yaml"
 
-    assert len(load(path, str(path), "modboss", "modboss").documents) == 2
+    assert len(load(path, str(path), indirect_path, "modboss", "modboss").documents) == 2
 
 
 def test_an_unknown_name_is_an_error_with_a_suggestion() -> None:

@@ -410,3 +410,28 @@ def test_a_mode_that_is_none_is_refused(mode: Any, catalog: Catalog) -> None:
 def test_a_rate_that_is_none_is_refused(rate: float, catalog: Catalog) -> None:
     with pytest.raises(ValueError, match="must be greater than 0 and at most 1"):
         catalog.enforce("sample", rate=rate)
+
+
+def test_report_omits_a_disallowed_value(
+    telemetry: Telemetry, caplog: pytest.LogCaptureFixture
+) -> None:
+    document = load_text(
+        "{catalog: till, version: 1.0.0, brief: A till,"
+        " fields: {method: {type: string, brief: Method, values: [card, cash]}},"
+        " events: {till.paid: {brief: Paid, metadata: [method]}}}"
+    )
+    reports = listen(telemetry)
+
+    with Catalog([document]).enforce("report", telemetry=telemetry):
+        telemetry.execute("till.paid", {}, {"method": "card-4111"})
+
+    assert "declared values" in caplog.text
+    assert "card-4111" not in f"{caplog.text} {reports}"
+
+
+def test_type_that_shares_the_expected_name_is_qualified(catalog: Catalog) -> None:
+    value = type("bool", (), {"__module__": "numpy"})()
+
+    [violation] = catalog.check("shop.named", {}, {"name": value})
+
+    assert "numpy.bool" in str(violation)

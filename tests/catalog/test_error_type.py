@@ -9,7 +9,9 @@ from enum import Enum
 import pytest
 
 from heliograph import Error, Ok
+from heliograph.catalog import load_text
 from heliograph.catalog.exported import OTHER, error_type
+from heliograph.catalog.outcome import error_fields, find_failure
 
 
 class Fault(Enum):
@@ -50,3 +52,17 @@ def test_an_error_becomes_one_word_out_of_few(value: object, expected: str | Non
 def test_of_a_sensitive_error_only_the_class_of_an_exception_is_told(reason: object) -> None:
     assert error_type(Error(reason), sensitive=True) == OTHER
     assert error_type(Error(OSError()), sensitive=True) == "OSError"
+
+
+def test_exception_that_ended_a_span_takes_precedence_over_exception_fields() -> None:
+    document = load_text(
+        "{catalog: shop, version: 1.0.0, brief: A shop,"
+        " fields: {previous: {type: exception, brief: The previous error}},"
+        " spans: {shop.retry: {brief: A retry, metadata: [previous]}}}"
+    )
+    metadata = {"previous": TimeoutError(), "reason": PermissionError()}
+
+    failure = find_failure(metadata, error_fields(document.events["shop.retry.exception"]))
+
+    assert failure is not None
+    assert failure.error_type == "PermissionError"

@@ -116,3 +116,11 @@ def test_a_mock_is_called_with_events_alone(telemetry: Telemetry) -> None:
     telemetry.attach("mock", "a.b", handler, 7)
     telemetry.execute("a.b", {"n": 1})
     assert [tuple(call.args) for call in handler.mock_calls] == [("a.b", {"n": 1}, {}, 7)]
+
+
+def test_missing_catalog_in_a_config_is_reported_at_the_handler(file: Path) -> None:
+    config = "{path: x, catalog: absent.yaml}"
+    file.write_text(FILE.format(handler="heliograph.handlers:json_line", config=config))
+
+    with pytest.raises(ConfigError, match=r"handlers\.yaml:6:.*absent\.yaml.*working directory"):
+        attach_from_config(file)

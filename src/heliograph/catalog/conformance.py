@@ -3,7 +3,7 @@
 
 Each event's checker is compiled on first use, so a check costs only a few dictionary lookups and
 type tests. Violations are logged and exported, so they mention types rather than values, which may
-be sensitive. The only value ever shown is one that is not among a public field's allowed values.
+be sensitive. Only `Catalog.check` and the mode `raise` quote a public field's disallowed value.
 """
 
 from __future__ import annotations
@@ -94,7 +94,8 @@ def matches_type(kind: str, value: Any) -> bool:
 class Conformance:
     """Validates events against their specs, including those of aliases."""
 
-    def __init__(self, events: Mapping[str, EventSpec]) -> None:
+    def __init__(self, events: Mapping[str, EventSpec], *, quote_values: bool = True) -> None:
+        self._quote_values: bool = quote_values
         self._events = events
         self._namespaces = frozenset(name.partition(".")[0] for name in events)
         self._checkers: dict[str, _Checker] = {}
@@ -117,7 +118,7 @@ class Conformance:
             spec = self._events.get(event)
             if spec is None:
                 return self._unknown_event(event)
-            checker = self._checkers[event] = _Checker(spec)
+            checker = self._checkers[event] = _Checker(spec, self._quote_values)
         return checker.check(measurements, metadata)
 
     def _unknown_event(self, event: str) -> list[Violation]:
@@ -133,12 +134,12 @@ class Conformance:
 
 
 class _Checker:
-    def __init__(self, spec: EventSpec) -> None:
+    def __init__(self, spec: EventSpec, quote_values: bool) -> None:
         self._event = spec.name
         self._alias_of = spec.alias_of
         self._parts = (
-            ("measurements", *_compile(spec.measurements)),
-            ("metadata", *_compile(spec.metadata)),
+            ("measurements", *_compile(spec.measurements, quote_values)),
+            ("metadata", *_compile(spec.metadata, quote_values)),
         )
 
     def check(self, measurements: object, metadata: object) -> list[Violation]:
@@ -172,21 +173,24 @@ class _Checker:
         violations.append(Violation(self._event, path, problem))
 
 
-def _compile(uses: Sequence[Use]) -> tuple[tuple[str, ...], dict[str, _Check]]:
-    checks = {use.key: _compile_field_check(use.field) for use in uses}
+def _compile(uses: Sequence[Use], quote_values: bool) -> tuple[tuple[str, ...], dict[str, _Check]]:
+    checks = {use.key: _compile_field_check(use.field, quote_values) for use in uses}
     return tuple(use.key for use in uses if use.required), checks
 
 
 def _type_name(value: object) -> str:
-    return type(value).__name__
+    cls = type(value)
+    # NumPy's boolean is also named `bool`, which would result in "expected bool, got bool".
+    is_ambiguous = cls.__name__ in SCALAR_CHECKS and cls.__module__ != "builtins"
+    return f"{cls.__module__}.{cls.__name__}" if is_ambiguous else cls.__name__
 
 
-def _compile_field_check(field: FieldSpec) -> _Check:
-    """Build a validator that recounters an error message, or an empty string for a valid value."""
+def _compile_field_check(field: FieldSpec, quote_values: bool) -> _Check:
+    """Build a validator that returns an error message, or an empty string for a valid value."""
     kind = field.type
     if not kind.endswith("[]"):
-        return _compile_value_check(kind, field)
-    check_element = _compile_value_check(kind.removesuffix("[]"), field)
+        return _compile_value_check(kind, field, quote_values)
+    check_element = _compile_value_check(kind.removesuffix("[]"), field, quote_values)
 
     def check_array(value: Any) -> str:
         if not matches_type(kind, value):
@@ -199,7 +203,7 @@ def _compile_field_check(field: FieldSpec) -> _Check:
     return check_array
 
 
-def _compile_value_check(kind: str, field: FieldSpec) -> _Check:
+def _compile_value_check(kind: str, field: FieldSpec, quote_values: bool) -> _Check:
     scalar = SCALAR_CHECKS.get(kind)
     values = frozenset(field.values)
 
@@ -216,7 +220,7 @@ def _compile_value_check(kind: str, field: FieldSpec) -> _Check:
             return problem
         if value in values:
             return ""
-        if field.sensitive:
+        if field.sensitive or not quote_values:
             return "not among its declared values"
         listed = listing(map(str, field.values))
         return f"{shorten(repr(value))} is not among its declared values ({listed})"

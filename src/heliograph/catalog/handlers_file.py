@@ -311,7 +311,11 @@ def _check_config(
         check(entry.get("config"))
     except CatalogError as failure:
         for problem in failure.faults:
-            problems.add(problem.message, problem.where or where, problem.fix)
+            if problem.where is None or Path(problem.where.file).exists():
+                problems.add(problem.message, problem.where or where, problem.fix)
+            else:
+                fix = "paths in `config` are relative to the working directory, not to this file"
+                problems.add(f"catalog {problem.where.file!r} not found", where, fix)
     except OSError as failure:
         lacking.add(failure.strerror or str(failure), where)
     except Exception as failure:  # noqa: BLE001 - the check is the application's code

@@ -50,7 +50,8 @@ def error_fields(event: EventSpec) -> ErrorFields:
     """Return the results and exceptions that decide an event's outcome, in order of precedence."""
     uses = [use for use in event.metadata if use.field.type in _FAILING_TYPES[event.kind]]
     if event.kind == "exception":
-        uses.sort(key=lambda use: use.field.type != "exception")
+        # `reason` ended the span. Other exception fields may hold, say, a previous attempt's error.
+        uses.sort(key=lambda use: (use.key != "reason", use.field.type != "exception"))
     return tuple((use.key, use.field.sensitive) for use in uses)
 
 
