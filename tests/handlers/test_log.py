@@ -256,3 +256,12 @@ def test_a_wrong_configuration_is_refused_when_it_is_attached(
     with pytest.raises(error, match=message):
         telemetry.attach("log", "a.b", log_line, config)
     assert telemetry.list_handlers() == []
+
+
+@pytest.mark.parametrize("detail", ["x.toml", TimeoutError("timed out")])
+def test_os_error_without_an_errno_keeps_its_message(
+    caplog: pytest.LogCaptureFixture, detail: object
+) -> None:
+    LogLine()("shop.pay.exception", {}, {"reason": ConnectionError("unreachable", detail)})
+
+    assert "unreachable" in caplog.messages[0]

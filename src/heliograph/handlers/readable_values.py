@@ -82,9 +82,10 @@ def _format_exception(error: BaseException, value: dict[str, Plain]) -> str:
     kind, message = type(error).__name__, value.get("message")
     if not message:
         return kind
-    if isinstance(error, OSError) and error.strerror:
+    # `OSError` stores any two arguments as `errno` and `strerror`.
+    if isinstance(error, OSError) and isinstance(error.errno, int) and error.strerror:
         names = [repr(each) for each in (error.filename, error.filename2) if each is not None]
-        return ": ".join([error.strerror, *names])
+        return ": ".join([str(error.strerror), *names])
     ours = type(error).__module__.partition(".")[0] == "heliograph"
     return str(message) if ours or isinstance(error, OSError) else f"{kind}: {message}"
 

@@ -154,8 +154,11 @@ class RotatingFile:
                             shutil.copyfile(self._target, f"{self._target}.1")
                     os.truncate(self._target, 0)
                     self._torn = False
+        mode = stat.S_IMODE(os.fstat(self.descriptor).st_mode)
         self.close()  # this also releases the lock
         self._open()
+        with suppress(OSError):  # another user's process may have created the new file
+            os.chmod(self._target, mode)  # noqa: PTH101
 
     def _shift_backups(self) -> None:
         for number in range(self._backups - 1, 0, -1):
