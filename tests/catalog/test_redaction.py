@@ -78,6 +78,9 @@ DJANGO_TOKEN = "dk7971-568ff095380c2f003b40c03fd31043b5"
         ("/login/?next=%2Faccounts%2Freset%2FMQ%2F{}%2F&n=1", DJANGO_TOKEN),
         ("http://h/password/reset/key/{}/?n=1", f"1-{DJANGO_TOKEN}"),
         ("/reset/{0}/{0}/", DJANGO_TOKEN),
+        ("/verify/ada@example.com/{}", DJANGO_TOKEN),
+        ("/reset/MQ==/{}", DJANGO_TOKEN),
+        ("/Account/ResetPassword/{}", DJANGO_TOKEN),
         ("/confirm/{}", "WyJjZTNmNDZhNjA0MWY0OD.ay_a0w.GZphsYN-cUnUVaS"),
         ("/confirm-email/{}/", "MQ%3A1tQx2b%3AGZphsYN-cUnUVaS"),
     ],
@@ -146,6 +149,8 @@ def test_only_changed_url_attributes_are_returned():
         ("Key (token)=(x) already exists", "Key (token)=*** already exists"),
         ("<Request: GET '/a?code=x'>", "<Request: GET '/a?code=***'>"),
         ("GET /a?next=%2Fb%3Ftoken%3Dx 200", "GET /a?next=%2Fb%3Ftoken%3D*** 200"),
+        ("got Bearer 1|a1b2c3d4!e5f6 today", "got Bearer *** today"),
+        ("got Basic YWRhOnNlY3JldA== today", "got Basic *** today"),
         ("got eyJhbGciOiJub25lIn0.e30.c2ln today", "got *** today"),
         ("-----BEGIN PRIVATE KEY-----\nx\n-----END", "-----BEGIN PRIVATE KEY-----***-----END"),
     ],
@@ -162,6 +167,7 @@ def test_text_redaction(text, expected):
         "max_tokens=5 token_count: 7",
         "exit code=1 key=orders",
         "Basic authentication failed",
+        "Basic subscription",
         'UPDATE users SET "password" = %s, token = ? WHERE id = 1',
         "    if not token:\n  File x",
         "if token == expected",
@@ -242,3 +248,21 @@ def test_redaction_takes_linear_time(unit):
 
     # Quadratic behavior would take 256 times as long.
     assert cpu_seconds(32_000) < 80 * cpu_seconds(2_000) + 0.05
+
+
+@pytest.mark.parametrize(
+    "prefix",
+    [
+        "insertmanyvalues 2/2 (ordered; batch not supported)",
+        "caching disabled 0.0001s",
+        "dialect a+b does not support caching 0.0001s (insertmanyvalues) 1/2 (ordered)",
+    ],
+)
+def test_statement_log_is_redacted_after_every_prefix(prefix):
+    assert Secrets().text(f"[{prefix}] ('hunter2',)") == f"[{prefix}] ***"
+
+
+def test_argument_after_a_secret_option_is_redacted_in_a_list():
+    arguments = ["dump", "--password", "hunter2", "--token", "--host", "db", 7]
+    expected = ["dump", "--password", "***", "--token", "--host", "db", 7]
+    assert Secrets().without({"argv": arguments}) == {"argv": expected}

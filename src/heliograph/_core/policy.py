@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from typing import Any, Final, TypeAlias
 
     _NamesByKey: TypeAlias = Mapping[str, frozenset[str]]
+    _AttributesByEvent: TypeAlias = Mapping[str, Mapping[str, str]]
 
 ALL_NAMESPACES: Final = "*"
 """Stands for the unknown namespaces of an application's catalog that can't be read."""
@@ -45,6 +46,9 @@ class Policy:
         sensitive_attributes: The attribute names of all sensitive fields.
         class_only: The events whose exceptions are redacted to their class.
         url_metadata: The attribute of each metadata key that holds a URL or a route, by event.
+        measurement_attributes: The attribute of each public measurement's key, by event.
+        metadata_attributes: The attribute of each public metadata key, by event.
+        context_attributes: The attributes of the public context fields, by key.
         expected: The class names of the exceptions that are not failures, by span.
         unreadable: The namespaces of the catalogs that failed to load, by where they are listed.
     """
@@ -56,7 +60,10 @@ class Policy:
         self.sensitive_context: frozenset[str] = _NO_NAMES
         self.sensitive_attributes: frozenset[str] = _NO_NAMES
         self.class_only: frozenset[str] = _NO_NAMES
-        self.url_metadata: Mapping[str, Mapping[str, str]] = {}
+        self.url_metadata: _AttributesByEvent = {}
+        self.measurement_attributes: _AttributesByEvent = {}
+        self.metadata_attributes: _AttributesByEvent = {}
+        self.context_attributes: _NamesByKey = {}
         self.expected: _NamesByKey = {}
         self.unreadable: _NamesByKey = {}
 
@@ -68,16 +75,34 @@ class Policy:
         merged = Policy()
         for name in "events", "sensitive_context", "sensitive_attributes", "class_only":
             setattr(merged, name, getattr(self, name).union(declarations.get(name, ())))
-        for name in "sensitive_measurements", "sensitive_metadata", "expected":
+        for name in (
+            "sensitive_measurements",
+            "sensitive_metadata",
+            "context_attributes",
+            "expected",
+        ):
             setattr(merged, name, _merge_names(getattr(self, name), declarations.get(name, {})))
-        url_metadata = dict(self.url_metadata)
-        for event, attributes in declarations.get("url_metadata", {}).items():
-            url_metadata[event] = {**attributes, **url_metadata.get(event, {})}
-        merged.url_metadata = url_metadata
+        for name in "url_metadata", "measurement_attributes", "metadata_attributes":
+            attributes = _merge_attributes(getattr(self, name), declarations.get(name, {}))
+            setattr(merged, name, attributes)
+        merged._hide_shared_attributes()
         # Unlike a declaration, a failure is cleared when the same list is loaded again.
         unreadable = {**self.unreadable, **declarations.get("unreadable", {})}
         merged.unreadable = {source: names for source, names in unreadable.items() if names}
         return self if vars(merged) == vars(self) else merged
+
+    def _hide_shared_attributes(self) -> None:
+        """Mark the public fields as sensitive whose attribute is sensitive in another catalog."""
+        sensitive = self.sensitive_attributes
+        self.sensitive_measurements = _merge_names(
+            self.sensitive_measurements, _keys_exported_as(sensitive, self.measurement_attributes)
+        )
+        self.sensitive_metadata = _merge_names(
+            self.sensitive_metadata, _keys_exported_as(sensitive, self.metadata_attributes)
+        )
+        self.sensitive_context |= {
+            key for key, attributes in self.context_attributes.items() if attributes & sensitive
+        }
 
     def hidden_measurements(self, event: str) -> frozenset[str]:
         """Return the keys of an event's sensitive measurements."""
@@ -126,6 +151,21 @@ def _merge_names(current: _NamesByKey, added: Mapping[str, Iterable[str]]) -> _N
     for key, names in added.items():
         merged[key] = merged.get(key, _NO_NAMES).union(names)
     return merged
+
+
+def _merge_attributes(current: _AttributesByEvent, added: _AttributesByEvent) -> _AttributesByEvent:
+    merged = dict(current)
+    for event, attributes in added.items():
+        merged[event] = {**attributes, **merged.get(event, {})}
+    return merged
+
+
+def _keys_exported_as(names: frozenset[str], events: _AttributesByEvent) -> dict[str, list[str]]:
+    return {
+        event: [key for key, attribute in attributes.items() if attribute in names]
+        for event, attributes in events.items()
+        if not names.isdisjoint(attributes.values())
+    }
 
 
 class _Record:

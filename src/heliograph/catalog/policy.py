@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from heliograph._core.policy import declare_policy
-from heliograph.catalog.exported import unexported_keys
+from heliograph.catalog.exported import attribute_type, unexported_keys
 from heliograph.catalog.model import STANDARD_METADATA
 from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
 
@@ -24,8 +24,14 @@ def register(documents: Iterable[Document]) -> None:
         declare_policy(declarations_of(document))
 
 
-def declarations_of(document: Document) -> dict[str, Any]:
-    """Return a catalog's argument for `declare_policy`, as plain data without empty entries."""
+def declarations_of(document: Document, *, compact: bool = False) -> dict[str, Any]:
+    """Return a catalog's argument for `declare_policy`, as plain data without empty entries.
+
+    Args:
+        document: The catalog.
+        compact: Whether to omit the public attributes in the catalog's own namespace, which other
+            catalogs have no reason to mark as sensitive. This keeps generated modules short.
+    """
     measurements: dict[str, list[str]] = {}
     metadata: dict[str, list[str]] = {}
     urls: dict[str, dict[str, str | None]] = {}
@@ -43,11 +49,37 @@ def declarations_of(document: Document) -> dict[str, Any]:
         "sensitive_attributes": sorted({field.attribute for field in sensitive if field.attribute}),
         "class_only": [name for name, event in document.events.items() if event.class_only],
         "url_metadata": _without_empty(urls),
+        **_public_attributes(document, compact=compact),
         "expected": {
             name: list(span.expected) for name, span in document.spans.items() if span.expected
         },
     }
     return _without_empty(declarations)
+
+
+def _public_attributes(document: Document, *, compact: bool) -> dict[str, Any]:
+    """Return the declarations that map the keys of public fields to their attributes."""
+
+    def by_key(fields: Iterable[FieldSpec]) -> dict[str, str]:
+        return {
+            field.key: field.attribute
+            for field in fields
+            if field.attribute is not None
+            and attribute_type(field) is not None
+            and not (compact and field.attribute.startswith(f"{document.name}."))
+        }
+
+    measurements: dict[str, dict[str, str]] = {}
+    metadata: dict[str, dict[str, str]] = {}
+    for name, event in document.events.items():
+        measurements[name] = by_key(use.field for use in event.measurements)
+        metadata[name] = by_key(use.field for use in event.metadata)
+    context = by_key(field for field in document.fields.values() if field.context)
+    return {
+        "measurement_attributes": _without_empty(measurements),
+        "metadata_attributes": _without_empty(metadata),
+        "context_attributes": {key: [attribute] for key, attribute in context.items()},
+    }
 
 
 def holds_url(field: FieldSpec) -> bool:

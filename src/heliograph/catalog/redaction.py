@@ -16,11 +16,11 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from heliograph._core.declared_catalogs import bridges
 from heliograph._core.policy import record
-from heliograph.catalog.installed_catalogs import builtin_folder, resolve_zip_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
@@ -80,10 +80,11 @@ _URL_PARTS: Final = re.compile(r"(\w+://[^/?]*|)([^?]*)(.*)", re.DOTALL)
 _PLACEHOLDER: Final = re.compile(r"[{<(*]|^:")
 _REGEX_SYNTAX: Final = re.compile(r"\[[^][]*\]|[$^\\]|(?<=/)\?")
 _VARIABLE_DEPTH: Final = re.compile(r"path:|:path|\.[*+]|/\*|\)\?|\(\?:")
-_ONE_TIME_LINK: Final = re.compile(r"activat|confirm|invit|reset|verif")
+_ONE_TIME_LINK: Final = re.compile(r"[Aa]ctivat|[Cc]onfirm|[Ii]nvit|[Rr]eset|[Vv]erif")
 # The rest of such a link's path, which may be percent-encoded, and its long segments.
 _ONE_TIME_PATH: Final = re.compile(
-    rf"(?:{_ONE_TIME_LINK.pattern})(?<!preset)[\w-]{{0,32}}(?:/|%2[Ff])[\w.:%/-]*"
+    rf"(?:{_ONE_TIME_LINK.pattern})(?<![Pp]reset)"
+    r"[\w-]{0,32}(?:/|%2[Ff])[\w.:%/@=+-]*"
 )
 _LONG_SEGMENT: Final = re.compile(r"(/|%2[Ff])((?:[\w.:-]|%3[Aa]){20,})")
 
@@ -238,7 +239,8 @@ _NAMED_VALUE: Final = re.compile(
     re.VERBOSE,
 )
 _BEARER: Final = re.compile(
-    r"(?i)\b(bearer|basic) ++(?!authentication|authorization)[\w.~+/=-]{8,}"
+    r"(?i)\b(bearer|basic(?! ++(?-i:[a-z]++)(?![\w+/=]))) ++"
+    r"(?!authentication|authorization)[\w.~+/=|!-]{8,}"
 )
 # JSON Web Tokens and Flask's session cookies start with `{"` in Base64.
 _SIGNED_JSON: Final = re.compile(r"(?<![\w-])eyJ[\w-]{8,}+\.[\w-]++\.[\w-]*+")
@@ -246,9 +248,11 @@ _PRIVATE_KEY: Final = re.compile(r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----)(?:[
 _SQL_PARAMETERS: Final = re.compile(r"(\[parameters: ).*")  # in SQLAlchemy's errors
 # In PostgreSQL's constraint violations and SQLAlchemy's statement log.
 _SQL_VALUES: Final = re.compile(
-    r"(Failing row contains |\[(?:generated in|cached since|no key|raw sql)[^\]\n]{0,80}\] ).*"
+    r"(Failing row contains |\[(?:generated in|cached since|no key|raw sql|insertmanyvalues"
+    r"|caching disabled|dialect [\w+]{1,64} does not support caching)[^\]\n]{0,160}\] ).*"
 )
 _NAME: Final = re.compile(r"[\w.-]{1,128}")
+_LONG_OPTION: Final = re.compile(r"--[\w-]{1,128}")
 _PATH_IN_TEXT: Final = re.compile(r"""/[^\s"'?]*+""")
 
 # The keys of a span, log record or series that hold the application's data.
@@ -288,6 +292,13 @@ def _redact_named_values(text: str) -> str:
             parts += text[copied:position], REDACTED
             copied = position = value.end()
     return "".join(parts) + text[copied:]
+
+
+def _is_secret_argument(option: object, argument: object) -> bool:
+    """Return whether two elements of a command line are a secret option and its value."""
+    if not isinstance(option, str) or not _LONG_OPTION.fullmatch(option):
+        return False
+    return is_secret(option) and not str(argument).startswith("--")
 
 
 class Secrets:
@@ -344,7 +355,10 @@ class Secrets:
         name = value[0] if len(value) == 2 else None
         if isinstance(name, str) and _NAME.fullmatch(name) and is_secret(name):
             return [name, REDACTED]  # a header or form field as a pair
-        return [self._redact(each) for each in value]
+        return [
+            REDACTED if _is_secret_argument(previous, item) else self._redact(item)
+            for previous, item in pairwise([None, *value])
+        ]
 
     def _remember_route(self, route: str) -> None:
         template = _secret_route(route)
@@ -388,8 +402,7 @@ def sensitive_log_fields() -> frozenset[str]:
     """Return the names to redact among values that belong to no event, as in a `logging` record.
 
     These are the policy's context fields and attributes, and the sensitive keys of the exported
-    catalogs. The catalogs that ship with heliograph don't count as exported: their sensitive keys,
-    such as `params` and `context`, mean something else in an application's log records.
+    catalogs.
     """
     running: list[Any] = bridges
     return _sensitive_names(record.policy, *[bridge.catalog for bridge in running])
@@ -397,13 +410,9 @@ def sensitive_log_fields() -> frozenset[str]:
 
 @lru_cache(1)
 def _sensitive_names(policy: Policy, *catalogs: Catalog) -> frozenset[str]:
-    built_in = resolve_zip_path(builtin_folder())  # `installed` would scan all entry points
-    exported_keys = {
-        field.key
-        for catalog in catalogs
-        for document in catalog.documents
-        if not (built_in / f"{document.name}.yaml").is_file()
-        for field in document.fields.values()
-        if field.sensitive
-    }
+    from heliograph.catalog.exported import sensitive_keys
+
+    exported_keys = sensitive_keys(
+        document for catalog in catalogs for document in catalog.documents
+    )
     return policy.sensitive_context | policy.sensitive_attributes | exported_keys

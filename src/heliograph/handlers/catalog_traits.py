@@ -60,53 +60,18 @@ _STANDARD_MEASUREMENTS: Final = _TIMESTAMP_KEYS | {"duration"}
 
 
 @dataclass(frozen=True, slots=True)
-class _Declarations:
-    """What a handler's catalogs declare. It is replaced as a whole, so threads need no lock."""
+class _Snapshot:
+    """A handler's view of the catalogs. It is replaced as a whole, so threads need no lock."""
 
-    module_count: int
-    """The number of standalone modules whose catalogs are included."""
-    specs: Mapping[str, EventSpec]
-    described: frozenset[str]
-    """The events whose severity and units apply. The other `specs` are only used for redaction."""
-    sensitive_keys: frozenset[str]
-    """The keys that are omitted if they are bound."""
-    url_keys: Mapping[str, str]
-    """The attribute name of each field key that holds a URL or a route."""
-    reports: Mapping[str, str]
     policy: Policy
+    module_count: int
+    """The number of standalone modules that `specs` includes."""
+    specs: Mapping[str, EventSpec]
+    """The events whose severity and units apply."""
+    context_urls: Mapping[str, str]
+    """The attribute of each context field that holds a URL or a route."""
     traits: dict[str, Traits] = field(default_factory=dict)
-    """A cache, which is only valid for `policy`."""
-
-    @classmethod
-    def of(cls, given: Sequence[Document], discovered: Sequence[Document]) -> _Declarations:
-        from heliograph.catalog.exported import REPORTS, sensitive_keys
-        from heliograph.catalog.find import with_standalone
-        from heliograph.catalog.policy import holds_url
-
-        embedded = [*declared_catalogs.declared.values()]
-        modules = with_standalone((), embedded)
-        documents = [*given, *discovered, *modules]
-        return cls(
-            module_count=len(embedded),
-            # If two catalogs declare an event, the first one wins.
-            specs={
-                name: spec
-                for document in reversed(documents)
-                for name, spec in document.events.items()
-            },
-            described=frozenset(
-                name for document in (*given, *modules) for name in document.events
-            ),
-            sensitive_keys=sensitive_keys(documents),
-            url_keys={
-                spec.key: spec.attribute
-                for document in documents
-                for spec in document.fields.values()
-                if spec.attribute is not None and holds_url(spec)
-            },
-            reports=REPORTS,
-            policy=record.policy,
-        )
+    """A cache of the declared events' traits."""
 
 
 class Declared:
@@ -116,25 +81,42 @@ class Declared:
     process-wide policy, so it also covers the catalogs that become known later.
     """
 
-    __slots__ = ("_discovered", "_documents", "_latest")
+    __slots__ = ("_documents", "_failure_reports", "_sensitive_keys", "_snapshot")
 
     def __init__(self, catalog: CatalogLike | None = None) -> None:
+        from heliograph.catalog.exported import REPORTS, sensitive_keys
         from heliograph.catalog.find import discover_catalogs
         from heliograph.catalog.policy import register
 
-        self._discovered: Sequence[Document] = discover_catalogs()
+        discover_catalogs()
         self._documents: Sequence[Document] = () if catalog is None else _load_documents(catalog)
         register(self._documents)
-        self._latest: _Declarations = _Declarations.of(self._documents, self._discovered)
+        # As in an export, the catalogs that the application has chosen also hide bound fields.
+        self._sensitive_keys: frozenset[str] = sensitive_keys(self._documents)
+        self._failure_reports: Mapping[str, str] = REPORTS
+        self._snapshot: _Snapshot = _take_snapshot(*self._collect_specs())
 
-    def _current(self) -> _Declarations:
-        latest = self._latest
+    def _collect_specs(self) -> tuple[int, Mapping[str, EventSpec]]:
+        """Return the number of standalone modules, and their events along with the handler's."""
+        from heliograph.catalog.find import with_standalone
+        from heliograph.catalog.policy import register
+
+        embedded = list(declared_catalogs.declared.values())
+        modules = with_standalone((), embedded)
+        register(modules)  # a module from heliograph 0.2.0 doesn't declare its URL fields
+        specs: dict[str, EventSpec] = {}
+        for document in reversed([*self._documents, *modules]):  # the first declaration wins
+            specs.update(document.events)
+        return len(embedded), specs
+
+    def _current(self) -> _Snapshot:
+        snapshot = self._snapshot
         # A standalone module declares its catalog before it emits its first event.
-        if latest.module_count != len(declared_catalogs.declared):
-            latest = self._latest = _Declarations.of(self._documents, self._discovered)
-        elif latest.policy is not record.policy:
-            latest = self._latest = replace(latest, policy=record.policy, traits={})
-        return latest
+        if snapshot.module_count != len(declared_catalogs.declared):
+            snapshot = self._snapshot = _take_snapshot(*self._collect_specs())
+        elif snapshot.policy is not record.policy:
+            snapshot = self._snapshot = _take_snapshot(snapshot.module_count, snapshot.specs)
+        return snapshot
 
     def prepare(
         self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
@@ -143,18 +125,18 @@ class Declared:
 
         The caller must still omit the keys that the event's traits hide.
         """
-        declarations = self._current()
-        policy = declarations.policy
+        snapshot = self._current()
+        policy = snapshot.policy
         if policy.withholds(event):
             return _standard_values(measurements, metadata)
+        url_keys = policy.url_metadata.get(event, EMPTY)
         if bound_fields := bound():
             from heliograph.catalog.redaction import sensitive_bindings
 
-            hidden = sensitive_bindings(bound_fields) | declarations.sensitive_keys
+            hidden = sensitive_bindings(bound_fields) | self._sensitive_keys
             metadata = with_bound(metadata, lambda name: name not in hidden)
-        url_keys = declarations.url_keys
-        if event in policy.url_metadata:
-            url_keys = {**url_keys, **policy.url_metadata[event]}
+            if snapshot.context_urls:
+                url_keys = {**snapshot.context_urls, **url_keys}
         return measurements, _redact_urls(metadata, url_keys) if url_keys else metadata
 
     def of(self, event: str, metadata: object = EMPTY) -> Traits:
@@ -163,15 +145,28 @@ class Declared:
         A failure report names the event whose handler failed in its metadata. That event's catalog
         decides how much of the exception may be shown.
         """
-        declarations = self._current()
-        traits = declarations.traits.get(event) or _lookup(declarations, event)
-        if event in declarations.reports:
+        snapshot = self._current()
+        traits = snapshot.traits.get(event) or _lookup(snapshot, event)
+        if event in self._failure_reports:
             from heliograph.catalog.exported import class_only
 
-            if class_only(declarations.specs, event, metadata):
+            if class_only(snapshot.specs, event, metadata):
                 hidden = traits.hidden_metadata | {"stacktrace"}
                 return replace(traits, hidden_metadata=hidden, messages=False)
         return traits
+
+
+def _take_snapshot(module_count: int, specs: Mapping[str, EventSpec]) -> _Snapshot:
+    from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
+
+    policy = record.policy
+    context_urls = {
+        key: attribute
+        for key, attributes in policy.context_attributes.items()
+        for attribute in sorted(attributes)
+        if attribute in URL_ATTRIBUTES or attribute == HTTP_ROUTE
+    }
+    return _Snapshot(policy, module_count, specs, context_urls)
 
 
 def _standard_values(
@@ -192,28 +187,30 @@ def _standard_values(
 
 
 def _redact_urls(metadata: Mapping[str, Any], url_keys: Mapping[str, str]) -> Mapping[str, Any]:
-    with suppress(Exception):  # the handlers also print metadata that is not a readable mapping
-        if keys := [key for key in url_keys if metadata.get(key) is not None]:
-            from heliograph.catalog.redaction import redacted_urls
+    """Return metadata with redacted URLs. `url_keys` maps the keys to their attributes."""
+    from heliograph.catalog.redaction import HTTP_ROUTE, redacted_urls
 
-            urls = redacted_urls({url_keys[key]: str(metadata[key]) for key in keys})
-            changed = {key: urls[url_keys[key]] for key in keys if url_keys[key] in urls}
-            return {**metadata, **changed}
+    with suppress(Exception):  # the handlers also print metadata that is not a readable mapping
+        values = {key: metadata[key] for key in url_keys if metadata.get(key) is not None}
+        route = next((values[key] for key in values if url_keys[key] == HTTP_ROUTE), "")
+        changed: dict[str, Any] = {}
+        # Each key is redacted separately, because two keys may have the same attribute.
+        for key, value in values.items():
+            attribute = url_keys[key]
+            url = list(value) if isinstance(value, list | tuple) else str(value)
+            if redacted := redacted_urls({HTTP_ROUTE: route, attribute: url}):
+                changed[key] = redacted[attribute]
+        return {**metadata, **changed}
     return metadata
 
 
-def _lookup(declarations: _Declarations, event: str) -> Traits:
-    policy = declarations.policy
-    spec = declarations.specs.get(event)
-    if event == FAILURE and event not in declarations.described:
+def _lookup(snapshot: _Snapshot, event: str) -> Traits:
+    policy = snapshot.policy
+    spec = snapshot.specs.get(event)
+    if spec is not None:
+        traits = _build_traits(spec)
+    elif event == FAILURE:
         traits = _HANDLER_FAILURE_TRAITS
-    elif spec is not None:
-        from heliograph.catalog.policy import restrict_event
-
-        traits = _build_traits(restrict_event(spec, policy))
-        if event not in declarations.described:
-            inferred = _infer_traits(event)
-            traits = replace(traits, severity=inferred.severity, units=inferred.units)
     elif event in policy.events:
         traits = _infer_traits(event)
     else:
@@ -227,7 +224,7 @@ def _lookup(declarations: _Declarations, event: str) -> Traits:
             hidden_metadata=traits.hidden_metadata | policy.hidden_metadata(event),
             messages=traits.messages and event not in policy.class_only,
         )
-    declarations.traits[event] = traits
+    snapshot.traits[event] = traits
     return traits
 
 

@@ -90,5 +90,22 @@ declare_policy(
             "hw.energy",
             "hw.ended",
         ],
+        "measurement_attributes": {
+            "hw.power": {
+                "power": "hardware.power",
+            },
+            "hw.voltage": {
+                "voltage": "hardware.voltage",
+            },
+            "hw.temperature": {
+                "temperature": "hardware.temperature",
+            },
+            "hw.battery.charge": {
+                "charge": "hardware.charge",
+            },
+            "hw.energy": {
+                "energy": "hardware.energy",
+            },
+        },
     }
 )
