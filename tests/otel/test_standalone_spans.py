@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import inspect
 import pickle
 import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -188,6 +191,15 @@ def test_metadata_may_be_a_mapping_which_stays_unchanged(backend: Backend) -> No
     backend.assert_recorded(Outcome({"depot": "south", "route": "A"}))
 
 
+def test_metadata_may_be_none(backend: Backend) -> None:
+    with backend.ship(None) as span:
+        span.metadata["route"] = "A"
+    with backend.ship(None, depot="north"):
+        pass
+
+    backend.assert_recorded(Outcome({"route": "A"}), Outcome({"depot": "north"}))
+
+
 def test_fill_updates_measurements_and_metadata(backend: Backend) -> None:
     with backend.ship(depot="north") as span:
         span.fill({"weight": 1})
@@ -245,9 +257,35 @@ def test_expect_accumulates_and_accepts_a_group_class(backend: Backend) -> None:
     backend.assert_recorded(Outcome({}))
 
 
+def test_expect_accepts_lists_tuples_and_unions(backend: Backend) -> None:
+    for classes in [EOFError, OSError], (EOFError, (OSError,)), {OSError}, EOFError | OSError:
+        with suppress(TimeoutError), backend.ship().expect(classes):
+            raise TimeoutError
+
+    backend.assert_recorded(*[Outcome({})] * 4)
+
+
 def test_expect_rejects_anything_but_exception_classes(backend: Backend) -> None:
-    with pytest.raises(TypeError, match="exception class"):
-        backend.ship().expect("KeyError")
+    for invalid in "KeyError", KeyError(), int, [KeyError, None], KeyError | None:
+        with pytest.raises(TypeError, match="exception class"):
+            backend.ship().expect(invalid)
+
+
+def test_typer_exit_fails_the_span_unless_its_status_is_zero(
+    backend: Backend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Exit(RuntimeError):
+        def __init__(self, exit_code: int) -> None:
+            self.exit_code = exit_code
+
+    for modules in sys.modules, sys.modules["courier_telemetry"].modules:
+        monkeypatch.setitem(modules, "typer", SimpleNamespace(Exit=Exit))
+
+    for exit_code in 0, 1:
+        with suppress(Exit), backend.ship():
+            raise Exit(exit_code)
+
+    backend.assert_recorded(Outcome({}), Outcome({}, failed=True))
 
 
 def test_at_sets_the_start_and_the_duration(backend: Backend) -> None:
@@ -315,6 +353,26 @@ def test_decorator_applies_to_static_and_class_methods(backend: Backend) -> None
 
     assert (Depot().double(2), Depot().name()) == (4, "Depot")
     backend.assert_recorded(Outcome({}), Outcome({}))
+
+
+def test_decorator_awaits_async_callables_and_marked_functions(backend: Backend) -> None:
+    class Courier:
+        async def __call__(self) -> None:
+            raise OSError("closed")
+
+    def marked() -> Any:
+        return Courier()()
+
+    if sys.version_info >= (3, 12):
+        inspect.markcoroutinefunction(marked)
+    else:  # as asgiref does
+        vars(marked)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+
+    for function in Courier(), partial(Courier()), marked:
+        with pytest.raises(OSError, match="closed"):
+            asyncio.run(backend.ship(function)())
+
+    backend.assert_recorded(*[Outcome({}, failed=True)] * 3)
 
 
 def test_handles_are_pickled_by_reference(backend: Backend) -> None:
