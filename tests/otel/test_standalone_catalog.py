@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import subprocess
 import sys
 import traceback
 from typing import TYPE_CHECKING, Any
@@ -14,8 +15,10 @@ import heliograph
 from heliograph import otel
 from heliograph._core.policy import Policy, record
 from heliograph.catalog import Catalog, load, load_text
+from heliograph.catalog.outputs import standalone
 from heliograph.handlers import JsonLines
 from tests.support.standalone import import_standalone
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -121,5 +124,26 @@ def test_module_that_was_imported_before_heliograph_is_redacted(
         heliograph.detach("file")
 
     output = (tmp_path / "events.jsonl").read_text()
+    assert "back" in output
+    assert "hunter2" not in output
+
+
+@pytest.mark.thorough
+def test_bound_field_is_redacted_if_the_module_was_imported_first(tmp_path: Path) -> None:
+    catalog = load_text(
+        "{catalog: safe, version: 1.0.0, brief: A safe,"
+        " fields: {user: {type: string, brief: User, sensitivity: sensitive, context: local}}}"
+    )
+    (tmp_path / "safe.py").write_text(standalone.render(catalog), "utf-8")
+    program = (
+        "import safe, heliograph\n"
+        "from heliograph.handlers import add_context\n"
+        "with heliograph.bind(user='hunter2', door='back'): print(add_context(None, 'info', {}))"
+    )
+
+    output = subprocess.check_output(
+        [sys.executable, "-c", program], cwd=tmp_path, text=True, timeout=WAIT_TIMEOUT_S
+    )
+
     assert "back" in output
     assert "hunter2" not in output

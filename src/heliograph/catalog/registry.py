@@ -16,10 +16,11 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from heliograph._core.declared_catalogs import imported_catalogs
 from heliograph.catalog import project_settings
 from heliograph.catalog.errors import UnknownCatalogError
 from heliograph.catalog.installed_catalogs import installed, is_path, not_installed_error
-from heliograph.catalog.standalone_catalogs import find_embedded, imported_catalogs
+from heliograph.catalog.standalone_catalogs import find_embedded
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator

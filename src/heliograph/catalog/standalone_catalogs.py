@@ -7,14 +7,12 @@ found among the imported modules, or read from the source of a package without i
 
 from __future__ import annotations
 
-import sys
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from types import ModuleType
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeGuard
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from heliograph._core import declared_catalogs
+from heliograph._core.declared_catalogs import CATALOG_VARIABLE, imported_catalogs, is_catalog
 from heliograph.catalog.installed_catalogs import package_directories
 
 if TYPE_CHECKING:
@@ -26,26 +24,8 @@ Embedded: TypeAlias = dict[str, Any]
 MAX_SEARCHED_FILES: Final = 5000
 """The maximum number of Python files of one package that are searched for a standalone module."""
 
-_VARIABLE: Final = "_CATALOG"
-_KEYS: Final = frozenset({"catalog", "version", "fields", "events", "spans", "metrics"})
 _MARKER: Final = b"--standalone"
 _HEADER_SIZE_BYTES: Final = 4096
-
-
-def imported_catalogs() -> dict[str, Embedded]:
-    """Return the catalogs of the standalone modules that are already imported, by name."""
-    catalogs = {name: dict(data) for name, data in declared_catalogs.declared.copy().items()}
-    for module in sys.modules.copy().values():
-        # Accessing an attribute of a subclass could trigger a lazy import.
-        if type(module) is ModuleType and _is_catalog(data := vars(module).get(_VARIABLE)):
-            catalogs.setdefault(data["catalog"], data)
-    return catalogs
-
-
-def register_imported() -> None:
-    """Add the imported modules to the policy, including those imported before heliograph."""
-    for catalog in imported_catalogs().values():
-        declared_catalogs.register_embedded(catalog)
 
 
 def find_embedded(name: str) -> Embedded | None:
@@ -58,10 +38,6 @@ def find_embedded(name: str) -> Embedded | None:
             return data
         first = first or data
     return first
-
-
-def _is_catalog(data: Any) -> TypeGuard[Embedded]:
-    return type(data) is dict and data.keys() >= _KEYS and isinstance(data["catalog"], str)
 
 
 def _search_package(package: str) -> Iterator[Embedded]:
@@ -84,5 +60,5 @@ def _read_embedded(file: Path) -> Iterator[Embedded]:
             case (
                 ast.AnnAssign(target=ast.Name(name), value=ast.Dict() as value)
                 | ast.Assign(targets=[ast.Name(name)], value=ast.Dict() as value)
-            ) if name == _VARIABLE and _is_catalog(data := ast.literal_eval(value)):
+            ) if name == CATALOG_VARIABLE and is_catalog(data := ast.literal_eval(value)):
                 yield data
