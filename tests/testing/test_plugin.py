@@ -9,7 +9,8 @@ import sys
 
 import pytest
 
-from heliograph.catalog import load
+from heliograph.catalog import load, load_text
+from heliograph.catalog.outputs import standalone
 from heliograph.telemetry import default
 
 pytestmark = pytest.mark.telemetry_lenient(reason="emits events of its own making")
@@ -642,3 +643,57 @@ def test_violation_during_a_skipped_test_fails_the_run(
     result.assert_outcomes(skipped=1)
     assert result.ret == (pytest.ExitCode.OK if is_lenient else pytest.ExitCode.TESTS_FAILED)
     assert ("expected int" in result.stdout.str()) is not is_lenient
+
+
+@pytest.mark.medium
+def test_events_during_the_import_of_conftest_are_validated_and_counted(
+    shop: pytest.Pytester,
+) -> None:
+    shop.makeconftest(
+        """
+        import heliograph
+        heliograph.execute("a.b", {})
+        measurements = {"amount": 1}
+        heliograph.execute("shop.order.placed", measurements)
+        measurements.clear()
+        """
+    )
+    shop.makepyfile("def test(): ...")
+
+    result = shop.runpytest("--telemetry-strict")
+
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    assert section(result, "telemetry outside of tests")[1::2] == ["a.b, emitted at conftest.py:2"]
+    assert section(result, "telemetry coverage")[1].split() == ["shop", "2", "1", "50%"]
+
+
+@pytest.mark.medium
+def test_observer_is_removed_if_conftest_fails_to_import(shop: pytest.Pytester) -> None:
+    before = default()._router._observers
+    shop.makeconftest("raise RuntimeError")
+
+    assert shop.runpytest("--telemetry-strict").ret == pytest.ExitCode.USAGE_ERROR
+    assert default()._router._observers == before
+
+
+@pytest.mark.parametrize(
+    "workers",
+    [pytest.param("0", marks=pytest.mark.medium), pytest.param("1", marks=pytest.mark.slow)],
+)
+def test_standalone_module_is_counted_and_its_caller_is_reported(
+    pytester: pytest.Pytester, workers: str
+) -> None:
+    pytester.makepyfile(
+        shop_telemetry=standalone.render(load_text(SHOP)),
+        test_shop="""
+        from shop_telemetry import ORDER_PLACED
+        def test(): ORDER_PLACED.execute({"amount": "1"})
+        """,
+    )
+
+    result = pytester.runpytest("--telemetry-strict", "-n", workers)
+
+    assert "shop.order.placed, emitted at test_shop.py:2" in lines(result)
+    coverage = section(result, "telemetry coverage")
+    assert coverage[1].split() == ["shop", "2", "1", "50%"]
+    assert coverage[4] == "  shop.order.lost"

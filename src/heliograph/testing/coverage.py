@@ -83,7 +83,9 @@ class Coverage:
             yield "no test emitted"
             width = max(len(event.name) for event in missing)
             for event in missing:
-                where = f"{shorten(event.where.file)}:{event.where.line}" if event.where else ""
+                where = ""
+                if event.where and event.where.line:  # an embedded catalog has no lines
+                    where = f"{shorten(event.where.file)}:{event.where.line}"
                 yield f"  {event.name:{width}}  {where}".rstrip()
         if self.untouched:
             names = ", ".join(each.document.name for each in self.untouched)

@@ -33,6 +33,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from heliograph._core.declared_catalogs import imported_catalogs
 from heliograph._core.policy import ALL_NAMESPACES, set_unreadable
 from heliograph.telemetry import default
 from heliograph.testing.capture import capture
@@ -48,6 +49,8 @@ if TYPE_CHECKING:
     from heliograph.testing.coverage import Coverage
 
 _log = logging.getLogger("heliograph.catalog")
+
+_BUFFER_PLUGIN_NAME = "heliograph-early-events"
 
 _XDIST_OUTPUT_KEY = "heliograph"
 """The key under which a pytest-xdist worker passes its results to the controller."""
@@ -116,6 +119,28 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+def _is_enabled(get_option: Callable[[str], object]) -> bool:
+    """Return whether any option requires observing the run's events."""
+    return (
+        bool(get_option("telemetry_strict") or get_option("telemetry_coverage"))
+        or get_option("telemetry_coverage_json") is not None
+        or get_option("telemetry_fail_under") is not None
+    )
+
+
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Buffer the events that importing `conftest.py` emits.
+
+    The catalogs are only loaded afterward, because a `conftest.py` may make them available.
+    """
+    if _is_enabled(vars(early_config.known_args_namespace).get):
+        from heliograph.testing.strict_checks import EventBuffer
+
+        buffer = EventBuffer()
+        early_config.add_cleanup(buffer.close)
+        early_config.pluginmanager.register(buffer, _BUFFER_PLUGIN_NAME)
+
+
 def pytest_configure(config: pytest.Config) -> None:
     """Register the marker, and start observing events if an option requires it."""
     config.addinivalue_line(
@@ -126,12 +151,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if (path := config.getoption("telemetry_coverage_json")) is not None:
         with suppress(OSError):  # writing the report fails later, and reports the error
             (config.invocation_params.dir / path).parent.mkdir(parents=True, exist_ok=True)
-    if (
-        config.getoption("telemetry_strict")
-        or config.getoption("telemetry_coverage")
-        or path is not None
-        or config.getoption("telemetry_fail_under") is not None
-    ):
+    if _is_enabled(config.getoption):
         if not _HAS_HOOK_WRAPPERS:
             raise pytest.UsageError("the --telemetry options require pluggy 1.2 or later")
         config.pluginmanager.register(_SessionPlugin(config), "heliograph-run")
@@ -162,6 +182,11 @@ class _SessionPlugin:
         self._latest = Findings()  # those of the latest phase of a test
         self._errors: list[str] = []
         self._coverage: Coverage | None = None
+        self._worker_catalogs: dict[str, dict[str, Any]] = {}  # of standalone modules, by name
+        # There is no buffer if a `conftest.py` has loaded this plugin.
+        if (buffer := config.pluginmanager.get_plugin(_BUFFER_PLUGIN_NAME)) is not None:
+            buffer.close()
+            buffer.replay(self._observer)
         self._observation = default().observe(self._observer.observe)
 
     def pytest_unconfigure(self) -> None:
@@ -238,12 +263,12 @@ class _SessionPlugin:
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any) -> None:
         """Merge the results of a pytest-xdist worker."""
-        # A crashed worker has no output.
-        part = getattr(node, "workeroutput", {}).get(
-            _XDIST_OUTPUT_KEY, {"emitted": [], "outside": []}
-        )
-        self._observer.emitted.update(part["emitted"])
-        self._outside.load(part["outside"])  # all workers report the same import-time events
+        results = getattr(node, "workeroutput", {}).get(_XDIST_OUTPUT_KEY)
+        if results is None:  # the worker has crashed
+            return
+        self._observer.emitted.update(results["emitted"])
+        self._outside.load(results["outside"])  # all workers report the same import-time events
+        self._worker_catalogs.update(results["standalone"])
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         self._outside.merge(self._observer.outside.found)
@@ -252,6 +277,7 @@ class _SessionPlugin:
             output[_XDIST_OUTPUT_KEY] = {
                 "emitted": sorted(self._observer.emitted),
                 "outside": self._outside.dump(),
+                "standalone": imported_catalogs(),
             }
             return
         if self._config.getoption("collectonly"):
@@ -269,13 +295,18 @@ class _SessionPlugin:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def _measure_coverage(self) -> Coverage:
+        from heliograph.catalog.find import with_standalone
         from heliograph.testing.coverage import Coverage
 
-        # If catalogs are named, the events of other libraries don't count toward coverage.
-        documents = self._named or [
-            each for each in self._catalog.documents if each.name != "heliograph"
+        if self._catalogs:  # the events of other libraries don't count
+            return Coverage(self._named, self._observer.emitted, count_untouched=True)
+        embedded = self._worker_catalogs | imported_catalogs()
+        documents = [
+            document
+            for document in with_standalone(self._catalog.documents, embedded.values())
+            if document.name != "heliograph"
         ]
-        return Coverage(documents, self._observer.emitted, count_untouched=bool(self._catalogs))
+        return Coverage(documents, self._observer.emitted, count_untouched=False)
 
     def _write(self, path: Path, text: str) -> None:
         from heliograph._util.files.reading_and_writing import write_bytes

@@ -6,8 +6,9 @@ from __future__ import annotations
 import sys
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from heliograph import default
 from heliograph._core import declared_catalogs
 from heliograph.catalog import Catalog
 from heliograph.catalog.find import with_standalone
@@ -19,6 +20,19 @@ if TYPE_CHECKING:
 # Bounds memory when code generates event names, and keeps the report readable.
 MAX_FINDINGS: Final = 1000
 MAX_LISTED: Final = 30
+MAX_BUFFERED_EVENTS: Final = 100_000
+
+_DISPATCH_MODULES: Final = ("heliograph._core.", "heliograph.testing.", "heliograph.telemetry")
+
+
+class SourceLine(NamedTuple):
+    """The line of code that emitted an event."""
+
+    file: str
+    line: int
+
+
+_UNKNOWN_LINE: Final = SourceLine("", 0)  # the emitter is not Python code
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,13 +114,19 @@ class RunObserver:
         self._root = root
 
     def observe(
-        self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+        self,
+        event: str,
+        measurements: Mapping[str, Any],
+        metadata: Mapping[str, Any],
+        *,
+        origin: SourceLine | None = None,
     ) -> None:
-        if event in self._catalog.events:
+        """Record an event. `origin` is the line that emitted it, if that was earlier."""
+        catalog = self._current_catalog()
+        if event in catalog.events:
             self.emitted.add(event)
         if not self._strict:
             return
-        catalog = self._current_catalog()
         try:
             violations = catalog.check(event, measurements, metadata)
         except Exception as failure:  # noqa: BLE001 - a mapping or value of any class may raise anything
@@ -121,7 +141,7 @@ class RunObserver:
                 f"declared at {self.shorten(declared.where.file)}:{declared.where.line}"
             )
         findings = self.outside if self.current is None else self.current
-        findings.add(event, problems, self._format_location())
+        findings.add(event, problems, self._format_location(origin or _find_origin()))
 
     def _current_catalog(self) -> Catalog:
         """Return the run's catalogs, plus those of the standalone modules used so far."""
@@ -131,10 +151,10 @@ class RunObserver:
             self._with_modules = (len(embedded), catalog)
         return catalog
 
-    def _format_location(self) -> str:
-        frame = emitter()
-        location = frame and f"{self.shorten(frame.f_code.co_filename)}:{frame.f_lineno}"
-        return location or "an unknown location"
+    def _format_location(self, origin: SourceLine) -> str:
+        if origin == _UNKNOWN_LINE:
+            return "an unknown location"
+        return f"{self.shorten(origin.file)}:{origin.line}"
 
     def shorten(self, file: str) -> str:
         """Return a file's path relative to the root directory, if it is inside it."""
@@ -142,13 +162,46 @@ class RunObserver:
         return str(path.relative_to(self._root)) if path.is_relative_to(self._root) else file
 
 
-def emitter() -> FrameType | None:
-    """Return the frame that emitted the observed event, or None if it is not Python code."""
+class EventBuffer:
+    """Holds the events that are emitted before the catalogs are loaded, from its creation on."""
+
+    def __init__(self) -> None:
+        self._events: list[tuple[str, Mapping[str, Any], Mapping[str, Any], SourceLine]] = []
+        self._observation = default().observe(self._append)
+
+    def close(self) -> None:
+        """Stop collecting events."""
+        self._observation.close()
+
+    def replay(self, observer: RunObserver) -> None:
+        """Pass the collected events to `observer`, and release them."""
+        for event, measurements, metadata, origin in self._events:
+            observer.observe(event, measurements, metadata, origin=origin)
+        self._events.clear()
+
+    def _append(
+        self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+    ) -> None:
+        if len(self._events) < MAX_BUFFERED_EVENTS:
+            self._events.append(
+                (event, _snapshot(measurements), _snapshot(metadata), _find_origin())
+            )
+
+
+def _snapshot(values: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Copy a dict, which the emitter may reuse. Reading any other mapping could raise."""
+    return values.copy() if type(values) is dict else values
+
+
+def _find_origin() -> SourceLine:
+    """Return the line that emitted the event that is being observed."""
     frame: FrameType | None = sys._getframe(1)
-    while frame is not None and _is_dispatch_module(frame.f_globals.get("__name__", "")):
+    while frame is not None and _is_dispatch_module(frame.f_globals):
         frame = frame.f_back
-    return frame
+    return _UNKNOWN_LINE if frame is None else SourceLine(frame.f_code.co_filename, frame.f_lineno)
 
 
-def _is_dispatch_module(module: str) -> bool:
-    return module.startswith(("heliograph._core.", "heliograph.testing.", "heliograph.telemetry"))
+def _is_dispatch_module(namespace: Mapping[str, Any]) -> bool:
+    """Return whether these are the globals of a module that only passes events on."""
+    is_standalone = declared_catalogs.is_catalog(namespace.get(declared_catalogs.CATALOG_VARIABLE))
+    return is_standalone or namespace.get("__name__", "").startswith(_DISPATCH_MODULES)
