@@ -116,4 +116,6 @@ def _derive_policy(catalog: Mapping[str, Any]) -> dict[str, Any]:
 def is_standalone_event(event: str) -> bool:
     """Return whether an event belongs to the catalog of a standalone module."""
     span = event.rpartition(".")[0]
-    return any(event in each["events"] or span in each["spans"] for each in [*declared.values()])
+    return any(
+        event in catalog["events"] or span in catalog["spans"] for catalog in [*declared.values()]
+    )

@@ -51,18 +51,20 @@ class Coverage:
         self, documents: Iterable[Document], names: Collection[str], *, count_untouched: bool
     ) -> None:
         per_catalog = [CatalogCoverage.of(document, names) for document in documents]
-        self.counted = tuple(each for each in per_catalog if each.emitted or count_untouched)
-        self.untouched = tuple(each for each in per_catalog if each not in self.counted)
+        self.counted = tuple(
+            catalog for catalog in per_catalog if catalog.emitted or count_untouched
+        )
+        self.untouched = tuple(catalog for catalog in per_catalog if catalog not in self.counted)
 
     @property
     def events(self) -> int:
         """The number of events in the counted catalogs."""
-        return sum(each.events for each in self.counted)
+        return sum(catalog.events for catalog in self.counted)
 
     @property
     def emitted(self) -> int:
         """The number of those events that were emitted."""
-        return sum(len(each.emitted) for each in self.counted)
+        return sum(len(catalog.emitted) for catalog in self.counted)
 
     @property
     def percent(self) -> float:
@@ -71,13 +73,13 @@ class Coverage:
 
     def lines(self, shorten: Callable[[str], str] = str) -> Iterator[str]:
         """Render a table, followed by the missing events and where they are declared."""
-        width = max([7, *(len(each.document.name) for each in self.counted)])
+        width = max([7, *(len(catalog.document.name) for catalog in self.counted)])
         yield f"{'catalog':{width}}  events  emitted  cover"
-        for each in self.counted:
-            yield _format_row(each.document.name, width, each.events, len(each.emitted))
+        for catalog in self.counted:
+            yield _format_row(catalog.document.name, width, catalog.events, len(catalog.emitted))
         if len(self.counted) != 1:
             yield _format_row("total", width, self.events, self.emitted)
-        missing = [event for each in self.counted for event in each.missing]
+        missing = [event for catalog in self.counted for event in catalog.missing]
         if missing:
             yield ""
             yield "no test emitted"
@@ -88,7 +90,7 @@ class Coverage:
                     where = f"{shorten(event.where.file)}:{event.where.line}"
                 yield f"  {event.name:{width}}  {where}".rstrip()
         if self.untouched:
-            names = ", ".join(each.document.name for each in self.untouched)
+            names = ", ".join(catalog.document.name for catalog in self.untouched)
             yield ""
             yield f"not counted, because none of their events was emitted: {names}"
             yield "(set telemetry_catalogs in pytest's configuration to choose the catalogs)"
@@ -96,23 +98,23 @@ class Coverage:
     def to_json(self) -> str:
         """Render the report as JSON. `version` changes whenever the format does."""
         catalogs: dict[str, Any] = {
-            each.document.name: {
-                "file": each.document.file,
-                "events": each.events,
-                "emitted": [event.name for event in each.emitted],
+            catalog.document.name: {
+                "file": catalog.document.file,
+                "events": catalog.events,
+                "emitted": [event.name for event in catalog.emitted],
                 "missing": [
                     {
                         "event": event.name,
                         "file": event.where.file if event.where else None,
                         "line": event.where.line if event.where else None,
                     }
-                    for event in each.missing
+                    for event in catalog.missing
                 ],
             }
-            for each in self.counted
+            for catalog in self.counted
         }
         total = {"events": self.events, "emitted": self.emitted, "percent": round(self.percent, 2)}
-        uncounted = [each.document.name for each in self.untouched]
+        uncounted = [catalog.document.name for catalog in self.untouched]
         report = {"version": 1, "total": total, "catalogs": catalogs, "uncounted": uncounted}
         return json.dumps(report, indent=2) + "\n"
 

@@ -162,24 +162,36 @@ def pytest_configure(config: pytest.Config) -> None:
 def _apply_catalogs(config: pytest.Config, catalogs: Sequence[str]) -> None:
     """Make the catalogs known to the process. Nothing is validated, so an error is not fatal."""
     try:
-        _load(config, catalogs)
+        _load_catalogs(config, catalogs)
     except pytest.UsageError as failure:
         set_unreadable("telemetry_catalogs", [ALL_NAMESPACES])
         _log.warning("Failure messages withhold undeclared values: %s", failure)
 
 
 class _SessionPlugin:
+    """The hooks of a run that validates events or measures their coverage.
+
+    While a test runs, the observer adds violations to its `current` findings. After each phase,
+    those that the test doesn't exempt either fail it, or are attached to its failure. Violations
+    that no test can report are collected in `_outside`, and fail the run. They come from:
+
+    *   the observer's `outside` findings, which it uses while no test is running;
+    *   a phase that turns out to be skipped, by way of `_last_phase`;
+    *   `current`, if events arrive after a test's last phase;
+    *   pytest-xdist workers, each of which sends its `_outside` to the controller.
+    """
+
     def __init__(self, config: pytest.Config) -> None:
         from heliograph.testing.strict_checks import Findings, RunObserver
 
         self._config = config
-        self._catalogs: Sequence[str] = config.getini("telemetry_catalogs")
-        self._catalog, self._named = _load(config, self._catalogs)
+        self._catalog_names: Sequence[str] = config.getini("telemetry_catalogs")
+        self._catalog, self._named_documents = _load_catalogs(config, self._catalog_names)
         strict = bool(config.getoption("telemetry_strict"))
         self._observer = RunObserver(self._catalog, strict=strict, root=config.rootpath)
         self._new_findings: Callable[[], Findings] = Findings
         self._outside = Findings()
-        self._latest = Findings()  # those of the latest phase of a test
+        self._last_phase = Findings()  # kept until pytest has created the phase's report
         self._errors: list[str] = []
         self._coverage: Coverage | None = None
         self._worker_catalogs: dict[str, dict[str, Any]] = {}  # of standalone modules, by name
@@ -202,7 +214,7 @@ class _SessionPlugin:
         finally:
             self._observer.current = None
             # Another thread may have emitted events after the test's last phase.
-            self._outside.merge(findings.found)
+            self._outside.merge(findings.counts)
 
     @_hook_wrapper
     def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, None, None]:
@@ -225,9 +237,9 @@ class _SessionPlugin:
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         report = yield
         # A skipped test can't fail, and a shared fixture that it has set up doesn't run again.
-        latest = self._latest.take()
+        phase_findings = self._last_phase.take()
         if report.skipped and not hasattr(report, "wasxfail"):
-            self._outside.merge(latest.found)
+            self._outside.merge(phase_findings.counts)
         return report
 
     def _run_phase(self, item: pytest.Item, when: str) -> Generator[None, None, None]:
@@ -255,8 +267,8 @@ class _SessionPlugin:
             lenient = _get_lenient_matchers(item)
         except (TypeError, ValueError) as failure:
             return f"telemetry_lenient: {failure}"
-        self._latest = self._observer.current.take(lenient)
-        return self._latest.report()
+        self._last_phase = self._observer.current.take(lenient)
+        return self._last_phase.report()
 
     # -- End of the session -----------------------------------------------------------------------
 
@@ -271,7 +283,7 @@ class _SessionPlugin:
         self._worker_catalogs.update(results["standalone"])
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        self._outside.merge(self._observer.outside.found)
+        self._outside.merge(self._observer.outside.counts)
         output = getattr(self._config, "workeroutput", None)
         if output is not None:
             output[_XDIST_OUTPUT_KEY] = {
@@ -284,22 +296,22 @@ class _SessionPlugin:
             return
         self._coverage = self._measure_coverage()
         if (path := self._config.getoption("telemetry_coverage_json")) is not None:
-            self._write(self._config.invocation_params.dir / path, self._coverage.to_json())
+            self._write_report(self._config.invocation_params.dir / path, self._coverage.to_json())
         threshold = self._config.getoption("telemetry_fail_under")
         if threshold is not None and self._coverage.percent < threshold:
             actual = f"{self._coverage.percent:.2f} %"
             self._errors.append(
                 f"telemetry coverage is {actual}, below the required {threshold:g} %"
             )
-        if (self._errors or self._outside.found) and session.exitstatus == pytest.ExitCode.OK:
+        if (self._errors or self._outside.counts) and session.exitstatus == pytest.ExitCode.OK:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def _measure_coverage(self) -> Coverage:
         from heliograph.catalog.find import with_standalone
         from heliograph.testing.coverage import Coverage
 
-        if self._catalogs:  # the events of other libraries don't count
-            return Coverage(self._named, self._observer.emitted, count_untouched=True)
+        if self._catalog_names:  # the events of other libraries don't count
+            return Coverage(self._named_documents, self._observer.emitted, count_untouched=True)
         embedded = self._worker_catalogs | imported_catalogs()
         documents = [
             document
@@ -308,7 +320,7 @@ class _SessionPlugin:
         ]
         return Coverage(documents, self._observer.emitted, count_untouched=False)
 
-    def _write(self, path: Path, text: str) -> None:
+    def _write_report(self, path: Path, text: str) -> None:
         from heliograph._util.files.reading_and_writing import write_bytes
 
         try:
@@ -329,33 +341,38 @@ class _SessionPlugin:
             terminalreporter.write_line(error, red=True)
 
 
-def _load(config: pytest.Config, catalogs: Sequence[str]) -> tuple[Catalog, Sequence[Document]]:
+def _load_catalogs(
+    config: pytest.Config, catalogs: Sequence[str]
+) -> tuple[Catalog, Sequence[Document]]:
     """Return all catalogs that events are validated against, and those that are named."""
     from heliograph.catalog import Catalog, CatalogError, load
     from heliograph.catalog.find import load_installed, load_known
     from heliograph.catalog.policy import register
 
-    def resolve(each: str) -> str | Path:
-        is_path = each.endswith((".yaml", ".yml")) or "/" in each or os.sep in each
-        return config.rootpath / each if is_path else each
+    def resolve(name: str) -> str | Path:
+        is_path = name.endswith((".yaml", ".yml")) or "/" in name or os.sep in name
+        return config.rootpath / name if is_path else name
 
     try:
         if not catalogs:
             return Catalog(load_known(config.rootpath)), ()
         # The code under test may use any library, so load all installed catalogs too.
-        given = load(*map(resolve, catalogs)).documents
-        others = load_installed(given)
+        named = load(*map(resolve, catalogs)).documents
+        others = load_installed(named)
         register(others)
-        return Catalog([*given, *others]), given
+        return Catalog([*named, *others]), named
     except (CatalogError, ImportError) as failure:
         raise pytest.UsageError(f"telemetry_catalogs: {failure}") from failure
 
 
 def _get_lenient_matchers(item: pytest.Item) -> list[Callable[[str], bool]]:
     """Return predicates for the events that the test's markers exempt from validation."""
-    allowed: list[Callable[[str], bool]] = []
+    matchers: list[Callable[[str], bool]] = []
     for mark in item.iter_markers("telemetry_lenient"):
         if unknown := mark.kwargs.keys() - {"reason"}:
             raise TypeError(f"unknown argument {min(unknown)!r}; expected patterns and reason=")
-        allowed += map(matcher, mark.args) if mark.args else [lambda _: True]
-    return allowed
+        if mark.args:
+            matchers += map(matcher, mark.args)
+        else:
+            matchers.append(lambda _event: True)
+    return matchers

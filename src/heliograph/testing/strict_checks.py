@@ -50,45 +50,46 @@ class Findings:
     it, but never lose it.
     """
 
-    found: dict[_StrictFinding, int] = field(default_factory=dict)
+    counts: dict[_StrictFinding, int] = field(default_factory=dict)
 
     def add(self, event: str, problems: Iterable[str], location: str) -> None:
         finding = _StrictFinding(event, tuple(problems), location)
-        if finding in self.found or len(self.found) < MAX_FINDINGS:
-            self.found[finding] = self.found.get(finding, 0) + 1
+        if finding in self.counts or len(self.counts) < MAX_FINDINGS:
+            self.counts[finding] = self.counts.get(finding, 0) + 1
 
-    def merge(self, found: Mapping[_StrictFinding, int]) -> None:
+    def merge(self, counts: Mapping[_StrictFinding, int]) -> None:
         """Merge findings from elsewhere. A finding in both keeps the higher count."""
-        for finding, times in found.items():
-            if finding in self.found or len(self.found) < MAX_FINDINGS:
-                self.found[finding] = max(times, self.found.get(finding, 0))
+        for finding, times in counts.items():
+            if finding in self.counts or len(self.counts) < MAX_FINDINGS:
+                self.counts[finding] = max(times, self.counts.get(finding, 0))
 
     def dump(self) -> list[tuple[str, list[str], str, int]]:
         """Serialize the findings, so that a pytest-xdist worker can send them."""
         return [
-            (f.event, [*f.problems], f.location, times) for f, times in self.found.copy().items()
+            (finding.event, list(finding.problems), finding.location, times)
+            for finding, times in self.counts.copy().items()
         ]
 
     def load(self, dumped: Iterable[tuple[str, list[str], str, int]]) -> None:
         """Merge what `dump` has returned in another process."""
-        self.merge(
-            {_StrictFinding(e, tuple(p), location): times for e, p, location, times in dumped}
-        )
+        for event, problems, location, times in dumped:
+            self.merge({_StrictFinding(event, tuple(problems), location): times})
 
     def take(self, lenient: Sequence[Callable[[str], bool]] = ()) -> Findings:
         """Remove all findings, and return those whose event no predicate in `lenient` accepts."""
-        found, self.found = self.found, {}
+        counts = self.counts
+        self.counts = {}
         return Findings(
             {
                 finding: times
-                for finding, times in found.items()
+                for finding, times in counts.items()
                 if not any(allows(finding.event) for allows in lenient)
             }
         )
 
     def report(self) -> str:
         """Return a report of the findings, or an empty string if there are none."""
-        counted = list(self.found.items())
+        counted = list(self.counts.items())
         if not counted:
             return ""
         lines = ["emitted, but not as the catalog declares:"]
