@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Coverage of catalogs: what counts, how it is rendered, and what is written down for programs."""
+"""Event coverage: which events count, and the text and JSON reports."""
 
 from __future__ import annotations
 
@@ -45,29 +45,31 @@ def documents() -> list[Document]:
     return [load_text(SHOP, file="shop.yaml"), load_text(PORT, file="port.yaml")]
 
 
-def measured(
+def measure_coverage(
     documents: list[Document], names: Collection[str], *, count_untouched: bool = True
 ) -> Coverage:
     return Coverage(documents, names, count_untouched=count_untouched)
 
 
-def test_a_span_counts_as_three_events_and_an_old_name_not_at_all(
+def test_span_counts_as_three_events_and_aliases_do_not_count(
     documents: list[Document],
 ) -> None:
-    coverage = measured(documents, {"shop.order.losst", "shop.checkout.start", "port.ship.arrived"})
+    coverage = measure_coverage(
+        documents, {"shop.order.losst", "shop.checkout.start", "port.ship.arrived"}
+    )
 
     assert (coverage.emitted, coverage.events) == (2, 6)
     assert coverage.percent == pytest.approx(100 / 3)
 
 
-def test_names_that_no_catalog_has_change_nothing(documents: list[Document]) -> None:
-    assert measured(documents, {"a.b"}).emitted == 0
+def test_undeclared_events_are_ignored(documents: list[Document]) -> None:
+    assert measure_coverage(documents, {"a.b"}).emitted == 0
 
 
-def test_the_table_has_a_row_for_each_catalog_and_says_where_the_missing_are_declared(
+def test_report_has_a_row_per_catalog_and_locates_missing_events(
     documents: list[Document],
 ) -> None:
-    coverage = measured(documents, ALL_OF_SHOP - {"shop.order.lost"})
+    coverage = measure_coverage(documents, ALL_OF_SHOP - {"shop.order.lost"})
 
     assert list(coverage.lines()) == [
         "catalog  events  emitted  cover",
@@ -81,17 +83,17 @@ def test_the_table_has_a_row_for_each_catalog_and_says_where_the_missing_are_dec
     ]
 
 
-def test_of_one_catalog_the_total_is_its_row_and_of_all_emitted_nothing_is_listed(
+def test_single_fully_covered_catalog_has_only_its_row(
     documents: list[Document],
 ) -> None:
-    assert list(measured(documents[:1], ALL_OF_SHOP).lines()) == [
+    assert list(measure_coverage(documents[:1], ALL_OF_SHOP).lines()) == [
         "catalog  events  emitted  cover",
         "shop          5        5   100%",
     ]
 
 
-def test_untouched_catalogs_may_stay_out_of_the_count(documents: list[Document]) -> None:
-    coverage = measured(documents, ALL_OF_SHOP, count_untouched=False)
+def test_untouched_catalogs_can_be_excluded(documents: list[Document]) -> None:
+    coverage = measure_coverage(documents, ALL_OF_SHOP, count_untouched=False)
 
     assert coverage.percent == 100
     assert list(coverage.lines())[-2:] == [
@@ -100,21 +102,21 @@ def test_untouched_catalogs_may_stay_out_of_the_count(documents: list[Document])
     ]
 
 
-def test_of_nothing_nothing_is_covered(documents: list[Document]) -> None:
-    coverage = measured(documents, (), count_untouched=False)
+def test_coverage_is_zero_without_counted_catalogs(documents: list[Document]) -> None:
+    coverage = measure_coverage(documents, (), count_untouched=False)
 
     assert (coverage.percent, coverage.events) == (0, 0)
     assert list(coverage.lines())[1] == "total         0        0     0%"
 
 
-def test_places_can_be_shortened(documents: list[Document]) -> None:
-    lines = list(measured(documents[1:], ()).lines(lambda file: file.removesuffix(".yaml")))
+def test_file_paths_can_be_shortened(documents: list[Document]) -> None:
+    lines = list(measure_coverage(documents[1:], ()).lines(lambda file: file.removesuffix(".yaml")))
 
     assert lines[-1] == "  port.ship.arrived  port:5"
 
 
-def test_programs_get_the_same_as_json(documents: list[Document]) -> None:
-    coverage = measured(documents, ALL_OF_SHOP - {"shop.order.lost"}, count_untouched=False)
+def test_json_report_lists_emitted_and_missing_events(documents: list[Document]) -> None:
+    coverage = measure_coverage(documents, ALL_OF_SHOP - {"shop.order.lost"}, count_untouched=False)
 
     assert json.loads(coverage.to_json()) == {
         "version": 1,

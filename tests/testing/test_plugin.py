@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pytest plugin, in runs of pytest of its own: fixtures, strictness, coverage."""
+"""The pytest plugin, tested in nested runs: fixtures, strict mode and coverage."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from heliograph.catalog import load, load_text
 from heliograph.catalog.outputs import standalone
 from heliograph.telemetry import default
 
-pytestmark = pytest.mark.telemetry_lenient(reason="emits events of its own making")
+pytestmark = pytest.mark.telemetry_lenient(reason="nested runs emit undeclared events")
 
 SHOP = """\
 catalog: shop
@@ -25,12 +25,12 @@ events:
   shop.order.placed: {brief: Placed, measurements: [amount]}
   shop.order.lost: {brief: Lost}
 """
-EMIT_WELL = """\
+VALID_TEST = """\
     import heliograph
     def test_placed():
         heliograph.execute("shop.order.placed", {"amount": 1})
 """
-EMIT_BADLY = """\
+INVALID_TEST = """\
     import heliograph
     def test_placed():
         heliograph.execute("shop.order.placed", {"amount": "1"})
@@ -39,7 +39,7 @@ EMIT_BADLY = """\
 
 @pytest.fixture
 def shop(pytester: pytest.Pytester) -> pytest.Pytester:
-    """A folder with a catalog of two events, configured."""
+    """A project that is configured with a catalog of two events."""
     pytester.makefile(".yaml", shop=SHOP)
     pytester.makefile(".toml", pyproject='[tool.pytest]\ntelemetry_catalogs = ["shop.yaml"]')
     return pytester
@@ -50,16 +50,18 @@ def lines(result: pytest.RunResult) -> list[str]:
 
 
 def section(result: pytest.RunResult, title: str) -> list[str]:
-    """The lines of one section of the summary."""
-    all_of_them = lines(result)
-    begins = [number for number, line in enumerate(all_of_them) if f" {title} " in line]
-    rest = all_of_them[begins[-1] + 1 :] if begins else []
+    """Return the lines of one section of the summary."""
+    output = lines(result)
+    headings = [number for number, line in enumerate(output) if f" {title} " in line]
+    rest = output[headings[-1] + 1 :] if headings else []
     end = next((n for n, line in enumerate(rest) if line.startswith("=")), len(rest))
     return rest[:end]
 
 
 class TestFixtures:
-    def test_telemetry_events_holds_what_the_test_executed(self, pytester: pytest.Pytester) -> None:
+    def test_telemetry_events_captures_only_the_current_test(
+        self, pytester: pytest.Pytester
+    ) -> None:
         pytester.makepyfile(
             """
             import heliograph
@@ -68,14 +70,14 @@ class TestFixtures:
                 heliograph.execute("a.b", {"n": 1})
                 telemetry_events.assert_event("a.*", {"n": 1})
 
-            def test_the_next_test_begins_with_nothing(telemetry_events):
+            def test_next_test_starts_empty(telemetry_events):
                 telemetry_events.assert_none()
             """
         )
 
         pytester.runpytest().assert_outcomes(passed=2)
 
-    def test_telemetry_clock_stands_still(self, pytester: pytest.Pytester) -> None:
+    def test_telemetry_clock_is_frozen(self, pytester: pytest.Pytester) -> None:
         pytester.makepyfile(
             """
             import heliograph
@@ -96,7 +98,7 @@ class TestFixtures:
         )
 
 
-class TestUnasked:
+class TestWithoutOptions:
     def test_inactive_plugin_neither_observes_nor_prints(self, pytester: pytest.Pytester) -> None:
         pytester.makepyfile(
             f"""
@@ -118,7 +120,7 @@ class TestUnasked:
         pytester.runpytest().assert_outcomes(passed=1)
 
     @pytest.mark.medium
-    def test_the_plugin_does_not_import_the_catalog(self) -> None:
+    def test_plugin_does_not_import_the_catalog_package(self) -> None:
         program = (
             "import sys, heliograph.testing.plugin; print('heliograph.catalog' in sys.modules)"
         )
@@ -128,7 +130,7 @@ class TestUnasked:
 
         assert result.stdout == "False\n"
 
-    def test_the_marker_is_known(self, pytester: pytest.Pytester) -> None:
+    def test_marker_is_registered(self, pytester: pytest.Pytester) -> None:
         pytester.runpytest("--markers").stdout.fnmatch_lines(
             ["@pytest.mark.telemetry_lenient(*patterns, reason=None): *"]
         )
@@ -136,14 +138,14 @@ class TestUnasked:
 
 class TestStrict:
     @pytest.mark.medium
-    def test_a_test_that_emits_as_catalogued_passes(self, shop: pytest.Pytester) -> None:
-        shop.makepyfile(EMIT_WELL)
+    def test_valid_event_passes(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(VALID_TEST)
 
         shop.runpytest("--telemetry-strict").assert_outcomes(passed=1)
 
     @pytest.mark.medium
     def test_violation_fails_with_event_location_error_and_fix(self, shop: pytest.Pytester) -> None:
-        shop.makepyfile(test_shop=EMIT_BADLY)
+        shop.makepyfile(test_shop=INVALID_TEST)
         result = shop.runpytest("--telemetry-strict")
 
         result.assert_outcomes(failed=1)
@@ -159,7 +161,7 @@ class TestStrict:
         ]
 
     @pytest.mark.medium
-    def test_an_unknown_event_fails_its_test(self, shop: pytest.Pytester) -> None:
+    def test_undeclared_event_fails_its_test(self, shop: pytest.Pytester) -> None:
         shop.makepyfile("import heliograph\ndef test(): heliograph.execute('shop.order.place', {})")
         result = shop.runpytest("--telemetry-strict")
 
@@ -167,7 +169,7 @@ class TestStrict:
         result.stdout.fnmatch_lines(["*no catalog declares it; did you mean 'shop.order.placed'*"])
 
     @pytest.mark.medium
-    def test_the_toolkits_own_events_are_always_known(self, shop: pytest.Pytester) -> None:
+    def test_built_in_events_are_always_declared(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
             import heliograph
@@ -250,7 +252,7 @@ class TestStrict:
             ("def test(failing): ...", {"errors": 1}),
         ],
     )
-    def test_a_test_that_fails_anyway_keeps_its_reason_and_tells_the_findings_beside_it(
+    def test_violations_are_attached_to_an_unrelated_failure(
         self, shop: pytest.Pytester, body: str, outcome: dict[str, int]
     ) -> None:
         shop.makepyfile(
@@ -282,7 +284,7 @@ class TestStrict:
         shop.runpytest("--telemetry-strict").stdout.no_fnmatch_line("*Captured telemetry*")
 
     @pytest.mark.medium
-    def test_a_skipped_test_stays_skipped(self, shop: pytest.Pytester) -> None:
+    def test_skipped_test_stays_skipped(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
             import heliograph
@@ -330,9 +332,9 @@ class TestStrict:
         assert "a.b, emitted at conftest.py:2" in section(result, "telemetry outside of tests")
 
     @pytest.mark.medium
-    def test_afterwards_nobody_observes(self, shop: pytest.Pytester) -> None:
+    def test_observer_is_removed_after_the_run(self, shop: pytest.Pytester) -> None:
         before = default()._router._observers
-        shop.makepyfile(EMIT_BADLY)
+        shop.makepyfile(INVALID_TEST)
         shop.runpytest("--telemetry-strict")
 
         assert default()._router._observers == before
@@ -350,7 +352,7 @@ class TestLenient:
             ("'a.c'", 1),
         ],
     )
-    def test_a_marked_test_may_emit_anything_or_what_matches(
+    def test_marker_exempts_all_events_or_those_that_match(
         self, shop: pytest.Pytester, arguments: str, failed: int
     ) -> None:
         shop.makepyfile(
@@ -368,7 +370,7 @@ class TestLenient:
         )
 
     @pytest.mark.medium
-    def test_classes_and_modules_and_running_tests_can_be_marked(
+    def test_marker_applies_to_classes_modules_and_running_tests(
         self, shop: pytest.Pytester
     ) -> None:
         shop.makepyfile(
@@ -405,7 +407,7 @@ class TestLenient:
             ),
         ],
     )
-    def test_a_malformed_mark_fails_its_test(
+    def test_invalid_marker_fails_its_test(
         self, shop: pytest.Pytester, arguments: str, message: str
     ) -> None:
         shop.makepyfile(
@@ -424,10 +426,8 @@ class TestLenient:
 class TestCoverage:
     @pytest.mark.thorough
     @pytest.mark.parametrize("option", ["--telemetry-coverage", "--telemetry-strict"])
-    def test_the_summary_lists_what_no_test_emitted(
-        self, shop: pytest.Pytester, option: str
-    ) -> None:
-        shop.makepyfile(EMIT_WELL)
+    def test_summary_lists_missing_events(self, shop: pytest.Pytester, option: str) -> None:
+        shop.makepyfile(VALID_TEST)
 
         assert section(shop.runpytest(option), "telemetry coverage") == [
             "catalog  events  emitted  cover",
@@ -438,22 +438,22 @@ class TestCoverage:
         ]
 
     @pytest.mark.medium
-    def test_coverage_alone_is_not_strict(self, shop: pytest.Pytester) -> None:
-        shop.makepyfile(EMIT_BADLY)
+    def test_coverage_does_not_imply_strict_mode(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(INVALID_TEST)
 
         shop.runpytest("--telemetry-coverage").assert_outcomes(passed=1)
 
     @pytest.mark.thorough
     def test_coverage_can_be_written_to_a_file(self, shop: pytest.Pytester) -> None:
-        shop.makepyfile(EMIT_WELL)
+        shop.makepyfile(VALID_TEST)
         shop.runpytest("--telemetry-coverage-json", "reports/telemetry.json")
 
         report = json.loads((shop.path / "reports" / "telemetry.json").read_text(encoding="utf-8"))
         assert report["catalogs"]["shop"]["emitted"] == ["shop.order.placed"]
 
     @pytest.mark.medium
-    def test_a_file_that_cannot_be_written_fails_the_run(self, shop: pytest.Pytester) -> None:
-        shop.makepyfile(EMIT_WELL)
+    def test_unwritable_report_fails_the_run(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(VALID_TEST)
         result = shop.runpytest("--telemetry-coverage-json", "shop.yaml/telemetry.json")
 
         assert result.ret == pytest.ExitCode.TESTS_FAILED
@@ -461,10 +461,10 @@ class TestCoverage:
 
     @pytest.mark.thorough
     @pytest.mark.parametrize(("percent", "ret"), [("50", 0), ("50.1", 1)])
-    def test_too_little_of_it_fails_the_run_if_wanted(
+    def test_coverage_below_the_threshold_fails_the_run(
         self, shop: pytest.Pytester, percent: str, ret: int
     ) -> None:
-        shop.makepyfile(EMIT_WELL)
+        shop.makepyfile(VALID_TEST)
         result = shop.runpytest("--telemetry-fail-under", percent)
 
         assert result.ret == ret
@@ -480,14 +480,14 @@ class TestCoverage:
         result.stderr.fnmatch_lines([f"*invalid percentage from 0 to 100 value: '{percent}'*"])
 
     @pytest.mark.medium
-    def test_a_run_that_fails_otherwise_keeps_its_exit_status(self, shop: pytest.Pytester) -> None:
+    def test_threshold_keeps_another_failures_exit_status(self, shop: pytest.Pytester) -> None:
         result = shop.runpytest("--telemetry-fail-under", "50")
 
         assert result.ret == pytest.ExitCode.NO_TESTS_COLLECTED
 
     @pytest.mark.medium
-    def test_collecting_alone_covers_nothing(self, shop: pytest.Pytester) -> None:
-        shop.makepyfile(EMIT_WELL)
+    def test_collect_only_skips_coverage(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(VALID_TEST)
         result = shop.runpytest("--collect-only", "--telemetry-fail-under", "50")
 
         assert result.ret == pytest.ExitCode.OK
@@ -496,7 +496,7 @@ class TestCoverage:
 
 class TestCatalogs:
     @pytest.mark.medium
-    def test_without_configuration_all_installed_ones_are_known_and_those_in_use_count(
+    def test_installed_catalogs_apply_by_default_and_count_if_used(
         self, pytester: pytest.Pytester
     ) -> None:
         pytester.makepyfile(
@@ -542,12 +542,10 @@ class TestCatalogs:
 
 
 class TestWorkers:
-    """With pytest-xdist the tests run in worker processes, which hand over what they have seen."""
+    """With pytest-xdist the tests run in worker processes, which report to the controller."""
 
     @pytest.mark.slow
-    def test_findings_and_coverage_of_all_workers_come_together(
-        self, shop: pytest.Pytester
-    ) -> None:
+    def test_findings_and_coverage_of_all_workers_are_merged(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             test_a="""
             import heliograph
@@ -571,7 +569,7 @@ class TestWorkers:
         ]
 
     @pytest.mark.medium
-    def test_a_worker_hands_over_and_prints_nothing(self, shop: pytest.Pytester) -> None:
+    def test_worker_sends_its_results_instead_of_printing(self, shop: pytest.Pytester) -> None:
         shop.makeconftest(
             """
             import heliograph
@@ -595,7 +593,7 @@ class TestWorkers:
         assert section(result, "telemetry coverage") == []
 
     @pytest.mark.slow
-    def test_a_worker_that_crashed_hands_over_nothing(self, shop: pytest.Pytester) -> None:
+    def test_crashed_worker_contributes_no_coverage(self, shop: pytest.Pytester) -> None:
         shop.makepyfile("import os\ndef test(): os._exit(1)")
         result = shop.runpytest("--telemetry-coverage", "-n1", "--max-worker-restart=0")
 
@@ -603,7 +601,7 @@ class TestWorkers:
 
 
 def test_threshold_of_zero_still_reports_coverage(shop: pytest.Pytester) -> None:
-    shop.makepyfile(EMIT_WELL)
+    shop.makepyfile(VALID_TEST)
 
     result = shop.runpytest("--telemetry-fail-under", "0")
 

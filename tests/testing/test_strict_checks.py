@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The watch: what it finds, for whom, and where it says an event was emitted."""
+"""`RunObserver` and `Findings`: which violations are reported, and at which line."""
 
 from __future__ import annotations
 
@@ -35,44 +35,44 @@ events:
 CATALOG = Catalog([load_text(SHOP, file=str(HERE.parent / "shop.yaml"))])
 
 
-def line() -> int:
-    """The line that calls this."""
+def current_line() -> int:
+    """Return the caller's line number."""
     frame = currentframe()
     assert frame is not None
     assert frame.f_back is not None
     return frame.f_back.f_lineno
 
 
-def watching(telemetry: Telemetry, *, strict: bool = True) -> RunObserver:
-    watch = RunObserver(CATALOG, strict=strict, root=HERE.parent)
-    telemetry.observe(watch.observe)
-    return watch
+def start_observer(telemetry: Telemetry, *, strict: bool = True) -> RunObserver:
+    observer = RunObserver(CATALOG, strict=strict, root=HERE.parent)
+    telemetry.observe(observer.observe)
+    return observer
 
 
 @pytest.fixture
-def watch(telemetry: Telemetry) -> RunObserver:
-    return watching(telemetry)
+def observer(telemetry: Telemetry) -> RunObserver:
+    return start_observer(telemetry)
 
 
-def found(watch: RunObserver) -> list[str]:
-    return watch.outside.take().report().splitlines()
+def take_report(observer: RunObserver) -> list[str]:
+    return observer.outside.take().report().splitlines()
 
 
-class TestWatch:
+class TestRunObserver:
     def test_conforming_event_is_not_a_finding(
-        self, telemetry: Telemetry, watch: RunObserver
+        self, telemetry: Telemetry, observer: RunObserver
     ) -> None:
         telemetry.execute("shop.order.placed", {"amount": 1}, {"order_id": "A"})
 
-        assert found(watch) == []
+        assert take_report(observer) == []
 
-    def test_a_finding_names_event_place_problem_and_declaration(
-        self, telemetry: Telemetry, watch: RunObserver
+    def test_finding_has_event_location_problems_and_declaration(
+        self, telemetry: Telemetry, observer: RunObserver
     ) -> None:
         telemetry.execute("shop.order.placed", {}, {"order": "A"})
-        emitted = line() - 1
+        emitted = current_line() - 1
 
-        assert found(watch) == [
+        assert take_report(observer) == [
             "emitted, but not as the catalog declares:",
             f"shop.order.placed, emitted at test_strict_checks.py:{emitted}",
             "  measurements.amount: missing",
@@ -80,20 +80,24 @@ class TestWatch:
             "  declared at shop.yaml:8",
         ]
 
-    def test_an_unknown_event_is_a_finding_with_a_suggestion(
-        self, telemetry: Telemetry, watch: RunObserver
+    def test_undeclared_event_is_a_finding_with_a_suggestion(
+        self, telemetry: Telemetry, observer: RunObserver
     ) -> None:
         telemetry.execute("shop.order.place", {})
 
-        (problem,) = found(watch)[2:]
+        (problem,) = take_report(observer)[2:]
         assert problem.startswith("  no catalog declares it; did you mean 'shop.order.placed'")
 
-    def test_an_old_name_is_a_finding(self, telemetry: Telemetry, watch: RunObserver) -> None:
+    def test_deprecated_name_is_a_finding(
+        self, telemetry: Telemetry, observer: RunObserver
+    ) -> None:
         telemetry.execute("shop.order.losst", {})
 
-        assert found(watch)[2] == "  deprecated name; renamed to shop.order.lost"
+        assert take_report(observer)[2] == "  deprecated name; renamed to shop.order.lost"
 
-    def test_uncheckable_event_is_a_finding(self, telemetry: Telemetry, watch: RunObserver) -> None:
+    def test_uncheckable_event_is_a_finding(
+        self, telemetry: Telemetry, observer: RunObserver
+    ) -> None:
         class Unreadable(Mapping[str, Any]):
             def __getitem__(self, key: str) -> Any:
                 raise KeyError(key)
@@ -106,91 +110,93 @@ class TestWatch:
 
         telemetry.execute("shop.order.placed", Unreadable())
 
-        assert found(watch)[2] == "  can't be checked: OSError: gone"
+        assert take_report(observer)[2] == "  can't be checked: OSError: gone"
 
-    def test_the_names_of_catalogued_events_are_noted(
-        self, telemetry: Telemetry, watch: RunObserver
+    def test_only_declared_events_are_recorded_as_emitted(
+        self, telemetry: Telemetry, observer: RunObserver
     ) -> None:
         telemetry.execute("shop.order.lost", {"undeclared": 1})
         telemetry.execute("a.b", {})
 
-        assert watch.emitted == {"shop.order.lost"}
+        assert observer.emitted == {"shop.order.lost"}
 
     def test_non_strict_mode_records_only_names(self, telemetry: Telemetry) -> None:
-        watch = watching(telemetry, strict=False)
+        observer = start_observer(telemetry, strict=False)
         telemetry.execute("shop.order.lost", {"undeclared": 1})
 
-        assert watch.emitted == {"shop.order.lost"}
-        assert found(watch) == []
+        assert observer.emitted == {"shop.order.lost"}
+        assert take_report(observer) == []
 
-    def test_findings_go_to_the_test_that_runs(
-        self, telemetry: Telemetry, watch: RunObserver
+    def test_findings_are_attributed_to_the_running_test(
+        self, telemetry: Telemetry, observer: RunObserver
     ) -> None:
-        watch.current = Findings()
+        observer.current = Findings()
         telemetry.execute("a.b", {})
 
-        assert found(watch) == []
-        assert "a.b, emitted at" in watch.current.take().report()
+        assert take_report(observer) == []
+        assert "a.b, emitted at" in observer.current.take().report()
 
 
-class TestPlaces:
-    def test_a_handle_is_not_the_emitter(self, telemetry: Telemetry, watch: RunObserver) -> None:
+class TestLocations:
+    def test_location_skips_the_event_handle(
+        self, telemetry: Telemetry, observer: RunObserver
+    ) -> None:
         telemetry.event("a.b").execute({})
-        emitted = line() - 1
+        emitted = current_line() - 1
 
-        assert found(watch)[1] == f"a.b, emitted at test_strict_checks.py:{emitted}"
+        assert take_report(observer)[1] == f"a.b, emitted at test_strict_checks.py:{emitted}"
 
-    def test_a_span_is_emitted_by_its_with_statement(
-        self, telemetry: Telemetry, watch: RunObserver
+    def test_span_is_located_at_its_with_statement(
+        self, telemetry: Telemetry, observer: RunObserver
     ) -> None:
         with telemetry.span("a.b"):
-            opened = line() - 1
+            opened = current_line() - 1
 
-        assert [each for each in found(watch) if "emitted at" in each] == [
+        assert [text for text in take_report(observer) if "emitted at" in text] == [
             f"a.b.start, emitted at test_strict_checks.py:{opened}",
             f"a.b.stop, emitted at test_strict_checks.py:{opened}",
         ]
 
-    def test_a_decorated_function_is_emitted_by_its_caller(
-        self, telemetry: Telemetry, watch: RunObserver
+    def test_decorated_function_is_located_at_its_caller(
+        self, telemetry: Telemetry, observer: RunObserver
     ) -> None:
         @telemetry.traced("a.b")
         def work() -> None: ...
 
         work()
-        called = line() - 1
+        called = current_line() - 1
 
-        assert found(watch)[1] == f"a.b.start, emitted at test_strict_checks.py:{called}"
+        assert take_report(observer)[1] == f"a.b.start, emitted at test_strict_checks.py:{called}"
 
-    def test_a_capture_around_it_is_not_the_emitter(
-        self, telemetry: Telemetry, watch: RunObserver
+    def test_location_skips_an_active_capture(
+        self, telemetry: Telemetry, observer: RunObserver
     ) -> None:
         with capture(telemetry=telemetry):
             telemetry.execute("a.b", {})
-            emitted = line() - 1
+            emitted = current_line() - 1
 
-        assert found(watch)[1] == f"a.b, emitted at test_strict_checks.py:{emitted}"
+        assert take_report(observer)[1] == f"a.b, emitted at test_strict_checks.py:{emitted}"
 
-    def test_a_file_beyond_the_root_keeps_its_whole_path(self, telemetry: Telemetry) -> None:
-        watch = RunObserver(CATALOG, strict=True, root=HERE.parent / "elsewhere")
-        telemetry.observe(watch.observe)
+    def test_file_outside_the_root_keeps_its_absolute_path(self, telemetry: Telemetry) -> None:
+        observer = RunObserver(CATALOG, strict=True, root=HERE.parent / "elsewhere")
+        telemetry.observe(observer.observe)
         telemetry.execute("a.b", {})
 
-        assert f"emitted at {HERE}:" in found(watch)[1]
+        assert f"emitted at {HERE}:" in take_report(observer)[1]
 
-    def test_without_any_python_function_above_it_the_place_is_unknown(
-        self, telemetry: Telemetry, watch: RunObserver
+    def test_location_is_unknown_without_a_python_caller(
+        self, telemetry: Telemetry, observer: RunObserver
     ) -> None:
         done = threading.Event()
         telemetry.observe(lambda *_: done.set())
         _thread.start_new_thread(telemetry.execute, ("a.b", {}))
         done.wait(WAIT_TIMEOUT_S)
 
-        assert found(watch)[1] == "a.b, emitted at an unknown location"
+        assert take_report(observer)[1] == "a.b, emitted at an unknown location"
 
 
 class TestFindings:
-    def test_the_same_is_said_once_with_how_often_it_was(self) -> None:
+    def test_repeated_finding_is_listed_once_with_its_count(self) -> None:
         findings = Findings()
         for _ in range(3):
             findings.add("a.b", ["wrong"], "x.py:1")

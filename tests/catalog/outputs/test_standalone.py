@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Standalone modules fit into any library. What they do, `tests/otel/test_standalone.py` tests."""
+"""The source of standalone modules. `tests/otel/test_standalone.py` tests their behavior."""
 
 from __future__ import annotations
 
@@ -72,25 +72,25 @@ def work() -> None: ...
 """
 
 
-def run(folder: Path, *command: str | Path) -> str:
-    done = run_process(sys.executable, *command, cwd=folder)
-    return f"{done.stdout}{done.stderr}exit {done.returncode}"
+def run(project: Path, *command: str | Path) -> str:
+    completed = run_process(sys.executable, *command, cwd=project)
+    return f"{completed.stdout}{completed.stderr}exit {completed.returncode}"
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A stranger's project that has the module."""
-    found = tmp_path_factory.mktemp("project")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A third-party project that contains a generated module."""
+    directory = tmp_path_factory.mktemp("project")
     text = standalone.render(load_text(EVERYTHING), licence="MIT")
-    (found / "everything.py").write_text(text, "utf-8")
-    (found / "use.py").write_text(USE.lstrip(), "utf-8")
+    (directory / "everything.py").write_text(text, "utf-8")
+    (directory / "use.py").write_text(USE.lstrip(), "utf-8")
     settings = '{"typeCheckingMode": "strict", "pythonVersion": "3.10"}'
-    (found / "pyrightconfig.json").write_text(settings)
-    return found
+    (directory / "pyrightconfig.json").write_text(settings)
+    return directory
 
 
-def test_module_has_only_the_library_license(folder: Path) -> None:
-    text = (folder / "everything.py").read_text("utf-8")
+def test_module_has_only_the_library_license(project: Path) -> None:
+    text = (project / "everything.py").read_text("utf-8")
 
     assert text.startswith('# SPDX-License-Identifier: MIT\nr"""Everything: ')
     assert text.count("SPDX") == 1
@@ -99,18 +99,18 @@ def test_module_has_only_the_library_license(folder: Path) -> None:
 
 @pytest.mark.medium
 @pytest.mark.parametrize("length", ["79", "88", "120"])
-def test_a_linter_and_a_formatter_leave_it_alone(folder: Path, length: str) -> None:
+def test_module_passes_ruff_at_any_line_length(project: Path, length: str) -> None:
     options = ("--isolated", "--no-cache", "--config", f"line-length={length}")
 
-    assert run(folder, "-m", "ruff", "format", "--check", *options, "everything.py").endswith(
+    assert run(project, "-m", "ruff", "format", "--check", *options, "everything.py").endswith(
         "exit 0"
     )
-    assert run(folder, "-m", "ruff", "check", *options, "everything.py").endswith("exit 0")
+    assert run(project, "-m", "ruff", "check", *options, "everything.py").endswith("exit 0")
 
 
-def test_black_has_nothing_to_add_either(folder: Path) -> None:
-    """It wants an empty line below the docstring, also where formatting is off."""
-    assert '"""\n\n# fmt: off\n' in (folder / "everything.py").read_text("utf-8")
+def test_blank_line_follows_the_module_docstring(project: Path) -> None:
+    """Black requires a blank line below the docstring, even if formatting is off."""
+    assert '"""\n\n# fmt: off\n' in (project / "everything.py").read_text("utf-8")
 
 
 def test_module_lines_fit_in_88_columns() -> None:
@@ -119,28 +119,28 @@ def test_module_lines_fit_in_88_columns() -> None:
     assert [line for line in text.splitlines() if len(line) > 88] == []
 
 
-def test_module_imports_only_the_standard_library(folder: Path) -> None:
+def test_module_imports_only_the_standard_library(project: Path) -> None:
     code = (
         "import sys; sys.path.insert(0, ''); import everything; "
         "print(sorted({name.partition('.')[0] for name in sys.modules} - sys.stdlib_module_names))"
     )
 
-    assert run(folder, "-I", "-S", "-c", code) == "['__main__', 'everything']\nexit 0"
+    assert run(project, "-I", "-S", "-c", code) == "['__main__', 'everything']\nexit 0"
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("checker", ["mypy", "pyright"])
-def test_type_checkers_know_what_is_wrong_with_its_uses(folder: Path, checker: str) -> None:
+def test_type_checkers_report_only_invalid_uses(project: Path, checker: str) -> None:
     command = ["mypy", "--strict", "--python-version", "3.10", "--cache-dir", "cache"]
     files = ["everything.py", "use.py"]
     if checker == "pyright":
         command = ["pyright", "--pythonpath", sys.executable]
 
-    found = run(folder, "-m", *command, *files)
+    output = run(project, "-m", *command, *files)
 
     wrong = {number for number, line in enumerate(USE.lstrip().splitlines(), 1) if "WRONG" in line}
-    lines = [line for line in found.splitlines() if " error: " in line or " - error: " in line]
-    assert {int(line.split("use.py:")[1].split(":")[0]) for line in lines} == wrong, found
+    lines = [line for line in output.splitlines() if " error: " in line or " - error: " in line]
+    assert {int(line.split("use.py:")[1].split(":")[0]) for line in lines} == wrong, output
 
 
 JOBS = """
@@ -156,7 +156,7 @@ spans:
 
 
 @pytest.mark.parametrize(
-    ("metric", "said"),
+    ("metric", "message"),
     [
         ("sum, event: jobs.run.start, measurement: depth", "'depth' of 'jobs.run.start'.*`stop`"),
         ("counter, event: modboss.read.stop", "'modboss.read.stop' of another catalog"),
@@ -164,10 +164,10 @@ spans:
         ("counter, event: jobs.run.stop, tags: [tenant]", "'tenant' of .*pass it in the call"),
     ],
 )
-def test_render_rejects_a_metric_without_values(metric: str, said: str) -> None:
+def test_render_rejects_a_metric_without_values(metric: str, message: str) -> None:
     document = load_text(f"{JOBS}metrics:\n  jobs.all: {{brief: All, instrument: {metric}}}")
 
-    with pytest.raises(ValueError, match=f"metric 'jobs.all' needs {said}"):
+    with pytest.raises(ValueError, match=f"metric 'jobs.all' needs {message}"):
         standalone.render(document)
 
 
@@ -192,14 +192,14 @@ def test_module_omits_fields_sensitive_in_a_shared_catalog(tmp_path: Path) -> No
 
 
 def test_renamed_events_keep_their_old_names() -> None:
-    made = {}
-    exec(standalone.render(load_text(EVERYTHING)), made)
+    module = {}
+    exec(standalone.render(load_text(EVERYTHING)), module)
 
-    assert made["OLDER"] is made["EVERYTHING"]
-    assert made["WORKED"] is made["WORK"]
+    assert module["OLDER"] is module["EVERYTHING"]
+    assert module["WORKED"] is module["WORK"]
 
 
-def test_a_catalog_without_events_makes_a_module() -> None:
+def test_catalog_without_events_generates_a_module() -> None:
     text = standalone.render(load_text("{catalog: shop, version: 1.0.0, brief: None yet}"))
 
     module = {}
@@ -220,8 +220,8 @@ def test_url_redaction_is_generated_only_for_a_url_attribute() -> None:
     assert "def redact_url(" not in standalone.render(load_text(catalog % "shop.url"))
 
 
-def test_module_uses_no_threads_frames_or_provider_variables(folder: Path) -> None:
-    text = (folder / "everything.py").read_text("utf-8")
+def test_module_uses_no_threads_frames_or_provider_variables(project: Path) -> None:
+    text = (project / "everything.py").read_text("utf-8")
 
     assert re.findall(r"_thread|threading|_getframe|_internal|_[A-Z]+_PROVIDER", text) == []
 
