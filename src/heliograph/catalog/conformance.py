@@ -147,17 +147,17 @@ class _Checker:
         if self._alias_of is not None:
             problem = f"deprecated name; renamed to {self._alias_of}"
             violations.append(Violation(self._event, "", problem))
-        for (part, required, checks), given in zip(
+        for (part, required, checks), values in zip(
             self._parts, (measurements, metadata), strict=True
         ):
-            if not isinstance(given, Mapping):
-                self._add(violations, part, f"expected a mapping, got {_type_name(given)}")
+            if not isinstance(values, Mapping):
+                self._add(violations, part, f"expected a mapping, got {_type_name(values)}")
                 continue
             misspelled: set[str] = set()
-            for key, value in given.items():
+            for key, value in values.items():
                 check = checks.get(key)
                 if check is None:
-                    absent = checks.keys() - given.keys()
+                    absent = checks.keys() - values.keys()
                     misspelled.update(nearest(str(key), absent)[:1])
                     suggestion = did_you_mean(str(key), absent)
                     problem = f"undeclared; {suggestion}" if suggestion else "undeclared"
@@ -165,7 +165,7 @@ class _Checker:
                 elif (value is not None or key in required) and (problem := check(value)):
                     self._add(violations, f"{part}.{key}", problem)
             for key in required:
-                if key not in given and key not in misspelled:
+                if key not in values and key not in misspelled:
                     self._add(violations, f"{part}.{key}", "missing")
         return violations
 

@@ -161,9 +161,9 @@ def attach_from_config(
     problems = FileProblems()
     planned = Handlers(())
     with suppress(StopReadingError):
-        top = check_file(path, HANDLERS, problems)
-        if top is not None:
-            planned = plan_handlers(top, Path(path).parent, problems, catalog=catalog)
+        section = check_file(path, HANDLERS, problems)
+        if section is not None:
+            planned = plan_handlers(section, Path(path).parent, problems, catalog=catalog)
     if problems:
         raise ConfigError(problems)
     return planned.attach(telemetry)
@@ -253,31 +253,33 @@ class _Plan:
             raise ConfigError([FileProblem(str(failure), self.where)]) from failure
 
 
-def _load_catalogs(top: ValidatedMapping, directory: Path, problems: FileProblems) -> Catalog:
+def _load_catalogs(section: ValidatedMapping, directory: Path, problems: FileProblems) -> Catalog:
     """Load the catalogs listed in the file. On failure, report it and return an empty catalog."""
-    given: list[str | os.PathLike[str]] = [
+    names_or_paths: list[str | os.PathLike[str]] = [
         directory / validated.value if is_path(validated.value) else validated.value
-        for validated in top.items("catalogs")
+        for validated in section.items("catalogs")
     ]
     try:
-        if given:
-            return load(*given)
-        entries = [validated.value for validated in top.items("handlers")]
+        if names_or_paths:
+            return load(*names_or_paths)
+        entries = [validated.value for validated in section.items("handlers")]
         return with_namespaces(
-            load(), [validated.value for each in entries for validated in _patterns(each)]
+            load(), [validated.value for entry in entries for validated in _patterns(entry)]
         )
     except CatalogError as failure:
         for problem in failure.faults:
             # An unknown catalog has no location, so report it at the `catalogs` key.
-            problems.add(problem.message, problem.where or top.where_of("catalogs"), problem.fix)
+            problems.add(
+                problem.message, problem.where or section.where_of("catalogs"), problem.fix
+            )
     return Catalog(())
 
 
 def _parse_plans(
-    top: ValidatedMapping, catalog: Catalog, problems: FileProblems, lacking: FileProblems
+    section: ValidatedMapping, catalog: Catalog, problems: FileProblems, lacking: FileProblems
 ) -> list[_Plan]:
     plans: dict[str, _Plan] = {}
-    for validated in top.items("handlers"):
+    for validated in section.items("handlers"):
         entry: ValidatedMapping = validated.value
         events = _parse_events(entry, catalog, problems)
         handler = _import_handler(entry, problems)
@@ -323,8 +325,10 @@ def _check_config(
 
 
 def _patterns(entry: ValidatedMapping) -> tuple[ValidatedValue, ...]:
-    given = entry.get("events", ())
-    return given if isinstance(given, tuple) else (ValidatedValue(given, entry.where_of("events")),)
+    events = entry.get("events", ())
+    return (
+        events if isinstance(events, tuple) else (ValidatedValue(events, entry.where_of("events")),)
+    )
 
 
 def _parse_events(
@@ -350,7 +354,7 @@ def _import_handler(entry: ValidatedMapping, problems: FileProblems) -> Handler 
     where = entry.where_of("handler")
     module_name, _, attributes = path.partition(":")
     try:
-        found: Any = importlib.import_module(module_name)
+        target: Any = importlib.import_module(module_name)
     except Exception as failure:  # noqa: BLE001 - a module may raise anything when it is imported
         missing = failure.name if isinstance(failure, ModuleNotFoundError) else None
         if missing is not None and f"{module_name}.".startswith(f"{missing}."):
@@ -361,21 +365,21 @@ def _import_handler(entry: ValidatedMapping, problems: FileProblems) -> Handler 
             problems.add(f"failed to import {module_name!r}: {reason}", where, "fix that module")
         return None
     for attribute in attributes.split("."):
-        if not hasattr(found, attribute):
-            name = getattr(found, "__name__", type(found).__name__)
-            fix = did_you_mean(attribute, dir(found), "correct its name, or define it")
+        if not hasattr(target, attribute):
+            name = getattr(target, "__name__", type(target).__name__)
+            fix = did_you_mean(attribute, dir(target), "correct its name, or define it")
             problems.add(f"{name!r} has no attribute {attribute!r}", where, fix)
             return None
-        found = getattr(found, attribute)
-    if not callable(found) or is_callable_class(found):
-        description = "a class" if callable(found) else f"of type {type(found).__name__}"
+        target = getattr(target, attribute)
+    if not callable(target) or is_callable_class(target):
+        description = "a class" if callable(target) else f"of type {type(target).__name__}"
         fix = "name a function, such as heliograph.handlers:json_line"
         problems.add(f"{path!r} is {description}", where, fix)
         return None
     # Coroutine functions are rejected later, when they are attached.
-    if not code_flags(found) & COROUTINE and not accepts_arguments(found, 4):
+    if not code_flags(target) & COROUTINE and not accepts_arguments(target, 4):
         message = f"{path!r} can't be called with four arguments"
         problems.add(message, where, "it must accept event, measurements, metadata, config")
         return None
-    handler: Handler = found
+    handler: Handler = target
     return handler

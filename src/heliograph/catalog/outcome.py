@@ -77,8 +77,8 @@ def find_failure(
     """Return the failure that an event's metadata reports, or None for a success."""
     for key, sensitive in errors:
         value = metadata.get(key)
-        if type(value) is not Ok and (found := error_type(value, sensitive=sensitive)) is not None:
-            return Failure(found, value, sensitive)
+        if type(value) is not Ok and (name := error_type(value, sensitive=sensitive)) is not None:
+            return Failure(name, value, sensitive)
     for key, minimum in statuses:
         status = metadata.get(key)
         if isinstance(status, int) and status >= minimum:

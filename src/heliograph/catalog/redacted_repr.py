@@ -38,14 +38,14 @@ def build_repr_redactor(
     nothing to redact. `sensitive` holds the keys of sensitive fields that the application may have
     bound to a context.
     """
-    known: dict[str, tuple[frozenset[str], frozenset[str]]] = {}
+    keys_by_event: dict[str, tuple[frozenset[str], frozenset[str]]] = {}
 
     def redact(
         event: str, measurements: dict[str, Any], metadata: dict[str, Any]
     ) -> tuple[dict[str, Any], dict[str, Any]]:
-        keys = known.get(event)
+        keys = keys_by_event.get(event)
         if keys is None:
-            keys = known[event] = unexported_keys(events[event])
+            keys = keys_by_event[event] = unexported_keys(events[event])
         messages = not class_only(events, event, metadata)
         return _wrap(measurements, keys[0], messages), _wrap(
             metadata, keys[1] | sensitive, messages

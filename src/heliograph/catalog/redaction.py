@@ -130,7 +130,7 @@ def redacted_urls(attributes: Mapping[str, Any]) -> dict[str, Any]:
         elif isinstance(value, str):
             redacted = redact_url(value, route)
         elif type(value) in {list, tuple}:  # a captured header
-            redacted = value.__class__(redact_url(str(each), route) for each in value)
+            redacted = value.__class__(redact_url(str(url), route) for url in value)
         if redacted is not value and redacted != value:
             changed[name] = redacted
     return changed
@@ -146,8 +146,8 @@ def _redact_parameters(text: str, value_pattern: re.Pattern[str]) -> str:
         return text  # the common case, which is faster than the loop
     parts: list[str] = []
     copied = position = 0
-    while found := _PARAMETER.search(text, position):
-        secret, position = _is_secret_parameter(found[1]), found.end()
+    while match := _PARAMETER.search(text, position):
+        secret, position = _is_secret_parameter(match[1]), match.end()
         if secret and (value := value_pattern.match(text, position)):
             parts += text[copied:position], REDACTED
             copied = position = value.end()
@@ -160,9 +160,9 @@ def _redact_link_tokens(path: re.Match[str]) -> str:
     No route is known if middleware redirects the request, or for a link in `?next=`.
     """
 
-    def redact(found: re.Match[str]) -> str:
-        is_token = any(map(str.isdigit, found[2])) and not found[2].endswith(".py")
-        return found[1] + REDACTED if is_token else found[0]
+    def redact(match: re.Match[str]) -> str:
+        is_token = any(map(str.isdigit, match[2])) and not match[2].endswith(".py")
+        return match[1] + REDACTED if is_token else match[0]
 
     return _LONG_SEGMENT.sub(redact, path[0])
 
@@ -283,8 +283,8 @@ _redact_cached: Final = lru_cache(4096)(_redact_text)  # queries, hosts and path
 def _redact_named_values(text: str) -> str:
     parts: list[str] = []
     copied = position = 0
-    while found := _NAMED_VALUE.search(text, position):
-        name, position = "".join(found.groups(""))[-_MAX_NAME_LENGTH:], found.end()
+    while match := _NAMED_VALUE.search(text, position):
+        name, position = "".join(match.groups(""))[-_MAX_NAME_LENGTH:], match.end()
         if not is_secret(name) or _SQL_PLACEHOLDER.match(text, position):
             continue
         pattern = _HEADER_VALUE if name.lower().endswith(_HEADER_NAMES) else _VALUE
@@ -322,10 +322,10 @@ class Secrets:
         if callable(self._names) and not (names := self._names()) <= self._sensitive:
             # Names are never removed, because the last spans arrive after their bridge shut down.
             self._sensitive |= names
-        found = {key: self._redact(made[key]) if key in _DATA_KEYS else made[key] for key in made}
+        copy = {key: self._redact(made[key]) if key in _DATA_KEYS else made[key] for key in made}
         if "events" in made:
-            found["events"] = [self.cleaned(each) for each in made["events"]]
-        return found
+            copy["events"] = [self.cleaned(event) for event in made["events"]]
+        return copy
 
     def without(self, attributes: Mapping[str, Any]) -> dict[str, Any]:
         """Return the attributes whose names are not secret, with their values redacted."""
@@ -366,11 +366,11 @@ class Secrets:
         if set(template) - {"", REDACTED} and len(self._routes) < _MAX_SECRET_ROUTES:
             self._routes |= {template}
 
-    def _redact_known_path(self, found: re.Match[str]) -> str:
-        path = found[0].rstrip(".,:;)]")
+    def _redact_known_path(self, match: re.Match[str]) -> str:
+        path = match[0].rstrip(".,:;)]")
         if path.endswith(".py") or any(map(_PLACEHOLDER.search, path.split("/"))):
-            return found[0]  # a frame of a stack trace, or the route itself
-        suffix = found[0][len(path) :]
+            return match[0]  # a frame of a stack trace, or the route itself
+        suffix = match[0][len(path) :]
         for template in self._routes:
             path = _redact_path(path, template) or path
         return path + suffix

@@ -88,10 +88,10 @@ def _is_launcher(script: Path) -> bool:
 
 def own_files(start: Path | None = None) -> list[Path]:
     """Return the existing catalog files in `HELIOGRAPH_CATALOGS` and in the project's settings."""
-    files = [Path(each) for each in listed_in_environment() if is_path(each)]
+    files = [Path(name) for name in listed_in_environment() if is_path(name)]
     with suppress(OSError, project_settings.ProjectError):  # reported when the project is loaded
         if (project := find_project(start)) is not None:
-            files += [each.catalog for each in project.catalogs]
+            files += [settings.catalog for settings in project.catalogs]
     return [file for file in files if file.is_file()]
 
 
@@ -105,15 +105,17 @@ def locate(name: str, start: Path | None = None) -> Installed | Path | Embedded:
     Raises:
         UnknownCatalogError: There is no such catalog.
     """
-    if name in (known := installed()):
-        return known[name]
+    if name in (registrations := installed()):
+        return registrations[name]
     declaration = rf"""(?<!\w)catalog["']?\s*:\s*["']?{re.escape(name)}(?!\w)"""
     for file in own_files(start):
         if _contains(file, declaration):
             return file
     if (embedded := find_embedded(name)) is not None:
         return embedded
-    raise UnknownCatalogError([not_installed_error(name, [*{**known, **imported_catalogs()}])])
+    raise UnknownCatalogError(
+        [not_installed_error(name, [*{**registrations, **imported_catalogs()}])]
+    )
 
 
 def sources_of_namespace(namespace: str, directory: Path | None = None) -> Iterator[Source]:
@@ -128,7 +130,7 @@ def sources_of_namespace(namespace: str, directory: Path | None = None) -> Itera
     files: list[Path | ZipPath] = []
     if directory is not None:
         files += [*own_files(directory), directory / f"{namespace}.yaml"]
-    files += [each.path for each in installed().values() if each.path is not None]
+    files += [entry.path for entry in installed().values() if entry.path is not None]
     declaration = rf"""(?<![\w.]){re.escape(namespace)}(\.[\w.]+)?["']?\s*:"""
     yield from (file for file in files if _contains(file, declaration))
     imported = imported_catalogs()

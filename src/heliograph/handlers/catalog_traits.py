@@ -74,7 +74,7 @@ class _Snapshot:
     """A cache of the declared events' traits."""
 
 
-class Declared:
+class TraitResolver:
     """Looks up event traits in a catalog, and falls back to what the event's name implies.
 
     Severities and units come from `catalog` and from standalone modules. Redaction follows the
@@ -139,7 +139,7 @@ class Declared:
                 url_keys = {**snapshot.context_urls, **url_keys}
         return measurements, _redact_urls(metadata, url_keys) if url_keys else metadata
 
-    def of(self, event: str, metadata: object = EMPTY) -> Traits:
+    def resolve(self, event: str, metadata: object = EMPTY) -> Traits:
         """Return an event's traits.
 
         A failure report names the event whose handler failed in its metadata. That event's catalog

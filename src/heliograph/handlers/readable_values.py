@@ -84,17 +84,19 @@ def _format_exception(error: BaseException, value: dict[str, Plain]) -> str:
         return kind
     # `OSError` stores any two arguments as `errno` and `strerror`.
     if isinstance(error, OSError) and isinstance(error.errno, int) and error.strerror:
-        names = [repr(each) for each in (error.filename, error.filename2) if each is not None]
+        names = [repr(path) for path in (error.filename, error.filename2) if path is not None]
         return ": ".join([str(error.strerror), *names])
-    ours = type(error).__module__.partition(".")[0] == "heliograph"
-    return str(message) if ours or isinstance(error, OSError) else f"{kind}: {message}"
+    is_heliograph_error = type(error).__module__.partition(".")[0] == "heliograph"
+    return (
+        str(message) if is_heliograph_error or isinstance(error, OSError) else f"{kind}: {message}"
+    )
 
 
 def _format_collection(value: list[Plain] | dict[str, Plain]) -> str:
     """Format a list or mapping as comma-separated items, with nested ones in parentheses."""
     if isinstance(value, dict):
-        return ", ".join([f"{key}: {_format_item(each)}" for key, each in value.items()])
-    return ", ".join([_format_item(each) for each in value])
+        return ", ".join([f"{key}: {_format_item(item)}" for key, item in value.items()])
+    return ", ".join([_format_item(item) for item in value])
 
 
 def _format_item(value: Plain) -> str:
