@@ -7,15 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from heliograph import Telemetry
-from heliograph.catalog import Catalog, load, load_text, redaction, secrets
-from heliograph.catalog.redaction import (
-    Secrets,
-    is_secret,
-    redact_text,
-    redact_url,
-    redacted_urls,
-    sensitive_log_fields,
-)
+from heliograph.catalog import Catalog, load, load_text, secrets, sensitive_names
+from heliograph.catalog.redaction import Secrets, is_secret, redact_text, redact_url, redacted_urls
+from heliograph.catalog.sensitive_names import sensitive_log_fields
 
 SECRET_NAMES = """
     password1 new_password2 password_confirmation PGPASSWORD DB_PASS csrfmiddlewaretoken
@@ -215,7 +209,7 @@ def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
         "{iban: {type: string, brief: An account, sensitivity: sensitive}}}"
     )
     catalog = Catalog([own, *load("modboss").documents])
-    monkeypatch.setattr(redaction, "bridges", [SimpleNamespace(catalog=catalog)])
+    monkeypatch.setattr(sensitive_names, "bridges", [SimpleNamespace(catalog=catalog)])
     catalog.govern(Telemetry())
     assert sensitive_log_fields() == {"iban", "bank.iban"}
 

@@ -43,12 +43,13 @@ def build_repr_redactor(
     def redact(
         event: str, measurements: dict[str, Any], metadata: dict[str, Any]
     ) -> tuple[dict[str, Any], dict[str, Any]]:
-        keys = keys_by_event.get(event)
-        if keys is None:
-            keys = keys_by_event[event] = unexported_keys(events[event])
+        if event not in keys_by_event:
+            keys_by_event[event] = unexported_keys(events[event])
+        hidden_measurements, hidden_metadata = keys_by_event[event]
         messages = not class_only(events, event, metadata)
-        return _wrap(measurements, keys[0], messages), _wrap(
-            metadata, keys[1] | sensitive, messages
+        return (
+            _wrap(measurements, hidden_measurements, messages),
+            _wrap(metadata, hidden_metadata | sensitive, messages),
         )
 
     return redact
@@ -58,5 +59,6 @@ def _wrap(values: dict[str, Any], without: frozenset[str], messages: bool) -> di
     if messages and without.isdisjoint(values):
         return values
     wrapped = RedactedReprDict(values)
-    wrapped.without, wrapped.messages = without, messages
+    wrapped.without = without
+    wrapped.messages = messages
     return wrapped

@@ -19,13 +19,9 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from heliograph._core.declared_catalogs import bridges
-from heliograph._core.policy import record
-
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
-    from heliograph._core.policy import Policy
     from heliograph.catalog.model import Document, EventSpec
 
     class Catalog(Protocol):
@@ -65,9 +61,11 @@ _SECRET_NAME: Final = re.compile(
 )
 # Too common to count as secrets anywhere but in a URL.
 _SECRET_IN_URLS: Final = frozenset({"code", "key", "pass", "sid", "sig"})
+# Splits `X-Api-Key`, `apiKey` and `APIKey` into words.
 _WORD_BOUNDARY: Final = re.compile(
     r"[^A-Za-z]+|(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])"
 )
+# `://user:password@` or `://token@`.
 _USERINFO: Final = re.compile(r'://(?:[^/\s"?#:]*:[^/\s"]*|[^/\s"?#]+)@')
 # Also matches in a percent-encoded URL, such as the value of `?next=`.
 _PARAMETER: Final = re.compile(
@@ -75,10 +73,13 @@ _PARAMETER: Final = re.compile(
     r"([\w.\[\]-]{0,128}(?:%5[BDbd][\w.-]{0,64}){0,8})(?:=|%(?:25)?3[Dd])"
 )
 _PARAMETER_VALUE: Final = re.compile(r"[^&]+")
+# The origin, which may be empty, the path, and the query.
 _URL_PARTS: Final = re.compile(r"(\w+://[^/?]*|)([^?]*)(.*)", re.DOTALL)
 # Route templates: `{token}`, `<str:token>`, `(?P<token>[^/]+)` and `:token`.
 _PLACEHOLDER: Final = re.compile(r"[{<(*]|^:")
+# The character classes, anchors and escapes of a route that is a regular expression.
 _REGEX_SYNTAX: Final = re.compile(r"\[[^][]*\]|[$^\\]|(?<=/)\?")
+# Route syntax for a variable number of segments: `<path:rest>`, `.*` or `(...)?`.
 _VARIABLE_DEPTH: Final = re.compile(r"path:|:path|\.[*+]|/\*|\)\?|\(\?:")
 _ONE_TIME_LINK: Final = re.compile(r"[Aa]ctivat|[Cc]onfirm|[Ii]nvit|[Rr]eset|[Vv]erif")
 # The rest of such a link's path, which may be percent-encoded, and its long segments.
@@ -147,9 +148,10 @@ def _redact_parameters(text: str, value_pattern: re.Pattern[str]) -> str:
     parts: list[str] = []
     copied = position = 0
     while match := _PARAMETER.search(text, position):
-        secret, position = _is_secret_parameter(match[1]), match.end()
-        if secret and (value := value_pattern.match(text, position)):
-            parts += text[copied:position], REDACTED
+        name = match[1]
+        position = match.end()
+        if _is_secret_parameter(name) and (value := value_pattern.match(text, position)):
+            parts.extend([text[copied:position], REDACTED])
             copied = position = value.end()
     return "".join(parts) + text[copied:]
 
@@ -161,8 +163,9 @@ def _redact_link_tokens(path: re.Match[str]) -> str:
     """
 
     def redact(match: re.Match[str]) -> str:
-        is_token = any(map(str.isdigit, match[2])) and not match[2].endswith(".py")
-        return match[1] + REDACTED if is_token else match[0]
+        slash, segment = match.groups()
+        is_token = any(map(str.isdigit, segment)) and not segment.endswith(".py")
+        return slash + REDACTED if is_token else match[0]
 
     return _LONG_SEGMENT.sub(redact, path[0])
 
@@ -211,7 +214,9 @@ _QUOTED: Final = (
 )
 # Punctuation only ends an unquoted value where it looks like a separator, since passwords have it.
 _UNQUOTED: Final = r"""(?:[^\s&;,"']|[;,"'](?=[^\s&;,"')\]}>])(?![\w.-]++=))+"""
+# `['x']` or `Secret('x')`, up to the first closing bracket or line break.
 _BRACKETED: Final = rf"""\w*+[\[({{](?:{_QUOTED}|[^\])}}"'\n])*[\])}}]?"""
+# The authentication scheme in a value such as `Token x`.
 _SCHEME: Final = r"(?i:bearer|basic|token|jwt|api-?key|negotiate|ntlm) ++"
 _VALUE: Final = re.compile(rf"{_QUOTED}|(?:{_SCHEME})?(?:{_BRACKETED})?(?:{_UNQUOTED})?")
 _QUERY_VALUE: Final = re.compile(_UNQUOTED)
@@ -220,6 +225,7 @@ _HEADER_NAMES: Final = ("authorization", "cookie")
 _HEADER_VALUE: Final = re.compile(
     rf"{_QUOTED}|{_BRACKETED}|{_SCHEME}{_UNQUOTED}|\*++(?!\S)|[^\r\n]*"
 )
+# `?`, `%s`, `%(name)s`, `$1` or `:name`, which stand in for the secret.
 _SQL_PLACEHOLDER: Final = re.compile(r"(?:\?|%s|%\(\w++\)s|\$\d++|:[a-z_]\w*+)(?![^\s,)])")
 _NAMED_VALUE: Final = re.compile(
     r"""
@@ -238,12 +244,14 @@ _NAMED_VALUE: Final = re.compile(
     """,
     re.VERBOSE,
 )
+# `Bearer x` or `Basic x`, but not prose such as "Basic subscription".
 _BEARER: Final = re.compile(
     r"(?i)\b(bearer|basic(?! ++(?-i:[a-z]++)(?![\w+/=]))) ++"
     r"(?!authentication|authorization)[\w.~+/=|!-]{8,}"
 )
 # JSON Web Tokens and Flask's session cookies start with `{"` in Base64.
 _SIGNED_JSON: Final = re.compile(r"(?<![\w-])eyJ[\w-]{8,}+\.[\w-]++\.[\w-]*+")
+# A PEM block, up to its end marker or the end of a truncated text.
 _PRIVATE_KEY: Final = re.compile(r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----)(?:[^-]|-(?!----))*")
 _SQL_PARAMETERS: Final = re.compile(r"(\[parameters: ).*")  # in SQLAlchemy's errors
 # In PostgreSQL's constraint violations and SQLAlchemy's statement log.
@@ -284,12 +292,13 @@ def _redact_named_values(text: str) -> str:
     parts: list[str] = []
     copied = position = 0
     while match := _NAMED_VALUE.search(text, position):
-        name, position = "".join(match.groups(""))[-_MAX_NAME_LENGTH:], match.end()
+        name = "".join(match.groups(""))[-_MAX_NAME_LENGTH:]  # only one group has matched
+        position = match.end()
         if not is_secret(name) or _SQL_PLACEHOLDER.match(text, position):
             continue
         pattern = _HEADER_VALUE if name.lower().endswith(_HEADER_NAMES) else _VALUE
         if (value := pattern.match(text, position)) and value[0]:
-            parts += text[copied:position], REDACTED
+            parts.extend([text[copied:position], REDACTED])
             copied = position = value.end()
     return "".join(parts) + text[copied:]
 
@@ -384,35 +393,3 @@ def sensitive_attributes(catalog: Catalog) -> frozenset[str]:
         for use in (*event.measurements, *event.metadata)
         if use.field.sensitive and use.field.attribute is not None
     )
-
-
-def sensitive_bindings(names: Collection[str], declared: Collection[str] = ()) -> set[str]:
-    """Return those names of bound fields whose values must not be shown.
-
-    Args:
-        names: The names of the bound fields.
-        declared: The keys that the consumer's catalogs declare as context fields.
-    """
-    return record.policy.hidden_bindings(names, declared).union(
-        sensitive_log_fields().intersection(names)
-    )
-
-
-def sensitive_log_fields() -> frozenset[str]:
-    """Return the names to redact among values that belong to no event, as in a `logging` record.
-
-    These are the policy's context fields and attributes, and the sensitive keys of the exported
-    catalogs.
-    """
-    running: list[Any] = bridges
-    return _sensitive_names(record.policy, *[bridge.catalog for bridge in running])
-
-
-@lru_cache(1)
-def _sensitive_names(policy: Policy, *catalogs: Catalog) -> frozenset[str]:
-    from heliograph.catalog.exported import sensitive_keys
-
-    exported_keys = sensitive_keys(
-        document for catalog in catalogs for document in catalog.documents
-    )
-    return policy.sensitive_context | policy.sensitive_attributes | exported_keys

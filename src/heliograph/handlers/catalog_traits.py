@@ -131,7 +131,7 @@ class TraitResolver:
             return _standard_values(measurements, metadata)
         url_keys = policy.url_metadata.get(event, EMPTY)
         if bound_fields := bound():
-            from heliograph.catalog.redaction import sensitive_bindings
+            from heliograph.catalog.sensitive_names import sensitive_bindings
 
             hidden = sensitive_bindings(bound_fields) | self._sensitive_keys
             metadata = with_bound(metadata, lambda name: name not in hidden)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from inspect import Parameter, signature
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from heliograph._core.validation import config_check
 from heliograph._util.files.problems import did_you_mean
@@ -20,6 +20,13 @@ _H = TypeVar("_H", bound="Handler")
 _MAX_CACHED_CONFIGS: Final = 256
 
 
+class _CacheEntry(NamedTuple):
+    config: object
+    """Keeps the configuration alive, so that its ID can't be reused."""
+    options: dict[str, Any]
+    handler: Handler
+
+
 class HandlerCache:
     """Creates one handler per configuration, so that a file can refer to a plain function.
 
@@ -27,7 +34,7 @@ class HandlerCache:
     share a handler; otherwise, every reload of a configuration file would leak an open file.
 
     Args:
-        make: The handler's constructor, which receives the options as keyword arguments.
+        factory: The handler's constructor, which receives the options as keyword arguments.
         without: Constructor arguments that can't be set in a configuration.
     """
 
@@ -40,7 +47,7 @@ class HandlerCache:
         self._required = [
             name for name in parameters if parameters[name].default is Parameter.empty
         ]
-        self._cache: dict[int, tuple[Any, dict[str, Any], Handler]] = {}
+        self._cache: dict[int, _CacheEntry] = {}
 
     def validated(self, function: _H) -> _H:
         """Decorate a handler function so that `attach` validates its configuration."""
@@ -59,33 +66,37 @@ class HandlerCache:
 
     def get(self, config: object) -> Handler:
         """Return the handler for a configuration, or the default handler for None."""
-        # The cache keeps the configuration alive, so that its ID can't be reused.
-        known = self._cache.get(id(config))
-        if known is None:
+        entry = self._cache.get(id(config))
+        if entry is None:
             if len(self._cache) >= _MAX_CACHED_CONFIGS:
                 self._cache.clear()
             options = self._parse_options(config)
-            equal = [cached for _, given, cached in [*self._cache.values()] if given == options]
-            handler = equal[0] if equal else self._factory(**options)
-            known = self._cache.setdefault(id(config), (config, options, handler))
-        return known[2]
+            entry = _CacheEntry(config, options, self._reuse_or_create(options))
+            entry = self._cache.setdefault(id(config), entry)
+        return entry.handler
+
+    def _reuse_or_create(self, options: dict[str, Any]) -> Handler:
+        for entry in list(self._cache.values()):  # a copy, because other threads may add entries
+            if entry.options == options:
+                return entry.handler
+        return self._factory(**options)
 
     def _parse_options(self, config: object) -> dict[str, Any]:
         options: dict[str, Any] = {}
-        known = ", ".join(self._options)
+        option_names = ", ".join(self._options)
         if config is not None:
             try:
                 options = dict(config)  # type: ignore[call-overload]  # errors are handled below
             except (TypeError, ValueError):
                 raise TypeError(
                     f"the configuration is {type(config).__name__}, not a mapping; "
-                    f"its options are {known}"
+                    f"its options are {option_names}"
                 ) from None
         for key in options:
             if key not in self._options:
-                fix = did_you_mean(str(key), self._options, f"the options are {known}")
+                fix = did_you_mean(str(key), self._options, f"the options are {option_names}")
                 raise ValueError(f"unknown option {key!r}; {fix}")
         for key in self._required:
             if key not in options:
-                raise ValueError(f"the option {key!r} is missing; the options are {known}")
+                raise ValueError(f"the option {key!r} is missing; the options are {option_names}")
         return options

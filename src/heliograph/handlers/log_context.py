@@ -34,7 +34,8 @@ def add_context(
     """
     fields = {**bound()}
     if fields:
-        from heliograph.catalog.redaction import REDACTED, sensitive_bindings  # slow to import
+        from heliograph.catalog.redaction import REDACTED  # slow to import
+        from heliograph.catalog.sensitive_names import sensitive_bindings
 
         fields |= dict.fromkeys(sensitive_bindings(fields), REDACTED)
     for name, value in (fields | trace_ids()).items():

@@ -49,7 +49,7 @@ def _format_measurement(
     text = rendered(value)
     if unit in {None, "ns"} or not isinstance(value, int | float) or isinstance(value, bool):
         return text
-    from heliograph.catalog.units import symbol  # a catalog is loaded, for it has named the unit
+    from heliograph.catalog.units import symbol  # cheap, because a unit implies a catalog
 
     unit_symbol = symbol(unit)
     if not unit_symbol:
@@ -72,9 +72,10 @@ def _format_metadata(original: object, value: Plain) -> str:
             return f"Error({_format_metadata(original.reason, inner)})"
         case BaseException(), dict():
             return rendered(_format_exception(original, value))
+        case _ if isinstance(value, list | dict):
+            return rendered(_format_collection(value) or "none")
         case _:
-            text = _format_collection(value) or "none" if isinstance(value, list | dict) else value
-            return rendered(text)
+            return rendered(value)
 
 
 def _format_exception(error: BaseException, value: dict[str, Plain]) -> str:

@@ -15,7 +15,8 @@ from typing import Any, Final
 from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import bound, ever_bound
-from heliograph.catalog.redaction import REDACTED, sensitive_bindings
+from heliograph.catalog.redaction import REDACTED
+from heliograph.catalog.sensitive_names import sensitive_bindings
 from heliograph.otel.process.hooks import hook
 from heliograph.otel.recording.exceptions import span_tagged_on
 

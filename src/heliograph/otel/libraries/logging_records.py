@@ -31,7 +31,8 @@ from heliograph.catalog.exported import (
     EXCEPTION_STACKTRACE,
     EXCEPTION_TYPE,
 )
-from heliograph.catalog.redaction import REDACTED, is_secret, redact_text, sensitive_log_fields
+from heliograph.catalog.redaction import REDACTED, is_secret, redact_text
+from heliograph.catalog.sensitive_names import sensitive_log_fields
 from heliograph.otel.libraries.log_fields import CORRELATION_FIELDS
 from heliograph.otel.process.forks import PROCESS_INITIALIZED, restart_after_fork
 from heliograph.otel.process.hooks import hook

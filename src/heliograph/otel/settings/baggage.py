@@ -29,7 +29,7 @@ from opentelemetry.propagators.textmap import (
 
 from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bound
 from heliograph.catalog.exported import sensitive_keys
-from heliograph.catalog.redaction import sensitive_bindings
+from heliograph.catalog.sensitive_names import sensitive_bindings
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap
 from heliograph.spans import EMPTY
