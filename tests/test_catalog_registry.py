@@ -151,7 +151,7 @@ def source(request, site):
 
 
 @pytest.fixture
-def far():
+def sink():
     with FakeCollector() as receiver:
         yield receiver
 
@@ -164,8 +164,8 @@ def command(*arguments):
     return CliRunner().invoke(root, ["catalog", *arguments], prog_name="heliograph")
 
 
-def scopes_of(far, metric):
-    return sorted({each.source.scope.name for each in far.metrics if each.name == metric})
+def scopes_of(sink, metric):
+    return sorted({each.source.scope.name for each in sink.metrics if each.name == metric})
 
 
 # --- The matrix of consumers and sources ---
@@ -256,50 +256,50 @@ def test_list_and_show_know_the_events(source):
 
 @pytest.mark.medium
 @pytest.mark.parametrize("catalogs", [None, ["heliograph", "larder"]], ids=["all", "by name"])
-def test_exporter_live_page_and_ci_check_use_the_catalog(source, far, catalogs):
+def test_exporter_live_page_and_ci_check_use_the_catalog(source, sink, catalogs):
     expected = of_documents(load("larder").documents)
-    with otel.configure(far.http, catalogs=catalogs):
+    with otel.configure(sink.http, catalogs=catalogs):
         query()
         on_page = [each["name"] for each in shown_catalogs()["entries"]]
 
-    assert far.span("larder.query").attributes == {"db.system.name": "larder"}
-    assert scopes_of(far, "db.client.operation.duration") == ["larder"]
+    assert sink.span("larder.query").attributes == {"db.system.name": "larder"}
+    assert scopes_of(sink, "db.client.operation.duration") == ["larder"]
     assert "larder.query" in on_page
     validator = Validator(expected, libraries=OtherLibraries(besides={"larder"}))
-    for batch in far.batches:
+    for batch in sink.batches:
         validator.add(batch)
     assert [each.count for each in expected.metrics.values()] == [1]
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("catalogs", [None, ["larder"]], ids=["all", "by name"])
-def test_environment_variable_disables_a_library(source, site, far, catalogs, caplog):
+def test_environment_variable_disables_a_library(source, site, sink, catalogs, caplog):
     site.monkeypatch.setenv("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "flask, larder,heliograph")
-    bridge = otel.configure(far.http, catalogs=catalogs, undeclared="export")
+    bridge = otel.configure(sink.http, catalogs=catalogs, undeclared="export")
     with bridge, heliograph.bind(login=SECRET), heliograph.span("kiosk.sale"):
         query()
         heliograph.execute("kiosk.sold", {})
 
-    assert [span.name for span in far.spans] == ["kiosk.sale"]
-    assert not scopes_of(far, "db.client.operation.duration")
-    assert SECRET not in repr(far.logs)
+    assert [span.name for span in sink.spans] == ["kiosk.sale"]
+    assert not scopes_of(sink, "db.client.operation.duration")
+    assert SECRET not in repr(sink.logs)
     assert "larder" not in caplog.text
     assert not heliograph.list_handlers("larder")
 
 
 @pytest.mark.medium
-def test_application_exports_its_own_metric_on_a_librarys_event(source, site, far):
+def test_application_exports_its_own_metric_on_a_librarys_event(source, site, sink):
     site.write("kiosk.yaml", APPLICATION)
     listed = ["kiosk.yaml"] + ["site/larder/events.yaml"] * (source in {"project", "environment"})
     site.monkeypatch.setenv("HELIOGRAPH_CATALOGS", ",".join(listed))
 
-    with otel.configure(far.http), heliograph.bind(tenant="acme"):
+    with otel.configure(sink.http), heliograph.bind(tenant="acme"):
         query()
 
-    [point] = far.metric("kiosk.query.duration").points
+    [point] = sink.metric("kiosk.query.duration").points
     assert point.attributes == {"kiosk.tenant": "acme", "db.system.name": "larder"}
     assert (list(point.bounds), point.count) == ([100, 200], 1)
-    assert far.metric("db.client.operation.duration").points[0].count == 1
+    assert sink.metric("db.client.operation.duration").points[0].count == 1
 
 
 def test_check_validates_a_metric_against_the_other_catalog(source, site):
@@ -374,25 +374,25 @@ def test_handler_without_a_catalog_redacts_a_module_that_is_imported_later(site)
 
 
 @pytest.mark.thorough
-def test_disabled_module_does_not_fall_back_to_the_global_providers(site, far):
+def test_disabled_module_does_not_fall_back_to_the_global_providers(site, sink):
     site.add_library("module imported later")
     site.monkeypatch.setenv("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "larder")
     setup = (
-        f"otel.configure({far.http!r}, auto_instrument=True, disabled_hooks=['instrumentations'])"
+        f"otel.configure({sink.http!r}, auto_instrument=True, disabled_hooks=['instrumentations'])"
     )
     work = "with span('kiosk.sale'): larder.query()"
 
     site.run("-c", f"import larder\nfrom heliograph import otel, span\n{setup}\n{work}")
 
-    assert [span.name for span in far.spans] == ["kiosk.sale"]
+    assert [span.name for span in sink.spans] == ["kiosk.sale"]
 
 
 @pytest.mark.medium
-def test_configure_returns_the_same_bridge_after_a_library_is_imported(site, far):
-    with otel.configure(far.http) as bridge:
+def test_configure_returns_the_same_bridge_after_a_library_is_imported(site, sink):
+    with otel.configure(sink.http) as bridge:
         site.add_library("imported module")
         query()
-        assert otel.configure(far.http) is bridge
+        assert otel.configure(sink.http) is bridge
 
 
 def test_package_with_another_name_is_found_by_that_name(site):
@@ -423,7 +423,7 @@ def test_module_that_cannot_be_used_is_skipped_with_a_warning(site, caplog):
 
 
 @pytest.mark.medium
-def test_module_that_conflicts_is_not_exported_as_undeclared(site, far, caplog):
+def test_module_that_conflicts_is_not_exported_as_undeclared(site, sink, caplog):
     site.add_library("module imported later")
     text = LIBRARY.replace("NAME", "larder").replace(
         "spans:", "events: {till.x: {brief: X}}\nspans:"
@@ -431,11 +431,11 @@ def test_module_that_conflicts_is_not_exported_as_undeclared(site, far, caplog):
     site.write("site/larder/_telemetry.py", standalone.render(load_text(text)))
     site.write("till.yaml", "catalog: till\nversion: 1.0.0\nbrief: X\nevents: {till.x: {brief: X}}")
 
-    with otel.configure(far.http, catalogs="till.yaml", undeclared="export"):
+    with otel.configure(sink.http, catalogs="till.yaml", undeclared="export"):
         query()
 
     assert "Ignoring the catalog of a standalone module" in caplog.text
-    assert SECRET not in repr(far.spans)
+    assert SECRET not in repr(sink.spans)
 
 
 def test_project_catalog_takes_precedence_over_the_module(site):
@@ -481,19 +481,19 @@ def test_ci_check_ignores_the_scopes_of_other_libraries(site):
 
 @pytest.mark.medium
 @pytest.mark.parametrize("second", ["installed", "project", "module imported later"])
-def test_standard_metric_of_two_catalogs_is_exported_in_both_scopes(site, far, second):
+def test_standard_metric_of_two_catalogs_is_exported_in_both_scopes(site, sink, second):
     site.add_library("installed")
     site.add_library(second, "cellar")
     expected = of_documents(load("larder", "cellar").documents)
 
-    with otel.configure(far.http):
+    with otel.configure(sink.http):
         query("larder")
         query("cellar")
 
-    assert sorted(span.name for span in far.spans) == ["cellar.query", "larder.query"]
-    assert scopes_of(far, "db.client.operation.duration") == ["cellar", "larder"]
+    assert sorted(span.name for span in sink.spans) == ["cellar.query", "larder.query"]
+    assert scopes_of(sink, "db.client.operation.duration") == ["cellar", "larder"]
     validator = Validator(expected)
-    for batch in far.batches:
+    for batch in sink.batches:
         validator.add(batch)
     assert [each.count for each in expected.metrics.values()] == [1, 1]
 
@@ -562,10 +562,10 @@ def test_metric_cannot_use_an_event_of_another_version_of_its_catalog(site):
         load("new.yaml")
 
 
-def test_exporter_does_not_warn_about_a_library_that_catalogs_omits(site, far, caplog):
+def test_exporter_does_not_warn_about_a_library_that_catalogs_omits(site, sink, caplog):
     site.add_library("installed")
 
-    with otel.configure(far.http, catalogs="heliograph"):
+    with otel.configure(sink.http, catalogs="heliograph"):
         query()
         heliograph.execute("till.opened", {})
 
@@ -598,7 +598,7 @@ def test_aggregate_counts_an_event_for_metrics_that_are_added_later():
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("auto_instrument", [False, True])
-def test_metric_defined_in_code_is_exported_or_reported(site, far, auto_instrument):
+def test_metric_defined_in_code_is_exported_or_reported(site, sink, auto_instrument):
     site.write(
         "app.py",
         f"""\
@@ -606,14 +606,15 @@ from heliograph import execute, metrics, otel
 from heliograph.otel.metrics import MeterBridge
 from opentelemetry.metrics import get_meter_provider
 MeterBridge([metrics.counter("kiosk.sales", event="kiosk.sold")], get_meter_provider()).attach()
-otel.configure({far.http!r}, auto_instrument={auto_instrument}, disabled_hooks=["instrumentations"])
+otel.configure({sink.http!r}, auto_instrument={auto_instrument},
+               disabled_hooks=["instrumentations"])
 execute("kiosk.sold", {{}})
 """,
     )
 
     log = site.run("app.py").stderr
 
-    assert bool(scopes_of(far, "kiosk.sales")) is auto_instrument
+    assert bool(scopes_of(sink, "kiosk.sales")) is auto_instrument
     assert log.count("no global MeterProvider is set: kiosk.sales") == (not auto_instrument)
 
 

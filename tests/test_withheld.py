@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where a catalog lets only the class of an exception out, nothing prints or exports its text."""
+"""With `exceptions: class`, nothing prints or exports an exception's message."""
 
 import asyncio
 import io
@@ -45,7 +45,7 @@ def missing() -> FileNotFoundError:
 
 
 def fail(telemetry: Telemetry) -> None:
-    """Let an exception with a secret in it out by every way there is."""
+    """Emit an exception that contains a secret through every possible path."""
     with suppress(OSError), telemetry.span("shop.read") as reading:
         reading.metadata["folder"] = f"/home/{SECRET}"
         reading.metadata["about"] = [missing()]
@@ -76,7 +76,7 @@ EVENTS = [
 ]
 
 
-def test_console_json_and_log_lines_have_the_class_alone(
+def test_handlers_only_show_the_exception_class(
     catalog: Catalog, tmp_path, caplog: pytest.LogCaptureFixture
 ) -> None:
     telemetry, console, logged = Telemetry(), io.StringIO(), io.StringIO()
@@ -102,7 +102,7 @@ def test_console_json_and_log_lines_have_the_class_alone(
         assert [line.count("FileNotFoundError") for line in text.splitlines()] == [2, 1, 1, 2, 1, 1]
 
 
-def test_a_stream_prints_the_class_alone_and_keeps_the_values(catalog: Catalog) -> None:
+def test_stream_repr_omits_the_message_but_snapshots_keep_it(catalog: Catalog) -> None:
     telemetry = Telemetry()
 
     stream = catalog.stream("shop.**", telemetry=telemetry)
@@ -121,7 +121,7 @@ def test_a_stream_prints_the_class_alone_and_keeps_the_values(catalog: Catalog) 
     assert isinstance(snapshots[1].metadata["reason"], FileNotFoundError)
 
 
-def test_log_lines_about_failures_have_the_class_alone(
+def test_failure_logs_only_show_the_exception_class(
     catalog: Catalog, caplog: pytest.LogCaptureFixture
 ) -> None:
     telemetry = Telemetry()
@@ -137,13 +137,13 @@ def test_log_lines_about_failures_have_the_class_alone(
 
 
 @pytest.mark.parametrize("record", [False, True])
-def test_the_collector_gets_the_class_alone(tmp_path, record: bool) -> None:
+def test_export_only_has_the_exception_class(tmp_path, record: bool) -> None:
     file = tmp_path / "shop.yaml"
     file.write_text(CATALOG)
     telemetry = Telemetry()
-    with FakeCollector() as far:
+    with FakeCollector() as fake_collector:
         bridge = otel.configure(
-            far.http,
+            fake_collector.http,
             service_name="shop",
             catalogs=[str(file), "heliograph"],
             telemetry=telemetry,
@@ -153,14 +153,14 @@ def test_the_collector_gets_the_class_alone(tmp_path, record: bool) -> None:
         with suppress(LookupError), telemetry.span("shop.sum"):
             raise LookupError("no such order")
         bridge.shutdown(30)
-        far.span("shop.sum")
+        fake_collector.span("shop.sum")
 
         missing = "FileNotFoundError"
-        reads = [span for span in far.spans if span.name == "shop.read"]
+        reads = [span for span in fake_collector.spans if span.name == "shop.read"]
         assert [span.status_message for span in reads[:2]] == [missing, missing]
-        assert SECRET not in f"{far.spans} {far.logs}"
-        withheld = [log for log in far.logs if log.event_name != "shop.sum.exception"]
+        assert SECRET not in f"{fake_collector.spans} {fake_collector.logs}"
+        withheld = [log for log in fake_collector.logs if log.event_name != "shop.sum.exception"]
         assert "test_withheld" not in str(withheld)
         classes = [log.attributes.get("exception.type") for log in withheld]
         assert [each for each in classes if each is not None] == [missing] * 4
-        assert far.span("shop.sum").status_message == "LookupError: no such order"
+        assert fake_collector.span("shop.sum").status_message == "LookupError: no such order"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Several catalogs as one: loading, selection, registration."""
+"""Loading and merging catalogs, selecting events, and attaching handlers."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def catalog() -> Catalog:
     return Catalog([load_text(SHOP)])
 
 
-def test_a_catalog_has_what_its_documents_have(catalog: Catalog) -> None:
+def test_catalog_merges_its_documents_in_order(catalog: Catalog) -> None:
     other = load_text(HEAD.format("other") + "events: {other.e: {brief: E}}")
     both = Catalog([other, *catalog.documents])
 
@@ -62,7 +62,7 @@ def test_a_catalog_has_what_its_documents_have(catalog: Catalog) -> None:
     }
 
 
-def test_a_catalog_shows_itself(catalog: Catalog) -> None:
+def test_repr_has_the_names_and_the_event_count(catalog: Catalog) -> None:
     assert repr(catalog) == "<catalog of shop: 5 events>"
     assert repr(Catalog([])) == "<catalog of nothing: 0 events>"
 
@@ -90,7 +90,7 @@ def test_a_catalog_shows_itself(catalog: Catalog) -> None:
         ),
     ],
 )
-def test_select_gives_names_in_catalog_order_once(
+def test_select_returns_unique_names_in_catalog_order(
     patterns: list[str], selected: list[str], catalog: Catalog
 ) -> None:
     assert catalog.select(*patterns) == tuple(selected)
@@ -110,7 +110,7 @@ def test_select_gives_names_in_catalog_order_once(
         ("store.**", "no event matches 'store.**'; event names start with shop"),
     ],
 )
-def test_a_pattern_that_matches_nothing_is_an_error(
+def test_select_rejects_a_pattern_without_matches(
     pattern: str, error: str, catalog: Catalog
 ) -> None:
     with pytest.raises(PatternError) as caught:
@@ -120,19 +120,17 @@ def test_a_pattern_that_matches_nothing_is_an_error(
     assert caught.value.pattern == pattern
 
 
-def test_no_pattern_is_an_error(catalog: Catalog) -> None:
+def test_select_requires_a_pattern(catalog: Catalog) -> None:
     with pytest.raises(ValueError, match=r"at least one pattern is required; use '\*\*' to match"):
         catalog.select()
 
 
-def test_a_pattern_is_a_string(catalog: Catalog) -> None:
+def test_select_rejects_a_non_string_pattern(catalog: Catalog) -> None:
     with pytest.raises(TypeError, match="pattern 3 is not a string"):
         catalog.select(3)  # type: ignore[arg-type]  # the mistake under test
 
 
-def test_attach_attaches_one_handler_to_all_that_match(
-    catalog: Catalog, telemetry: Telemetry
-) -> None:
+def test_attach_subscribes_to_every_matching_event(catalog: Catalog, telemetry: Telemetry) -> None:
     seen: Seen = []
 
     names = catalog.attach(
@@ -163,7 +161,9 @@ def test_attach_takes_a_single_pattern(catalog: Catalog, telemetry: Telemetry) -
     )
 
 
-def test_attach_refuses_what_the_dispatcher_refuses(catalog: Catalog, telemetry: Telemetry) -> None:
+def test_attach_rejects_a_duplicate_id_and_an_unmatched_pattern(
+    catalog: Catalog, telemetry: Telemetry
+) -> None:
     catalog.attach("a", "**", print, telemetry=telemetry)
 
     with pytest.raises(HandlerExistsError):
@@ -173,7 +173,7 @@ def test_attach_refuses_what_the_dispatcher_refuses(catalog: Catalog, telemetry:
     assert len({info.handler_id for info in telemetry.list_handlers()}) == 1
 
 
-def test_without_a_dispatcher_it_is_the_default_one(catalog: Catalog) -> None:
+def test_attach_uses_the_default_dispatcher(catalog: Catalog) -> None:
     catalog.attach("test_catalog", "shop.order.paid", print)
     try:
         assert [info.handler_id for info in heliograph.list_handlers("shop")] == ["test_catalog"]
@@ -204,7 +204,7 @@ def test_on_attaches_the_decorated_function(catalog: Catalog, telemetry: Telemet
     }
 
 
-def test_on_refuses_at_the_function(catalog: Catalog, telemetry: Telemetry) -> None:
+def test_on_raises_when_the_decorator_is_applied(catalog: Catalog, telemetry: Telemetry) -> None:
     with pytest.raises(PatternError):
         catalog.on("nothing", telemetry=telemetry)(print)
 
@@ -214,7 +214,7 @@ def test_on_requires_an_id_for_a_handler_without_a_name(catalog: Catalog) -> Non
         catalog.on("shop.**")(partial(print))
 
 
-def test_stream_gives_snapshots_of_what_matches(catalog: Catalog, telemetry: Telemetry) -> None:
+def test_stream_yields_snapshots_of_matching_events(catalog: Catalog, telemetry: Telemetry) -> None:
     async def read() -> list[str]:
         with_names = catalog.stream("shop.order.*", capacity=2, name="s", telemetry=telemetry)
         async with with_names as stream:
@@ -227,7 +227,7 @@ def test_stream_gives_snapshots_of_what_matches(catalog: Catalog, telemetry: Tel
     assert asyncio.run(read()) == ["{'number': 1}", "{'number': 2}"]
 
 
-def test_two_documents_may_not_claim_the_same(tmp_path: Path) -> None:
+def test_duplicate_catalogs_spans_and_events_conflict(tmp_path: Path) -> None:
     first, second = tmp_path / "a.yaml", tmp_path / "b.yaml"
     first.write_text(SHOP)
     second.write_text(SHOP)
@@ -243,15 +243,15 @@ def test_two_documents_may_not_claim_the_same(tmp_path: Path) -> None:
     with pytest.raises(CatalogError) as caught:
         load(first, second)
 
-    told = str(caught.value).splitlines()
-    assert told[0] == (
+    messages = str(caught.value).splitlines()
+    assert messages[0] == (
         f"{second}:6:3: span 'shop.sale' is already declared at {first}:6:3 in "
         "spans.shop.sale; remove it from one of the two catalogs"
     )
-    assert len(told) == 2 + 3  # two catalogs may declare one metric
+    assert len(messages) == 2 + 3  # two catalogs may declare one metric
 
 
-def test_an_event_may_not_be_part_of_a_span_elsewhere(tmp_path: Path) -> None:
+def test_event_conflicts_with_another_catalogs_span(tmp_path: Path) -> None:
     second = tmp_path / "b.yaml"
     (tmp_path / "a.yaml").write_text(SHOP)
     second.write_text(HEAD.format("store") + "events: {shop.sale.stop: {brief: B}}\n")
@@ -295,7 +295,7 @@ def test_catalog_listed_twice_is_loaded_once(tmp_path: Path) -> None:
     assert len(load(path, str(path), indirect_path, "modboss", "modboss").documents) == 2
 
 
-def test_an_unknown_name_is_an_error_with_a_suggestion() -> None:
+def test_load_suggests_a_name_for_an_unknown_catalog() -> None:
     with pytest.raises(UnknownCatalogError) as caught:
         load("modbos", "xyz")
 
@@ -307,7 +307,7 @@ def test_an_unknown_name_is_an_error_with_a_suggestion() -> None:
     assert second.endswith("; a path must end in .yaml or contain a slash")
 
 
-def test_a_file_named_without_its_ending_is_suggested(
+def test_load_suggests_the_missing_file_extension(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "shop.yaml").write_text("catalog: shop\n")

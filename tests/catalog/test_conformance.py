@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is executed is held against what is declared."""
+"""Validation of emitted events against their declarations."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def catalog() -> Catalog:
     return Catalog([load_text(SHOP)])
 
 
-def told(catalog: Catalog, event: str, measurements: Any, metadata: Any) -> list[str]:
+def violation_messages(catalog: Catalog, event: str, measurements: Any, metadata: Any) -> list[str]:
     return [str(violation) for violation in catalog.check(event, measurements, metadata)]
 
 
@@ -75,8 +75,10 @@ def told(catalog: Catalog, event: str, measurements: Any, metadata: Any) -> list
         {"count": -1, "size": math.nan, "any_number": math.inf},
     ],
 )
-def test_measurements_that_conform(measurements: dict[str, Any], catalog: Catalog) -> None:
-    assert told(catalog, "shop.order", measurements, {}) == []
+def test_valid_measurements_have_no_violations(
+    measurements: dict[str, Any], catalog: Catalog
+) -> None:
+    assert violation_messages(catalog, "shop.order", measurements, {}) == []
 
 
 @pytest.mark.parametrize(
@@ -91,8 +93,8 @@ def test_measurements_that_conform(measurements: dict[str, Any], catalog: Catalo
         {"outcome": None, "name": None, "names": None, "state": None},
     ],
 )
-def test_metadata_that_conforms(metadata: dict[str, Any], catalog: Catalog) -> None:
-    assert told(catalog, "shop.order", {"count": 1}, metadata) == []
+def test_valid_metadata_has_no_violations(metadata: dict[str, Any], catalog: Catalog) -> None:
+    assert violation_messages(catalog, "shop.order", {"count": 1}, metadata) == []
 
 
 @pytest.mark.parametrize(
@@ -111,10 +113,10 @@ def test_metadata_that_conforms(metadata: dict[str, Any], catalog: Catalog) -> N
         (None, ["measurements: expected a mapping, got NoneType"]),
     ],
 )
-def test_measurements_that_do_not_conform(
+def test_invalid_measurements_are_violations(
     measurements: Any, problems: list[str], catalog: Catalog
 ) -> None:
-    assert told(catalog, "shop.order", measurements, {}) == problems
+    assert violation_messages(catalog, "shop.order", measurements, {}) == problems
 
 
 @pytest.mark.parametrize(
@@ -144,19 +146,19 @@ def test_measurements_that_do_not_conform(
         ({"nothing": 1}, "metadata.nothing: undeclared"),
     ],
 )
-def test_metadata_that_does_not_conform(
+def test_invalid_metadata_is_a_violation(
     metadata: dict[str, Any], problem: str, catalog: Catalog
 ) -> None:
-    assert told(catalog, "shop.order", {"count": 1}, metadata) == [problem]
+    assert violation_messages(catalog, "shop.order", {"count": 1}, metadata) == [problem]
 
 
-def test_of_an_array_the_first_elements_are_looked_at(catalog: Catalog) -> None:
+def test_only_the_first_array_elements_are_checked(catalog: Catalog) -> None:
     metadata = {"names": ["a"] * MAX_ELEMENTS + [1]}
 
-    assert told(catalog, "shop.order", {"count": 1}, metadata) == []
+    assert violation_messages(catalog, "shop.order", {"count": 1}, metadata) == []
 
 
-def test_a_violation_knows_its_event(catalog: Catalog) -> None:
+def test_violation_has_the_event_path_and_problem(catalog: Catalog) -> None:
     [violation] = catalog.check("shop.order", {})
 
     assert (violation.event, violation.path, violation.problem) == (
@@ -166,20 +168,24 @@ def test_a_violation_knows_its_event(catalog: Catalog) -> None:
     )
 
 
-def test_an_unknown_event_is_a_violation_with_a_suggestion(catalog: Catalog) -> None:
+def test_unknown_event_is_a_violation_with_a_suggestion(catalog: Catalog) -> None:
     expected = [
         "no catalog declares it; did you mean 'shop.order' or 'shop.named'?",
         "no catalog declares it; declare it, or correct the name",
     ]
 
     for _ in range(2):
-        assert told(catalog, "shop.ordr", {}, {}) + told(catalog, "xyz", {}, {}) == expected
+        assert (
+            violation_messages(catalog, "shop.ordr", {}, {})
+            + violation_messages(catalog, "xyz", {}, {})
+            == expected
+        )
 
 
-def test_names_made_up_without_end_are_not_all_remembered() -> None:
+def test_cache_of_unknown_names_is_bounded() -> None:
     catalog = Catalog([])
 
-    problems = {told(catalog, f"a{number}", {}, {})[0] for number in range(1100)}
+    problems = {violation_messages(catalog, f"a{number}", {}, {})[0] for number in range(1100)}
 
     assert problems == {
         "no catalog declares it; declare it, or correct the name",
@@ -187,8 +193,8 @@ def test_names_made_up_without_end_are_not_all_remembered() -> None:
     }
 
 
-def test_an_old_name_is_a_violation(catalog: Catalog) -> None:
-    assert told(catalog, "shop.old", {}, {"name": 1}) == [
+def test_deprecated_name_is_a_violation(catalog: Catalog) -> None:
+    assert violation_messages(catalog, "shop.old", {}, {"name": 1}) == [
         "deprecated name; renamed to shop.named",
         "metadata.name: expected string, got int",
     ]
@@ -212,7 +218,7 @@ def test_an_old_name_is_a_violation(catalog: Catalog) -> None:
         ("exception", {}, {"outcome": 3}, ["metadata.outcome: expected result, got int"]),
     ],
 )
-def test_a_span_carries_on_what_it_began_with(
+def test_span_events_inherit_the_start_metadata(
     stage: str,
     measurements: dict[str, Any],
     metadata: dict[str, Any],
@@ -224,10 +230,13 @@ def test_a_span_carries_on_what_it_began_with(
     if stage == "exception":
         whole |= {"kind": "error", "reason": ValueError(), "stacktrace": StackSummary()}
 
-    assert told(catalog, f"shop.sale.{stage}", {**times, **measurements}, whole) == problems
+    assert (
+        violation_messages(catalog, f"shop.sale.{stage}", {**times, **measurements}, whole)
+        == problems
+    )
 
 
-def test_a_span_of_the_core_conforms(catalog: Catalog, telemetry: Telemetry) -> None:
+def test_span_emitted_by_the_core_conforms(catalog: Catalog, telemetry: Telemetry) -> None:
     with catalog.enforce(telemetry=telemetry):
         with telemetry.span("shop.sale", {"name": "a", "state": "open"}) as span:
             span.measurements["count"] = 1
@@ -237,7 +246,7 @@ def test_a_span_of_the_core_conforms(catalog: Catalog, telemetry: Telemetry) -> 
 
 
 @pytest.mark.parametrize("mode", ["raise", "report", "sample"])
-def test_events_of_other_libraries_are_no_violations(
+def test_events_of_other_libraries_are_ignored(
     catalog: Catalog, telemetry: Telemetry, mode: Mode
 ) -> None:
     seen = listen(telemetry)
@@ -260,7 +269,7 @@ def fail_in_span(telemetry: Telemetry) -> None:
         raise KeyError
 
 
-def test_raise_raises_at_the_emitter(catalog: Catalog, telemetry: Telemetry) -> None:
+def test_raise_mode_raises_in_the_emitter(catalog: Catalog, telemetry: Telemetry) -> None:
     with catalog.enforce(telemetry=telemetry) as enforcement:
         telemetry.execute("shop.named", {}, {"name": "a"})
         with pytest.raises(ConformanceError) as caught:
@@ -277,7 +286,9 @@ def test_raise_raises_at_the_emitter(catalog: Catalog, telemetry: Telemetry) -> 
     telemetry.execute("shop.named", {}, {})
 
 
-def test_off_means_no_observer(catalog: Catalog, telemetry: Telemetry) -> None:
+def test_closing_the_enforcement_removes_its_observer(
+    catalog: Catalog, telemetry: Telemetry
+) -> None:
     event = telemetry.event("shop.named")
     enforcement = catalog.enforce(telemetry=telemetry)
     assert event.handlers
@@ -287,7 +298,7 @@ def test_off_means_no_observer(catalog: Catalog, telemetry: Telemetry) -> None:
     assert not event.handlers
 
 
-def test_the_default_dispatcher_is_the_default(catalog: Catalog) -> None:
+def test_enforce_uses_the_default_dispatcher(catalog: Catalog) -> None:
     with (
         catalog.enforce(),
         pytest.raises(ConformanceError),
@@ -306,7 +317,7 @@ def listen(telemetry: Telemetry) -> Reports:
     return seen
 
 
-def test_report_executes_an_event_each_time_and_logs_once(
+def test_report_mode_emits_every_violation_and_logs_once(
     catalog: Catalog, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
     seen = listen(telemetry)
@@ -339,7 +350,7 @@ def test_violation_event_conforms_to_the_builtin_catalog(telemetry: Telemetry) -
     assert [own.check(VIOLATION, *report) for report in seen] == [[], []]
 
 
-def test_a_report_is_not_reported(catalog: Catalog, telemetry: Telemetry) -> None:
+def test_violation_event_is_not_validated(catalog: Catalog, telemetry: Telemetry) -> None:
     seen = listen(telemetry)
 
     with catalog.enforce("report", telemetry=telemetry):
@@ -348,7 +359,7 @@ def test_a_report_is_not_reported(catalog: Catalog, telemetry: Telemetry) -> Non
     assert seen == [({"nonsense": 1}, {})]
 
 
-def test_a_listener_that_fails_is_no_concern_of_the_emitter(
+def test_failing_violation_handler_does_not_affect_the_emitter(
     catalog: Catalog, telemetry: Telemetry
 ) -> None:
     def fail(*_: object) -> None:
@@ -362,7 +373,7 @@ def test_a_listener_that_fails_is_no_concern_of_the_emitter(
         assert not enforcement.closed
 
 
-def test_sample_looks_at_the_first_of_each_event_and_then_at_one_in_so_many(
+def test_sample_mode_checks_the_first_and_every_nth_occurrence(
     catalog: Catalog, telemetry: Telemetry
 ) -> None:
     seen = listen(telemetry)
@@ -372,12 +383,12 @@ def test_sample_looks_at_the_first_of_each_event_and_then_at_one_in_so_many(
             telemetry.execute("shop.named", {str(number): 1}, {"name": "a"})
             telemetry.execute("unknown", {})
 
-    looked_at = [data["problems"] for _, data in seen if data["event_name"] == "shop.named"]
-    assert looked_at == [[f"measurements.{number}: undeclared"] for number in (0, 4, 8)]
+    sampled = [data["problems"] for _, data in seen if data["event_name"] == "shop.named"]
+    assert sampled == [[f"measurements.{number}: undeclared"] for number in (0, 4, 8)]
     assert len(seen) == 6
 
 
-def test_sampling_everything_is_reporting(catalog: Catalog, telemetry: Telemetry) -> None:
+def test_sample_rate_of_one_checks_every_event(catalog: Catalog, telemetry: Telemetry) -> None:
     seen = listen(telemetry)
 
     with catalog.enforce("sample", rate=1, telemetry=telemetry):
@@ -387,7 +398,7 @@ def test_sampling_everything_is_reporting(catalog: Catalog, telemetry: Telemetry
     assert len(seen) == 2
 
 
-def test_names_made_up_without_end_are_counted_and_logged_up_to_a_bound(
+def test_number_of_logged_names_is_bounded(
     catalog: Catalog, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
     seen = listen(telemetry)
@@ -401,13 +412,13 @@ def test_names_made_up_without_end_are_counted_and_logged_up_to_a_bound(
 
 
 @pytest.mark.parametrize("mode", ["", "log", None])
-def test_a_mode_that_is_none_is_refused(mode: Any, catalog: Catalog) -> None:
+def test_invalid_mode_is_rejected(mode: Any, catalog: Catalog) -> None:
     with pytest.raises(ValueError, match="expected one of raise, report, sample"):
         catalog.enforce(cast("Mode", mode))
 
 
 @pytest.mark.parametrize("rate", [0, -1, 1.5, math.nan])
-def test_a_rate_that_is_none_is_refused(rate: float, catalog: Catalog) -> None:
+def test_invalid_rate_is_rejected(rate: float, catalog: Catalog) -> None:
     with pytest.raises(ValueError, match="must be greater than 0 and at most 1"):
         catalog.enforce("sample", rate=rate)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fields that a catalog declares as bound to a context."""
+"""Context fields, which a catalog declares for values that are bound."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def shop(old: str = "", new: str = "") -> Document:
     return load_text(SHOP.replace(old, new, 1) if old else SHOP)
 
 
-def test_every_span_and_log_event_may_have_it() -> None:
+def test_context_field_is_an_attribute_of_spans_and_log_events() -> None:
     document = shop()
     on_log = {
         each.name: each.level for each in log_attributes(document.events["shop.order.placed"])
@@ -48,18 +48,18 @@ def test_every_span_and_log_event_may_have_it() -> None:
     assert on_log["shop.user"] == on_span["shop.user"] == on_span["shop.tenant"] == "recommended"
 
 
-def test_a_metric_may_be_split_by_it_though_no_event_carries_it() -> None:
+def test_context_field_can_be_a_metric_tag() -> None:
     document = shop()
     (attribute,) = metric_attributes(document.metrics["shop.payments"], document)
 
     assert (attribute.name, attribute.level) == ("shop.tenant", "recommended")
 
 
-def test_the_check_has_nothing_against_it() -> None:
+def test_context_field_has_no_lint_findings() -> None:
     assert lint(shop()) == ()
 
 
-def test_the_reference_page_lists_it() -> None:
+def test_reference_page_lists_context_fields() -> None:
     page = markdown.render(shop())
 
     assert "| `user` (optional) | int | `shop.user` | high | public | Who asks |" in page
@@ -84,7 +84,7 @@ def test_invalid_context_field_is_rejected(old: str, new: str, problem: str) -> 
         shop(old, new)
 
 
-def test_a_metric_cannot_be_split_by_a_bound_field_of_many_values() -> None:
+def test_high_cardinality_context_field_is_rejected_as_a_tag() -> None:
     with pytest.raises(CatalogError, match="tag 'user' has high cardinality"):
         shop("tags: [tenant]", "tags: [user]")
 
@@ -96,7 +96,7 @@ def test_a_metric_cannot_be_split_by_a_bound_field_of_many_values() -> None:
         ("context: local", "context: baggage", "breaking", "sent to other services as baggage"),
     ],
 )
-def test_a_change_is_named(old: str, new: str, impact: str, reason: str) -> None:
+def test_diff_classifies_a_changed_context(old: str, new: str, impact: str, reason: str) -> None:
     (change,) = diff(shop(), shop(old, new)).changes
 
     assert change.impact == impact

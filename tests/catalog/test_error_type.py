@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The one word that says what went wrong."""
+"""The `error.type` of results and exceptions."""
 
 from __future__ import annotations
 
@@ -44,12 +44,12 @@ class DeviceGoneError(Exception):
         (DeviceGoneError(), f"{__name__}.DeviceGoneError"),
     ],
 )
-def test_an_error_becomes_one_word_out_of_few(value: object, expected: str | None) -> None:
+def test_error_type_has_low_cardinality(value: object, expected: str | None) -> None:
     assert error_type(value) == expected
 
 
 @pytest.mark.parametrize("reason", ["timeout", Fault.BUSY, 404])
-def test_of_a_sensitive_error_only_the_class_of_an_exception_is_told(reason: object) -> None:
+def test_sensitive_error_only_reveals_an_exception_class(reason: object) -> None:
     assert error_type(Error(reason), sensitive=True) == OTHER
     assert error_type(Error(OSError()), sensitive=True) == "OSError"
 

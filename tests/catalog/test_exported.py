@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What leaves the process: attributes of spans, log events and metrics."""
+"""The exported attributes of spans, log events and metrics."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def brief(attributes: tuple[Attribute, ...]) -> dict[str, str]:
         ("stacktrace", None),
     ],
 )
-def test_the_type_of_an_attribute_follows_from_the_fields(kind: str, expected: str | None) -> None:
+def test_attribute_type_follows_the_field_type(kind: str, expected: str | None) -> None:
     assert kind in TYPES
     field = FieldSpec(name="x", key="x", type=kind, brief="X", attribute="shop.x")
 
@@ -67,7 +67,7 @@ def test_the_type_of_an_attribute_follows_from_the_fields(kind: str, expected: s
     assert attribute_type(replace(field, attribute=None)) is None
 
 
-def test_point_events_are_logged_unless_told_otherwise_and_exceptions_always(
+def test_log_events_are_logged_points_and_span_exceptions(
     everything: Document,
 ) -> None:
     names = [event.name for event in log_events(everything)]
@@ -77,7 +77,7 @@ def test_point_events_are_logged_unless_told_otherwise_and_exceptions_always(
     assert not {"all.quiet", "all.older", "all.work.start", "all.worked.exception"} & set(names)
 
 
-def test_a_log_event_has_its_measurements_and_metadata(everything: Document) -> None:
+def test_log_attributes_include_measurements_and_metadata(everything: Document) -> None:
     found = brief(log_attributes(everything.events["all.everything"]))
 
     assert found["all.number"] == "double required"
@@ -87,7 +87,7 @@ def test_a_log_event_has_its_measurements_and_metadata(everything: Document) -> 
     assert not {"all.secret", "all.clashless", "all.old"} & set(found)
 
 
-def test_results_and_exceptions_are_told_as_the_semantic_conventions_do(
+def test_results_and_exceptions_use_semantic_convention_attributes(
     everything: Document,
 ) -> None:
     assert brief(log_attributes(everything.events["all.failed"])) == {
@@ -99,7 +99,7 @@ def test_results_and_exceptions_are_told_as_the_semantic_conventions_do(
     }
 
 
-def test_of_a_sensitive_exception_the_class_alone_is_told(everything: Document) -> None:
+def test_sensitive_exception_only_exports_its_class(everything: Document) -> None:
     assert brief(log_attributes(everything.events["all.failed_secretly"])) == {
         "error.type": "string conditionally_required",
         "exception.type": "string required",
@@ -107,7 +107,7 @@ def test_of_a_sensitive_exception_the_class_alone_is_told(everything: Document) 
     }
 
 
-def test_a_span_has_the_attributes_of_all_its_events(everything: Document) -> None:
+def test_span_has_the_attributes_of_all_its_events(everything: Document) -> None:
     attributes = span_attributes(everything.spans["all.work"])
 
     assert brief(attributes) == {
@@ -140,11 +140,11 @@ def test_a_span_has_the_attributes_of_all_its_events(everything: Document) -> No
     }
 
 
-def test_a_read_is_exported_as_its_catalog_says(modboss: Document) -> None:
+def test_modbus_read_span_has_its_declared_attributes(modboss: Document) -> None:
     assert brief(span_attributes(modboss.spans["modboss.read"])) == {
         "modboss.schema": "string required",
         "modboss.names": "string[] required",
-        # What only devices know; functions of the caller's own may reach anything.
+        # These are optional, because custom read functions need not use a device.
         "server.address": "string recommended",
         "server.port": "int recommended",
         "network.transport": "string recommended",
@@ -162,7 +162,9 @@ def test_a_read_is_exported_as_its_catalog_says(modboss: Document) -> None:
     }
 
 
-def test_a_metric_has_its_tags(everything: Document, modboss: Document) -> None:
+def test_metric_attributes_are_its_tags_and_error_type(
+    everything: Document, modboss: Document
+) -> None:
     metrics = everything.metrics
 
     assert brief(metric_attributes(modboss.metrics["modboss.read.duration"], modboss)) == {
@@ -175,7 +177,7 @@ def test_a_metric_has_its_tags(everything: Document, modboss: Document) -> None:
     }
 
 
-def test_a_field_of_high_cardinality_is_no_tag(modboss: Document) -> None:
+def test_high_cardinality_tag_is_omitted(modboss: Document) -> None:
     metric = modboss.metrics["modboss.read.duration"]
     tags = (*metric.tags, modboss.fields["names"], modboss.fields["context"])
 
@@ -204,11 +206,11 @@ def test_metric_maps_to_instrument_and_value_type(
     assert value_type(everything.metrics[metric]) == kind
 
 
-def test_a_converted_measurement_is_no_longer_whole(everything: Document) -> None:
+def test_converted_integer_measurement_is_a_double(everything: Document) -> None:
     assert value_type(replace(everything.metrics["all.size.total"], unit="MBy")) == "double"
 
 
-def test_the_first_field_of_a_name_holds() -> None:
+def test_first_field_wins_a_shared_attribute() -> None:
     document = load_text("""
 catalog: shop
 version: 1.0.0

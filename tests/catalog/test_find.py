@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Installed catalogs: ours, and those that packages register."""
+"""Discovery of built-in catalogs and of those that packages register."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SHOP = "catalog: shop\nversion: 1.0.0\nbrief: A shop\n"
 
 @pytest.fixture
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder on the path, for packages that say so if they are imported."""
+    """A directory on the import path, for packages that raise if they are imported."""
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.chdir(tmp_path)  # outside of any project
     importlib.invalidate_caches()
@@ -49,7 +49,7 @@ def package(site: Path, path: str, files: dict[str, str]) -> None:
         folder.joinpath(name).write_text(text)
 
 
-def test_a_package_ships_catalogs_that_share_fields(site: Path) -> None:
+def test_packaged_catalogs_can_share_fields(site: Path) -> None:
     common = (
         "catalog: common\nversion: 1.0.0\nbrief: X\nfields: {order: {type: string, brief: X}}\n"
     )
@@ -66,7 +66,7 @@ def test_a_package_ships_catalogs_that_share_fields(site: Path) -> None:
     assert shipped.fields["order"].attribute == "common.order"
 
 
-def test_ours_are_installed() -> None:
+def test_built_in_catalogs_are_listed_first() -> None:
     found = installed()
 
     assert list(found)[:5] == ["gateway", "heliograph", "hw", "modboss", "partisan"]
@@ -74,14 +74,14 @@ def test_ours_are_installed() -> None:
     assert found["modboss"].origin == "heliograph"
 
 
-def test_ours_lie_beside_the_package_in_a_wheel(tmp_path: Path) -> None:
+def test_built_in_catalogs_are_inside_the_package_in_a_wheel(tmp_path: Path) -> None:
     here = tmp_path / "site-packages" / "heliograph"
     (here / "catalogs").mkdir(parents=True)
 
     assert builtin_folder(here) == here / "catalogs"
 
 
-def test_ours_lie_at_the_top_of_the_source_tree(tmp_path: Path) -> None:
+def test_built_in_catalogs_are_at_the_root_of_a_source_tree(tmp_path: Path) -> None:
     assert builtin_folder(tmp_path / "src" / "heliograph") == tmp_path / "catalogs"
 
 
@@ -94,7 +94,7 @@ def test_ours_lie_at_the_top_of_the_source_tree(tmp_path: Path) -> None:
         ("shop_pkg.data", "shop_pkg:data/catalog.yaml"),
     ],
 )
-def test_a_package_registers_its_catalog_and_is_not_imported(
+def test_registered_catalog_is_found_without_importing_its_package(
     at: str, value: str, site: Path
 ) -> None:
     package(site, at, {"catalog.yaml": SHOP})
@@ -109,7 +109,7 @@ def test_a_package_registers_its_catalog_and_is_not_imported(
     assert "shop_pkg" not in sys.modules
 
 
-def test_a_module_may_register_a_file_beside_it(site: Path) -> None:
+def test_module_can_register_a_sibling_file(site: Path) -> None:
     (site / "shop_module.py").write_text("raise RuntimeError('imported')")
     (site / "shop.yaml").write_text(SHOP)
     register(site, "shop_module:shop.yaml")
@@ -155,13 +155,13 @@ def test_a_module_may_register_a_file_beside_it(site: Path) -> None:
         ),
     ],
 )
-def test_a_broken_registration_is_told_when_that_catalog_is_asked_for(
+def test_broken_registration_only_raises_if_it_is_requested(
     value: str, why: str, site: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     package(site, "shop_pkg", {})
     register(site, value)
     assert load("modboss").documents
-    # Where it is not named, it is left out, and its owner can read why.
+    # Unless it is requested by name, it is skipped with a warning.
     assert "modboss" in [document.name for document in load().documents]
     assert f"Skipping catalog 'shop' from my-shop ({value})" in caplog.text
     assert why in caplog.text
@@ -173,7 +173,7 @@ def test_a_broken_registration_is_told_when_that_catalog_is_asked_for(
         assert str(caught.value) == f"catalog 'shop' of my-shop ({value}): {why}"
 
 
-def test_two_catalogs_of_one_name_are_told_when_it_is_asked_for(site: Path) -> None:
+def test_duplicate_catalog_name_raises_if_it_is_requested(site: Path) -> None:
     package(site, "shop_pkg", {"catalog.yaml": SHOP})
     register(site, "shop_pkg:catalog.yaml", "modboss")
 
@@ -196,7 +196,7 @@ def test_load_installed_reports_skipped_catalogs(site: Path) -> None:
     assert load_installed() == documents
 
 
-def test_a_package_can_not_take_the_events_of_another_one(
+def test_package_cannot_displace_another_packages_events(
     site: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     package(site, "shop_pkg", {"catalog.yaml": f"{SHOP}events: {{shop.sold: {{brief: Sold}}}}"})
@@ -219,7 +219,7 @@ def test_a_package_can_not_take_the_events_of_another_one(
     ],
     ids=["unknown key", "other name", "heliograph's own event"],
 )
-def test_a_faulty_catalog_of_another_package_keeps_nothing_from_starting(
+def test_invalid_third_party_catalog_is_skipped_with_a_warning(
     text: str, site: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     package(site, "shop_pkg", {"catalog.yaml": text})
@@ -239,7 +239,7 @@ def test_a_faulty_catalog_of_another_package_keeps_nothing_from_starting(
 
 @pytest.mark.thorough
 def test_catalogs_are_found_in_a_zip_file(tmp_path: Path) -> None:
-    """heliograph and a stranger's package, from one archive, as `python -m zipapp` makes it."""
+    """heliograph and a third-party package are in one archive from `python -m zipapp`."""
     program = tmp_path / "program"
     shutil.copytree(Path(heliograph.__file__).parent, program / "heliograph", ignore=NO_BYTECODE)
     shutil.copytree(builtin_folder(), program / "heliograph" / "catalogs", dirs_exist_ok=True)
@@ -258,7 +258,7 @@ def test_catalogs_are_found_in_a_zip_file(tmp_path: Path) -> None:
     assert re.fullmatch(r"shop (unknown|[0-9.]+(dev[0-9]+)?)\n2\n", output)
 
 
-def test_a_package_in_a_zip_file_registers_its_catalog(
+def test_zipped_package_can_register_a_catalog(
     site: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     package(site, "shop_pkg.data", {"catalog.yaml": SHOP})
@@ -275,7 +275,7 @@ def test_a_package_in_a_zip_file_registers_its_catalog(
     assert builtin_folder(archive.parent / "text" / "pkg") == archive.parent / "catalogs"
 
 
-def test_installed_catalogs_stand_beside_those_that_are_there() -> None:
+def test_loaded_catalogs_take_precedence_over_installed_ones() -> None:
     mine = load_text(f"{SHOP}events: {{shop.sold: {{brief: Sold}}}}")
     theirs = load_text(f"{SHOP}events: {{heliograph.process.memory: {{brief: Taken}}}}")
     again = load("modboss").documents
@@ -289,7 +289,7 @@ def test_installed_catalogs_stand_beside_those_that_are_there() -> None:
 NO_BYTECODE = shutil.ignore_patterns("__pycache__")
 
 
-def test_two_broken_catalogs_of_one_name_are_two(site: Path) -> None:
+def test_two_broken_registrations_with_one_name_conflict(site: Path) -> None:
     register(site, "missing_a:a.yaml", distribution="a")
     register(site, "missing_b:b.yaml", distribution="b")
 
@@ -305,7 +305,7 @@ def test_catalog_registered_twice_is_deduplicated(site: Path) -> None:
     assert load("shop").documents[0].name == "shop"
 
 
-def test_a_catalog_must_be_called_what_it_is_registered_as(site: Path) -> None:
+def test_catalog_name_must_match_its_registration(site: Path) -> None:
     package(site, "shop_pkg", {"catalog.yaml": SHOP})
     register(site, "shop_pkg:catalog.yaml", "store")
 

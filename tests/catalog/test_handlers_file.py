@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Handlers attached as a file says, all or none."""
+"""Attaching handlers from a configuration file, atomically."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ handlers:
 """
 
 
-def test_a_file_attaches_what_it_says(tmp_path: Path, telemetry: Telemetry) -> None:
+def test_listed_handlers_are_attached(tmp_path: Path, telemetry: Telemetry) -> None:
     attached = attach_from_config(write(tmp_path, GOOD), telemetry=telemetry)
 
     telemetry.execute("shop.order.paid", {})
@@ -109,22 +109,22 @@ def test_a_file_attaches_what_it_says(tmp_path: Path, telemetry: Telemetry) -> N
     }
 
 
-def test_closing_detaches(tmp_path: Path, telemetry: Telemetry) -> None:
+def test_close_detaches_the_handlers(tmp_path: Path, telemetry: Telemetry) -> None:
     with attach_from_config(write(tmp_path, GOOD), telemetry=telemetry) as attached:
-        telemetry.detach("reads")  # by somebody else, or because it failed
+        telemetry.detach("reads")  # as the application or a failure might
 
     assert telemetry.list_handlers() == []
     attached.close()
 
 
-def test_the_default_dispatcher_is_the_default(tmp_path: Path) -> None:
+def test_default_dispatcher_is_used(tmp_path: Path) -> None:
     with attach_from_config(write(tmp_path, GOOD)):
         assert "orders" in {each.handler_id for each in heliograph.list_handlers("shop")}
 
     assert heliograph.list_handlers("shop") == []
 
 
-def test_handlers_may_stand_in_a_larger_file(tmp_path: Path, telemetry: Telemetry) -> None:
+def test_handlers_can_be_a_section_of_a_larger_file(tmp_path: Path, telemetry: Telemetry) -> None:
     write(tmp_path, GOOD)
     whole = Record("whole", "A larger file", (*HANDLERS.keys, Key("more", Text(), "More")))
     path = tmp_path / "larger.yaml"
@@ -144,7 +144,7 @@ def test_handlers_may_stand_in_a_larger_file(tmp_path: Path, telemetry: Telemetr
         assert telemetry.list_handlers() == []
 
 
-def test_a_catalog_may_be_given(tmp_path: Path, telemetry: Telemetry) -> None:
+def test_catalog_argument_overrides_the_file(tmp_path: Path, telemetry: Telemetry) -> None:
     path = write(
         tmp_path,
         "handlers: [{id: a, events: other.e, handler: 'watch_pkg.watch:remember'}]\n",
@@ -156,9 +156,7 @@ def test_a_catalog_may_be_given(tmp_path: Path, telemetry: Telemetry) -> None:
         assert attached.events["a"] == ("other.e",)
 
 
-def test_without_catalogs_all_that_are_installed_are_meant(
-    tmp_path: Path, telemetry: Telemetry
-) -> None:
+def test_patterns_match_installed_catalogs_by_default(tmp_path: Path, telemetry: Telemetry) -> None:
     path = write(
         tmp_path,
         "handlers: [{id: a, events: modboss.read.*, handler: 'watch_pkg.watch:remember'}]\n",
@@ -170,7 +168,7 @@ def test_without_catalogs_all_that_are_installed_are_meant(
         )
 
 
-def faults(path: Path, telemetry: Telemetry) -> list[str]:
+def error_lines(path: Path, telemetry: Telemetry) -> list[str]:
     with pytest.raises(ConfigError) as caught:
         attach_from_config(path, telemetry=telemetry)
     assert telemetry.list_handlers() == []
@@ -348,37 +346,35 @@ def handler(
 def test_each_error_is_reported_on_one_line(
     text: str, expected: str, tmp_path: Path, telemetry: Telemetry
 ) -> None:
-    assert faults(write(tmp_path, text), telemetry) == [expected]
+    assert error_lines(write(tmp_path, text), telemetry) == [expected]
 
 
 def test_duplicate_handler_id_is_rejected(tmp_path: Path, telemetry: Telemetry) -> None:
     text = handler() + handler().splitlines()[-1] + "\n"
 
-    assert faults(write(tmp_path, text), telemetry) == [
+    assert error_lines(write(tmp_path, text), telemetry) == [
         "4:6: handler id 'a' is listed twice in handlers[1].id; rename one of them"
     ]
 
 
-def test_faults_of_the_catalogs_are_told_and_not_what_follows_from_them(
-    tmp_path: Path, telemetry: Telemetry
-) -> None:
+def test_catalog_errors_suppress_follow_up_errors(tmp_path: Path, telemetry: Telemetry) -> None:
     (tmp_path / "shop.yaml").write_text("catalog: shop\nversion: 1.0.0\n")
 
-    assert faults(write(tmp_path, handler()), telemetry) == [
+    assert error_lines(write(tmp_path, handler()), telemetry) == [
         f"{tmp_path}/shop.yaml:1:1: missing 'brief'; add brief: one-line description"
     ]
 
 
-def test_an_unreadable_file_is_told(tmp_path: Path, telemetry: Telemetry) -> None:
-    assert faults(tmp_path / "missing.yaml", telemetry) == [
+def test_unreadable_file_is_reported(tmp_path: Path, telemetry: Telemetry) -> None:
+    assert error_lines(tmp_path / "missing.yaml", telemetry) == [
         "1:1: cannot be read: No such file or directory; specify a readable YAML file"
     ]
 
 
-def test_faults_without_end_are_told_up_to_a_bound(tmp_path: Path, telemetry: Telemetry) -> None:
+def test_number_of_reported_errors_is_bounded(tmp_path: Path, telemetry: Telemetry) -> None:
     text = "handlers:\n" + "- 3\n" * 1000
 
-    assert len(faults(write(tmp_path, text), telemetry)) == Faults.LIMIT + 1
+    assert len(error_lines(write(tmp_path, text), telemetry)) == Faults.LIMIT + 1
 
 
 THREE = """\
@@ -390,9 +386,7 @@ handlers:
 """
 
 
-def test_if_the_third_fails_the_first_two_are_detached(
-    tmp_path: Path, telemetry: Telemetry
-) -> None:
+def test_failed_attach_rolls_back_earlier_handlers(tmp_path: Path, telemetry: Telemetry) -> None:
     telemetry.attach("third", "shop.order.placed", print)
     path = write(tmp_path, THREE)
 
@@ -404,19 +398,21 @@ def test_if_the_third_fails_the_first_two_are_detached(
     assert [each.handler_id for each in telemetry.list_handlers()] == ["third"]
 
 
-def test_a_coroutine_function_is_refused_and_located(tmp_path: Path, telemetry: Telemetry) -> None:
+def test_coroutine_function_is_rejected_with_its_location(
+    tmp_path: Path, telemetry: Telemetry
+) -> None:
     path = write(
         tmp_path,
         THREE.replace("remember", "coroutine").replace("coroutine", "remember", 1),
     )
 
-    [fault] = faults(path, telemetry)
+    [fault] = error_lines(path, telemetry)
 
     assert fault.startswith("4:5: ")
     assert "coroutine" in fault
 
 
-def test_an_interruption_leaves_nothing_attached(
+def test_keyboard_interrupt_leaves_nothing_attached(
     tmp_path: Path, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Interrupted(Telemetry):
@@ -433,7 +429,7 @@ def test_an_interruption_leaves_nothing_attached(
     assert interrupted.list_handlers() == []
 
 
-def test_the_format_says_itself_as_json_schema_and_in_words(tmp_path: Path) -> None:
+def test_format_has_a_json_schema_and_a_description(tmp_path: Path) -> None:
     schema = HANDLERS.schema()
     tree = parse(GOOD.encode(), "handlers.yaml", Faults())
     assert tree is not None
@@ -446,9 +442,7 @@ def test_the_format_says_itself_as_json_schema_and_in_words(tmp_path: Path) -> N
     assert words["config"] == "anything"
 
 
-def test_a_config_that_is_no_single_value_is_handed_on(
-    tmp_path: Path, telemetry: Telemetry
-) -> None:
+def test_structured_config_is_passed_to_the_handler(tmp_path: Path, telemetry: Telemetry) -> None:
     text = handler(rest=", config: [1, {a: yes}]")
 
     attach_from_config(write(tmp_path, text), telemetry=telemetry)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The catalogs that a project's own table names."""
+"""Loading the catalogs that a project's pyproject.toml lists."""
 
 from __future__ import annotations
 
@@ -17,55 +17,55 @@ TABLE = '[[tool.heliograph.catalogs]]\ncatalog = "shop.yaml"\n'
 
 
 @pytest.fixture
-def folder(tmp_path, monkeypatch):
+def directory(tmp_path, monkeypatch):
     (tmp_path / "shop.yaml").write_text(SHOP)
     monkeypatch.chdir(tmp_path)
     return tmp_path
 
 
-def test_without_names_they_come_before_those_installed(folder):
-    (folder / "pyproject.toml").write_text(TABLE)
+def test_project_catalogs_precede_installed_ones(directory):
+    (directory / "pyproject.toml").write_text(TABLE)
 
     first, *others = [each.name for each in catalogs().documents]
     assert first == "shop"
     assert "modboss" in others
 
 
-def test_without_a_project_there_are_those_installed(folder, monkeypatch):
-    (folder / "pyproject.toml").write_text("[tool.heliograph]\n")
+def test_only_installed_catalogs_are_loaded_outside_a_project(directory, monkeypatch):
+    (directory / "pyproject.toml").write_text("[tool.heliograph]\n")
 
     assert "shop" not in {each.name for each in catalogs().documents}
 
 
-def test_names_and_files_are_those_given(folder):
+def test_explicit_names_and_paths_replace_the_defaults(directory):
     assert [each.name for each in catalogs(["shop.yaml", "modboss"]).documents] == [
         "shop",
         "modboss",
     ]
 
 
-def test_the_faults_of_all_are_named(folder):
+def test_errors_of_all_catalogs_are_reported(directory):
     for name in ("a.yaml", "b.yaml"):
-        (folder / name).write_text("catalog: 7\n")
+        (directory / name).write_text("catalog: 7\n")
 
-    with pytest.raises(CatalogError) as refused:
-        load_all([folder / "a.yaml", folder / "shop.yaml", folder / "b.yaml"])
+    with pytest.raises(CatalogError) as caught:
+        load_all([directory / "a.yaml", directory / "shop.yaml", directory / "b.yaml"])
 
-    assert "a.yaml" in str(refused.value)
-    assert "b.yaml" in str(refused.value)
+    assert "a.yaml" in str(caught.value)
+    assert "b.yaml" in str(caught.value)
 
 
-def test_unreadable_catalog_raises_os_error(folder, monkeypatch):
+def test_unreadable_catalog_raises_os_error(directory, monkeypatch):
     with pytest.raises(FileNotFoundError):
-        load_all([folder / "none.yaml"])
-    (folder / "folder.yaml").mkdir()
+        load_all([directory / "none.yaml"])
+    (directory / "directory.yaml").mkdir()
     with pytest.raises(IsADirectoryError):
-        load_all([folder / "folder.yaml"])
+        load_all([directory / "directory.yaml"])
     monkeypatch.setattr(os, "access", lambda *_: False)
     with pytest.raises(PermissionError):
-        load_all([folder / "shop.yaml"])
+        load_all([directory / "shop.yaml"])
 
 
-def test_paths_are_shown_as_seen_from_here(folder):
-    assert shorten(folder / "shop.yaml") == "shop.yaml"
+def test_paths_are_shown_relative_to_the_working_directory(directory):
+    assert shorten(directory / "shop.yaml") == "shop.yaml"
     assert shorten(Path("/etc/hosts")) == "/etc/hosts"

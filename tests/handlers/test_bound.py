@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a program binds to a context is in all that handlers write."""
+"""Bound fields appear in the output of handlers, captures and streams."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def place(telemetry: Telemetry) -> None:
     telemetry.execute("shop.order.placed", {"count": 1}, {"order_id": "A-17"})
 
 
-def test_a_json_line_has_it_and_the_events_own_field_wins(
+def test_json_line_includes_bound_fields_unless_the_event_overrides_them(
     telemetry: Telemetry, shop_catalog: Path, tmp_path: Path
 ) -> None:
     path = tmp_path / "events.jsonl"
@@ -41,7 +41,7 @@ def test_a_json_line_has_it_and_the_events_own_field_wins(
     assert json.loads(path.read_text())["metadata"] == {"order_id": "A-17", "tenant": "acme"}
 
 
-def test_a_log_line_has_it(
+def test_log_line_includes_bound_fields(
     telemetry: Telemetry, shop_catalog: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     telemetry.attach("log", "shop.order.placed", LogLine(catalog=shop_catalog))
@@ -51,7 +51,7 @@ def test_a_log_line_has_it(
     assert caplog.messages == ["shop.order.placed count=1 order_id=A-17 tenant=acme"]
 
 
-def test_the_console_has_it(telemetry: Telemetry, shop_catalog: Path) -> None:
+def test_console_includes_bound_fields(telemetry: Telemetry, shop_catalog: Path) -> None:
     output = io.StringIO()
     telemetry.attach("console", "shop.order.placed", Console(output, catalog=shop_catalog))
     place(telemetry)
@@ -59,14 +59,14 @@ def test_the_console_has_it(telemetry: Telemetry, shop_catalog: Path) -> None:
     assert output.getvalue().rstrip().endswith("order_id=A-17  tenant=acme")
 
 
-def test_captured_events_have_it(telemetry: Telemetry) -> None:
+def test_captured_events_include_bound_fields(telemetry: Telemetry) -> None:
     with capture(telemetry=telemetry) as captured:
         place(telemetry)
 
     captured.assert_event("shop.order.placed", metadata={"order_id": "A-17", "tenant": "acme"})
 
 
-def test_a_stream_has_it_and_prints_nothing_sensitive(
+def test_stream_includes_bound_fields_and_omits_sensitive_ones_from_its_repr(
     telemetry: Telemetry, shop_catalog: Path
 ) -> None:
     async def read() -> None:
@@ -84,14 +84,14 @@ def test_a_stream_has_it_and_prints_nothing_sensitive(
     asyncio.run(read())
 
 
-def test_strict_checks_see_the_events_own_fields_only(
-    telemetry: Telemetry, shop_catalog: Path
-) -> None:
+def test_enforce_ignores_bound_fields(telemetry: Telemetry, shop_catalog: Path) -> None:
     with load(shop_catalog).enforce(telemetry=telemetry):
         telemetry.execute("shop.order.seen", {"count": 1})
 
 
-def test_metadata_that_are_no_mapping_disturb_nobody(telemetry: Telemetry, tmp_path: Path) -> None:
+def test_non_mapping_metadata_is_written_without_bound_fields(
+    telemetry: Telemetry, tmp_path: Path
+) -> None:
     path = tmp_path / "events.jsonl"
     with JsonLines(path) as lines:
         telemetry.attach("lines", "shop.order.placed", lines)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What handlers are told by a catalog."""
+"""The severities, units and sensitive keys that handlers take from a catalog."""
 
 from __future__ import annotations
 
@@ -17,7 +17,9 @@ from heliograph.handlers.catalog_traits import TraitResolver, Traits
     [lambda path: path, str, lambda path: [path], load, lambda path: load(path).documents[0]],
     ids=["path", "string", "list", "catalog", "document"],
 )
-def test_traits_come_from_a_catalog_however_it_is_given(shop_catalog: Path, convert: Any) -> None:
+def test_traits_are_equal_for_every_form_of_the_catalog_argument(
+    shop_catalog: Path, convert: Any
+) -> None:
     traits = TraitResolver(convert(shop_catalog)).resolve("shop.order.placed")
     assert traits == Traits(
         severity="warn",
@@ -28,7 +30,9 @@ def test_traits_come_from_a_catalog_however_it_is_given(shop_catalog: Path, conv
     )
 
 
-def test_a_spans_exception_is_an_error_and_its_duration_in_nanoseconds(shop_catalog: Path) -> None:
+def test_span_exception_has_error_severity_and_a_duration_in_nanoseconds(
+    shop_catalog: Path,
+) -> None:
     resolver = TraitResolver(shop_catalog)
     exception = resolver.resolve("shop.checkout.exception")
     assert exception.severity == "error"
@@ -48,7 +52,7 @@ def test_a_spans_exception_is_an_error_and_its_duration_in_nanoseconds(shop_cata
         ("other.span.exception", "exception", "error"),
     ],
 )
-def test_an_undeclared_event_is_told_by_its_name(
+def test_undeclared_event_traits_are_inferred_from_its_name(
     shop_catalog: Path, with_catalog: bool, event: str, kind: str, severity: str | None
 ) -> None:
     traits = TraitResolver(shop_catalog if with_catalog else None).resolve(event)

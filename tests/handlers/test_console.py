@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The console: what a line looks like, when it is coloured, and that nothing is raised."""
+"""The console handler's line format, indentation, colors and outputs."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ if sys.platform != "win32":
 
 
 @pytest.fixture(autouse=True)
-def steady(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Clocks that stand still, in UTC, and an environment that says nothing of colours."""
+def frozen_environment(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Freeze the clocks, and clear the environment variables that control colors."""
     for name in ("NO_COLOR", "FORCE_COLOR"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("TERM", "xterm")
@@ -44,18 +44,18 @@ class Terminal(io.StringIO):
         return True
 
 
-def shown(
+def printed_fields(
     measurements: Mapping[str, Any], metadata: Mapping[str, Any] | None = None, **options: Any
 ) -> str:
-    """Return what is printed of one event, without its time and name."""
+    """Return an event's printed line without its time and name."""
     output = io.StringIO()
     Console(output, **options)("shop.order.placed", measurements, metadata or {})
     _, _, rest = output.getvalue().partition("shop.order.placed")
     return rest.strip()
 
 
-class TestALine:
-    def test_has_the_time_the_name_and_what_the_event_carries(self) -> None:
+class TestLineFormat:
+    def test_line_has_the_time_name_and_fields(self) -> None:
         output = io.StringIO()
         Console(output)("shop.order.placed", {"count": 1}, {"order_id": "A-17"})
         (line,) = output.getvalue().splitlines()
@@ -63,14 +63,14 @@ class TestALine:
             r"\d\d:\d\d:05\.006  shop\.order\.placed {19}  count=1  order_id=A-17", line
         )
 
-    def test_has_the_events_own_time_if_it_carries_one(self) -> None:
+    def test_line_uses_the_events_system_time(self) -> None:
         output = io.StringIO()
         console = Console(output)
         console("a.b", {"system_time": 1_500_000_000_123_456_789}, {})
         console("a.b", {"system_time": "noon"}, {})
         assert re.findall(r"\d\d\.\d{3}", output.getvalue()) == ["00.123", "05.006"]
 
-    def test_is_aligned_behind_the_name(self) -> None:
+    def test_fields_are_aligned_after_the_name(self) -> None:
         output = io.StringIO()
         console = Console(output, width=10)
         for name in ("a.b", "a.longer", "a.much.longer.name"):
@@ -105,22 +105,18 @@ class TestALine:
             ({}, {"long": "x" * 1000}, f'long="{"x" * 120}… (1000 characters)"'),
         ],
     )
-    def test_has_values_as_people_write_them(
+    def test_values_are_human_readable(
         self, measurements: dict[str, Any], metadata: dict[str, Any], expected: str
     ) -> None:
-        assert shown(measurements, metadata) == expected
+        assert printed_fields(measurements, metadata) == expected
 
-    def test_knows_from_the_catalog_which_are_durations_and_which_are_sensitive(
-        self, shop_catalog: Path
-    ) -> None:
+    def test_catalog_provides_units_and_hides_sensitive_fields(self, shop_catalog: Path) -> None:
         carried = ({"count": 1, "wait": 2500, "margin": 0.5}, {"order_id": "x", "card": "4111"})
-        assert shown(*carried, catalog=shop_catalog) == "count=1  wait=2.50 µs  order_id=x"
+        assert printed_fields(*carried, catalog=shop_catalog) == "count=1  wait=2.50 µs  order_id=x"
 
     @pytest.mark.medium
     @given(st.text(st.characters()), st.text(st.characters()))
-    def test_has_no_control_characters_whatever_the_event_carries(
-        self, key: str, text: str
-    ) -> None:
+    def test_line_never_has_control_characters(self, key: str, text: str) -> None:
         output = io.StringIO()
         Console(output)(text, {key: 1}, {key: text, text: [key]})
         line = output.getvalue()
@@ -136,7 +132,7 @@ class TestALine:
         (30, ["", "count=1", "order_id=A-1047", "method=card"]),
     ],
 )
-def test_a_terminal_gets_whole_fields_on_each_line(columns: int, lines: list[str]) -> None:
+def test_terminal_lines_wrap_between_fields(columns: int, lines: list[str]) -> None:
     ours, theirs = pty.openpty()
     fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
     with open(theirs, "w") as terminal:  # noqa: PTH123 - a descriptor
@@ -174,11 +170,11 @@ class TestDurations:
             (-7_204_000, "-7.20 ms"),
         ],
     )
-    def test_are_in_a_unit_that_fits(self, nanoseconds: int, expected: str) -> None:
+    def test_duration_is_scaled_to_a_readable_unit(self, nanoseconds: int, expected: str) -> None:
         assert duration(nanoseconds) == expected
 
     @given(st.integers(1000, 59_949_999_999))
-    def test_have_three_digits(self, nanoseconds: int) -> None:
+    def test_duration_has_three_significant_digits(self, nanoseconds: int) -> None:
         number, unit = duration(nanoseconds).split(" ")
         assert len(number.replace(".", "")) == 3
         size = {"µs": 1e3, "ms": 1e6, "s": 1e9}[unit]
@@ -198,7 +194,7 @@ class TestSpans:
         telemetry.observe(Console(output))
         return output
 
-    def test_indent_what_happens_in_them(self, telemetry: Telemetry, output: io.StringIO) -> None:
+    def test_nested_events_are_indented(self, telemetry: Telemetry, output: io.StringIO) -> None:
         def operate() -> None:
             with telemetry.span("outer"):
                 telemetry.execute("a.point", {})
@@ -219,7 +215,7 @@ class TestSpans:
             (0, "a.point"),
         ]
 
-    def test_of_tasks_side_by_side_do_not_indent_each_other(
+    def test_concurrent_tasks_do_not_indent_each_other(
         self, telemetry: Telemetry, output: io.StringIO
     ) -> None:
         async def work(turn: asyncio.Event) -> None:
@@ -244,7 +240,7 @@ class TestSpans:
             (2, "a.point"),
         ]
 
-    def test_of_two_consoles_are_kept_apart(self, telemetry: Telemetry) -> None:
+    def test_consoles_track_depth_separately(self, telemetry: Telemetry) -> None:
         everything, outer = io.StringIO(), io.StringIO()
         telemetry.attach_many(
             "everything", ["o.start", "i.start", "i.stop", "o.stop"], Console(everything)
@@ -255,7 +251,7 @@ class TestSpans:
         assert indents(everything) == [(0, "o.start"), (1, "i.start"), (1, "i.stop"), (0, "o.stop")]
         assert indents(outer) == [(0, "i.start"), (0, "i.stop")]
 
-    def test_of_a_handler_that_is_gone_do_not_indent_the_next(self) -> None:
+    def test_deleted_console_does_not_indent_the_next_one(self) -> None:
         for number in range(20):
             output = io.StringIO()
             Console(output)("a.start", {}, {"telemetry_span_context": number})
@@ -279,9 +275,9 @@ class TestSpans:
         assert indents(output)[2:] == [(0, "a.stop"), (0, "a.stop"), (0, "a.start")]
 
 
-class TestColours:
+class TestColors:
     @pytest.mark.parametrize(
-        ("environment", "terminal", "coloured"),
+        ("environment", "terminal", "colored"),
         [
             ({}, True, True),
             ({}, False, False),
@@ -294,12 +290,12 @@ class TestColours:
             ({"FORCE_COLOR": "1", "NO_COLOR": "1"}, True, False),
         ],
     )
-    def test_are_used_as_the_environment_and_the_terminal_say(
+    def test_colors_depend_on_the_environment_and_the_terminal(
         self,
         monkeypatch: pytest.MonkeyPatch,
         environment: dict[str, str],
         terminal: bool,
-        coloured: bool,
+        colored: bool,
     ) -> None:
         for name, value in environment.items():
             monkeypatch.setenv(name, value)
@@ -307,10 +303,10 @@ class TestColours:
         console = Console(output)
         for _ in range(2):
             console("a.b", {"n": 1}, {})
-        assert ("\x1b[" in output.getvalue()) == coloured
+        assert ("\x1b[" in output.getvalue()) == colored
 
     @pytest.mark.parametrize("color", [True, False])
-    def test_can_be_decided_by_the_caller(
+    def test_color_argument_overrides_detection(
         self, monkeypatch: pytest.MonkeyPatch, color: bool
     ) -> None:
         monkeypatch.setenv("NO_COLOR", "1")
@@ -319,7 +315,7 @@ class TestColours:
         assert ("\x1b[" in output.getvalue()) == color
 
     @pytest.mark.parametrize(
-        ("event", "metadata", "colour"),
+        ("event", "metadata", "color"),
         [
             ("shop.checkout.start", {}, 36),
             ("shop.checkout.stop", {}, 32),
@@ -331,30 +327,30 @@ class TestColours:
             ("other.event", {}, 34),
         ],
     )
-    def test_say_how_it_went(
-        self, shop_catalog: Path, event: str, metadata: dict[str, Any], colour: int
+    def test_color_indicates_the_outcome(
+        self, shop_catalog: Path, event: str, metadata: dict[str, Any], color: int
     ) -> None:
         output = io.StringIO()
         Console(output, color=True, catalog=shop_catalog)(event, {"n": 1}, metadata)
-        assert f"\x1b[{colour}m{event}" in output.getvalue()
+        assert f"\x1b[{color}m{event}" in output.getvalue()
 
-    def test_do_not_change_the_text(self) -> None:
+    def test_colors_do_not_change_the_text(self) -> None:
         carried = ("a.b", {"n": 1, "duration": 5}, {"k": "v"})
-        plain, coloured = io.StringIO(), io.StringIO()
+        plain, colored = io.StringIO(), io.StringIO()
         Console(plain)(*carried)
-        Console(coloured, color=True)(*carried)
-        assert re.sub(r"\x1b\[\d+m", "", coloured.getvalue()) == plain.getvalue()
+        Console(colored, color=True)(*carried)
+        assert re.sub(r"\x1b\[\d+m", "", colored.getvalue()) == plain.getvalue()
 
 
-class TestTheOutput:
-    def test_is_standard_error_as_it_is_at_each_event(
+class TestOutput:
+    def test_default_output_is_the_current_stderr(
         self, capsys: pytest.CaptureFixture[str], telemetry: Telemetry
     ) -> None:
         telemetry.attach("console", "a.b", console_line)
         telemetry.execute("a.b", {"n": 1})
         assert capsys.readouterr().err.endswith("n=1\n")
 
-    def test_may_be_configured(self, telemetry: Telemetry) -> None:
+    def test_console_line_applies_its_config(self, telemetry: Telemetry) -> None:
         output = io.StringIO()
         config = {"output": output, "color": True, "width": 5}
         telemetry.attach("console", "a.b", console_line, config)
@@ -362,7 +358,7 @@ class TestTheOutput:
         assert "\x1b[34ma.b  \x1b[0m" in output.getvalue()
 
     @pytest.mark.parametrize("name", ["stdout", "stderr"])
-    def test_may_be_named_in_a_file_of_handlers(
+    def test_standard_stream_can_be_selected_by_name(
         self, capsys: pytest.CaptureFixture[str], telemetry: Telemetry, name: str
     ) -> None:
         telemetry.attach("console", "a.b", console_line, {"output": name})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which handler a configuration makes, and what is refused."""
+"""Creation and caching of handlers from their configuration."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from heliograph.handlers import handler_options
 from heliograph.handlers.handler_options import HandlerCache
 
 
-class Recording:
-    """A handler that remembers how it was made."""
+class RecordingHandler:
+    """A handler that records its constructor's arguments."""
 
     def __init__(self, name: str = "default") -> None:
         self.name = name
@@ -25,26 +25,26 @@ class Recording:
 
 
 class TestHandlerCache:
-    def test_a_handler_is_made_once_for_each_configuration(self) -> None:
-        made = HandlerCache(Recording)
+    def test_handler_is_created_once_per_config(self) -> None:
+        cache = HandlerCache(RecordingHandler)
         one, two = {"name": "one"}, {"name": "two"}
-        first, second = made.get(one), made.get(two)
-        assert isinstance(first, Recording)
-        assert isinstance(second, Recording)
+        first, second = cache.get(one), cache.get(two)
+        assert isinstance(first, RecordingHandler)
+        assert isinstance(second, RecordingHandler)
         assert (first.name, second.name) == ("one", "two")
-        assert made.get(one) is first
-        assert made.get({"name": "one"}) is first, "a file that is read again opens no file anew"
-        default = made.get(None)
-        assert isinstance(default, Recording)
+        assert cache.get(one) is first
+        assert cache.get({"name": "one"}) is first, "a file that is read again opens no file anew"
+        default = cache.get(None)
+        assert isinstance(default, RecordingHandler)
         assert default.name == "default"
 
-    def test_only_so_many_are_remembered(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_cache_is_bounded(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(handler_options, "_MAX_CACHED_CONFIGS", 2)
-        made = HandlerCache(Recording)
+        cache = HandlerCache(RecordingHandler)
         configs = [{"name": str(number)} for number in range(3)]
-        handlers = [made.get(config) for config in configs]
-        assert made.get(configs[2]) is handlers[2]
-        assert made.get(configs[0]) is not handlers[0]
+        handlers = [cache.get(config) for config in configs]
+        assert cache.get(configs[2]) is handlers[2]
+        assert cache.get(configs[0]) is not handlers[0]
 
     @pytest.mark.parametrize(
         ("config", "error", "message"),
@@ -57,13 +57,13 @@ class TestHandlerCache:
             (None, ValueError, "the option 'name' is missing"),
         ],
     )
-    def test_a_wrong_configuration_is_refused_each_time(
+    def test_invalid_config_is_rejected_every_time(
         self, config: Any, error: type[Exception], message: str
     ) -> None:
-        def make(name: str, size: int = 1, clock: Any = None) -> Recording:
+        def make(name: str, size: int = 1, clock: Any = None) -> RecordingHandler:
             raise AssertionError
 
-        made = HandlerCache(make, without=("clock",))
+        cache = HandlerCache(make, without=("clock",))
         for _ in range(2):
             with pytest.raises(error, match=message):
-                made.get(config)
+                cache.get(config)

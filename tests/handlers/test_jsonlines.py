@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Lines of JSON: what they hold, how the file is bounded, and that nothing is raised or lost."""
+"""The JSON Lines handler's format, rotation, drop reports and concurrency."""
 
 from __future__ import annotations
 
@@ -55,12 +55,12 @@ def clock() -> Iterator[FrozenClock]:
 
 
 def power_of_ten(exponent: int) -> int:
-    """Return a number that Python refuses to write out, from about 4300 digits on."""
+    """Return a power of ten. Python can't format one with more than about 4300 digits."""
     return int(10**exponent)
 
 
 def read(path: Path) -> list[Any]:
-    """Read a file as its reader would: every line is one JSON object."""
+    """Parse every line of a file as JSON."""
     text = path.read_bytes().decode("utf-8")
     assert text.endswith("\n")
     return [json.loads(line) for line in text.split("\n")[:-1]]
@@ -75,8 +75,10 @@ def emit(lines: JsonLines, *given: int) -> None:
         lines("a.b", {"n": number}, {})
 
 
-class TestALine:
-    def test_has_time_event_measurements_and_metadata(self, path: Path, clock: FrozenClock) -> None:
+class TestLineFormat:
+    def test_line_has_the_time_event_measurements_and_metadata(
+        self, path: Path, clock: FrozenClock
+    ) -> None:
         with JsonLines(path) as lines:
             lines("a.b", {"n": 1}, {"who": "ä", "result": Error(ValueError("x"))})
         assert path.read_text(encoding="utf-8") == (
@@ -95,16 +97,14 @@ class TestALine:
             ("noon", "2026-01-02T03:04:05.000000006Z"),
         ],
     )
-    def test_has_the_events_own_time_if_it_carries_one(
+    def test_line_uses_the_events_system_time(
         self, path: Path, clock: FrozenClock, system_time: object, time: str
     ) -> None:
         with JsonLines(path) as lines:
             lines("a.b", {"system_time": system_time}, {})
         assert read(path)[0]["time"] == time
 
-    def test_leaves_out_what_the_catalog_calls_sensitive(
-        self, path: Path, shop_catalog: Path
-    ) -> None:
+    def test_sensitive_fields_are_omitted(self, path: Path, shop_catalog: Path) -> None:
         with JsonLines(path, catalog=shop_catalog) as lines:
             lines("shop.order.placed", {"count": 1, "margin": 0.5}, {"order_id": "x", "card": "4"})
             lines("other.event", {}, {"card": "kept: nobody has called it sensitive here"})
@@ -132,7 +132,7 @@ class TestALine:
         assert numbers(path) == [2]
         assert drops == [(1, "oversize")]
 
-    def test_of_a_malformed_name_is_written_as_it_can_be(self, path: Path) -> None:
+    def test_lone_surrogate_in_a_name_is_escaped(self, path: Path) -> None:
         with JsonLines(path) as lines:
             lines("\ud800", {"n": 1}, {})
         assert [record["event"] for record in read(path)] == ["\\ud800"]
@@ -164,7 +164,7 @@ class TestALine:
         ),
         max_line=st.integers(256, 20_000),
     )
-    def test_of_any_event_is_json_within_its_bound(
+    def test_any_event_yields_valid_json_within_max_line(
         self,
         tmp_path_factory: pytest.TempPathFactory,
         event: str,
@@ -180,15 +180,15 @@ class TestALine:
         assert max(map(len, path.read_bytes().splitlines(keepends=True))) <= max_line
 
 
-class TestTheFile:
-    def test_is_opened_with_the_first_line(self, path: Path) -> None:
+class TestFile:
+    def test_file_is_created_on_the_first_write(self, path: Path) -> None:
         lines = JsonLines(path)
         assert not path.exists()
         emit(lines, 1)
         assert numbers(path) == [1]
         lines.close()
 
-    def test_stays_where_it_was_when_the_working_directory_changes(
+    def test_path_is_unaffected_by_a_change_of_directory(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.chdir(tmp_path)
@@ -198,7 +198,7 @@ class TestTheFile:
         lines.close()
         assert numbers(tmp_path / "events.jsonl") == [1]
 
-    def test_is_appended_to(self, path: Path) -> None:
+    def test_existing_file_is_appended_to(self, path: Path) -> None:
         for number in range(3):
             with JsonLines(path) as lines:
                 emit(lines, number)
@@ -222,7 +222,7 @@ class TestTheFile:
         assert numbers(path.with_suffix(".old")) == [1]
         assert numbers(path) == [3]
 
-    def test_is_rotated_before_it_grows_too_large(self, path: Path) -> None:
+    def test_file_is_rotated_before_it_exceeds_max_bytes(self, path: Path) -> None:
         with JsonLines(path, max_line=256, max_bytes=1000, backups=2) as lines:
             emit(lines, *range(100))
         files = [path.with_name("events.jsonl.2"), path.with_name("events.jsonl.1"), path]
@@ -235,11 +235,11 @@ class TestTheFile:
     def test_full_file_with_an_external_reader_keeps_its_lines(self, path: Path) -> None:
         with JsonLines(path, max_line=256, max_bytes=1000, backups=20) as lines:
             emit(lines, 0)
-            with path.open():  # Windows renames no file that Python has opened so
+            with path.open():  # this prevents renaming on Windows
                 emit(lines, *range(1, 50))
         assert sorted(n for file in path.parent.iterdir() for n in numbers(file)) == [*range(50)]
 
-    def test_without_backups_begins_anew(self, path: Path) -> None:
+    def test_rotation_without_backups_discards_old_lines(self, path: Path) -> None:
         with JsonLines(path, max_line=256, max_bytes=300, backups=0) as lines:
             emit(lines, *range(10))
         assert list(path.parent.iterdir()) == [path]
@@ -261,12 +261,12 @@ class TestTheFile:
     ) -> None:
         rotated = path.with_name("rotated")
 
-        def flock_when_it_is_too_late(file: int, operation: int) -> None:
+        def flock_after_rotation(file: int, operation: int) -> None:
             path.rename(rotated)
 
         with JsonLines(path, max_line=256, max_bytes=256) as lines:
             emit(lines, 1, 2)
-            monkeypatch.setattr(fcntl, "flock", flock_when_it_is_too_late)
+            monkeypatch.setattr(fcntl, "flock", flock_after_rotation)
             emit(lines, 3)
         assert numbers(rotated) + numbers(path) == [1, 2, 3]
         assert not path.with_name("events.jsonl.1").exists()
@@ -277,7 +277,7 @@ class TestTheFile:
             assert lines._file.descriptor is not None
             os.close(lines._file.descriptor)
             emit(lines, 2)
-            # Worse: the number has become another file's.
+            # The descriptor's number is now reused for another file.
             descriptor = lines._file.descriptor
             os.close(descriptor)
             other = os.open(tmp_path / "other", os.O_RDWR | os.O_CREAT)
@@ -288,7 +288,7 @@ class TestTheFile:
         assert numbers(path) == [1, 2, 3]
         assert (tmp_path / "other").read_text() == "still open"
 
-    def test_may_be_a_pipe(self, tmp_path: Path) -> None:
+    def test_pipe_receives_every_line(self, tmp_path: Path) -> None:
         pipe = tmp_path / "pipe"
         os.mkfifo(pipe)
         reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
@@ -305,7 +305,7 @@ class TestTheFile:
         ]
 
     @pytest.mark.medium
-    def test_is_closed_when_nobody_holds_the_handler(self, path: Path) -> None:
+    def test_file_is_closed_when_the_handler_is_collected(self, path: Path) -> None:
         lines = JsonLines(path)
         emit(lines, 1)
         descriptor = lines._file.descriptor
@@ -315,21 +315,21 @@ class TestTheFile:
         with pytest.raises(OSError, match="Bad file descriptor"):
             os.fstat(descriptor)
 
-    def test_is_left_to_the_system_when_the_interpreter_ends(
+    def test_finalizer_does_not_raise_at_interpreter_shutdown(
         self, path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         lines = JsonLines(path)
         emit(lines, 1)
         with monkeypatch.context() as ending:
-            # As the interpreter leaves modules at its end.
+            # Simulate the state of modules during interpreter shutdown.
             ending.setattr(rotating_file, "os", None)
             lines.__del__()
         lines.close()
 
 
 @contextmanager
-def largest_file(size: int) -> Iterator[None]:
-    """Files can't grow beyond a size: a write that would is cut short, the next one fails."""
+def file_size_limit(size: int) -> Iterator[None]:
+    """Limit file sizes, so that a write across the limit is partial and the next one fails."""
     ignored = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size, hard))
@@ -340,8 +340,8 @@ def largest_file(size: int) -> Iterator[None]:
         signal.signal(signal.SIGXFSZ, ignored)
 
 
-class TestWhatCannotBeWritten:
-    def test_is_counted_and_told_of_and_writing_goes_on_when_it_can(
+class TestDroppedLines:
+    def test_drops_are_reported_and_writing_recovers(
         self, tmp_path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: FrozenClock
     ) -> None:
         path = tmp_path / "missing" / "events.jsonl"
@@ -358,7 +358,7 @@ class TestWhatCannotBeWritten:
             assert lines.dropped == 5
         assert numbers(path) == [6]
 
-    def test_is_told_of_when_closing_at_the_latest(
+    def test_close_reports_pending_drops(
         self, tmp_path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: FrozenClock
     ) -> None:
         lines = JsonLines(tmp_path / "missing" / "events.jsonl", telemetry=telemetry)
@@ -370,7 +370,7 @@ class TestWhatCannotBeWritten:
         emit(lines, 3)
         assert drops[2:] == [(1, "closed")]
 
-    def test_names_the_file(self, path: Path, telemetry: Telemetry) -> None:
+    def test_drop_event_includes_the_path(self, path: Path, telemetry: Telemetry) -> None:
         seen = []
         telemetry.attach("drops", JSONLINES_DROPPED.name, lambda *event: seen.append(event[1:3]))
         lines = JsonLines(path, telemetry=telemetry)
@@ -378,7 +378,7 @@ class TestWhatCannotBeWritten:
         emit(lines, 1)
         assert seen == [({"count": 1}, {"path": str(path), "reason": "closed"})]
 
-    def test_is_counted_even_if_nobody_listens(self, path: Path, telemetry: Telemetry) -> None:
+    def test_drops_are_counted_without_a_listener(self, path: Path, telemetry: Telemetry) -> None:
         lines = JsonLines(path, telemetry=telemetry)
         lines.close()
         emit(lines, 1)
@@ -386,7 +386,7 @@ class TestWhatCannotBeWritten:
         assert repr(lines) == f"<JSON lines to {str(path)!r}: 1 dropped>"
 
     @pytest.mark.parametrize("time_passes", [0, SECOND])
-    def test_does_not_go_round_when_the_handler_hears_of_its_own_drops(
+    def test_handling_its_own_drop_events_does_not_loop(
         self, path: Path, telemetry: Telemetry, clock: FrozenClock, time_passes: int
     ) -> None:
         lines = JsonLines(path.parent / "missing" / "x", telemetry=telemetry)
@@ -397,13 +397,13 @@ class TestWhatCannotBeWritten:
         lines.close()
         assert lines.dropped < 20
 
-    def test_of_a_full_disk_leaves_no_broken_line_behind_for_others(
+    def test_partial_line_on_a_full_disk_does_not_corrupt_later_lines(
         self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]]
     ) -> None:
         with JsonLines(path, telemetry=telemetry) as lines:
             emit(lines, 1)
             size = path.stat().st_size
-            with largest_file(size + 20):
+            with file_size_limit(size + 20):
                 emit(lines, 2, 3)
             emit(lines, 4, 5)
             assert lines.dropped == 2
@@ -411,7 +411,7 @@ class TestWhatCannotBeWritten:
         assert len(torn) == 20
         assert [json.loads(line)["measurements"]["n"] for line in (first, *rest)] == [1, 4, 5]
 
-    def test_on_a_full_device_is_dropped(
+    def test_line_is_dropped_on_a_full_device(
         self, telemetry: Telemetry, drops: list[tuple[int, str]]
     ) -> None:
         full = Path("/dev/full")
@@ -422,8 +422,8 @@ class TestWhatCannotBeWritten:
         assert drops == [(1, "write_failed")]
 
 
-class TestSharing:
-    def test_lines_of_eight_threads_do_not_mix_and_none_is_lost(self, path: Path) -> None:
+class TestConcurrency:
+    def test_concurrent_threads_write_every_line_intact(self, path: Path) -> None:
         def work(first: int) -> None:
             emit(lines, *range(first, first + 200))
 
@@ -432,9 +432,7 @@ class TestSharing:
         written = [number for file in path.parent.iterdir() for number in numbers(file)]
         assert sorted(written) == list(range(1600))
 
-    def test_lines_of_two_handlers_on_one_file_do_not_mix_though_it_is_rotated(
-        self, path: Path
-    ) -> None:
+    def test_two_handlers_share_a_rotating_file_without_loss(self, path: Path) -> None:
         options: dict[str, Any] = {"max_line": 256, "max_bytes": 3_000, "backups": 500}
 
         def work(lines: JsonLines, first: int) -> None:
@@ -445,9 +443,7 @@ class TestSharing:
         written = [number for file in path.parent.iterdir() for number in numbers(file)]
         assert sorted(written) == list(range(600))
 
-    def test_a_forked_child_goes_on_with_the_same_file(
-        self, path: Path, telemetry: Telemetry
-    ) -> None:
+    def test_forked_child_writes_to_the_same_file(self, path: Path, telemetry: Telemetry) -> None:
         lines = JsonLines(path, max_line=256, max_bytes=2_000, backups=100, telemetry=telemetry)
         emit(lines, 0)
 
@@ -463,7 +459,7 @@ class TestSharing:
         written = [number for file in path.parent.iterdir() for number in numbers(file)]
         assert sorted(written) == list(range(200))
 
-    def test_a_child_leaves_it_to_the_parent_to_tell_of_drops(
+    def test_forked_child_does_not_report_its_parents_drops(
         self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: FrozenClock
     ) -> None:
         lines = JsonLines(path.parent / "missing" / "x", telemetry=telemetry)
@@ -489,8 +485,8 @@ class TestSharing:
         assert numbers(path) == [1, 2, 3]
 
 
-class TestFromAConfiguration:
-    def test_a_function_writes_to_the_configured_file(
+class TestConfig:
+    def test_json_line_writes_to_the_configured_file(
         self, path: Path, telemetry: Telemetry
     ) -> None:
         telemetry.attach("file", "a.b", json_line, {"path": str(path), "max_line": 300})
@@ -506,7 +502,7 @@ class TestFromAConfiguration:
             ({"path": "x", "max_line": 3}, "max_line must be at least 256, got 3"),
         ],
     )
-    def test_a_wrong_configuration_is_refused_when_it_is_attached(
+    def test_invalid_config_is_rejected_at_attach(
         self, telemetry: Telemetry, config: Any, message: str
     ) -> None:
         with pytest.raises(ValueError, match=message):
@@ -528,7 +524,7 @@ class TestFromAConfiguration:
             ({"path": "a\0b"}, ValueError, "null character"),
         ],
     )
-    def test_wrong_options_are_refused(
+    def test_invalid_options_are_rejected(
         self, options: Mapping[str, Any], error: type[Exception], message: str
     ) -> None:
         with pytest.raises(error, match=message):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Log lines: what they say, at which level, and what they leave out."""
+"""The log handler's format, levels, source locations and redaction."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from heliograph.modboss import Device, Schema, input_register
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.partisan import Node
 
-Places = Callable[[], dict[str, tuple[str, str]]]
+Locations = Callable[[], dict[str, tuple[str, str]]]
 HELIOGRAPH = str(Path(heliograph.__file__).parent)
 
 
 @pytest.fixture(autouse=True)
-def everything_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+def log_all_levels(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(1)
 
 
-def test_a_line_is_the_name_and_key_value_pairs(
+def test_line_has_the_name_and_key_value_pairs(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
     telemetry.attach("log", "shop.order.placed", log_line)
@@ -46,7 +46,7 @@ def test_a_line_is_the_name_and_key_value_pairs(
     assert (record.name, record.levelname) == ("heliograph.events", "INFO")
 
 
-def test_the_record_carries_plain_data_for_structured_formatters(
+def test_record_has_plain_data_for_structured_formatters(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
     telemetry.attach("log", "a.b", LogLine())
@@ -58,8 +58,8 @@ def test_the_record_carries_plain_data_for_structured_formatters(
     assert record.__dict__["metadata"] == {"who": ["x", "01"]}
 
 
-class TestTheRecordNamesTheProgramsLine:
-    """However the event comes about: people look for the place that `%(lineno)d` names."""
+class TestSourceLocation:
+    """A record's file and line point to the application, however the event was emitted."""
 
     @pytest.fixture(params=[LogLine(), log_line], ids=["LogLine", "log_line"], autouse=True)
     def attached(self, request: pytest.FixtureRequest) -> Iterator[None]:
@@ -71,8 +71,8 @@ class TestTheRecordNamesTheProgramsLine:
             heliograph.detach(handler_id)
 
     @pytest.fixture
-    def places(self, caplog: pytest.LogCaptureFixture) -> Places:
-        """Gives file and function of each event."""
+    def locations(self, caplog: pytest.LogCaptureFixture) -> Locations:
+        """Provide a function that returns each event's file and function."""
 
         def found() -> dict[str, tuple[str, str]]:
             records = [each for each in caplog.records if each.name == "heliograph.events"]
@@ -80,23 +80,23 @@ class TestTheRecordNamesTheProgramsLine:
 
         return found
 
-    def test_of_an_event(self, places: Places) -> None:
+    def test_event_points_to_the_caller(self, locations: Locations) -> None:
         def program() -> None:
             heliograph.execute("a.b", {})
             heliograph.Event("a.b").execute({})
 
         program()
-        assert places() == {"a.b": (__file__, "program")}
+        assert locations() == {"a.b": (__file__, "program")}
 
-    def test_of_a_span(self, places: Places) -> None:
+    def test_span_points_to_the_caller(self, locations: Locations) -> None:
         def program() -> None:
             with suppress(OSError), heliograph.span("a.b"):
                 raise OSError
 
         program()
-        assert places() == dict.fromkeys(["a.b.start", "a.b.exception"], (__file__, "program"))
+        assert locations() == dict.fromkeys(["a.b.start", "a.b.exception"], (__file__, "program"))
 
-    def test_of_a_decorated_function(self, places: Places) -> None:
+    def test_decorated_function_points_to_the_caller(self, locations: Locations) -> None:
         @heliograph.Span("a.b")
         def decorated() -> None:
             pass
@@ -105,9 +105,9 @@ class TestTheRecordNamesTheProgramsLine:
             decorated()
 
         program()
-        assert places() == dict.fromkeys(["a.b.start", "a.b.stop"], (__file__, "program"))
+        assert locations() == dict.fromkeys(["a.b.start", "a.b.stop"], (__file__, "program"))
 
-    def test_of_a_span_in_a_task(self, places: Places) -> None:
+    def test_span_in_a_task_points_to_the_coroutine(self, locations: Locations) -> None:
         async def program() -> None:
             async with heliograph.span("a.b"):
                 await asyncio.sleep(0)
@@ -116,10 +116,10 @@ class TestTheRecordNamesTheProgramsLine:
             await asyncio.create_task(program())
 
         asyncio.run(main())
-        assert places() == dict.fromkeys(["a.b.start", "a.b.stop"], (__file__, "program"))
+        assert locations() == dict.fromkeys(["a.b.start", "a.b.stop"], (__file__, "program"))
 
     @pytest.mark.medium
-    def test_of_a_device(self, places: Places) -> None:
+    def test_modbus_events_point_outside_heliograph(self, locations: Locations) -> None:
         class Boiler(Schema):
             flow_temp = input_register(1, "int16")
 
@@ -129,24 +129,24 @@ class TestTheRecordNamesTheProgramsLine:
         virtual = VirtualDevice(Boiler, {"flow_temp": 55})
         with VirtualServer(virtual) as server, Device(Boiler, server.transport) as device:
             program()
-        reads = [place for event, place in places().items() if ".read" in event]
+        reads = [place for event, place in locations().items() if ".read" in event]
         assert reads == [(__file__, "program")] * 4
-        # The connection has a thread of its own, in which the program has no line.
-        assert "modboss.link.connected" in places()
-        assert not [path for path, _ in places().values() if path.startswith(HELIOGRAPH)]
+        # The connection's thread has no application frame.
+        assert "modboss.link.connected" in locations()
+        assert not [path for path, _ in locations().values() if path.startswith(HELIOGRAPH)]
 
     @pytest.mark.medium
-    def test_of_a_node(self, places: Places) -> None:
+    def test_cluster_events_point_to_the_application(self, locations: Locations) -> None:
         async def program() -> None:
             async with Node("a@127.0.0.1") as a, Node("b@127.0.0.1") as b:
                 await a.sync_join(b.name, b.listen_addrs[0])
 
         asyncio.run(program())
-        assert "partisan.membership.peer.up" in places()
-        assert {path for path, _ in places().values()} == {__file__}
+        assert "partisan.membership.peer.up" in locations()
+        assert {path for path, _ in locations().values()} == {__file__}
 
 
-def test_a_line_has_no_control_characters(
+def test_line_never_has_control_characters(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
     telemetry.attach("log", "a.b", LogLine())
@@ -169,7 +169,7 @@ def test_a_line_has_no_control_characters(
         ("shop.order.placed", {"level": 17}, 17),
     ],
 )
-def test_the_level_is_the_given_one_or_the_declared_severity(
+def test_level_defaults_to_the_declared_severity(
     shop_catalog: Path,
     caplog: pytest.LogCaptureFixture,
     event: str,
@@ -191,7 +191,7 @@ def test_sensitive_fields_are_omitted(shop_catalog: Path, caplog: pytest.LogCapt
     assert record.__dict__["metadata"] == {"order_id": "x"}
 
 
-def test_numbers_have_the_units_that_the_catalog_gives_them(
+def test_measurements_have_their_declared_units(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     gateway = LogLine(catalog="gateway")
@@ -207,12 +207,12 @@ def test_numbers_have_the_units_that_the_catalog_gives_them(
         "gateway.device.recovered since_silent=2h05min device=boiler",
         'gateway.alarm.raised value="1 two words"',
     ]
-    # Programs read these.
+    # Structured formatters read these attributes.
     assert caplog.records[1].__dict__["measurements"] == {"since_silent": 23_880_333_351}
 
 
 @pytest.mark.parametrize("traceback", [True, False])
-def test_an_exceptions_traceback_is_shown_if_so_asked(
+def test_traceback_is_logged_only_if_enabled(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture, traceback: bool
 ) -> None:
     telemetry.attach("log", "a.b.exception", LogLine(traceback=traceback))
@@ -226,7 +226,7 @@ def test_an_exceptions_traceback_is_shown_if_so_asked(
     assert not caplog.records[-1].exc_info
 
 
-def test_a_level_that_is_off_costs_no_line(caplog: pytest.LogCaptureFixture) -> None:
+def test_event_below_the_loggers_level_is_skipped(caplog: pytest.LogCaptureFixture) -> None:
     logger = logging.getLogger("heliograph.test.off")
     logger.setLevel(logging.ERROR)
     LogLine(logger)("a.b", {}, {})
@@ -234,7 +234,7 @@ def test_a_level_that_is_off_costs_no_line(caplog: pytest.LogCaptureFixture) -> 
     assert [record.levelname for record in caplog.records] == ["ERROR"]
 
 
-def test_an_unknown_level_is_refused() -> None:
+def test_unknown_level_is_rejected() -> None:
     with pytest.raises(ValueError, match="unknown level 'loud'; use one of trace, debug"):
         LogLine(level="loud")
 
@@ -250,7 +250,7 @@ def test_an_unknown_level_is_refused() -> None:
         ({"catalog": "nothing"}, ValueError, "nothing"),
     ],
 )
-def test_a_wrong_configuration_is_refused_when_it_is_attached(
+def test_invalid_config_is_rejected_at_attach(
     telemetry: Telemetry, config: dict[str, Any], error: type[Exception], message: str
 ) -> None:
     with pytest.raises(error, match=message):

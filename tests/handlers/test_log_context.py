@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a line says of the trace in which it was written."""
+"""Trace IDs and bound fields in JSON lines and structlog events."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.processes import run_python
 TRACER = TracerProvider().get_tracer("shop")
 
 
-def test_a_json_line_has_what_log_agents_look_for(
+def test_json_line_has_a_timestamp_severity_and_trace_ids(
     telemetry: Telemetry, shop_catalog: Path, tmp_path: Path
 ) -> None:
     path = tmp_path / "events.jsonl"
@@ -44,7 +44,7 @@ def test_a_json_line_has_what_log_agents_look_for(
     assert not any("trace_id" in each for each in others)
 
 
-def test_a_line_of_structlog_has_the_trace_and_the_bound_fields() -> None:
+def test_structlog_event_has_trace_ids_and_bound_fields() -> None:
     structlog = pytest.importorskip("structlog")
     output = io.StringIO()
     log = structlog.wrap_logger(
@@ -63,7 +63,7 @@ def test_a_line_of_structlog_has_the_trace_and_the_bound_fields() -> None:
     }
 
 
-def test_a_program_without_opentelemetry_has_no_ids() -> None:
+def test_add_context_does_not_import_opentelemetry() -> None:
     program = """
 import sys
 from heliograph.handlers import add_context

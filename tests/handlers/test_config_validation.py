@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Handlers of a file are checked with their configuration, before anything is attached."""
+"""A handler file's configurations are validated before anything is attached."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def file(shop_catalog: Path) -> Path:
 
 
 @pytest.fixture
-def own(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
+def custom_module(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     """An application's module with a handler that checks its configuration."""
 
     def handler(event: str, measurements: Any, metadata: Any, config: Any) -> None:
@@ -62,30 +62,30 @@ def own(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
         ("console_line", "{output: stduot}", "text file, got 'stduot'"),
     ],
 )
-def test_an_option_that_cannot_work_is_a_fault_with_its_place(
+def test_invalid_option_is_reported_with_its_location(
     file: Path, telemetry: Telemetry, handler: str, config: str, fault: str
 ) -> None:
     file.write_text(FILE.format(handler=f"heliograph.handlers:{handler}", config=config))
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(ConfigError) as caught:
         attach_from_config(file, telemetry=telemetry)
-    (found,) = refused.value.faults
-    assert fault in found.message
-    assert (found.file, found.line) == (str(file), 6)
+    (problem,) = caught.value.faults
+    assert fault in problem.message
+    assert (problem.file, problem.line) == (str(file), 6)
     assert telemetry.list_handlers() == []
 
 
-def test_the_faults_of_a_named_catalog_keep_their_places(file: Path, telemetry: Telemetry) -> None:
+def test_catalog_errors_keep_their_location(file: Path, telemetry: Telemetry) -> None:
     broken = file.with_name("broken.yaml")
     broken.write_text("catalog: broken\n")
     config = f"{{path: x, catalog: {broken}}}"
     file.write_text(FILE.format(handler="heliograph.handlers:json_line", config=config))
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(ConfigError) as caught:
         attach_from_config(file, telemetry=telemetry)
-    assert {fault.file for fault in refused.value.faults} == {str(broken)}
+    assert {fault.file for fault in caught.value.faults} == {str(broken)}
 
 
-def test_a_handler_of_the_application_may_check_too(
-    file: Path, telemetry: Telemetry, own: ModuleType
+def test_custom_handler_can_validate_its_config(
+    file: Path, telemetry: Telemetry, custom_module: ModuleType
 ) -> None:
     file.write_text(FILE.format(handler="own_handlers:handler", config="bad"))
     with pytest.raises(ConfigError, match="RuntimeError"):
@@ -96,7 +96,7 @@ def test_a_handler_of_the_application_may_check_too(
 
 
 def test_temporary_problem_is_detected_early_and_logged_at_attach(
-    file: Path, telemetry: Telemetry, own: ModuleType, caplog: pytest.LogCaptureFixture
+    file: Path, telemetry: Telemetry, custom_module: ModuleType, caplog: pytest.LogCaptureFixture
 ) -> None:
     file.write_text(FILE.format(handler="own_handlers:handler", config="away"))
     faults = Faults()
@@ -111,7 +111,7 @@ def test_temporary_problem_is_detected_early_and_logged_at_attach(
     assert caplog.messages == ["handler 'first': the mail server is away"]
 
 
-def test_a_mock_is_called_with_events_alone(telemetry: Telemetry) -> None:
+def test_mock_handler_receives_no_check_config_call(telemetry: Telemetry) -> None:
     handler = Mock()
     telemetry.attach("mock", "a.b", handler, 7)
     telemetry.execute("a.b", {"n": 1})
