@@ -54,3 +54,9 @@ def test_project_is_loaded_if_the_working_directory_was_deleted(project):
     (project.parent / "elsewhere").rmdir()
 
     assert load_known()[0].name == "shop"
+
+
+def test_no_project_is_found_without_a_main_script(project, monkeypatch):
+    monkeypatch.delattr(sys.modules["__main__"], "__file__")
+
+    assert own_files() == []
