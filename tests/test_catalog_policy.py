@@ -407,6 +407,7 @@ def test_handler_redacts_the_urls_of_a_typed_module():
 @pytest.mark.parametrize("is_known", [True, False])
 def test_batch_of_readings_omits_a_sensitive_tag(telemetry, is_known):
     text = OUTDATED_VAULT.replace(", visitor]", "], measurement: balance, readings: true")
+    text = text.replace("balance", "weight")  # a measurement that the current catalog doesn't hide
     definitions = metrics.from_catalog(Catalog([load_text(text.replace("counter", "last_value"))]))
     series = []
 
@@ -418,7 +419,7 @@ def test_batch_of_readings_omits_a_sensitive_tag(telemetry, is_known):
     with metrics.Aggregate(definitions, telemetry=telemetry, readings=start_series):
         if is_known:
             load("vault.yaml")
-        batch = [({"balance": 1}, {"door": PUBLIC, "holder": SECRET})]
+        batch = [({"weight": 1}, {"door": PUBLIC, "holder": SECRET})]
         telemetry.event("vault.opened").execute_many(batch)
 
     assert PUBLIC in repr(series)
