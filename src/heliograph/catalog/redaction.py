@@ -81,7 +81,10 @@ _PLACEHOLDER: Final = re.compile(r"[{<(*]|^:")
 _REGEX_SYNTAX: Final = re.compile(r"\[[^][]*\]|[$^\\]|(?<=/)\?")
 # Route syntax for a variable number of segments: `<path:rest>`, `.*` or `(...)?`.
 _VARIABLE_DEPTH: Final = re.compile(r"path:|:path|\.[*+]|/\*|\)\?|\(\?:")
-_ONE_TIME_LINK: Final = re.compile(r"[Aa]ctivat|[Cc]onfirm|[Ii]nvit|[Rr]eset|[Vv]erif")
+# Spelled out, because `re` searches faster if every alternative starts with a literal.
+_ONE_TIME_LINK: Final = re.compile(
+    r"activat|confirm|invit|reset|verif|Activat|Confirm|Invit|Reset|Verif"
+)
 # The rest of such a link's path, which may be percent-encoded, and its long segments.
 _ONE_TIME_PATH: Final = re.compile(
     rf"(?:{_ONE_TIME_LINK.pattern})(?<![Pp]reset)"
@@ -148,9 +151,9 @@ def _redact_parameters(text: str, value_pattern: re.Pattern[str]) -> str:
     parts: list[str] = []
     copied = position = 0
     while match := _PARAMETER.search(text, position):
-        name = match[1]
         position = match.end()
-        if _is_secret_parameter(name) and (value := value_pattern.match(text, position)):
+        secret = _is_secret_parameter(match[1])
+        if secret and (value := value_pattern.match(text, position)):
             parts.extend([text[copied:position], REDACTED])
             copied = position = value.end()
     return "".join(parts) + text[copied:]
