@@ -416,6 +416,44 @@ def test_additions_reuse_the_name_and_fields_of_an_installed_catalog():
     assert additions.fields["pin2"].sensitive
 
 
+def draft_additions(declaration, value, part="metadata"):
+    """Return the existing field for the key `x`, and the field that a draft of additions uses."""
+    existing = load_text(f"""
+        catalog: shop
+        version: 1.0.0
+        brief: A shop
+        fields: {{x: {{brief: X, {declaration}}}}}
+        events: {{shop.sold: {{brief: Sold, {part}: [x]}}}}
+    """)
+    recorder = Draft()
+    recorder.record("shop.refunded", **{"measurements": {}, "metadata": {}, part: {"x": value}})
+    [drafted] = load_text(recorder.catalogs(existing=[existing])["shop"]).fields.values()
+    return existing.fields["x"], drafted
+
+
+@pytest.mark.parametrize(
+    ("declaration", "value", "part"),
+    [
+        ("type: number", 3, "measurements"),
+        ("type: number", 1.5, "measurements"),
+        ("type: float", 3, "metadata"),
+        ("type: any, attribute: none", "card", "metadata"),
+        ("type: string, context: local, sensitivity: sensitive", "Ada", "metadata"),
+        ("type: string, values: [card, cash]", "card", "metadata"),
+    ],
+)
+def test_additions_repeat_a_field_that_accepts_the_value(declaration, value, part):
+    existing, drafted = draft_additions(declaration, value, part)
+
+    assert drafted == existing
+
+
+def test_additions_do_not_export_the_key_of_a_field_without_an_attribute():
+    _, drafted = draft_additions("type: string, attribute: none", 3)
+
+    assert (drafted.type, drafted.attribute) == ("int", None)
+
+
 @Integral.register
 class Int64:
     """An integer that is not an `int`, like NumPy's."""
