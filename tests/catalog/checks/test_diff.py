@@ -64,6 +64,19 @@ def changed(old: str, new: str) -> Diff:
     return diff(document(), document(SHOP.replace(old, new)))
 
 
+@pytest.mark.parametrize(
+    ("attribute", "impact"), [("shop.order", "breaking"), ("shop.other", "additive")]
+)
+def test_new_sensitive_field_is_breaking_if_it_hides_an_exported_attribute(
+    attribute: str, impact: Impact
+) -> None:
+    field = f"x: {{type: string, brief: X, attribute: {attribute}, sensitivity: sensitive}}"
+
+    [change] = changed(ORDER, f"{ORDER}\n  {field}").changes
+
+    assert (change.impact, change.path) == (impact, "fields.x")
+
+
 def test_identical_catalogs_have_no_changes() -> None:
     result = diff(document(), document())
 

@@ -709,3 +709,26 @@ def test_imports_resolve_in_a_namespace_package_below_src(tmp_path: Path) -> Non
     (package / "app.py").write_text("from acme.shop.events import SOLD\nSOLD.execute({})")
 
     assert emitted_names(tmp_path) == ["shop.sold"]
+
+
+def test_value_of_an_enum_member_is_resolved(project: Project) -> None:
+    source = """
+        import enum, heliograph
+        class Names(enum.Enum):
+            PLACED = "shop.order.placed"
+        heliograph.execute(Names.PLACED.value, {})
+    """
+
+    assert emitted_names(project(app=source)) == ["shop.order.placed"]
+
+
+def test_inherited_handle_is_resolved_through_the_subclass(project: Project) -> None:
+    source = """
+        import heliograph
+        class Base:
+            PLACED = heliograph.Event("shop.order.placed")
+        class Shop(Base): ...
+        Shop.PLACED.execute({})
+    """
+
+    assert emitted_names(project(app=source)) == ["shop.order.placed"]

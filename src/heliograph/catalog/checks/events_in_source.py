@@ -309,6 +309,8 @@ class _Evaluator:
                 return _Handle("event", frozenset(f"{prefix}.{name}" for prefix in prefixes))
             case _Handle(names=names):
                 return _PossibleStrings(names) if name in {"name", "prefix"} else None
+            case _PossibleStrings() as enum_member if name == "value":
+                return enum_member
             case _Dispatcher():
                 return _method(name)
             case _Poller():
@@ -324,6 +326,8 @@ class _Evaluator:
                 return value
             case Scope() as owner if name in owner.bindings:
                 return self._resolve_bound_name(owner, name)
+            case Scope() as owner:
+                return self._attribute_of_instance(owner, name)  # it may be inherited
             case _:
                 return self._attribute_of_unknown(node, scope)
 

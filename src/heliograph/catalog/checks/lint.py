@@ -392,8 +392,12 @@ def _lint_fields(document: Document, others: Iterable[Document]) -> Iterator[Raw
         # A catalog without events only provides shared fields, whose users may be in other
         # projects.
         if document.events and name not in used:
-            message = f"field {name!r} is not used by any event; remove it, or add it to an event"
-            yield "field-unused", name, message, field.where
+            # A sensitive field also protects its attribute in the events of other catalogs.
+            protects_attribute = field.sensitive and field.attribute is not None
+            if not protects_attribute:
+                fix = "remove it, or add it to an event"
+                message = f"field {name!r} is not used by any event; {fix}"
+                yield "field-unused", name, message, field.where
             continue  # other findings about an unused field are moot
         if field.hides is not None:
             message = (
