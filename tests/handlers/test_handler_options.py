@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from heliograph.handlers import handler_options
+from heliograph import Telemetry
+from heliograph.handlers import handler_options, json_line
 from heliograph.handlers.handler_options import HandlerCache
 
 
@@ -67,3 +69,28 @@ class TestHandlerCache:
         for _ in range(2):
             with pytest.raises(error, match=message):
                 cache.get(config)
+
+
+def test_equal_config_is_relative_to_the_new_working_directory(
+    telemetry: Telemetry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for directory in tmp_path / "first", tmp_path / "second":
+        directory.mkdir()
+        monkeypatch.chdir(directory)
+        telemetry.attach("file", "shop.tick", json_line, {"path": "events.jsonl"}, replace=True)
+        telemetry.execute("shop.tick", {})
+        assert (directory / "events.jsonl").read_text().count("shop.tick") == 1
+
+
+def test_attaching_an_equal_config_applies_new_sensitive_fields(
+    telemetry: Telemetry, shop_catalog: Path
+) -> None:
+    config = {"path": "events.jsonl", "catalog": "shop.yaml"}
+    telemetry.attach("file", "shop.order.placed", json_line, config)
+    text = shop_catalog.read_text()
+    shop_catalog.write_text(text.replace("Id of the order", "ID, sensitivity: sensitive"))
+
+    telemetry.attach("file", "shop.order.placed", json_line, {**config}, replace=True)
+    telemetry.execute("shop.order.placed", {}, {"order_id": "A-17"})
+
+    assert "A-17" not in Path("events.jsonl").read_text()

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import suppress
 from inspect import Parameter, signature
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -24,6 +26,8 @@ class _CacheEntry(NamedTuple):
     config: object
     """Keeps the configuration alive, so that its ID can't be reused."""
     options: dict[str, Any]
+    directory: str | None
+    """The working directory that the paths in the options are relative to."""
     handler: Handler
 
 
@@ -31,7 +35,8 @@ class HandlerCache:
     """Creates one handler per configuration, so that a file can refer to a plain function.
 
     Configurations are looked up by identity, so mutating one has no effect. Equal configurations
-    share a handler; otherwise, every reload of a configuration file would leak an open file.
+    share a handler if the working directory is the same; otherwise, every reload of a
+    configuration file would leak an open file.
 
     Args:
         factory: The handler's constructor, which receives the options as keyword arguments.
@@ -60,26 +65,40 @@ class HandlerCache:
         Permanent errors are raised by `get`. This method also raises `OSError` for problems that
         may be temporary, such as a missing directory.
         """
-        check = config_check(self.get(config))
+        check = config_check(self.get(config, reload_catalogs=True))
         if check is not None:
             check(config)
 
-    def get(self, config: object) -> Handler:
-        """Return the handler for a configuration, or the default handler for None."""
+    def get(self, config: object, *, reload_catalogs: bool = False) -> Handler:
+        """Return the handler for a configuration, or the default handler for None.
+
+        Args:
+            config: The handler's options.
+            reload_catalogs: Whether to read the catalogs again if an equal configuration's handler
+                is reused, because they may have marked more fields as sensitive since then.
+        """
         entry = self._cache.get(id(config))
         if entry is None:
             if len(self._cache) >= _MAX_CACHED_CONFIGS:
                 self._cache.clear()
             options = self._parse_options(config)
-            entry = _CacheEntry(config, options, self._reuse_or_create(options))
+            directory = None
+            with suppress(OSError):  # the working directory was deleted
+                directory = os.getcwd()  # noqa: PTH109 - only a cache key
+            handler = self._find_equal(options, directory)
+            if handler is None:
+                handler = self._factory(**options)
+            elif reload_catalogs:
+                self._factory(**options)  # a new handler adds its catalogs to the shared policy
+            entry = _CacheEntry(config, options, directory, handler)
             entry = self._cache.setdefault(id(config), entry)
         return entry.handler
 
-    def _reuse_or_create(self, options: dict[str, Any]) -> Handler:
+    def _find_equal(self, options: dict[str, Any], directory: str | None) -> Handler | None:
         for entry in list(self._cache.values()):  # a copy, because other threads may add entries
-            if entry.options == options:
+            if entry.options == options and entry.directory == directory:
                 return entry.handler
-        return self._factory(**options)
+        return None
 
     def _parse_options(self, config: object) -> dict[str, Any]:
         options: dict[str, Any] = {}
