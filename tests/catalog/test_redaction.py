@@ -76,6 +76,8 @@ DJANGO_TOKEN = "dk7971-568ff095380c2f003b40c03fd31043b5"
         ("/reset/MQ==/{}", DJANGO_TOKEN),
         ("/Account/ResetPassword/{}", DJANGO_TOKEN),
         ("/confirm/{}", "WyJjZTNmNDZhNjA0MWY0OD.ay_a0w.GZphsYN-cUnUVaS"),
+        ("/reset/{}?n=1", "CfDJ8Kx%2BGZphsYNcUnUVaS%2bWyJjZTNm%3D%3D"),
+        ("/reset/{}", "CfDJ8Kx+GZphsYN~cUnUVaS=="),
         ("/confirm-email/{}/", "MQ%3A1tQx2b%3AGZphsYN-cUnUVaS"),
     ],
 )

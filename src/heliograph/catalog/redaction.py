@@ -88,9 +88,9 @@ _ONE_TIME_LINK: Final = re.compile(
 # The rest of such a link's path, which may be percent-encoded, and its long segments.
 _ONE_TIME_PATH: Final = re.compile(
     rf"(?:{_ONE_TIME_LINK.pattern})(?<![Pp]reset)"
-    r"[\w-]{0,32}(?:/|%2[Ff])[\w.:%/@=+-]*"
+    r"[\w-]{0,32}(?:/|%2[Ff])[\w.:%/@=+~-]*"
 )
-_LONG_SEGMENT: Final = re.compile(r"(/|%2[Ff])((?:[\w.:-]|%3[Aa]){20,})")
+_LONG_SEGMENT: Final = re.compile(r"(/|%2[Ff])((?:[\w.:=+~-]|%2[Bb]|%3[ADad]){20,})")
 
 
 @lru_cache(4096)
