@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import asyncio
-from enum import Enum
+from enum import Enum, IntFlag
 
 import pytest
 
@@ -16,6 +16,10 @@ from heliograph.catalog.outcome import error_fields, find_failure
 
 class Fault(Enum):
     BUSY = 6
+
+
+class Status(IntFlag):
+    OVERHEATED = 1
 
 
 class DeviceGoneError(Exception):
@@ -37,6 +41,7 @@ class DeviceGoneError(Exception):
         (Error(404), OTHER),
         (Error(("timeout", 3)), OTHER),
         (Error(Fault.BUSY), "BUSY"),
+        (Error(Status(8)), OTHER),
         (Error(TimeoutError("after 3 s")), "TimeoutError"),
         (ValueError("no"), "ValueError"),
         (KeyboardInterrupt(), "KeyboardInterrupt"),

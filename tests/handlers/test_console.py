@@ -11,6 +11,7 @@ import struct
 import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -402,3 +403,10 @@ class TestOutput:
             Console(output)("a.b", {}, {})
         monkeypatch.setattr(sys, "stderr", None)
         Console()("a.b", {}, {})
+
+
+def test_output_only_needs_a_write_method() -> None:
+    lines: list[str] = []
+    output: Any = SimpleNamespace(write=lines.append)
+    Console(output)("shop.tick", {}, {})
+    assert "shop.tick" in "".join(lines)

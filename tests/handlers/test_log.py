@@ -265,3 +265,9 @@ def test_os_error_without_an_errno_keeps_its_message(
     LogLine()("shop.pay.exception", {}, {"reason": ConnectionError("unreachable", detail)})
 
     assert "unreachable" in caplog.messages[0]
+
+
+def test_event_is_logged_if_its_metadata_is_none(caplog: pytest.LogCaptureFixture) -> None:
+    metadata: Any = None
+    LogLine(traceback=True)("shop.tick", {"count": 1}, metadata)
+    assert caplog.messages == ["shop.tick count=1"]

@@ -119,12 +119,14 @@ class TraitResolver:
         return snapshot
 
     def prepare(
-        self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+        self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any] | None
     ) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
         """Return an event's measurements, and its metadata with bound fields and redacted URLs.
 
         The caller must still omit the keys that the event's traits hide.
         """
+        if metadata is None:  # `execute` passes on whatever the application gives it
+            metadata = EMPTY
         snapshot = self._current()
         policy = snapshot.policy
         if policy.withholds(event):
