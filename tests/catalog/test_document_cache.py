@@ -10,7 +10,7 @@ import pytest
 
 from heliograph import catalog
 from heliograph.catalog.document_cache import read_cached, write_cache
-from heliograph.catalog.find import _read, builtin_folder
+from heliograph.catalog.find import _read_installed_file, builtin_folder
 from tests.support.processes import run_python
 
 NAMES = sorted(path.stem for path in builtin_folder().glob("*.yaml"))
@@ -41,7 +41,7 @@ def test_builtin_catalog_is_read_from_the_cache(
     expected = catalog.load_document(directory / "hw.yaml")
     monkeypatch.delattr("heliograph.catalog.loading.loader.load_document")
 
-    assert _read(directory / "hw.yaml", own=True) == expected
+    assert _read_installed_file(directory / "hw.yaml", is_built_in=True) == expected
 
 
 @pytest.fixture
