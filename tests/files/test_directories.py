@@ -33,6 +33,10 @@ def test_build_output_dependencies_and_hidden_files_are_skipped(tmp_path: Path) 
     assert search(tmp_path, ["app.py", ".#app.py", *skipped]) == ["app.py"]
 
 
+def test_conda_environment_is_skipped(tmp_path: Path) -> None:
+    assert search(tmp_path, ["app.py", "env/conda-meta/history", "env/lib/os.py"]) == ["app.py"]
+
+
 def test_pattern_matches_the_whole_name(tmp_path: Path) -> None:
     names = ["shop/pyproject.toml", "template.pyproject.toml"]
 

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 
 _DEPENDENCIES_AND_CACHES: Final = frozenset({"__pycache__", "node_modules", "site-packages"})
 _BUILD_OUTPUT: Final = frozenset({"build", "dist"})
+_ENVIRONMENT_MARKERS: Final = ("pyvenv.cfg", "conda-meta")
 
 
 def files_below(directory: Path, pattern: str) -> Iterator[Path]:
@@ -32,4 +33,6 @@ def files_below(directory: Path, pattern: str) -> Iterator[Path]:
 def _is_source_directory(path: Path) -> bool:
     if path.name in _BUILD_OUTPUT:  # unless it is a package, or part of one
         return (path / "__init__.py").exists() or (path.parent / "__init__.py").exists()
-    return path.name not in _DEPENDENCIES_AND_CACHES and not (path / "pyvenv.cfg").exists()
+    if path.name in _DEPENDENCIES_AND_CACHES:
+        return False
+    return not any((path / marker).exists() for marker in _ENVIRONMENT_MARKERS)
