@@ -7,6 +7,7 @@ import asyncio
 import math
 import threading
 from collections.abc import Awaitable, Callable
+from enum import Enum
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -243,6 +244,27 @@ class TestAssertEvent:
         events.assert_event("a.b", {"all": [1, 2]})
         with pytest.raises(AssertionError, match=r"expected array\(\[1, 3\]\), got array"):
             events.assert_event("a.b", {"all": numpy.array([1, 3])})
+
+    def test_matcher_is_only_compared_with_the_actual_value(self, telemetry: Telemetry) -> None:
+        class Positive:  # noqa: PLW1641 - never hashed
+            def __eq__(self, other: object) -> bool:
+                return other > 0
+
+        with capture(telemetry=telemetry) as events:
+            telemetry.execute("a.b", {"count": 1, "ratio": math.nan})
+
+        events.assert_event("a.b", {"count": Positive()})
+        with pytest.raises(AssertionError, match="got nan"):
+            events.assert_event("a.b", {"ratio": Positive()})
+
+    def test_wildcard_matches_an_enum_member_by_its_value(self, telemetry: Telemetry) -> None:
+        class Name(str, Enum):  # noqa: UP042 - unlike a StrEnum, it is formatted as "Name.PLACED"
+            PLACED = "shop.placed"
+
+        with capture("shop.*", telemetry=telemetry) as events:
+            telemetry.execute(Name.PLACED, {})
+
+        assert events.names == ["shop.placed"]
 
     def test_matchers_match_numpy_arrays(self, telemetry: Telemetry) -> None:
         with capture(telemetry=telemetry) as events:

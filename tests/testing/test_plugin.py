@@ -593,6 +593,20 @@ class TestWorkers:
         assert section(result, "telemetry coverage") == []
 
     @pytest.mark.slow
+    def test_worker_reports_event_names_that_are_enum_members(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(
+            """
+            import enum, heliograph
+            Name = enum.StrEnum("Name", {"LOST": "shop.order.lost"})
+
+            def test_lost(): heliograph.execute(Name.LOST, {})
+            """
+        )
+        result = shop.runpytest("--telemetry-coverage", "-n1")
+
+        assert section(result, "telemetry coverage")[1].split() == ["shop", "2", "1", "50%"]
+
+    @pytest.mark.slow
     def test_crashed_worker_contributes_no_coverage(self, shop: pytest.Pytester) -> None:
         shop.makepyfile("import os\ndef test(): os._exit(1)")
         result = shop.runpytest("--telemetry-coverage", "-n1", "--max-worker-restart=0")

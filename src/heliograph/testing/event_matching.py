@@ -6,6 +6,7 @@ from __future__ import annotations
 import reprlib
 import sys
 from functools import lru_cache
+from numbers import Number
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._core.validation import EventNameError, check_name
@@ -46,7 +47,8 @@ def _compile_matcher(pattern: str) -> Callable[[str], bool]:
     from heliograph.catalog.patterns import compile_pattern  # slow to import, and seldom needed
 
     fullmatch = compile_pattern(pattern).fullmatch
-    return lambda name: fullmatch(f"{name}.") is not None
+    # An f-string would format an enum member by its name instead of its value.
+    return lambda name: fullmatch(name + ".") is not None
 
 
 class Expectation:
@@ -133,8 +135,12 @@ def _values_match(expected: Any, actual: Any) -> bool:
         if may_be_matcher and expected.__eq__(actual) is True:
             return True
         return bool(numpy.array_equal(expected, actual))
-    is_nan = expected != expected and actual != actual  # noqa: PLR0124 - only NaN differs from itself
-    return bool(expected == actual or is_nan)
+    return bool(expected == actual) or (_is_nan(expected) and _is_nan(actual))
+
+
+def _is_nan(value: object) -> bool:
+    # Other objects, such as matchers, may raise when they are compared with themselves.
+    return isinstance(value, Number) and value != value  # noqa: PLR0124 - only NaN differs from itself
 
 
 def _format_expected(expected: Any) -> str:

@@ -123,6 +123,7 @@ class RunObserver:
         origin: SourceLine | None = None,
     ) -> None:
         """Record an event. `origin` is the line that emitted it, if that was earlier."""
+        event = str.__str__(event)  # pytest-xdist can't send a subclass, such as an enum
         catalog = self._current_catalog()
         if event in catalog.events:
             self.emitted.add(event)
