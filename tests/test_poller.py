@@ -12,6 +12,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from functools import cached_property, partial
 from itertools import pairwise
+from pathlib import Path
 from types import MappingProxyType, SimpleNamespace
 from typing import Any, Never
 from unittest.mock import AsyncMock
@@ -960,6 +961,26 @@ class TestRunningInAThread:
         monkeypatch.undo()
         with poller:
             assert poller.running
+
+    def test_forked_child_has_different_jitter(self, telemetry: Telemetry, tmp_path: Path) -> None:
+        class RecordingClock:
+            def now(self) -> int:
+                return 0
+
+            async def wait(self, until: int | None, future: object = None) -> None:
+                with (tmp_path / "deadlines").open("a") as file:
+                    file.write(f"{until}\n")
+                poller.stop()
+                await asyncio.Event().wait()
+
+        poller = Poller(3600, telemetry=telemetry, clock=RecordingClock())
+        poller.add("a.b", lambda: None)
+
+        assert run_in_child(lambda: asyncio.run(poller.run())) == 0
+        asyncio.run(poller.run())
+
+        in_child, in_parent = (tmp_path / "deadlines").read_text().split()
+        assert in_child != in_parent
 
     def test_forked_child_can_restart_the_poller(self, poller: Poller) -> None:
         poller.add("a.b", lambda: None, period=1000)

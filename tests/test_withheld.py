@@ -10,9 +10,11 @@ import pytest
 
 from heliograph import Error, Telemetry, otel
 from heliograph.catalog import Catalog, load_text
+from heliograph.catalog.policy import register
 from heliograph.handlers import Console, JsonLines, LogLine
 from heliograph.poller import Poller
 from heliograph.stream import Snapshot
+from heliograph.testing import capture
 from tests.support.collectors import FakeCollector
 
 CATALOG = """
@@ -164,3 +166,25 @@ def test_export_only_has_the_exception_class(tmp_path, record: bool) -> None:
         classes = [log.attributes.get("exception.type") for log in withheld]
         assert [each for each in classes if each is not None] == [missing] * 4
         assert fake_collector.span("shop.sum").status_message == "LookupError: no such order"
+
+
+@pytest.mark.parametrize("name", ["shop.queue", "north_queue"])
+def test_poller_failure_is_redacted_like_the_measurements_event(
+    catalog: Catalog, name: str
+) -> None:
+    def measure() -> None:
+        raise LookupError(SECRET)
+
+    telemetry = Telemetry()
+    console = io.StringIO()
+    telemetry.attach("console", "heliograph.poller.failure", Console(console, catalog=catalog))
+    register(catalog.documents)
+    poller = Poller(telemetry=telemetry)
+    poller.add(name, measure, event="shop.queue")
+
+    with capture(telemetry=telemetry) as events:
+        poller.poll()
+
+    for text in (console.getvalue(), repr(events.one("heliograph.poller.failure"))):
+        assert "LookupError" in text
+        assert SECRET not in text

@@ -36,7 +36,7 @@ from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import record
 from heliograph._core.validation import check_name
 from heliograph._util.async_waiting import pause, signal
-from heliograph.events import STREAM_OVERFLOW
+from heliograph.events import POLLER_FAILURE, STREAM_OVERFLOW
 from heliograph.telemetry import HandlerNotFoundError, default
 
 if TYPE_CHECKING:
@@ -110,6 +110,8 @@ def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str
     if event == FAILURE:  # it contains the values of the event whose handler has failed
         metadata = _without(metadata, FAILURE_PAYLOAD_KEYS)
         event = metadata.get("event_name", event)
+    elif event == POLLER_FAILURE.name:
+        event = metadata.get("event_name") or metadata.get("name", event)
     if policy.hides_messages(event):
         from heliograph.plain import pairs  # slow to import
 

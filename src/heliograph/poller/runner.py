@@ -109,7 +109,8 @@ class Poller:
             raise ValueError(f"jitter is {jitter}; it must be at least 0 and less than 1")
         self._grace_s = _seconds_to_ns("grace", grace) / 1e9
         self._telemetry = default() if telemetry is None else telemetry
-        self._rng = random.Random() if rng is None else rng  # noqa: S311 - only used for jitter
+        # Forked workers would inherit the state of a `Random`, and all have the same jitter.
+        self._rng: random.Random = random.SystemRandom() if rng is None else rng
         self._clock: Clock = MonotonicClock() if clock is None else clock
         self._measurements: dict[str, Measurement] = {}
         self._measurement_event: Event[PollerMeasurementMeasurements, PollerMeasurementMetadata]
@@ -463,20 +464,20 @@ class Poller:
         policy = measurement.on_failure
         if policy == "remove" and self._is_registered(measurement):
             del self._measurements[measurement.name]
+        event = measurement.event.name
         if self._failure_event.handlers:
-            self._failure_event.execute(
-                {"count": 1},
-                {
-                    "name": measurement.name,
-                    "kind": _exception_kind(failure),
-                    "reason": failure,
-                    "stacktrace": stacktrace(failure),
-                    "policy": policy,
-                },
-            )
+            metadata: PollerFailureMetadata = {
+                "name": measurement.name,
+                "kind": _exception_kind(failure),
+                "reason": failure,
+                "stacktrace": stacktrace(failure),
+                "policy": policy,
+            }
+            if event != measurement.name:  # the event's catalog decides what is redacted
+                metadata["event_name"] = event
+            self._failure_event.execute({"count": 1}, metadata)
         # Only the first of several consecutive failures is logged.
         if policy == "remove" or not measurement.last_run_failed:
-            event = measurement.event.name
             redacted = event in self._telemetry.class_only or record.policy.hides_messages(event)
             _log.error(
                 "measurement %r failed%s; %s",
