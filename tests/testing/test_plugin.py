@@ -341,6 +341,23 @@ class TestStrict:
 
 
 class TestLenient:
+    @pytest.mark.medium
+    def test_many_exempt_events_do_not_hide_a_violation(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(
+            """
+            import heliograph, pytest
+            from heliograph.testing.strict_checks import MAX_FINDINGS
+
+            @pytest.mark.telemetry_lenient("generated.*")
+            def test():
+                for number in range(MAX_FINDINGS):
+                    heliograph.execute(f"generated.n{number}", {})
+                heliograph.execute("shop.order.placed", {"amount": "1"})
+            """
+        )
+
+        shop.runpytest("--telemetry-strict").assert_outcomes(failed=1)
+
     @pytest.mark.slow
     @pytest.mark.parametrize(
         ("arguments", "failed"),

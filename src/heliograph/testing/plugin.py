@@ -207,8 +207,10 @@ class _SessionPlugin:
     # -- Tests ------------------------------------------------------------------------------------
 
     @_hook_wrapper
-    def pytest_runtest_protocol(self) -> Generator[None, object, object]:
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
         findings = self._observer.current = self._new_findings()
+        with suppress(TypeError, ValueError):  # `_take_findings` reports an invalid marker
+            findings.lenient = _get_lenient_matchers(item)
         try:
             return (yield)
         finally:

@@ -51,8 +51,12 @@ class Findings:
     """
 
     counts: dict[_StrictFinding, int] = field(default_factory=dict)
+    lenient: Sequence[Callable[[str], bool]] = ()
+    """Predicates for events that `add` ignores, so that they don't count toward `MAX_FINDINGS`."""
 
     def add(self, event: str, problems: Iterable[str], location: str) -> None:
+        if any(allows(event) for allows in self.lenient):
+            return
         finding = _StrictFinding(event, tuple(problems), location)
         if finding in self.counts or len(self.counts) < MAX_FINDINGS:
             self.counts[finding] = self.counts.get(finding, 0) + 1
