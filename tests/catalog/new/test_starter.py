@@ -13,7 +13,9 @@ from heliograph.catalog.new.starter import render, write
 from tests.support.exporting import exporting
 
 
-@pytest.mark.parametrize("name", ["shop", "x", "night_train_2", "a" * 60])
+@pytest.mark.parametrize(
+    "name", ["shop", "x", "night_train_2", "a" * 60, "null", "acme_us", "total_energy"]
+)
 def test_starter_loads_without_lint_findings(name: str) -> None:
     document = load_text(render(name), f"{name}.yaml")
 

@@ -147,11 +147,11 @@ def _lint_metric_name(document: Document, metric: MetricSpec) -> Iterator[RawFin
             f"which do not define it; start its name with '{document.name}.'"
         )
         yield "metric-namespace", name, message, where
-    words = re.split(r"[._]", name)
+    words = re.split(r"[._]", name.removeprefix(f"{document.name}."))
     if "total" in words:
         message = f"metric {name!r} contains 'total', which exporters add; remove it"
         yield "metric-total", name, message, where
-    repeated = _find_unit_words(words[1:], metric.unit)
+    repeated = _find_unit_words(words if namespace == document.name else words[1:], metric.unit)
     if repeated:
         message = (
             f"metric {name!r} has a unit in its name ({', '.join(repeated)}); "

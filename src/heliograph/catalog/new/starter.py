@@ -27,7 +27,7 @@ _TEMPLATE: Final = Template("""\
 #
 # Replace the examples with your own entries, then run `check` again. It reports the line of each
 # error and suggests a fix.
-catalog: $name
+catalog: $yaml_name
 version: 0.1.0
 brief: Events emitted by $name
 
@@ -117,7 +117,8 @@ metrics:
 def render(name: str) -> str:
     """Return the starter catalog's YAML. An invalid name raises `ValueError`."""
     validate_name(name)
-    return _TEMPLATE.substitute(name=name)
+    yaml_name = f'"{name}"' if name in {"true", "false", "null"} else name
+    return _TEMPLATE.substitute(name=name, yaml_name=yaml_name)
 
 
 def write(name: str, folder: str | os.PathLike[str] = ".") -> Path:
