@@ -118,3 +118,62 @@ def test_span_name_without_a_field_is_exported_verbatim(collector: FakeCollector
         requests(app.telemetry)
 
     assert names(collector)[0] == "{operation} GET"
+
+
+SHARED_KEYS = """\
+catalog: shop
+version: 1.0.0
+brief: A shop
+exceptions: class
+fields:
+  role: {type: string, key: user, brief: Role, attribute: shop.role}
+  email: {type: string, key: user, brief: Email address, sensitivity: sensitive}
+  cause: {type: string, key: reason, brief: Cause of the refund}
+  refund_kind: {type: string, key: kind, brief: Kind of refund}
+spans:
+  shop.login:
+    brief: A user logs in
+    span_name: "login {role}"
+    start: {metadata: [role]}
+    stop: {metadata: [email]}
+  shop.refund:
+    brief: An order is refunded
+    span_name: "{refund_kind} refund {cause}"
+    start: {metadata: [refund_kind, cause]}
+"""
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_sensitive_stop_value_is_not_exported_as_the_start_field_with_its_key(
+    collector: FakeCollector, fails: bool
+) -> None:
+    with (
+        exporting(collector, SHARED_KEYS) as app,
+        suppress(KeyError),
+        app.telemetry.span("shop.login", {"user": "admin"}) as login,
+    ):
+        login.metadata["user"] = "ada@example.org"
+        if fails:
+            raise KeyError
+
+    [span] = collector.spans
+    assert span.attributes["shop.role"] == "admin"
+    assert "ada" not in span.name
+
+
+def test_name_field_with_the_key_of_a_sensitive_field_fails_the_check() -> None:
+    [error] = [finding for finding in lint(load_text(SHARED_KEYS)) if finding.level == "error"]
+
+    assert error.subject == "shop.login"
+    assert "sensitive" in error.message
+
+
+def test_exception_does_not_replace_start_fields_in_the_name(collector: FakeCollector) -> None:
+    with (
+        exporting(collector, SHARED_KEYS) as app,
+        suppress(ValueError),
+        app.telemetry.span("shop.refund", {"kind": "full", "reason": "late"}),
+    ):
+        raise ValueError("ada@example.org")
+
+    assert names(collector) == ["full refund late"]

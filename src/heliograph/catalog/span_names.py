@@ -7,6 +7,8 @@ import re
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.catalog.model import STANDARD_METADATA
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
@@ -23,6 +25,16 @@ def fields_in_name(span: SpanSpec) -> dict[str, FieldSpec | None]:
     return {name: carried.get(name) for name in _PLACEHOLDER.findall(span.span_name or "")}
 
 
+def _sensitive_keys(span: SpanSpec) -> set[str]:
+    """Return the keys that hold a sensitive field of the catalog in any of a span's events."""
+    return {
+        use.key
+        for event in span.events
+        for use in event.metadata
+        if use.field.sensitive and use.field.name not in STANDARD_METADATA
+    }
+
+
 def name_template_errors(span: SpanSpec) -> Iterator[str]:
     """Yield an error message, with a hint, for each field that is unsuitable for a span name."""
     for name, field in fields_in_name(span).items():
@@ -30,6 +42,8 @@ def name_template_errors(span: SpanSpec) -> Iterator[str]:
             yield f"no event of the span carries {name!r}; use one of its metadata fields"
         elif field.sensitive:
             yield f"{name!r} is sensitive; use another field"
+        elif field.key in _sensitive_keys(span):
+            yield f"{name!r} has the same key as a sensitive field; give one of them another key"
         elif field.type not in _TYPES:
             yield f"{name!r} is of type {field.type}; use a string, int or bool field"
         elif field.high_cardinality:
@@ -41,10 +55,14 @@ def name_template_errors(span: SpanSpec) -> Iterator[str]:
 
 def naming_keys(span: SpanSpec) -> dict[str, str]:
     """Map the name of each usable field in a span's name template to its metadata key."""
+    sensitive_keys = _sensitive_keys(span)
     return {
         name: field.key
         for name, field in fields_in_name(span).items()
-        if field is not None and not field.sensitive and field.type in _TYPES
+        if field is not None
+        and not field.sensitive
+        and field.key not in sensitive_keys
+        and field.type in _TYPES
     }
 
 
