@@ -277,3 +277,22 @@ def test_imported_bound_fields_with_one_name_and_two_keys_are_an_error_at_run_ti
 
     with pytest.raises(CatalogError, match="both declare 'user'"):
         load(write_shop(COUNTER, "fields: {from: [common.yaml, auth.yaml]}"))
+
+
+@pytest.mark.parametrize("imports", ["crm.yaml, ledger.yaml", "ledger.yaml, crm.yaml"])
+def test_sensitive_key_stays_hidden_if_a_second_import_declares_the_fields_name(
+    tmp_path: Path, imports: str
+) -> None:
+    sections = {
+        "crm": "fields: {customer: {type: string, key: name, brief: C, sensitivity: sensitive}}",
+        "ledger": "fields: {customer: {type: int, brief: C}}",
+        "till": f"fields: {{from: [{imports}]}}\n"
+        "events: {till.paid: {brief: P, metadata: [customer]}}",
+    }
+    for name, text in sections.items():
+        header = f"catalog: {name}\nversion: 1.0.0\nbrief: B\n"
+        (tmp_path / f"{name}.yaml").write_text(header + text)
+
+    event = load(tmp_path / "till.yaml").events["till.paid"]
+
+    assert [(use.key, use.field.sensitive) for use in event.metadata] == [("name", True)]
