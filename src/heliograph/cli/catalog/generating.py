@@ -155,6 +155,9 @@ def _render_or_fail(
     licence: str | None,
     project: str = "",
 ) -> dict[Path, str]:
+    from heliograph.catalog.stale_references import warn_about_unsafe_declarations
+
+    warn_about_unsafe_declarations([document])  # the output lacks the disabled metrics
     try:
         return _render(kind, document, target, licence, project)
     except ValueError as error:
