@@ -159,3 +159,15 @@ def test_legacy_catalog_is_upgraded() -> None:
     assert not document.events["lib.sent"].log
     assert [use.key for use in document.events["lib.failed"].metadata] == ["reason", "stacktrace"]
     assert "result" not in [use.key for use in document.events["lib.send.start"].metadata]
+
+
+def test_metric_without_a_unit_does_not_become_a_ratio() -> None:
+    document = load_text(
+        "catalog: mail\nversion: 1.0.0\nbrief: B\n"
+        "fields: {depth: {type: int, brief: D}}\n"
+        "events: {mail.queued: {brief: Q, measurements: [depth]}}\n"
+        "metrics:\n"
+        "  mail.depth: {brief: D, instrument: last_value, event: mail.queued, measurement: depth}"
+    )
+
+    assert not read_embedded(standalone.render(document)).metrics["mail.depth"].has_unit

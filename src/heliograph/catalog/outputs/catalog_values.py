@@ -183,7 +183,7 @@ def _serialize_metric(metric: MetricSpec, document: Document) -> Values:
         instrument=metric.instrument,
         event=event,
         measurement=None if metric.measurement is None else metric.measurement.name,
-        unit=metric.unit,
+        unit=metric.unit if metric.has_unit else None,
         tags=tags,
         buckets="exponential" if metric.exponential else list(metric.buckets),
         monotonic=_unless_default(metric.monotonic, default=True),
