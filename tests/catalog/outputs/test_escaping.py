@@ -120,3 +120,12 @@ def test_examples_can_be_copied(tmp_path: Path) -> None:
         code = ast.parse(f"{examples['execute']}\n{examples['attach']}")
         texts = {node.value for node in ast.walk(code) if isinstance(node, ast.Constant)}
         assert texts >= ({'3/4"', "it's"} if event == "shop.moved" else {str(file)})
+
+
+def test_markdown_shows_an_empty_allowed_value_as_quotes() -> None:
+    document = load_text(
+        "catalog: shop\nversion: 1.0.0\nbrief: B\n"
+        "fields: {size: {type: string, brief: Size, values: ['', large]}}"
+    )
+
+    assert 'One of `""`, `large`' in markdown.render(document)

@@ -359,7 +359,7 @@ def _render_table(header: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> I
 def _code_span(value: object, *, in_table: bool = True) -> str:
     """Format a value as a code span, with a longer fence if it contains backticks."""
     text = str(value).lower() if isinstance(value, bool) else " ".join(str(value).split())
-    text = visible(text)
+    text = visible(text) or '""'  # a code span can't be empty
     if in_table:
         text = text.replace("|", "\\|")
     fence = "`" * (max((len(run) for run in re.findall("`+", text)), default=0) + 1)
