@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from heliograph._util.files.shapes import MapOf, Record
+from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.loading.grammar import CATALOG
 from heliograph.catalog.loading.loader import (
     load_document,
@@ -171,3 +172,8 @@ def test_metric_without_a_unit_does_not_become_a_ratio() -> None:
     )
 
     assert not read_embedded(standalone.render(document)).metrics["mail.depth"].has_unit
+
+
+def test_embedded_data_in_an_unknown_format_is_rejected() -> None:
+    with pytest.raises(CatalogError, match="unsupported catalog data"):
+        load_module_data({"catalog": "mail", "format": 3})
