@@ -296,12 +296,13 @@ def test_memory_does_not_report_the_peak_when_no_descriptor_is_left(
             memory()
 
 
+@pytest.mark.parametrize("period", [0.02, 0.35], ids=["many runs due", "run due near its end"])
 @pytest.mark.parametrize("in_thread", [False, True], ids=["async with", "with"])
 def test_loop_lag_reports_a_stall_that_is_longer_than_the_period(
-    telemetry: Telemetry, in_thread: bool
+    telemetry: Telemetry, in_thread: bool, period: float
 ) -> None:
     async def measure_stall() -> None:
-        poller = Poller(period=0.02, telemetry=telemetry)
+        poller = Poller(period=period, jitter=0, telemetry=telemetry)
         add_process_measurements(poller)
         async with contextlib.AsyncExitStack() as stack:
             lags = await stack.enter_async_context(
