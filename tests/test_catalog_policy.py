@@ -394,6 +394,23 @@ def test_sensitive_context_field_is_redacted_in_logs_and_baggage(collector, capl
     assert_redacted(repr(structlog_fields))
 
 
+def test_snapshot_repr_omits_a_field_bound_under_a_sensitive_attribute():
+    load("vault.yaml")
+    with capture() as events, heliograph.bind({"vault.holder": SECRET}):
+        heliograph.execute("vault.opened", {}, {"door": PUBLIC})
+
+    assert_redacted(repr(list(events)))
+
+
+def test_snapshot_repr_omits_undeclared_bound_fields_if_a_catalog_is_unreadable():
+    load("vault.yaml")
+    list_in_project("missing.yaml")
+    with capture() as events, heliograph.bind(guest=SECRET):
+        heliograph.execute("vault.opened", {}, {"door": PUBLIC})
+
+    assert_redacted(repr(list(events)))
+
+
 def test_handler_redacts_the_urls_of_a_typed_module():
     text = VAULT.replace("brief: Door", "brief: Door, attribute: url.full")
     import_generated(python.render(load_text(text)))

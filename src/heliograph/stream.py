@@ -106,12 +106,14 @@ def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str
     if policy.withholds(event):
         return {}, {}
     measurements = _without(snapshot.measurements, policy.hidden_measurements(event))
-    metadata = _without(snapshot.metadata, policy.hidden_metadata(event) | policy.sensitive_context)
+    # A snapshot doesn't record which of its keys were bound, so any of them may have been.
+    bindings = policy.hidden_bindings(snapshot.metadata, policy.metadata_attributes.get(event, ()))
+    metadata = _without(snapshot.metadata, policy.hidden_metadata(event) | bindings)
     if event == FAILURE:  # it contains the values of the event whose handler has failed
         metadata = _without(metadata, FAILURE_PAYLOAD_KEYS)
-        event = metadata.get("event_name", event)
+        event = snapshot.metadata.get("event_name", event)
     elif event == POLLER_FAILURE.name:
-        event = metadata.get("event_name") or metadata.get("name", event)
+        event = snapshot.metadata.get("event_name") or snapshot.metadata.get("name", event)
     if policy.hides_messages(event):
         from heliograph.plain import pairs  # slow to import
 
