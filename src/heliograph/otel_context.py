@@ -32,6 +32,13 @@ class _ContextEntry:
         self.context = context
         self.fallback: _ContextEntry | None = None
 
+    def resolve(self) -> _ContextEntry:
+        """Return this entry, or the one that has taken its place if it was detached."""
+        entry = self
+        while entry.fallback is not None:
+            entry = entry.fallback
+        return entry
+
 
 class _ContextToken:
     """The result of `attach`: the context variable's token, and the entry that it belongs to.
@@ -62,9 +69,7 @@ class SafeContext(_RuntimeContext):
     def get_current(self) -> Context:
         """Return the current context."""
         entry = self._current.get()
-        while entry.fallback is not None:
-            entry = entry.fallback
-        return entry.context
+        return entry.context if entry.fallback is None else entry.resolve().context
 
     def detach(self, token: Any) -> None:
         """Restore the previous context. This works from any task or thread.
@@ -76,7 +81,8 @@ class SafeContext(_RuntimeContext):
             self._current.reset(token.token)
         except ValueError:  # the context was attached in another task or thread
             previous = token.token.old_value
-            token.entry.fallback = self._root if previous is Token.MISSING else previous
+            # Skip detached entries, which would otherwise form an ever longer chain.
+            token.entry.fallback = self._root if previous is Token.MISSING else previous.resolve()
 
     # OpenTelemetry also calls these methods through a token's `var`, by their `ContextVar` names.
     def get(self) -> Context:

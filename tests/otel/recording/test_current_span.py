@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import gc
+import weakref
 from contextvars import copy_context
 from threading import Thread
 
@@ -42,6 +44,20 @@ def test_context_detached_elsewhere_ends_everywhere(under):
 
     assert context.get_current() == (under or {})
     assert elsewhere.run(context.get_current) == (under or {})
+
+
+def test_contexts_detached_elsewhere_do_not_accumulate():
+    context = SafeContext()
+    context.attach(A)
+    references = []
+    for _ in range(5):
+        attached = Context()
+        references.append(weakref.ref(attached))
+        copy_context().run(context.detach, context.attach(attached))
+    gc.collect()
+
+    assert context.get_current() is A
+    assert [reference() for reference in references[:-1]] == [None] * 4
 
 
 def test_a_copy_keeps_what_was_current_when_it_was_made():
