@@ -504,6 +504,20 @@ def test_decorator_warns_once_if_another_decorator_defers_the_body(
     assert "directly above" in message
 
 
+def test_decorator_warns_if_another_decorator_returns_a_task(
+    decorator: Decorator, caplog: pytest.LogCaptureFixture
+) -> None:
+    start = functools.wraps(coroutine)(lambda number: asyncio.create_task(coroutine(number)))
+
+    async def main() -> None:
+        await decorator(start)(1)
+
+    asyncio.run(main())
+
+    (message,) = caplog.messages
+    assert "directly above" in message
+
+
 def test_decorator_does_not_warn_if_another_decorator_runs_the_coroutine(
     decorator: Decorator, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -82,7 +82,7 @@ def _warn_if_deferred(function: Callable[..., Any]) -> Callable[..., Any]:
 def _is_deferred(result: object) -> bool:
     if isinstance(result, CoroutineType | GeneratorType | AsyncGeneratorType):
         return True
-    return hasattr(type(result), "__enter__") or hasattr(type(result), "__aenter__")
+    return any(hasattr(type(result), name) for name in ("__await__", "__enter__", "__aenter__"))
 
 
 def decorate(
