@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from heliograph._util.libraries import is_successful_exit
+from heliograph._util.libraries import find_loaded, is_successful_exit
 
 
 class TyperExit(RuntimeError):
@@ -23,3 +23,7 @@ def test_typer_exit_is_successful_only_with_status_0(monkeypatch: pytest.MonkeyP
 
     assert is_successful_exit(TyperExit(0))
     assert not is_successful_exit(TyperExit(1))
+
+
+def test_name_in_a_module_that_is_not_loaded_is_not_found() -> None:
+    assert find_loaded("not_loaded.errors.Timeout") is None

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from threading import RLock
+from threading import Event, RLock
 
 import pytest
 
@@ -16,10 +16,12 @@ def test_held_lock_is_reset_when_only_one_level_is_registered(
     lock = RLock()
     monkeypatch.setattr(locks, "_locks", {})
     monkeypatch.setattr(locks, "_child_callbacks", [])
-    locks.hold_during_fork("metrics", lambda: [lock])
+    restarted = Event()
+    locks.hold_during_fork("metrics", lambda: [lock], restarted.set)
     lock.acquire()
 
     locks.reinit_after_fork()
 
+    assert restarted.is_set()
     with pytest.raises(RuntimeError, match="un-acquired"):
         lock.release()

@@ -7,7 +7,7 @@ import pytest
 
 from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.scalar_shapes import Choice, Flag, Integer, Number, Text
-from heliograph._util.files.shapes import Key, Record, check_values
+from heliograph._util.files.shapes import Key, ListOf, Record, check_values
 
 PUMP = Record(
     "pump",
@@ -75,3 +75,21 @@ def test_list_is_rejected_where_a_string_is_expected() -> None:
     check_values({"name": ["north"]}, PUMP, problems)
 
     assert [problem.message for problem in problems] == ["expected a string, got a list"]
+
+
+@pytest.mark.parametrize(
+    ("values", "term"),
+    [
+        ({"limits": [1, 2, 3]}, "3 items"),
+        ({"limits": [1, 2], "bounds": [1, 3]}, "former name"),
+        ("text", "a mapping"),
+    ],
+)
+def test_invalid_table_has_one_problem(values: object, term: str) -> None:
+    limits = Key("limits", ListOf(Number(), length=2), "Its limits", alias="bounds")
+    problems = FileProblems()
+
+    check_values(values, Record("alarm", "An alarm", (limits,)), problems)
+
+    (problem,) = problems
+    assert term in problem.message
