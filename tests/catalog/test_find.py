@@ -15,6 +15,7 @@ import pytest
 import heliograph
 from heliograph.catalog import CatalogError, load, load_text
 from heliograph.catalog.find import builtin_folder, installed, load_installed
+from heliograph.handlers import LogLine
 from tests.support.processes import run_python
 
 SHOP = "catalog: shop\nversion: 1.0.0\nbrief: A shop\n"
@@ -64,6 +65,25 @@ def test_packaged_catalogs_can_share_fields(site: Path) -> None:
 
     assert shipped.fields["order"] == other.fields["order"]
     assert shipped.fields["order"].attribute == "common.order"
+
+
+@pytest.mark.parametrize("name", ["shop", "app"], ids=["same name", "same event"])
+def test_displaced_catalog_still_protects_its_sensitive_fields(
+    site: Path, name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    library = SHOP + (
+        "fields: {card: {type: string, brief: X, sensitivity: sensitive}}\n"
+        "events: {shop.paid: {brief: X, metadata: [card]}}\n"
+    )
+    package(site, "displaced_pkg", {"shop.yaml": library})
+    register(site, "displaced_pkg:shop.yaml")
+    application = SHOP.replace("shop", name, 1) + "events: {shop.paid: {brief: X}}\n"
+    (site / "app.yaml").write_text(application)
+    monkeypatch.setenv("HELIOGRAPH_CATALOGS", "app.yaml")
+
+    LogLine(level="error")("shop.paid", {}, {"card": "4111", "method": "card"})
+
+    assert caplog.messages[-1] == "shop.paid method=card"
 
 
 def test_built_in_catalogs_are_listed_first() -> None:

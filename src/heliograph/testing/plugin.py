@@ -360,7 +360,7 @@ def _load_catalogs(
             return Catalog(load_known(config.rootpath)), ()
         # The code under test may use any library, so load all installed catalogs too.
         named = load(*map(resolve, catalogs)).documents
-        others = load_installed(named)
+        others = load_installed(named, protect_displaced=True)
         register(others)
         return Catalog([*named, *others]), named
     except (CatalogError, ImportError) as failure:
