@@ -86,6 +86,17 @@ def test_displaced_catalog_still_protects_its_sensitive_fields(
     assert caplog.messages[-1] == "shop.paid method=card"
 
 
+def test_load_installed_skips_a_catalog_that_repeats_a_loaded_event(site: Path) -> None:
+    event = "events: {shop.paid: {brief: X}}\n"
+    package(site, "repeating_pkg", {"shop.yaml": SHOP + event})
+    register(site, "repeating_pkg:shop.yaml")
+    skipped: list[str] = []
+
+    load_installed([load_text(SHOP.replace("shop", "app", 1) + event)], skipped)
+
+    assert skipped == ["shop"]
+
+
 def test_built_in_catalogs_are_listed_first() -> None:
     found = installed()
 
