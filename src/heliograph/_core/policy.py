@@ -5,7 +5,8 @@ Loading a catalog or importing its generated module adds to the record, and ever
 reads it. It has these invariants:
 
 *   A declaration is never removed, and catalogs with the same name are merged. The result therefore
-    doesn't depend on the order of imports, and an outdated catalog can't expose a field.
+    doesn't depend on the order of imports, and an outdated catalog can't expose a field. The one
+    exception is a public field's attribute name: the first catalog to declare the field sets it.
 *   A field is identified by its event and key, or by its exported attribute. A key alone means
     nothing, because `name` may be sensitive in one library and public in another.
 *   `record.policy` is immutable, and is only replaced if its content changes. Readers need no lock,
