@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import time
 import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -72,7 +73,8 @@ def run_query(
         bridge.shutdown()
 
         def run_query(query: str) -> list[object]:
-            asked = urllib.parse.urlencode({"query": query})
+            # The default time is a whole second, which may be before the last export.
+            asked = urllib.parse.urlencode({"query": query, "time": f"{time.time():.3f}"})
             url = f"http://127.0.0.1:{database.port}/api/v1/query?{asked}"
             with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
                 found: list[object] = json.load(answer)["data"]["result"]
