@@ -101,7 +101,7 @@ ERRORS: list[tuple[Exception, type[Exception], str]] = [
 
 
 @pytest.mark.parametrize(("error", "builtin", "text"), ERRORS, ids=lambda each: repr(each)[:40])
-def test_an_error_states_the_problem_the_place_and_the_fix(
+def test_error_states_the_problem_its_location_and_the_fix(
     error: Exception, builtin: type[Exception], text: str
 ) -> None:
     assert str(error) == text

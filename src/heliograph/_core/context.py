@@ -315,8 +315,8 @@ class Binding:
     On exit, it undoes that call and any other `bind` calls that were made inside the block. There
     are two exceptions, because a generator's block stays open while its consumer runs:
 
-    *   Other `with bind(...)` blocks that are still open keep their fields, unless this block has
-        no fields of its own.
+    *   Other `with bind(...)` blocks that are still open keep their fields, unless this block binds
+        no fields.
     *   If the block's generator is closed early, only the block's own fields are unbound.
     """
 

@@ -258,7 +258,8 @@ class ActiveSpan(SpanTypes[SM, SD]):
 
     def _catalog_expects(self, exc: BaseException) -> bool:
         # A catalog is data, so it can only refer to exception classes by name.
-        prefix, telemetry = self._span.prefix, self._span.exception.telemetry
+        prefix = self._span.prefix
+        telemetry = self._span.exception.telemetry
         declared = telemetry.expected.get(prefix) or record.policy.expected.get(prefix)
         if not declared:
             return False

@@ -66,7 +66,8 @@ def export_buffer(
         bridge.store.inherit()
         result = bridge.flush(_PROGRESS_INTERVAL_S)
         while not result:
-            unreachable = any(each.unavailable for each in bridge.health().signals.values())
+            signals_health = bridge.health().signals.values()
+            unreachable = any(health.unavailable for health in signals_health)
             if not (_wait_for_recovery(bridge) if unreachable else result.status == "timed out"):
                 break
             waiting(sum(result.queued.values()))
@@ -83,7 +84,7 @@ def _wait_for_recovery(bridge: Bridge) -> bool:
     exported, retry_after_s, progress_at = 0, 0.0, time.monotonic()
     while True:
         signals = bridge.health().signals.values()
-        if not any(each.unavailable for each in signals):
+        if not any(health.unavailable for health in signals):
             return True
         before, exported = exported, sum(each.exported for each in signals)
         retry_after_s = max(retry_after_s, *(each.retry_after for each in signals))
