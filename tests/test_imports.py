@@ -48,7 +48,7 @@ def loaded(code: str) -> set[str]:
             {"asyncio", "dataclasses", "ssl", "typing"},
         ),
         ("import heliograph.partisan", {"anyio", "asyncio", "dataclasses", "ssl", "typing"}),
-        ("import heliograph.otel", {"dataclasses", "google", "opentelemetry", "typing"}),
+        ("import heliograph.otel", {"dataclasses", "opentelemetry", "typing"}),
         ("import heliograph.cli.root", {"dataclasses", "typing"}),
     ],
 )

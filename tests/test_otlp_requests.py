@@ -13,7 +13,7 @@ from heliograph._util.otlp_requests import Frame, Series, requests
 @pytest.mark.parametrize(
     ("max_items", "sizes"), [(1, [1] * 6), (4, [4, 2]), (3, [3, 3]), (6, [6]), (100, [6])]
 )
-def test_items_are_sorted_by_series_and_split_at_the_limit(
+def test_requests_follow_the_item_order_and_group_items_by_series(
     max_items: int, sizes: list[int]
 ) -> None:
     series = []
@@ -29,7 +29,7 @@ def test_items_are_sorted_by_series_and_split_at_the_limit(
 
     encoded = list(requests(items, max_items))
 
-    decoded = []
+    expected = [(name, time, 1) for time in (1, 2, 3) for name in ("level", "xxxxx")]
     for request, count in encoded:
         metrics = [
             metric
@@ -39,7 +39,7 @@ def test_items_are_sorted_by_series_and_split_at_the_limit(
         points = [
             (metric.name[:5], point) for metric in metrics for point in metric.gauge.data_points
         ]
-        assert len(points) == count
-        decoded += [(name, point.time_unix_nano, point.flags) for name, point in points]
+        decoded = [(name, point.time_unix_nano, point.flags) for name, point in points]
+        assert decoded == sorted(expected[:count])
+        del expected[:count]
     assert [count for _, count in encoded] == sizes
-    assert decoded == [(name, time, 1) for name in ("level", "xxxxx") for time in (1, 2, 3)]

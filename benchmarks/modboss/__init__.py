@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from benchmarks.modboss import planning, polling, reading
+from benchmarks.modboss import exporting, planning, polling, reading
 
 if TYPE_CHECKING:
     from benchmarks.harness import Effort, Row
@@ -24,5 +24,6 @@ DISTRIBUTIONS = ("pymodbus", "uvloop", "opentelemetry-sdk")
 def rows(effort: Effort) -> Iterator[Row]:
     """Run the Modbus benchmarks and yield their rows in table order."""
     yield from reading.rows(effort)
+    yield from exporting.rows(effort)
     yield from planning.rows(effort)
     yield from polling.rows(effort)

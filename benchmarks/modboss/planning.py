@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from benchmarks.harness import Baseline, Case, Row, measure
 from heliograph.modboss import Schema
-from heliograph.modboss.engine.requested_names import Planner, ReadPlan
+from heliograph.modboss.engine.planner import Planner, ReadPlan
 from heliograph.modboss.object_types import OBJECT_TYPES
 
 if TYPE_CHECKING:

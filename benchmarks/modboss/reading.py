@@ -25,6 +25,7 @@ from time import monotonic_ns
 from typing import TYPE_CHECKING, Any
 
 import uvloop
+from opentelemetry.sdk.trace.sampling import DEFAULT_ON
 from opentelemetry.trace import SpanKind
 from pymodbus.client import AsyncModbusTcpClient
 
@@ -40,6 +41,10 @@ from heliograph.modboss import AsyncDevice, Schema, Tcp
 from heliograph.otel.metrics import sampled_span
 
 if TYPE_CHECKING:
+    from opentelemetry.metrics import Meter
+    from opentelemetry.sdk.trace.sampling import Sampler
+    from opentelemetry.trace import Tracer
+
     from benchmarks.harness import Effort, Side
 
 __all__ = ["rows"]
@@ -109,11 +114,11 @@ def open_clients(
 
 
 @contextmanager
-def exporting() -> Iterator[None]:
+def exporting(sampler: Sampler = DEFAULT_ON) -> Iterator[None]:
     """Attach the span and metric handlers of `otel.configure()`, and discard their output."""
     catalog = load("modboss")
     telemetry = heliograph.default()
-    spans = own_spans(catalog, telemetry)
+    spans = own_spans(catalog, telemetry, sampler)
     aggregate = Aggregate(from_catalog(catalog), telemetry=telemetry, exemplar=sampled_span())
     before = {info.handler_id for info in heliograph.list_handlers()}
     attach(catalog, spans, aggregate)
@@ -127,11 +132,13 @@ def exporting() -> Iterator[None]:
 class HandInstrumentedRead:
     """A raw pymodbus call with hand-written OpenTelemetry spans and metrics."""
 
-    def __init__(self, call: Callable[[], Awaitable[Any]], names: list[str]) -> None:
+    def __init__(
+        self, call: Callable[[], Awaitable[Any]], names: list[str], tracer: Tracer, meter: Meter
+    ) -> None:
         self._call = call
         self._read = Read(names=names, start=0, addresses=len(names), gaps=0, largest_gap=0)
-        self._start = tracer_provider().get_tracer(*SCOPE).start_as_current_span
-        self._on = Instruments(metrics.provider().get_meter(*SCOPE))
+        self._start = tracer.start_as_current_span
+        self._on = Instruments(meter)
 
     async def read(self) -> object:
         """Perform the read, and record its spans and metrics."""
@@ -235,7 +242,12 @@ def block_rows(
     with exporting():
         for size, (_, threshold) in thresholds.items():
             names = wanted[size]
-            hand = HandInstrumentedRead(raw[size], [names] if isinstance(names, str) else names)
+            hand = HandInstrumentedRead(
+                raw[size],
+                [names] if isinstance(names, str) else names,
+                tracer_provider().get_tracer(*SCOPE),
+                metrics.provider().get_meter(*SCOPE),
+            )
             baselines = [
                 Baseline("raw pymodbus", clients.repeated(raw[size]), threshold),
                 Baseline(

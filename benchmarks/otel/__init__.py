@@ -2,8 +2,8 @@
 """Measure the overhead of the OTLP bridge, compared with hand-written OpenTelemetry SDK code.
 
 In the row names, `configure()` is heliograph's own export pipeline, and `instrument()` is the
-bridge to the application's SDK providers. All exporters discard their data, so encoding and network
-I/O are not measured. Each module describes the method of its cases.
+bridge to the application's SDK providers. Only the rows marked "exported" include encoding and
+network I/O; the other exporters discard their data. Each module describes the method of its cases.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from benchmarks.harness import measure
-from benchmarks.otel import auto_instrument, bound, logs, metrics, spans
+from benchmarks.otel import auto_instrument, bound, export, logs, metrics, spans
 
 if TYPE_CHECKING:
     from benchmarks.harness import Effort, Row
@@ -25,6 +25,6 @@ DISTRIBUTIONS = ("opentelemetry-sdk",)
 
 def rows(effort: Effort) -> Iterator[Row]:
     """Run the bridge benchmarks and yield their rows in table order."""
-    for module in (metrics, spans, auto_instrument, logs, bound):
+    for module in (metrics, spans, export, auto_instrument, logs, bound):
         for case in module.cases():
             yield from measure(case, effort)

@@ -8,7 +8,8 @@ time. CPU time covers all threads and is counted until the process's next batch,
 background exports. Startup is the CPU time from process start to the first response.
 
 Every setup uses its default settings, and exports only to a receiver on the loopback interface. The
-benchmark fails if a setup exports no request spans.
+benchmark fails if a setup exports no request spans. The row for the stable HTTP conventions sets
+`OTEL_SEMCONV_STABILITY_OPT_IN=http` for heliograph only, so that both rows have the same baseline.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from typing import TYPE_CHECKING
 
 from benchmarks.harness import Row, compared
 from benchmarks.service.sentry_receiver import sentry_receiver
-from benchmarks.service.shop import MANUAL_SDK
+from benchmarks.service.shop import MANUAL_SDK, STABLE_HTTP
 from heliograph.apps.collect import Receiver
 
 if TYPE_CHECKING:
@@ -49,6 +50,8 @@ DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk", "logfire", "sentr
 PLAIN, OURS = "no telemetry", "heliograph"
 # The maximum ratio of heliograph's overhead to each baseline's.
 BASELINES = {MANUAL_SDK: 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
+# The maximum ratio to the manual SDK setup, and heliograph's setup, for each set of conventions.
+CONVENTIONS = {"default": (0.45, OURS), "stable": (0.35, STABLE_HTTP)}
 OPTIONAL_MODULES = {
     "opentelemetry-instrument": "opentelemetry.distro",
     "logfire": "logfire",
@@ -86,6 +89,8 @@ class Service:
             "OTEL_PYTHON_DISTRO": "distro",
             "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "heliograph",
         }
+        if kind == STABLE_HTTP:
+            environment["OTEL_SEMCONV_STABILITY_OPT_IN"] = "http"
         if kind == "sentry-sdk":
             environment["SENTRY_DSN"] = collector
         if kind != "logfire":
@@ -202,7 +207,7 @@ def added(taken: CpuTimes, kind: str) -> list[float]:
 def rows(effort: Effort) -> Iterator[Row]:
     """Measure every installed setup, and report the others as not measured."""
     absent = {kind for kind, module in OPTIONAL_MODULES.items() if find_spec(module) is None}
-    kinds = [each for each in (PLAIN, OURS, *BASELINES) if each not in absent]
+    kinds = [each for each in (PLAIN, OURS, STABLE_HTTP, *BASELINES) if each not in absent]
     collector = Collector()
     with (
         TemporaryDirectory(prefix="heliograph-") as name,
@@ -220,6 +225,11 @@ def rows(effort: Effort) -> Iterator[Row]:
             yield Row(case, median(ours), kind, None, None, threshold)
         else:
             yield compared(case, ours, kind, added(request, kind), threshold)
+    for conventions, (threshold, kind) in CONVENTIONS.items():
+        label = f"{case}, {conventions} HTTP conventions"
+        yield compared(
+            label, added(request, kind), MANUAL_SDK, added(request, MANUAL_SDK), threshold
+        )
     case = "CPU time added to application startup"
     ours, theirs = added(start, OURS), added(start, MANUAL_SDK)
     yield Row(case, median(ours), None, None, None, STARTUP_THRESHOLD_NS)

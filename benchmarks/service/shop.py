@@ -65,9 +65,11 @@ def sentry() -> None:
 
 MANUAL_SDK = "OpenTelemetry SDK, manual setup"
 PAGE = "heliograph with its page"
+STABLE_HTTP = "heliograph with the stable HTTP conventions"
 KINDS = {
     "heliograph": heliograph,
     PAGE: heliograph,
+    STABLE_HTTP: heliograph,
     MANUAL_SDK: manual_sdk,
     "logfire": logfire,
     "sentry-sdk": sentry,

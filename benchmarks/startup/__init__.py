@@ -2,8 +2,11 @@
 """Startup cost: the CPU time and memory of a script that sets up the export and emits one span.
 
 The scripts run in rotating order, each in a new interpreter, and export to a receiver on loopback.
-CPU time covers all threads, so work that is merely deferred still counts for the whole script. The
-baseline sets up the OpenTelemetry SDK with an OTLP/HTTP exporter for traces only.
+CPU time covers all threads, so work that is merely deferred still counts for the whole script.
+
+There are two baselines, which both use the OpenTelemetry SDK's OTLP/HTTP exporters. One sets up
+traces, metrics and logs, as `otel.configure` does. The other only sets up traces. The startup of a
+web application is measured in `benchmarks.service`.
 
 The auto-instrumentation row times `otel.configure(auto_instrument=True)` from process start, with
 and without five instrumentation packages whose libraries the script doesn't use.
@@ -44,15 +47,32 @@ ready = time.process_time_ns()
 with heliograph.span("probe.order", dict(items=1)):
     pass
 """
-_SDK = """
+_SDK_TRACES = """
 from opentelemetry import trace
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
-provider = TracerProvider(resource=Resource.create({"service.name": "probe"}))
+resource = Resource.create({"service.name": "probe"})
+provider = TracerProvider(resource=resource)
 provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(sys.argv[1] + "/v1/traces")))
 trace.set_tracer_provider(provider)
+"""
+_SDK_METRICS_AND_LOGS = """
+from opentelemetry import _logs, metrics
+from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
+from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
+from opentelemetry.sdk._logs import LoggerProvider
+from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
+reader = PeriodicExportingMetricReader(OTLPMetricExporter(sys.argv[1] + "/v1/metrics"))
+metrics.set_meter_provider(MeterProvider([reader], resource=resource))
+loggers = LoggerProvider(resource=resource)
+loggers.add_log_record_processor(BatchLogRecordProcessor(OTLPLogExporter(sys.argv[1] + "/v1/logs")))
+_logs.set_logger_provider(loggers)
+"""
+_SDK_SPAN = """
 ready = time.process_time_ns()
 with trace.get_tracer("probe").start_as_current_span("probe.order", attributes={"items": 1}):
     pass
@@ -121,7 +141,8 @@ def rows(effort: Effort) -> Iterator[Row]:
     """Measure the scripts, and compare them with the thresholds."""
     scripts = [
         Script(_HELIOGRAPH.format(auto_instrument=False)),
-        Script(_SDK),
+        Script(_SDK_TRACES + _SDK_METRICS_AND_LOGS + _SDK_SPAN),
+        Script(_SDK_TRACES + _SDK_SPAN),
         _auto_instrumented_with(_UNUSED_INSTRUMENTATIONS),
         _auto_instrumented_with(()),
     ]
@@ -137,11 +158,16 @@ def rows(effort: Effort) -> Iterator[Row]:
         raise RuntimeError("not every script exported exactly one span")
     ready = [[cost.ready_ns for cost in each[1:]] for each in costs]
     total = [[cost.total_ns for cost in each[1:]] for each in costs]
-    sdk = "OpenTelemetry SDK, traces only"
-    yield compared("CPU time until otel.configure() returns", ready[0], sdk, ready[1], 1.25)
-    yield compared("CPU time of a script that exports one span", total[0], sdk, total[1], 1.25)
+    three_signals = "OpenTelemetry SDK, three signals"
+    traces_only = "OpenTelemetry SDK, traces only"
+    case = "CPU time until otel.configure() returns"
+    yield compared(case, ready[0], three_signals, ready[1], 0.9)
+    yield compared(case, ready[0], traces_only, ready[2], 1.25)
+    case = "CPU time of a script that exports one span"
+    yield compared(case, total[0], three_signals, total[1], 1.05)
+    yield compared(case, total[0], traces_only, total[2], 1.25)
     case = "CPU time until ready, auto-instrumenting 5 unused libraries"
-    yield compared(case, ready[2], "no instrumentation packages", ready[3], 1.1)
+    yield compared(case, ready[3], "no instrumentation packages", ready[4], 1.1)
     memory_mib = round(median(cost.memory_mib for cost in costs[0][1:]), 1)
     case = "peak resident memory of a script that exports one span"
     yield Row(case, memory_mib, None, None, None, 35, "MiB")

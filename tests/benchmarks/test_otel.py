@@ -18,6 +18,7 @@ THRESHOLDS = {
     "spans of a Modbus read, instrument()": 1.6,
     "spans and metrics of a Modbus read, configure()": 0.35,
     "spans and metrics of a Modbus read, instrument()": 1.1,
+    "spans and metrics of a Modbus read, configure(), exported": 0.35,
     "event exported as a log record, configure()": 0.5,
     "histogram with 100,000 tag values (over the cardinality limit)": 1.60,
 }

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import importlib
-import re
 import shutil
 import sys
 import zipapp
@@ -285,8 +284,7 @@ def test_catalogs_are_found_in_a_zip_file(tmp_path: Path) -> None:
 
     output = run_python(tmp_path / "program.pyz", cwd=Path.cwd())
 
-    # The version is unknown if heliograph is not installed.
-    assert re.fullmatch(r"shop (unknown|[0-9.]+(dev[0-9]+)?)\n2\n", output)
+    assert output == f"shop {heliograph.__version__}\n2\n"
 
 
 def test_zipped_package_can_register_a_catalog(

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from heliograph import Telemetry, metrics
+from heliograph.catalog import Catalog, load_text
 from heliograph.metrics import Aggregate, Definition
 from heliograph.metrics.points import NumberPoint
 from heliograph.metrics.shared.workers import Workers
@@ -18,6 +19,28 @@ ORDER_COUNTER = metrics.counter("shop.orders", event=ORDER_EVENT, tags=["country
 TIME_HISTOGRAM = metrics.histogram(
     "shop.time", event=ORDER_EVENT, measurement="m", buckets=[1, 2, 5]
 )
+
+
+def in_flight_checkouts(option: str = "") -> Definition:
+    """Return a metric that counts the open `shop.checkout` spans, with one more line of YAML."""
+    catalog = f"""
+catalog: shop
+version: 1.0.0
+brief: A shop
+fields:
+  country: {{type: string, brief: Where}}
+spans:
+  shop.checkout: {{brief: Paying, metadata: [country]}}
+metrics:
+  shop.checkout.active:
+    brief: Open checkouts
+    instrument: sum
+    event: shop.checkout
+    measurement: under_way
+    {option}
+"""
+    (definition,) = metrics.from_catalog(Catalog([load_text(catalog)]))
+    return definition
 
 
 class AggregateReporter:

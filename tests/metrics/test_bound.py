@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Metrics that are split by what a program binds to a context."""
+"""Metrics whose tags come from bound context fields."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import heliograph
-from heliograph import Telemetry
+from heliograph import Telemetry, metrics
 from heliograph.catalog import Catalog, load_text
 from heliograph.metrics import Aggregate, from_catalog
 
@@ -40,3 +42,18 @@ def test_only_tags_that_the_catalog_binds_are_taken_from_the_context() -> None:
         (("shop.tenant", "ajax"), ("shop.method", "cash")): 1,
     }
     assert [point.value for point in hurry.points] == [2]
+
+
+def test_ended_by_removes_only_the_series_of_the_bound_tag() -> None:
+    telemetry = Telemetry()
+    gauge = metrics.last_value("shop.till.load", tags=["tenant", "till"], ended_by="shop.closed")
+    gauge = replace(gauge, bound=frozenset({"tenant"}))
+    with Aggregate([gauge], telemetry=telemetry) as aggregate:
+        for tenant in ("acme", "ajax"):
+            with heliograph.bind(tenant=tenant):
+                telemetry.execute("shop.till", {"load": 1}, {"till": "north"})
+        with heliograph.bind(tenant="acme"):
+            telemetry.execute("shop.closed", {}, {"till": "north"})
+
+    (metric,) = aggregate.collect()
+    assert [point.attributes["tenant"] for point in metric.points] == ["ajax"]

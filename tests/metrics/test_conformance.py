@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Our own aggregate against the suite for reporters."""
+"""Runs the reporter conformance suite against `Aggregate`."""
 
 from __future__ import annotations
 

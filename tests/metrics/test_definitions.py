@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What definitions accept, and what they say of what they don't."""
+"""Validation and defaults of metric definitions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Unshowable:
         raise RuntimeError("no representation")
 
 
-def test_names_say_event_and_measurement() -> None:
+def test_name_selects_the_event_and_measurement() -> None:
     definition = metrics.sum("shop.order.placed.total")
     assert (definition.events, definition.measurement) == (("shop.order.placed",), "total")
 
@@ -30,7 +30,7 @@ def test_event_and_measurement_can_be_explicit() -> None:
     assert (definition.events, definition.measurement) == (("a.b", "c.d"), "amount")
 
 
-def test_a_counter_has_no_measurement_of_its_own_accord() -> None:
+def test_counter_has_no_default_measurement() -> None:
     assert metrics.counter("shop.order.placed.count").measurement is None
 
 
@@ -50,14 +50,14 @@ def test_units_default_to_each_other(unit: Any, measured: Any, expected: str, fa
     assert (definition.unit, definition.factor) == (expected, factor)
 
 
-def test_tags_are_keys_or_names_by_key() -> None:
+def test_tags_can_map_keys_to_attribute_names() -> None:
     definition = metrics.counter("a.b", tags={"x": "shop.x", "error.type": "error.type"})
     assert definition.tags == (Tag("x", "shop.x"),)
     assert definition.error_type
     assert not metrics.counter("a.b", tags=["x"]).error_type
 
 
-def test_conditions_are_tests() -> None:
+def test_filter_mapping_becomes_conditions() -> None:
     definition = metrics.counter("a.b", drop={"x": [1, 2], "y": "z"})
     assert definition.keep == (Condition("x", (1, 2)), Condition("y", ("z",)))
     assert definition.inverted
@@ -77,13 +77,13 @@ def test_conditions_are_tests() -> None:
     ],
     ids=["one", "two", "any number", "a default", "two and a default", "class", "len", "object"],
 )
-def test_functions_of_any_shape_are_taken(function: Any) -> None:
+def test_filter_function_may_have_various_signatures(function: Any) -> None:
     definition = metrics.counter("a.b", keep=function)
     assert definition.predicate is not None
     definition.predicate({}, {})
 
 
-FAULTS: list[tuple[str, dict[str, Any], str]] = [
+INVALID_ARGUMENTS: list[tuple[str, dict[str, Any], str]] = [
     ("counter", {"name": ""}, "counter '': malformed name; use dotted segments"),
     ("counter", {"name": "a..b"}, "malformed name"),
     ("counter", {"name": ".a"}, "malformed name"),
@@ -188,24 +188,32 @@ FAULTS: list[tuple[str, dict[str, Any], str]] = [
 
 
 @pytest.mark.parametrize(
-    ("kind", "given", "message"), FAULTS, ids=[str(number) for number in range(len(FAULTS))]
+    ("kind", "arguments", "message"),
+    INVALID_ARGUMENTS,
+    ids=[str(number) for number in range(len(INVALID_ARGUMENTS))],
 )
-def test_a_fault_is_named_where_it_is_made(kind: str, given: dict[str, Any], message: str) -> None:
-    given = {"name": "shop.orders", **({} if "name" in given else {"event": EVENT}), **given}
+def test_invalid_argument_raises_definition_error(
+    kind: str, arguments: dict[str, Any], message: str
+) -> None:
+    arguments = {
+        "name": "shop.orders",
+        **({} if "name" in arguments else {"event": EVENT}),
+        **arguments,
+    }
     with pytest.raises(DefinitionError) as caught:
-        getattr(metrics, kind)(**given)
+        getattr(metrics, kind)(**arguments)
     assert message in str(caught.value)
     assert str(caught.value).startswith(f"{kind} ")
 
 
-def test_two_metrics_of_one_name_are_refused() -> None:
+def test_duplicate_metric_name_is_rejected() -> None:
     with pytest.raises(DefinitionError, match=r"duplicate metric name Shop\.orders; rename one"):
         metrics.Aggregate([metrics.counter("shop.orders"), metrics.sum("Shop.orders", event="a.b")])
 
 
 def test_aggregate_rejects_non_definitions() -> None:
     with pytest.raises(TypeError, match=r"expected a metric definition, got 'shop\.orders'"):
-        metrics.Aggregate(["shop.orders"])  # type: ignore[list-item]  # the fault under test
+        metrics.Aggregate(["shop.orders"])  # type: ignore[list-item]  # the invalid argument under test
 
 
 @pytest.mark.parametrize(
@@ -219,13 +227,13 @@ def test_aggregate_rejects_non_definitions() -> None:
         ("{item}", [3, 30, 300, 3000, 30_000]),
     ],
 )
-def test_bounds_tell_typical_values_of_a_unit_apart(unit, typical):
+def test_default_bounds_separate_typical_values_of_the_unit(unit, typical):
     definition = metrics.histogram("shop.sold.size", unit=unit)
 
     assert len({bisect_left(definition.buckets, value) for value in typical}) == len(typical)
 
 
-def test_bounds_that_are_given_stay():
+def test_explicit_bounds_override_the_default():
     definition = metrics.histogram("shop.sold.size", unit="s", buckets=metrics.DEFAULT_BUCKETS)
 
     assert definition.buckets == metrics.DEFAULT_BUCKETS

@@ -33,7 +33,7 @@ def dense(point: ExponentialHistogramDataPoint) -> dict[int, int]:
     return {index: count for index, count in counts if count}
 
 
-def of_the_sdk(values: list[float]) -> ExponentialHistogramDataPoint:
+def aggregate_with_sdk(values: list[float]) -> ExponentialHistogramDataPoint:
     reader = InMemoryMetricReader(
         preferred_temporality={Histogram: AggregationTemporality.DELTA},
         preferred_aggregation={
@@ -61,7 +61,7 @@ def test_buckets_match_those_of_the_sdk(values: list[float]) -> None:
     buckets = ExponentialBuckets()
     for value in values:
         buckets.add(value)
-    theirs = of_the_sdk(values)
+    theirs = aggregate_with_sdk(values)
     offset, counts = buckets.dense()
     assert buckets.zeros == theirs.zero_count
     assert {offset + n: count for n, count in enumerate(counts) if count} == dense(theirs)
@@ -70,9 +70,7 @@ def test_buckets_match_those_of_the_sdk(values: list[float]) -> None:
 
 
 @given(POSITIVE, st.integers(-10, 4))
-def test_a_value_is_above_its_buckets_lower_bound_and_within_the_upper(
-    value: float, scale: int
-) -> None:
+def test_value_lies_within_the_bounds_of_its_bucket(value: float, scale: int) -> None:
     index = bucket_index(value, scale)
     value = max(value, 2.2250738585072014e-308)
     # value ** (2 ** scale) against 2 ** index, in whole numbers where the scale allows it.
@@ -98,7 +96,7 @@ def test_powers_of_two_are_upper_bounds(scale: int, exponent: int) -> None:
         assert index == (exponent - 1) >> -scale
 
 
-def test_the_greatest_float_is_in_the_last_bucket() -> None:
+def test_largest_float_is_in_the_last_bucket() -> None:
     assert bucket_index(1.7976931348623157e308, MAX_SCALE) == (1024 << MAX_SCALE) - 1
 
 
@@ -114,7 +112,7 @@ def test_bucket_count_never_exceeds_160(values: list[float]) -> None:
     assert all(counts[-1:])
 
 
-def test_a_copy_goes_its_own_way() -> None:
+def test_copy_is_independent() -> None:
     buckets = ExponentialBuckets()
     buckets.add(1.0)
     copied = buckets.copy()

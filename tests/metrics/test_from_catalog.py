@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from heliograph import Error, Ok, Telemetry
-from heliograph.catalog import Catalog, CatalogError, load
+from heliograph.catalog import Catalog, CatalogError, load, load_text
 from heliograph.catalog.exported import metric_attributes, otel_instrument, value_type
 from heliograph.catalog.find import load_installed
 from heliograph.catalog.metric_defaults import BYTES, default_buckets
@@ -92,7 +92,7 @@ def by_name(definitions: tuple[Definition, ...]) -> dict[str, Definition]:
     return {each.name: each for each in definitions}
 
 
-def test_a_definition_says_what_the_catalog_says(shop: Catalog) -> None:
+def test_definitions_match_the_catalog(shop: Catalog) -> None:
     definitions = by_name(from_catalog(shop))
     assert list(definitions) == list(shop.metrics)
     sales = definitions["shop.sales"]
@@ -121,7 +121,7 @@ def test_a_definition_says_what_the_catalog_says(shop: Catalog) -> None:
     assert list(definitions["shop.some"].buckets) == [1, 2]
     assert definitions["shop.grown"].exponential
     assert definitions["shop.range"].buckets == ()
-    # A field that has no attribute name is no tag.
+    # A field without an attribute name doesn't become a tag.
     assert definitions["shop.faults"].tags == ()
 
 
@@ -134,7 +134,7 @@ def test_every_histogram_can_be_made_exponential(shop: Catalog) -> None:
     }
 
 
-def test_numbers_come_from_its_events(shop: Catalog) -> None:
+def test_catalog_metrics_aggregate_their_events(shop: Catalog) -> None:
     telemetry = Telemetry()
     with Aggregate(from_catalog(shop), telemetry=telemetry) as aggregate:
         for secret in (Ok(1), Error("secret"), Error(KeyError("secret"))):
@@ -159,7 +159,7 @@ def test_numbers_come_from_its_events(shop: Catalog) -> None:
     assert aggregate.skipped == {}
 
 
-def test_an_event_that_cannot_fail_has_no_error_type(shop: Catalog) -> None:
+def test_event_that_cannot_fail_has_no_error_type(shop: Catalog) -> None:
     telemetry = Telemetry()
     with Aggregate(from_catalog(shop), telemetry=telemetry) as aggregate:
         telemetry.execute("shop.stocktaking.stop", {"duration": 1}, {"country": "de"})
@@ -172,7 +172,7 @@ def test_an_event_that_cannot_fail_has_no_error_type(shop: Catalog) -> None:
 
 
 @pytest.mark.medium
-def test_installed_catalogs_become_what_is_said_to_be_exported() -> None:
+def test_installed_catalogs_match_their_documented_export() -> None:
     catalog = Catalog(load_installed())
     definitions = by_name(from_catalog(catalog))
     assert list(definitions) == list(catalog.metrics)
@@ -187,7 +187,7 @@ def test_installed_catalogs_become_what_is_said_to_be_exported() -> None:
             assert definition.scope.name == document.name
 
 
-def test_an_event_that_can_fail_in_one_way_is_split_by_how_it_failed(tmp_path: Path) -> None:
+def test_result_field_splits_series_by_error_type(tmp_path: Path) -> None:
     path = tmp_path / "shop.yaml"
     path.write_text("""
 catalog: shop
@@ -225,7 +225,7 @@ metrics:
 """
 
 
-def test_operations_are_counted_while_they_last(tmp_path: Path) -> None:
+def test_spans_are_counted_while_in_flight(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").write_text(
         ACTIVE.replace("EVENT", "instrument: sum, event: shop.checkout"), "utf-8"
     )
@@ -253,7 +253,7 @@ def test_operations_are_counted_while_they_last(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("condition", ["keep: {country: de}", "drop: {country: fr}"])
-def test_an_operation_that_changes_a_field_ends_in_the_series_of_its_start(
+def test_span_that_changes_a_field_ends_in_its_starting_series(
     condition: str, tmp_path: Path
 ) -> None:
     metric = f"instrument: sum, event: shop.checkout, {condition}"
@@ -279,7 +279,16 @@ def test_an_operation_that_changes_a_field_ends_in_the_series_of_its_start(
         ("instrument: sum, monotonic: true, event: shop.checkout", "a non-monotonic sum"),
     ],
 )
-def test_only_operations_of_a_span_are_under_way(event: str, problem: str, tmp_path: Path) -> None:
+def test_under_way_requires_a_span_and_a_non_monotonic_sum(
+    event: str, problem: str, tmp_path: Path
+) -> None:
     (tmp_path / "shop.yaml").write_text(ACTIVE.replace("EVENT", event), "utf-8")
     with pytest.raises(CatalogError, match=problem):
         load(tmp_path / "shop.yaml")
+
+
+def test_histogram_with_negative_bounds_is_not_made_exponential() -> None:
+    catalog = Catalog([load_text(SHOP.replace("buckets: [1, 2]", "buckets: [-1, 2]"))])
+    definitions = from_catalog(catalog, exponential=True)
+    exponential = {definition.name for definition in definitions if definition.exponential}
+    assert exponential == {"shop.sizes", "shop.grown"}

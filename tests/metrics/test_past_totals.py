@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`/metrics` has totals while an exporter takes differences."""
+"""`/metrics` reports cumulative totals while an exporter collects deltas."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ ALL = (
 
 
 @pytest.fixture(autouse=True)
-def shown(monkeypatch: pytest.MonkeyPatch) -> None:
+def accumulate_totals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(past_totals, "_totals_required", False)
     past_totals.show_totals()  # as mounting `heliograph.web` does
 
 
-def looked_at(aggregate: Aggregate) -> dict[str, Any]:
-    """The points of each metric, as a scrape sees them."""
+def scrape(aggregate: Aggregate) -> dict[str, Any]:
+    """Return the points of each metric, as a scrape sees them."""
     return {
         metric.name: {
             point.attributes["country"]: replace(point, start_time=None, exemplars=())
@@ -42,7 +42,7 @@ def looked_at(aggregate: Aggregate) -> dict[str, Any]:
     }
 
 
-def test_totals_go_on_while_an_exporter_takes_differences() -> None:
+def test_cumulative_totals_survive_delta_collection() -> None:
     telemetry = Telemetry()
     with (
         Aggregate(ALL, telemetry=telemetry) as untouched,
@@ -50,14 +50,14 @@ def test_totals_go_on_while_an_exporter_takes_differences() -> None:
     ):
         for lines, country in ((1, "de"), (2, "de"), (5, "at"), (0, "de")):
             telemetry.execute(ORDER, {"lines": lines}, {"country": country})
-            assert looked_at(exported) == looked_at(untouched)
+            assert scrape(exported) == scrape(untouched)
             exported.collect("delta")
-            assert looked_at(exported) == looked_at(untouched)
+            assert scrape(exported) == scrape(untouched)
         orders = exported.collect(looking=True)[0]
         assert orders.points[0].exemplars
 
 
-def test_further_series_are_added_up_in_one() -> None:
+def test_accumulated_deltas_respect_the_cardinality_limit() -> None:
     telemetry = Telemetry()
     orders = metrics.counter("shop.orders", **TAGGED, cardinality_limit=2)
     with Aggregate([orders], telemetry=telemetry) as aggregate:

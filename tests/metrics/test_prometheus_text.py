@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The text that answers a scrape, read back by Prometheus' own parsers."""
+"""The exposition formats, checked with Prometheus' parsers."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def samples(text: str, parse: Any = plain) -> dict[Any, float]:
 
 
 @pytest.mark.parametrize(("parse", "chosen"), [(plain, False), (openmetrics, True)])
-def test_both_formats_say_the_same(parse: Any, chosen: bool) -> None:
+def test_both_formats_contain_the_same_samples(parse: Any, chosen: bool) -> None:
     text = text_of(
         metrics.counter("shop.orders", event=EVENT, tags=["country"], description='A "\\"\n'),
         metrics.sum("shop.stock", event=EVENT, measurement="m", monotonic=False),
@@ -72,7 +72,7 @@ def test_both_formats_say_the_same(parse: Any, chosen: bool) -> None:
     assert {family.documentation for family in parse(text)} == {"", 'A "\\"\n'}
 
 
-def test_labels_of_one_name_are_joined_and_numbers_are_texts() -> None:
+def test_colliding_labels_are_joined_and_values_are_stringified() -> None:
     text = text_of(
         metrics.counter("shop.orders", event=EVENT, tags=["a.b", "a_b", "paid", "size"]),
         events=[({}, {"a.b": "x", "a_b": "y", "paid": True, "size": 2})],
@@ -81,8 +81,8 @@ def test_labels_of_one_name_are_joined_and_numbers_are_texts() -> None:
     assert 'shop_orders_total{a_b="x;y",paid="true",size="2"} 1\n' in text
 
 
-def test_labels_follow_the_compatibility_page() -> None:
-    """Runs of what is no letter or digit are one underscore; joined values are sorted by key."""
+def test_label_names_follow_the_opentelemetry_specification() -> None:
+    """Runs of other characters become one underscore; joined values are sorted by key."""
     text = text_of(
         metrics.counter("shop.orders", event=EVENT, tags=["c_d", "a..b", "c.d", "__name__"]),
         events=[({}, {"a..b": "x", "c_d": "2nd", "c.d": "1st", "__name__": "y"})],
@@ -92,7 +92,7 @@ def test_labels_follow_the_compatibility_page() -> None:
 
 
 @pytest.mark.parametrize(("parse", "chosen"), [(plain, False), (openmetrics, True)])
-def test_a_histogram_may_have_a_tag_called_le(parse: Any, chosen: bool) -> None:
+def test_histogram_tag_named_le_is_renamed(parse: Any, chosen: bool) -> None:
     text = text_of(
         metrics.histogram("t", event=EVENT, measurement="m", buckets=[1], tags=["le"]),
         metrics.sum("last", event=EVENT, measurement="m", tags=["le"], monotonic=False),
@@ -105,7 +105,7 @@ def test_a_histogram_may_have_a_tag_called_le(parse: Any, chosen: bool) -> None:
     assert found["last", ("le", "north")] == 1
 
 
-def test_an_empty_tag_is_a_missing_one_and_their_numbers_are_added_up() -> None:
+def test_series_with_empty_and_missing_tags_are_merged() -> None:
     options: Any = {"event": EVENT, "measurement": "m", "tags": ["who"]}
     text = text_of(
         metrics.sum("shop.sold", **options),
@@ -123,7 +123,7 @@ def test_an_empty_tag_is_a_missing_one_and_their_numbers_are_added_up() -> None:
     assert len(text.splitlines()) == 8 + len(found)
 
 
-def test_true_and_one_are_two_labels() -> None:
+def test_true_and_1_are_distinct_label_values() -> None:
     text = text_of(
         metrics.counter("shop.orders", event=EVENT, tags=["paid"]),
         events=[({}, {"paid": paid}) for paid in (True, 1, 1.0)],
@@ -145,7 +145,7 @@ def test_two_metrics_of_one_name_and_kind_are_one_family() -> None:
     assert [sample.value for sample in family.samples] == [1, 3]
 
 
-def test_one_name_is_one_kind_of_metric() -> None:
+def test_second_type_for_one_name_is_omitted() -> None:
     text = text_of(
         metrics.last_value("shop.load", event=EVENT, measurement="m", unit="s"),
         metrics.histogram("shop.load.seconds", event=EVENT, measurement="m", unit="s"),
@@ -155,7 +155,7 @@ def test_one_name_is_one_kind_of_metric() -> None:
     assert [family.type for family in plain(text)] == ["gauge"]
 
 
-def test_a_metric_that_looks_like_another_is_left_out_and_named_once(
+def test_colliding_metric_is_omitted_and_logged_once(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     definitions = [
@@ -186,7 +186,7 @@ def test_metric_of_two_aggregates_appears_once(caplog: pytest.LogCaptureFixture)
 
 
 @pytest.mark.parametrize(("parse", "chosen"), [(plain, False), (openmetrics, True)])
-def test_a_gauge_may_be_called_as_a_part_of_a_histogram(parse: Any, chosen: bool) -> None:
+def test_gauge_that_collides_with_a_histogram_series_is_renamed(parse: Any, chosen: bool) -> None:
     text = text_of(
         metrics.last_value("till.wait.count", event=EVENT, measurement="m", unit="{person}"),
         metrics.histogram("till.wait", event=EVENT, measurement="m", buckets=[5]),
@@ -201,7 +201,7 @@ def test_a_gauge_may_be_called_as_a_part_of_a_histogram(parse: Any, chosen: bool
     assert found["till_wait_sum",] == 7
 
 
-def test_a_counter_and_a_gauge_may_have_one_name_in_openmetrics() -> None:
+def test_counter_and_gauge_can_share_a_name_in_openmetrics() -> None:
     definitions = [
         metrics.counter("shop.jobs", event=EVENT),
         metrics.last_value("shop.jobs", event=EVENT, measurement="m", unit="{job}"),
@@ -229,7 +229,7 @@ def test_target_info_has_the_info_type_in_openmetrics() -> None:
     assert samples(exposition([found])) == {("target_info", ("service_name", "shop")): 1}
 
 
-def test_a_histogram_with_bounds_below_zero_has_values_below_zero_and_no_sum() -> None:
+def test_histogram_with_negative_bounds_has_no_sum() -> None:
     definition = metrics.histogram(
         "till.drift", event=EVENT, measurement="m", unit="s", measurement_unit="ms", buckets=[-1, 0]
     )
@@ -244,7 +244,7 @@ def test_a_histogram_with_bounds_below_zero_has_values_below_zero_and_no_sum() -
     }
 
 
-def test_bounds_are_written_as_prometheus_writes_them() -> None:
+def test_bounds_are_formatted_as_in_go() -> None:
     bounds = [1e-10, 0.0001, 1, 999_999, 1e6, 2**20, 12_345_678.5, 1e10, 1e17]
     definition = metrics.histogram("t", event=EVENT, measurement="m", buckets=bounds)
     found = samples(text_of(definition, events=[({"m": 0}, {})], openmetrics=True), openmetrics)
@@ -289,7 +289,7 @@ def test_quantiles_lie_within_the_exponential_bucket_that_holds_them() -> None:
     assert buckets["3"] == {bound: 1.0 * (bound > 3) for bound in bounds}
 
 
-def test_openmetrics_has_exemplars_and_the_other_format_has_none() -> None:
+def test_only_openmetrics_has_exemplars() -> None:
     definitions = [
         metrics.counter("shop.orders", event=EVENT),
         metrics.histogram("shop.time", event=EVENT, measurement="m", buckets=[1, 2]),
@@ -313,7 +313,7 @@ def test_openmetrics_has_exemplars_and_the_other_format_has_none() -> None:
     assert " # {" not in text_of(*definitions, events=events, span=(10, 11))
 
 
-def test_a_label_may_look_like_an_exemplar() -> None:
+def test_label_value_may_contain_the_exemplar_separator() -> None:
     text = text_of(
         metrics.histogram("shop.time", event=EVENT, measurement="m", buckets=[1], tags=["till"]),
         events=[({"m": 3}, {"till": "a # b"})],
@@ -325,8 +325,8 @@ def test_a_label_may_look_like_an_exemplar() -> None:
     assert found["shop_time_bucket", ("le", "+Inf"), ("till", "a # b")] == 1
 
 
-def test_an_exemplar_says_what_its_series_does_not() -> None:
-    """Of a series beyond the limit, and within the 128 characters that OpenMetrics allows."""
+def test_overflow_exemplar_carries_the_dropped_labels() -> None:
+    """The labels are included only if they fit in the 128 characters that OpenMetrics allows."""
     definition = metrics.counter("n", event=EVENT, tags=["a", "span.id"], cardinality_limit=1)
     labels = []
     for tag in ("short", "long" * 20):
@@ -344,7 +344,7 @@ def test_an_exemplar_says_what_its_series_does_not() -> None:
     assert labels == [{**ids, "a": "short"}, ids]
 
 
-def test_two_libraries_may_use_one_name() -> None:
+def test_scope_label_separates_metrics_with_the_same_name() -> None:
     definitions = [
         metrics.Definition("http.time", "sum", (EVENT,), "m", scope=metrics.Scope(scope))
         for scope in ("requests", "urllib3")
@@ -361,7 +361,7 @@ def test_two_libraries_may_use_one_name() -> None:
 
 
 @pytest.mark.parametrize(("parse", "chosen"), [(plain, False), (openmetrics, True)])
-def test_text_of_prometheus_client_is_taken_in(parse: Any, chosen: bool) -> None:
+def test_text_of_prometheus_client_is_merged(parse: Any, chosen: bool) -> None:
     registry = prometheus_client.CollectorRegistry()
     prometheus_client.Counter("shop_orders", "Orders", registry=registry).inc(2)
     prometheus_client.Gauge("shop_load", "Load", registry=registry).set(0.5)
@@ -387,7 +387,7 @@ def test_text_of_prometheus_client_is_taken_in(parse: Any, chosen: bool) -> None
     }
 
 
-def test_versions_and_schemas_tell_scopes_of_one_name_apart() -> None:
+def test_version_and_schema_labels_separate_scopes() -> None:
     scopes = [
         metrics.Scope("http", "1"),
         metrics.Scope("http", "2"),
@@ -412,7 +412,7 @@ def test_versions_and_schemas_tell_scopes_of_one_name_apart() -> None:
 
 
 @pytest.mark.parametrize(("parse", "chosen"), [(plain, False), (openmetrics, True)])
-def test_a_catalog_with_everything_is_exposed_as_others_demand(
+def test_full_catalog_passes_the_parsers_and_promtool(
     parse: Any, chosen: bool, foreign_tool: Callable[[str, str], Path]
 ) -> None:
     everything = catalog.load(EVERYTHING)
@@ -423,7 +423,7 @@ def test_a_catalog_with_everything_is_exposed_as_others_demand(
         for name, event in everything.events.items():
             uses = (*event.measurements, *event.metadata)
             data = {use.key: values.get(use.field.type) for use in uses} | {"duration": 5}
-            for word in ("a", "x"):  # what `all.kept` keeps, and what it does not
+            for word in ("a", "x"):  # the filter of `all.kept` matches only one
                 some = {"class": word, "one_of_very_many_words": "gamma_ray"}
                 telemetry.execute(name, data, {**data, **some})
         found = aggregate.collect()
@@ -471,7 +471,7 @@ def any_metric(draw: st.DrawFn) -> MetricPoints:
 
 @pytest.mark.thorough
 @given(st.lists(any_metric(), max_size=5), st.booleans())
-def test_no_series_is_there_twice_whatever_things_are_called(found: Any, scopes: Any) -> None:
+def test_series_are_unique_for_arbitrary_names(found: Any, scopes: Any) -> None:
     text = exposition(found, scopes=scopes)
     series = Counter(
         (sample.name, *sorted(sample.labels.items()))
@@ -483,3 +483,24 @@ def test_no_series_is_there_twice_whatever_things_are_called(found: Any, scopes:
     assert samples(exposition(found, scopes=scopes, openmetrics=True), openmetrics).keys() == set(
         series
     )
+
+
+def test_negative_bounds_are_formatted_as_in_go() -> None:
+    definition = metrics.histogram("shop.balance", buckets=[-1_500_000, -100_000])
+    point = metrics.HistogramPoint({}, 0, 0, 1, 0, 0, 0, definition.buckets, (0, 0, 1))
+
+    text = exposition([metrics.MetricPoints(definition, "cumulative", (point,))])
+
+    assert 'le="-1.5e+06"' in text
+    assert 'le="-100000.0"' in text
+
+
+def test_help_text_of_prometheus_client_is_unchanged() -> None:
+    text = "# HELP old_clients Clients of HTTP 1.0\n# TYPE old_clients gauge\nold_clients 2.0\n"
+    assert exposition([], given=[text]) == text.replace("2.0", "2")
+
+
+def test_counter_series_with_the_same_labels_are_summed() -> None:
+    orders = metrics.counter("shop.orders", event=EVENT, tags=["till"])
+    text = text_of(orders, events=[({}, {"till": 1}), ({}, {"till": "1"})])
+    assert samples(text) == {("shop_orders_total", ("till", "1")): 2}

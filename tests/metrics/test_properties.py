@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whatever events hold: nothing raises, and the generated function agrees with the careful way."""
+"""For arbitrary events, nothing raises, and the fast path agrees with the slow path."""
 
 from __future__ import annotations
 
@@ -107,19 +107,19 @@ def normal(aggregate: Aggregate) -> Any:
     )
 )
 @settings(max_examples=100)
-def test_the_generated_function_agrees_with_the_careful_way(events: Any) -> None:
+def test_fast_path_agrees_with_the_slow_path(events: Any) -> None:
     telemetry = Telemetry()
-    quick = Aggregate(definitions(), telemetry=telemetry, exemplar=lambda: (1, 2))
-    # A function keeps a definition out of what is generated.
-    careful = Aggregate(definitions(tag_values=lambda metadata: metadata), telemetry=telemetry)
-    quick.attach()
-    careful.attach()
+    fast = Aggregate(definitions(), telemetry=telemetry, exemplar=lambda: (1, 2))
+    # A function forces a definition onto the slow path.
+    slow = Aggregate(definitions(tag_values=lambda metadata: metadata), telemetry=telemetry)
+    fast.attach()
+    slow.attach()
     for measurements, metadata in events:
         telemetry.execute(EVENT, measurements, metadata)
-    assert normal(quick) == normal(careful)
-    assert quick.skipped == careful.skipped
+    assert normal(fast) == normal(slow)
+    assert fast.skipped == slow.skipped
     assert all(info.failures == 0 for info in telemetry.list_handlers())
-    for metric in quick.collect("delta"):
+    for metric in fast.collect("delta"):
         for point in metric.points:
             for value in point.attributes.values():
                 assert type(value) in {str, int, float, bool}
@@ -165,8 +165,8 @@ def test_no_event_of_any_catalog_makes_its_metrics_raise(data: Any) -> None:
         aggregate.collect("delta")
 
 
-class Taken:
-    """Takes readings, one by one or together."""
+class RecordingSinks:
+    """Records readings, individually or in batches."""
 
     def __init__(self) -> None:
         self.readings: list[tuple[str, int, float]] = []
@@ -190,13 +190,13 @@ class Taken:
     )
 )
 @settings(max_examples=100)
-def test_many_events_at_once_count_as_much_as_one_by_one(events: Any) -> None:
+def test_batch_is_equivalent_to_single_events(events: Any) -> None:
     telemetry = Telemetry()
     kept = [
         metrics.last_value("m.level", event=EVENT, measurement="m", tags=["x"], readings=True),
         *definitions(),
     ]
-    taken = Taken(), Taken()
+    taken = RecordingSinks(), RecordingSinks()
     singly, together = (Aggregate(kept, telemetry=telemetry, readings=each) for each in taken)
     with singly:
         for measurements, metadata in events:

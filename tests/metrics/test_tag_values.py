@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values as tags of a declared type, or of their own."""
+"""Conversion of metadata values to typed and untyped tags."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_lossy_conversion_is_rejected(value: Any, kind: Any) -> None:
 
 
 @pytest.mark.parametrize("text", ["x" * 5000, "\u00fc" * 5000, "\udc80" * 5000, "\U0001f600" * 600])
-def test_texts_are_cut_and_can_be_encoded(text: str) -> None:
+def test_strings_are_truncated_and_encodable(text: str) -> None:
     found = as_text(text)
     assert len(found) <= MAX_TAG_LENGTH
     assert found.encode()

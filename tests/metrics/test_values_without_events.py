@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that no event carries are kept as those of events are."""
+"""Directly recorded values are aggregated like those of events."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from tests.metrics.support import ORDER_COUNTER, ORDER_EVENT, FakeWorker
 SPAN = (7, 8)
 
 
-def defined(name: str = "shop.orders", instrument: Any = "sum", **given: Any) -> Definition:
-    return Definition(name, instrument, (), VALUE, tagging=scalars, **given)
+def define_metric(name: str = "shop.orders", instrument: Any = "sum", **options: Any) -> Definition:
+    return Definition(name, instrument, (), VALUE, tagging=scalars, **options)
 
 
 @pytest.fixture(params=["alone", "shared"])
@@ -38,7 +38,7 @@ def numbers(aggregate: Aggregate) -> dict[Any, Any]:
 
 def test_equal_attributes_of_any_order_are_one_series(workers: Workers | None) -> None:
     aggregate = Aggregate([], workers=workers)
-    add = aggregate.recorder(defined())
+    add = aggregate.recorder(define_metric())
     add(2, {"country": "de", "size": 3})
     add(3, {"size": 3, "country": "de"})
     add(0.5)
@@ -48,7 +48,7 @@ def test_equal_attributes_of_any_order_are_one_series(workers: Workers | None) -
 
 def test_true_one_and_one_point_zero_are_three_series(workers: Workers | None) -> None:
     aggregate = Aggregate([], workers=workers)
-    add = aggregate.recorder(defined())
+    add = aggregate.recorder(define_metric())
     for value in (True, 1, 1.0, 1):
         add(1, {"a": value})
     [metric] = aggregate.collect()
@@ -57,9 +57,9 @@ def test_true_one_and_one_point_zero_are_three_series(workers: Workers | None) -
     assert found == [(bool, 1), (int, 2), (float, 1)]
 
 
-def test_lists_are_text(workers: Workers | None) -> None:
+def test_list_attributes_become_json(workers: Workers | None) -> None:
     aggregate = Aggregate([], workers=workers)
-    add = aggregate.recorder(defined())
+    add = aggregate.recorder(define_metric())
     add(1, {"a": ["x", 1]})
     add(1, {"a": ("x", 1)})
 
@@ -68,7 +68,7 @@ def test_lists_are_text(workers: Workers | None) -> None:
 
 def test_invalid_values_are_counted_as_skipped(workers: Workers | None) -> None:
     aggregate = Aggregate([], workers=workers)
-    add = aggregate.recorder(defined())
+    add = aggregate.recorder(define_metric())
     for value in ("a", -1, float("nan")):
         add(value)  # type: ignore[arg-type]
     add(1, {"a": b"\xff", "b": "c"})
@@ -84,9 +84,9 @@ def test_invalid_values_are_counted_as_skipped(workers: Workers | None) -> None:
     assert numbers(aggregate) == {(("b", "c"),): 2}
 
 
-def test_series_beyond_the_limit_share_one(workers: Workers | None) -> None:
+def test_series_beyond_the_limit_overflow(workers: Workers | None) -> None:
     aggregate = Aggregate([], workers=workers)
-    add = aggregate.recorder(defined(cardinality_limit=2))
+    add = aggregate.recorder(define_metric(cardinality_limit=2))
     for number in range(10):
         add(1, {"number": number})
 
@@ -97,7 +97,7 @@ def test_series_beyond_the_limit_share_one(workers: Workers | None) -> None:
     }
 
 
-def test_a_histogram_with_exemplars(workers: Workers | None) -> None:
+def test_histogram_takes_exemplars_from_the_context(workers: Workers | None) -> None:
     contexts: list[Any] = []
 
     def exemplar(*context: Any) -> tuple[int, int]:
@@ -105,7 +105,7 @@ def test_a_histogram_with_exemplars(workers: Workers | None) -> None:
         return SPAN
 
     aggregate = Aggregate([], exemplar=exemplar, workers=workers)
-    record = aggregate.recorder(defined(instrument="histogram", buckets=(1, 2), double=True))
+    record = aggregate.recorder(define_metric(instrument="histogram", buckets=(1, 2), double=True))
     record(0.5, {"a": "b"}, "here")
     record(2, {"a": "b"})
     [metric] = aggregate.collect()
@@ -116,9 +116,9 @@ def test_a_histogram_with_exemplars(workers: Workers | None) -> None:
     assert {(each.trace_id, each.span_id) for each in point.exemplars} == {SPAN}
 
 
-def test_a_series_that_ended_is_gone_until_the_next_value(workers: Workers | None) -> None:
+def test_removed_series_is_absent_until_its_next_value(workers: Workers | None) -> None:
     aggregate = Aggregate([], workers=workers)
-    length = defined("shop.queue", "last_value", monotonic=False)
+    length = define_metric("shop.queue", "last_value", monotonic=False)
     put = aggregate.recorder(length)
     put(3, {"queue": "a"})
     put(4, {"queue": "b"})
@@ -130,25 +130,25 @@ def test_a_series_that_ended_is_gone_until_the_next_value(workers: Workers | Non
     assert numbers(aggregate) == {(("queue", "a"),): 5, (("queue", "b"),): 4}
 
 
-def test_one_name_is_one_metric() -> None:
+def test_duplicate_metric_name_is_rejected() -> None:
     aggregate = Aggregate([ORDER_COUNTER])
     with pytest.raises(DefinitionError, match="duplicate metric name"):
-        aggregate.recorder(defined())
+        aggregate.recorder(define_metric())
 
 
-def test_a_metric_may_come_after_the_first_event(tmp_path: Path) -> None:
-    """Its total goes on where the slot's worker before has left it."""
+def test_metric_added_late_continues_its_stored_total(tmp_path: Path) -> None:
+    """The total continues from that of the slot's previous worker."""
     for total in (2, 4):
         worker = FakeWorker(tmp_path)
         worker.emit(1, country="de")
-        add = worker.aggregate.recorder(defined("shop.pages"))
+        add = worker.aggregate.recorder(define_metric("shop.pages"))
         assert worker.read().get(("shop.pages", "/")) == (total - 2 or None)
         add(2, {"path": "/"})
         assert worker.read()["shop.pages", "/"] == total
         worker.kill()
 
 
-def test_a_metric_without_room_is_counted_alone_and_tries_again(
+def test_metric_added_on_a_full_disk_is_shared_on_retry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     worker = FakeWorker(tmp_path)
@@ -159,7 +159,7 @@ def test_a_metric_without_room_is_counted_alone_and_tries_again(
 
     with monkeypatch.context() as patched:
         patched.setattr(Slot, "declare_one", full)
-        add = worker.aggregate.recorder(defined("shop.pages"))
+        add = worker.aggregate.recorder(define_metric("shop.pages"))
         add(2, {"path": "/"})
     assert ("shop.pages", "/") not in worker.read()
     assert "No space left on device" in caplog.text

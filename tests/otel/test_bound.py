@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a program binds to a context, as it arrives at a collector and at the next service."""
+"""Bound fields, as a collector and a downstream service receive them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from opentelemetry import baggage, context
+from opentelemetry import baggage, context, trace
 
 import heliograph
 from heliograph import Telemetry
@@ -93,21 +93,21 @@ def test_bound_fields_reach_all_telemetry_of_a_request(tmp_path: Path) -> None:
         (logged,) = [log for log in collector.logs if log.body == "placed"]
         orders, checks = collector.metric("shop.orders"), collector.metric("shop.checks")
 
-    for each in (request, checkout, call, placed, logged):
-        assert each.attributes["shop.tenant.name"] == "acme"
-        assert each.attributes["region"] == "north"
-        assert "tenant" not in each.attributes
+    for item in (request, checkout, call, placed, logged):
+        assert item.attributes["shop.tenant.name"] == "acme"
+        assert item.attributes["region"] == "north"
+        assert "tenant" not in item.attributes
 
-    # The next service gets what the catalog names, and nothing else.
+    # The downstream service only receives the fields that are declared as baggage.
     assert done.stdout == "tenant=acme\n"
     assert checked.attributes == {"shop.tenant.name": "acme"}
     assert checked.trace_id == request.trace_id
 
-    # Metrics have it where the catalog names it.
+    # Metrics have the field if they declare it as a tag.
     assert [point.attributes for point in orders.points] == [{"shop.tenant.name": "acme"}]
     assert [point.attributes for point in checks.points] == [{}]
 
-    # The program's own lines have it, and the trace's id.
+    # The application's log lines have the field and the trace ID.
     assert f"WARNING trace={request.trace_id} tenant=acme placed" in done.stderr
     lines = [json.loads(line) for line in (tmp_path / "events.jsonl").read_text().splitlines()]
     for line in lines:
@@ -127,7 +127,7 @@ def export(telemetry: Telemetry, collector: FakeCollector) -> Callable[..., Fake
     return run
 
 
-def test_a_span_has_what_is_bound_when_it_begins_and_when_it_ends(
+def test_span_has_the_fields_bound_at_its_start_and_end(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def work() -> None:
@@ -149,7 +149,7 @@ def test_a_span_has_what_is_bound_when_it_begins_and_when_it_ends(
     assert placed == {"shop.tenant.name": "acme", "step": "pay"}
 
 
-def test_a_span_that_ends_in_another_context_has_none_of_its_fields(
+def test_span_ignores_the_fields_of_another_context_that_ends_it(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def end(checkout: Any) -> None:
@@ -166,7 +166,7 @@ def test_a_span_that_ends_in_another_context_has_none_of_its_fields(
 
 
 @pytest.mark.medium
-def test_an_events_own_field_wins(
+def test_event_metadata_takes_precedence_over_a_bound_field(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def work() -> None:
@@ -177,7 +177,7 @@ def test_an_events_own_field_wins(
     assert attributes == {"shop.tenant.name": "ajax", "shop.order": "A-17"}
 
 
-def test_values_are_exported_as_declared_and_what_is_sensitive_stays(
+def test_bound_values_are_converted_and_sensitive_ones_omitted(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     class Broken:
@@ -195,7 +195,7 @@ def test_values_are_exported_as_declared_and_what_is_sensitive_stays(
     assert attributes == {"shop.vip": True, "\\udcff": 1, "cart": '["a", 2]', "huge": str(2**70)}
 
 
-def test_a_span_that_never_ends_has_what_was_bound_when_it_began(
+def test_orphan_has_the_fields_bound_at_its_start(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def work() -> None:
@@ -208,7 +208,7 @@ def test_a_span_that_never_ends_has_what_was_bound_when_it_began(
 
 
 @pytest.mark.medium
-def test_strict_checks_of_all_catalogs_know_what_one_declares(
+def test_validator_accepts_a_context_field_from_another_catalog(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     mail = """
@@ -225,17 +225,17 @@ spans: {shop.checkout: {brief: Another library's}}
 
     collector = export(work)
     for documents, problems in (((SHOP,), []), ((mail,), ["shop.tenant.name"])):
-        judge = Validator(
-            of_documents([load_text(each) for each in documents]), only=["shop.checkout"]
+        validator = Validator(
+            of_documents([load_text(item) for item in documents]), only=["shop.checkout"]
         )
         for batch in collector.batches:
-            judge.add(batch)
-        assert [each.detail for each in judge.findings.all()] == problems
+            validator.add(batch)
+        assert [item.detail for item in validator.findings.all()] == problems
     both = of_documents([load_text(mail), load_text(SHOP)])
     assert "shop.tenant.name" in both.spans["shop.checkout"].attributes
 
 
-def test_strangers_can_bind_only_what_is_named(
+def test_incoming_baggage_only_binds_accepted_names(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     headers = {"baggage": "tenant=acme,seat=7,vip=true,role=admin,lane=fast,order=A-1"}
@@ -254,7 +254,7 @@ def test_strangers_can_bind_only_what_is_named(
         assert heliograph.bound() == {}
 
 
-def test_only_named_fields_go_to_the_next_service(
+def test_outgoing_baggage_only_has_selected_fields(
     telemetry: Telemetry, export: Callable[..., FakeCollector], caplog: pytest.LogCaptureFixture
 ) -> None:
     sent: list[dict[str, str]] = []
@@ -269,15 +269,15 @@ def test_only_named_fields_go_to_the_next_service(
 
     export(work)
 
-    # Newer versions of OpenTelemetry's API write a space as the standard has it.
-    assert [sorted(each["baggage"].replace("%20", "+").split(",")) for each in sent] == [
+    # Newer versions of the OpenTelemetry API encode a space as %20.
+    assert [sorted(item["baggage"].replace("%20", "+").split(",")) for item in sent] == [
         ["tenant=K%C3%A4se+%26+Co", "user=7", "vip=false"]
     ] * 2
-    refused = [each for each in caplog.messages if "can't be propagated" in each]
+    refused = [item for item in caplog.messages if "can't be propagated" in item]
     assert len(refused) == 3
 
 
-def test_without_propagation_nothing_is_taken_from_strangers(
+def test_incoming_baggage_is_ignored_without_propagation(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def work() -> None:
@@ -301,7 +301,7 @@ class context_of:  # noqa: N801 - it reads like a function
 
 
 @pytest.mark.medium
-def test_numbers_have_the_tag_of_the_sender(
+def test_metrics_are_tagged_with_incoming_baggage(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def work() -> None:
@@ -311,3 +311,10 @@ def test_numbers_have_the_tag_of_the_sender(
     (point,) = export(work).metric("shop.orders").points
     assert isinstance(point, NumberPoint)
     assert (point.value, point.attributes) == (1, {"shop.tenant.name": "acme"})
+
+
+def test_attribute_set_on_the_span_takes_precedence_over_a_bound_field(harness) -> None:
+    with heliograph.bind(tenant="bound", region="eu"), harness.telemetry.span("bakery.knead"):
+        trace.get_current_span().set_attribute("tenant", "explicit")
+
+    assert harness.span("bakery.knead").attributes == {"tenant": "explicit", "region": "eu"}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Exceptions that are no failure, because the code or the catalog says so."""
+"""Expected exceptions, which the code or the catalog declares, are not failures."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.exporting import exporting
 
 
 class NotFoundError(LookupError):
-    """An order that there is not."""
+    """The order doesn't exist."""
 
 
 SHOP = f"""\
@@ -65,7 +65,9 @@ def test_expected_exception_is_not_exported_as_a_failure(
     assert finds == {"{}": 3, "{'error.type': 'LookupError'}": 1}
 
 
-def test_strict_checks_miss_nothing_that_an_exception_has_prevented(telemetry: Telemetry) -> None:
+def test_validation_allows_missing_stop_fields_after_an_expected_exception(
+    telemetry: Telemetry,
+) -> None:
     with Catalog([load_text(SHOP)]).enforce(telemetry=telemetry):
         find(telemetry, NotFoundError())
 
@@ -79,7 +81,7 @@ def test_strict_checks_miss_nothing_that_an_exception_has_prevented(telemetry: T
         ("socket.timeout", TimeoutError()),
     ],
 )
-def test_an_exception_is_known_by_the_name_that_people_catch(
+def test_expected_exception_is_matched_by_its_public_name(
     name: str, failure: Exception, telemetry: Telemetry
 ) -> None:
     with capture("shop.**", telemetry=telemetry) as events:
@@ -93,13 +95,13 @@ def test_an_exception_is_known_by_the_name_that_people_catch(
     ]
 
 
-def test_the_reference_page_names_them() -> None:
+def test_reference_page_lists_expected_exceptions() -> None:
     page = markdown.render(load_text(SHOP))
 
     assert f"Expected exceptions: `{__name__}.NotFoundError`, `StopIteration`." in page
 
 
-def test_the_code_can_say_it(telemetry: Telemetry) -> None:
+def test_expected_exceptions_can_be_declared_in_code(telemetry: Telemetry) -> None:
     def attempt(failure: BaseException) -> None:
         with telemetry.span("shop.find").expect(NotFoundError, TimeoutError):
             raise failure

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What leaves the process of an operation that failed."""
+"""The telemetry that is exported for a failed operation."""
 
 import asyncio
 from collections.abc import Callable
@@ -9,6 +9,8 @@ import pytest
 from opentelemetry import trace
 
 from tests.otel.bridge_harness import BridgeHarness
+from tests.support.bakery import bakery_catalog
+from tests.support.exporting import exporting
 
 BAKE = "bakery.bake"
 
@@ -26,13 +28,13 @@ def test_fields_set_before_a_failure_are_exported(
         baking.metadata["heat"] = 220
         raise failure
 
-    said = {"bakery.oven": "left", "bakery.loaves": 7, "bakery.heat": 220.0}
-    assert said.items() <= dict(harness.span("bake bread").attributes or {}).items()
+    expected = {"bakery.oven": "left", "bakery.loaves": 7, "bakery.heat": 220.0}
+    assert expected.items() <= dict(harness.span("bake bread").attributes or {}).items()
     (record,) = harness.log_records()
-    assert said.items() <= dict(record.log_record.attributes or {}).items()
+    assert expected.items() <= dict(record.log_record.attributes or {}).items()
 
 
-def test_a_failure_does_not_replace_what_the_start_calls_kind_and_reason(
+def test_failure_does_not_replace_start_fields_named_kind_and_reason(
     create_harness: Callable[..., BridgeHarness],
 ) -> None:
     harness = create_harness()
@@ -48,3 +50,26 @@ def test_a_failure_does_not_replace_what_the_start_calls_kind_and_reason(
         "bakery.reason": "feast",
         "error.type": "LookupError",
     }
+
+
+@pytest.mark.parametrize("name", ["bakery.knead", "undeclared.job"])
+def test_exception_is_logged_if_traces_are_not_exported(collector, name):
+    with (
+        exporting(collector, bakery_catalog(), signals=["logs"], undeclared="export") as app,
+        pytest.raises(TimeoutError),
+        app.telemetry.span(name),
+    ):
+        raise TimeoutError
+
+    assert collector.log(f"{name}.exception").attributes["exception.type"] == "TimeoutError"
+
+
+def test_exception_as_the_reason_for_an_undeclared_span_is_not_a_failure(collector):
+    with (
+        exporting(collector, bakery_catalog(), undeclared="export") as app,
+        app.telemetry.span("job.retry", {"reason": TimeoutError()}),
+    ):
+        pass
+
+    assert "error.type" not in collector.span("job.retry").attributes
+    assert [point.attributes for point in collector.metric("job.retry.duration").points] == [{}]

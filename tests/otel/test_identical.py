@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the bridge exports is what the same instrumentation by hand exports.
+"""The bridge exports the same data as the equivalent manual instrumentation.
 
 By hand is the benchmarks' yardstick, so that they compare like with like. Ids, times and the order
 of attributes aside; ids are compared as what they refer to.
@@ -74,7 +74,7 @@ class Timed(yardstick.Read):
 
 @dataclass
 class Exported:
-    """One way to do reads, and what comes of it."""
+    """An instrumented read function, and access to its exported data."""
 
     read: Callable[[yardstick.Read], object]
     finished: Callable[[], Sequence[OwnSpan | ReadableSpan]]
@@ -144,13 +144,13 @@ def ours(path: str, *, with_metrics: bool = False) -> Exported:
 @given(several=st.lists(reads, max_size=4))
 @settings(max_examples=40)
 @pytest.mark.thorough
-def test_spans_are_those_by_hand(path: str, several: list[yardstick.Read]) -> None:
+def test_spans_match_manual_instrumentation(path: str, several: list[yardstick.Read]) -> None:
     def run() -> None:
         mine, theirs = ours(path), by_hand()
         for read in several:
-            for each in (mine, theirs):
+            for item in (mine, theirs):
                 with suppress(KeyError, OSError):
-                    each.read(read)
+                    item.read(read)
         for close in mine.close:
             close()
         assert snapshot_spans(mine.finished()) == snapshot_spans(theirs.finished())
@@ -166,8 +166,8 @@ def clock() -> Iterator[FrozenClock]:
         yield clock
 
 
-def pointed(exported: Exported) -> list[Any]:
-    """All that metrics say; of an exemplar's span, which one it is."""
+def snapshot_points(exported: Exported) -> list[Any]:
+    """Return all metric data, with each exemplar's span identified independently of its ID."""
     names = {
         (span.context.trace_id, span.context.span_id): (number, span.name)
         for number, span in enumerate(exported.finished())
@@ -196,10 +196,10 @@ def pointed(exported: Exported) -> list[Any]:
 @pytest.mark.thorough
 @pytest.mark.parametrize("path", ["own", "given"])
 @pytest.mark.parametrize("result", [Ok([1]), Error("timeout"), Error(ValueError("wrong"))])
-def test_spans_with_metrics_and_their_exemplars_are_those_by_hand(
+def test_metrics_and_exemplars_match_manual_instrumentation(
     path: str, result: object, clock: FrozenClock
 ) -> None:
-    # One read: of several observations, which one is kept as an exemplar is up to chance.
+    # Read only once, because the exemplar is chosen at random among several observations.
     mine, theirs = ours(path, with_metrics=True), by_hand_with_metrics(clock)
     read = Timed(result=result, clock=clock)
 
@@ -207,9 +207,9 @@ def test_spans_with_metrics_and_their_exemplars_are_those_by_hand(
     theirs.read(read)
 
     assert snapshot_spans(mine.finished()) == snapshot_spans(theirs.finished())
-    said = [pointed(each) for each in (mine, theirs)]
-    assert said[0] == said[1]
-    assert len(said[0][1]) == 9
+    snapshots = [snapshot_points(item) for item in (mine, theirs)]
+    assert snapshots[0] == snapshots[1]
+    assert len(snapshots[0][1]) == 9
     for close in mine.close:
         close()
 
@@ -217,7 +217,7 @@ def test_spans_with_metrics_and_their_exemplars_are_those_by_hand(
 @pytest.mark.thorough
 @pytest.mark.parametrize("path", ["own", "given"])
 @pytest.mark.parametrize("in_span", [True, False])
-def test_log_events_are_those_by_hand(path: str, *, in_span: bool) -> None:
+def test_log_records_match_manual_instrumentation(path: str, *, in_span: bool) -> None:
     scope = (document := load("partisan").documents[0]).name, document.version, document.schema_url
     telemetry = Telemetry()
 
@@ -249,5 +249,5 @@ def test_log_events_are_those_by_hand(path: str, *, in_span: bool) -> None:
 
     mine = records if path == "own" else exporter.get_finished_logs()
     theirs = hand_exporter.get_finished_logs()
-    assert [snapshot_log(each) for each in mine] == [snapshot_log(each) for each in theirs]
+    assert [snapshot_log(item) for item in mine] == [snapshot_log(item) for item in theirs]
     assert len(mine) == 3

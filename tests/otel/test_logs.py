@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A catalogued point event becomes one OpenTelemetry log event, on either pipeline."""
+"""A cataloged point event becomes one OpenTelemetry log event, on either pipeline."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from heliograph import Error, Ok
 from heliograph._core.policy import Policy
 from heliograph.otel.recording.sdk_names import LogRecordLimits, SeverityNumber
 from tests.otel.bridge_harness import BridgeHarness
+from tests.support.bakery import bakery_catalog
+from tests.support.exporting import exporting
 
 
 def only(harness: BridgeHarness) -> Any:
@@ -76,7 +78,7 @@ def test_event_with_log_disabled_is_not_logged(harness: BridgeHarness) -> None:
     assert harness.log_bridge.emitter("bakery.tick", Policy()) is None
 
 
-def test_sensitive_and_unexported_fields_never_leave(harness: BridgeHarness) -> None:
+def test_sensitive_and_unexported_fields_are_omitted(harness: BridgeHarness) -> None:
     harness.telemetry.execute("bakery.door.opened", {"count": 1}, {"customer": "Ann", "inner": 1})
 
     assert "Ann" not in only(harness).to_json()
@@ -84,7 +86,7 @@ def test_sensitive_and_unexported_fields_never_leave(harness: BridgeHarness) -> 
 
 
 @pytest.mark.parametrize(("result", "error"), [(Ok(), None), (Error("cold"), "cold")])
-def test_a_result_is_told_by_error_type(
+def test_failed_result_becomes_error_type(
     harness: BridgeHarness, result: object, error: str | None
 ) -> None:
     harness.telemetry.execute("bakery.checked", {}, {"result": result})
@@ -92,7 +94,7 @@ def test_a_result_is_told_by_error_type(
     assert dict(only(harness).log_record.attributes or {}).get("error.type") == error
 
 
-def test_an_exception_is_told_with_its_stacktrace(harness: BridgeHarness) -> None:
+def test_exception_is_exported_with_its_stacktrace(harness: BridgeHarness) -> None:
     try:
         raise ValueError("too dark")
     except ValueError as error:
@@ -105,7 +107,7 @@ def test_an_exception_is_told_with_its_stacktrace(harness: BridgeHarness) -> Non
     assert "and smoky" in attributes["exception.stacktrace"]
 
 
-def test_a_stacktrace_without_an_exception_is_told_too(harness: BridgeHarness) -> None:
+def test_stacktrace_is_exported_without_an_exception(harness: BridgeHarness) -> None:
     harness.telemetry.attach("fails", "bakery.tick", lambda *_: 1 / 0)
     seen: list[Any] = []
     harness.telemetry.attach("keeps", "telemetry.handler.failure", lambda *args: seen.append(args))
@@ -122,7 +124,7 @@ def test_a_stacktrace_without_an_exception_is_told_too(harness: BridgeHarness) -
     assert "1 / 0" in attributes["exception.stacktrace"]
 
 
-def test_an_endless_message_and_stacktrace_are_cut_and_flagged(harness: BridgeHarness) -> None:
+def test_long_message_and_stacktrace_are_truncated_and_flagged(harness: BridgeHarness) -> None:
     error = ValueError("x" * 100_000)
 
     harness.telemetry.execute("bakery.burnt", {}, {"reason": error, "stacktrace": ()})
@@ -148,20 +150,20 @@ def test_invalid_exception_and_stacktrace_values_are_omitted(harness: BridgeHarn
     assert not only(harness).log_record.attributes
 
 
-def test_of_a_sensitive_exception_only_the_class_is_told(harness: BridgeHarness) -> None:
+def test_sensitive_exception_is_reduced_to_its_class(harness: BridgeHarness) -> None:
     harness.telemetry.execute("bakery.spoilt", {}, {"blame": ValueError("Ann"), "frames": ()})
 
     assert dict(only(harness).log_record.attributes) == {"exception.type": "ValueError"}
 
 
-def test_an_exception_without_a_message_has_none(harness: BridgeHarness) -> None:
+def test_empty_exception_message_is_omitted(harness: BridgeHarness) -> None:
     harness.telemetry.execute("bakery.burnt", {}, {"reason": ValueError(), "stacktrace": ()})
 
     assert "exception.message" not in only(harness).log_record.attributes
 
 
-class Noted(Exception):
-    """Its notes can't be read."""
+class UnreadableNotesError(Exception):
+    """An exception whose notes can't be read."""
 
     def __getattribute__(self, name: str) -> Any:
         if name == "__notes__":
@@ -169,18 +171,29 @@ class Noted(Exception):
         return super().__getattribute__(name)
 
 
-def test_an_exception_whose_frames_cannot_be_told_is_told_by_its_class(
+def test_stacktrace_falls_back_to_the_class_if_formatting_fails(
     harness: BridgeHarness,
 ) -> None:
-    harness.telemetry.execute("bakery.burnt", {}, {"reason": Noted(), "stacktrace": ()})
+    harness.telemetry.execute(
+        "bakery.burnt", {}, {"reason": UnreadableNotesError(), "stacktrace": ()}
+    )
 
     attributes = dict(only(harness).log_record.attributes)
-    # Since 3.13 Python itself says so, in a second line.
-    assert attributes["exception.stacktrace"].splitlines()[0] == f"{__name__}.Noted"
+    # Since 3.13, Python reports the unreadable notes in a second line.
+    assert attributes["exception.stacktrace"].splitlines()[0] == f"{__name__}.UnreadableNotesError"
 
 
-def test_detaching_leaves_nothing_behind(harness: BridgeHarness) -> None:
+def test_detached_bridge_exports_nothing(harness: BridgeHarness) -> None:
     harness.log_bridge.detach()
     harness.telemetry.execute("bakery.door.opened", {"count": 1})
 
     assert not harness.log_records()
+
+
+def test_shutdown_exports_after_the_application_has_detached_the_handlers(collector):
+    with exporting(collector, bakery_catalog()) as app:
+        app.telemetry.execute("bakery.door.opened", {"count": 1})
+        for handler_id in {handler.handler_id for handler in app.telemetry.list_handlers()}:
+            app.telemetry.detach(handler_id)
+
+    assert collector.log("bakery.door.opened")

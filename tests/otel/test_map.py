@@ -7,7 +7,7 @@ from pathlib import Path
 from heliograph import otel
 
 
-def test_the_map_names_every_file_and_folder() -> None:
+def test_package_overview_lists_every_module_and_subpackage() -> None:
     file = Path(otel.__file__)
     comments = " ".join(re.findall(r"^#(.*)$", file.read_text("utf-8"), re.MULTILINE))
 

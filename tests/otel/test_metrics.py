@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Metrics in the SDK's terms, and the bridge onto a provider that the application has."""
+"""Conversion to the SDK's data model, and `MeterBridge` on an application's provider."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ from heliograph import Telemetry, metrics
 from heliograph.metrics import Aggregate, Definition, Scope
 from heliograph.metrics.points import OVERFLOW
 from heliograph.otel.metrics import FALLBACK_BUCKETS, MeterBridge, sampled_span, to_metrics_data
+from tests.metrics.support import in_flight_checkouts
 
 EVENT = "shop.order.placed"
 ORDERS = metrics.counter("shop.orders", event=EVENT, tags=["id"], description="All")
@@ -47,7 +48,7 @@ def place(telemetry: Telemetry, number: float = 1, identity: str = "a") -> None:
     telemetry.execute(EVENT, measurements, {"id": identity})
 
 
-def found(data: MetricsData | None) -> dict[str, Any]:
+def metrics_by_name(data: MetricsData | None) -> dict[str, Any]:
     assert data is not None
     return {
         metric.name: metric
@@ -58,7 +59,7 @@ def found(data: MetricsData | None) -> dict[str, Any]:
 
 
 def values(reader: InMemoryMetricReader, name: str = "shop.orders") -> dict[str, Any]:
-    points = found(reader.get_metrics_data())[name].data.data_points
+    points = metrics_by_name(reader.get_metrics_data())[name].data.data_points
     return {point.attributes.get("id", OVERFLOW): point.value for point in points}
 
 
@@ -67,18 +68,18 @@ def provider(**options: Any) -> tuple[MeterProvider, InMemoryMetricReader]:
     return MeterProvider([reader], shutdown_on_exit=False), reader
 
 
-# -- The pipeline is ours -------------------------------------------------------------------------
+# -- Built-in pipeline -----------------------------------------------------------------------------
 
 
-def test_points_become_the_sdks(telemetry: Telemetry) -> None:
+def test_points_convert_to_the_sdk_data_model(telemetry: Telemetry) -> None:
     span = NonRecordingSpan(SpanContext(7, 8, False, TraceFlags(1)))
     aggregate = Aggregate(ALL, telemetry=telemetry, exemplar=sampled_span())
     with aggregate, trace.use_span(span):
         place(telemetry, 2)
     resource = Resource({"service.name": "shop"}, "https://shop.example/1")
     data = to_metrics_data(aggregate.collect(now=1000), resource)
-    said = found(data)
-    assert {name: type(each.data) for name, each in said.items()} == {
+    reported = metrics_by_name(data)
+    assert {name: type(each.data) for name, each in reported.items()} == {
         "shop.orders": Sum,
         "shop.stock": Sum,
         "shop.open": Gauge,
@@ -86,11 +87,11 @@ def test_points_become_the_sdks(telemetry: Telemetry) -> None:
         "shop.spread": ExponentialHistogram,
         "shop.range": Histogram,
     }
-    orders = said["shop.orders"]
+    orders = reported["shop.orders"]
     assert (orders.unit, orders.description) == ("{event}", "All")
     assert orders.data.is_monotonic
-    assert not said["shop.stock"].data.is_monotonic
-    spread = said["shop.spread"].data.data_points[0]
+    assert not reported["shop.stock"].data.is_monotonic
+    spread = reported["shop.spread"].data.data_points[0]
     assert (spread.count, spread.sum, spread.positive.bucket_counts) == (1, 0.002, (1,))
     assert [(e.value, e.trace_id, e.span_id) for e in spread.exemplars] == [(0.002, 7, 8)]
     [of_resource] = data.resource_metrics
@@ -100,16 +101,16 @@ def test_points_become_the_sdks(telemetry: Telemetry) -> None:
     assert len(encoded.resource_metrics[0].scope_metrics[0].metrics) == 6
 
 
-def test_only_zeros_are_an_exponential_histogram_too(telemetry: Telemetry) -> None:
+def test_exponential_histogram_of_only_zeros_is_encodable(telemetry: Telemetry) -> None:
     with Aggregate([SPREAD], telemetry=telemetry) as aggregate:
         place(telemetry, 0)
     data = to_metrics_data(aggregate.collect(), Resource.get_empty())
-    [point] = found(data)["shop.spread"].data.data_points
+    [point] = metrics_by_name(data)["shop.spread"].data.data_points
     assert (point.zero_count, point.scale, list(point.positive.bucket_counts)) == (1, 0, [0])
     encode_metrics(data)
 
 
-def test_metrics_are_told_by_their_scopes(telemetry: Telemetry) -> None:
+def test_metrics_are_grouped_by_scope(telemetry: Telemetry) -> None:
     from dataclasses import replace
 
     ours = replace(ORDERS, scope=Scope("shop", "1.2", "https://shop.example/1.2"))
@@ -124,14 +125,16 @@ def test_metrics_are_told_by_their_scopes(telemetry: Telemetry) -> None:
 
 
 @pytest.mark.parametrize("temporality", ["cumulative", "delta"])
-def test_temporality_is_the_points(telemetry: Telemetry, temporality: Any) -> None:
+def test_temporality_is_preserved(telemetry: Telemetry, temporality: Any) -> None:
     with Aggregate([ORDERS], telemetry=telemetry) as aggregate:
         place(telemetry)
-    said = found(to_metrics_data(aggregate.collect(temporality), Resource.get_empty()))
-    assert said["shop.orders"].data.aggregation_temporality.name.lower() == temporality
+    reported = metrics_by_name(
+        to_metrics_data(aggregate.collect(temporality), Resource.get_empty())
+    )
+    assert reported["shop.orders"].data.aggregation_temporality.name.lower() == temporality
 
 
-def test_the_sampled_span_is_that_of_the_current_context() -> None:
+def test_sampled_span_follows_the_current_context() -> None:
     sampled = sampled_span()
     assert sampled() is None
     with trace.use_span(NonRecordingSpan(SpanContext(7, 8, False, TraceFlags(1)))):
@@ -143,12 +146,12 @@ def test_the_sampled_span_is_that_of_the_current_context() -> None:
     assert sampled() is None
 
 
-# -- The provider is the application's ------------------------------------------------------------
+# -- The application's provider --------------------------------------------------------------------
 
 
-def test_a_bridge_attached_again_goes_on_with_its_totals(telemetry: Telemetry) -> None:
-    given, reader = provider()
-    bridge = MeterBridge(ALL, given, telemetry)
+def test_reattached_bridge_continues_its_totals(telemetry: Telemetry) -> None:
+    meter_provider, reader = provider()
+    bridge = MeterBridge(ALL, meter_provider, telemetry)
     bridge.attach()
     bridge.attach()
     place(telemetry)
@@ -163,22 +166,22 @@ def test_a_bridge_attached_again_goes_on_with_its_totals(telemetry: Telemetry) -
     assert values(reader, "shop.open") == {"a": 1}
 
 
-def test_deltas_never_fall_below_zero_over_a_detachment(telemetry: Telemetry) -> None:
+def test_deltas_stay_non_negative_across_a_detach(telemetry: Telemetry) -> None:
     delta = {ObservableCounter: AggregationTemporality.DELTA}
-    given, reader = provider(preferred_temporality=delta)
-    bridge = MeterBridge(ALL, given, telemetry)
-    said = []
+    meter_provider, reader = provider(preferred_temporality=delta)
+    bridge = MeterBridge(ALL, meter_provider, telemetry)
+    reported = []
     for _ in range(3):
         bridge.attach()
         place(telemetry)
         place(telemetry)
-        said.append(values(reader)["a"])
+        reported.append(values(reader)["a"])
         bridge.detach()
-        said.append(values(reader)["a"])
-    assert said == [2, 0, 2, 0, 2, 0]
+        reported.append(values(reader)["a"])
+    assert reported == [2, 0, 2, 0, 2, 0]
 
 
-def test_a_series_that_has_ended_is_observed_no_more(telemetry: Telemetry) -> None:
+def test_removed_series_is_no_longer_observed(telemetry: Telemetry) -> None:
     reader = InMemoryMetricReader()
     level = metrics.last_value(
         "shop.level", event=EVENT, measurement="count", tags=["country"], ended_by="shop.closed"
@@ -202,8 +205,8 @@ def test_a_series_that_has_ended_is_observed_no_more(telemetry: Telemetry) -> No
 
 def test_retained_totals_of_detached_bridges_are_bounded(telemetry: Telemetry) -> None:
     few = metrics.counter("shop.orders", event=EVENT, tags=["id"], cardinality_limit=2)
-    given, reader = provider()
-    bridge = MeterBridge([few], given, telemetry)
+    meter_provider, reader = provider()
+    bridge = MeterBridge([few], meter_provider, telemetry)
     for number in range(5):
         bridge.attach()
         place(telemetry, identity=f"id{number}")
@@ -211,19 +214,19 @@ def test_retained_totals_of_detached_bridges_are_bounded(telemetry: Telemetry) -
     assert values(reader) == {"id0": 1, "id1": 1, "id2": 1, OVERFLOW: 2}
 
 
-def test_two_bridges_onto_one_provider_add_up(
+def test_bridges_on_one_provider_are_summed(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
-    given, reader = provider()
+    meter_provider, reader = provider()
     other = Telemetry()
     with caplog.at_level(logging.WARNING):
-        bridges = [MeterBridge(ALL, given, each) for each in (telemetry, other)]
+        bridges = [MeterBridge(ALL, meter_provider, each) for each in (telemetry, other)]
         for bridge in bridges:
             bridge.attach()
     for each in (telemetry, other, other):
         place(each)
     assert values(reader) == {"a": 3}
-    [point] = found(reader.get_metrics_data())["shop.sizes"].data.data_points
+    [point] = metrics_by_name(reader.get_metrics_data())["shop.sizes"].data.data_points
     assert point.count == 3
     bridges[0].detach()
     place(telemetry)
@@ -235,51 +238,51 @@ def test_two_bridges_onto_one_provider_add_up(
 def test_separate_bridges_feed_separate_providers(telemetry: Telemetry) -> None:
     readers = []
     for _ in range(2):
-        given, reader = provider()
+        meter_provider, reader = provider()
         readers.append(reader)
-        MeterBridge(ALL, given, telemetry).attach()
+        MeterBridge(ALL, meter_provider, telemetry).attach()
     place(telemetry)
     assert [values(reader) for reader in readers] == [{"a": 1}, {"a": 1}]
 
 
-def test_a_view_may_drop_attributes(telemetry: Telemetry) -> None:
+def test_view_can_drop_attributes(telemetry: Telemetry) -> None:
     reader = InMemoryMetricReader()
     views = [View(instrument_name="shop.*", attribute_keys=set())]
-    given = MeterProvider([reader], views=views, shutdown_on_exit=False)
-    MeterBridge(ALL, given, telemetry).attach()
+    meter_provider = MeterProvider([reader], views=views, shutdown_on_exit=False)
+    MeterBridge(ALL, meter_provider, telemetry).attach()
     place(telemetry, 2, "a")
     place(telemetry, 3, "b")
     for _ in range(2):
-        said = found(reader.get_metrics_data())
-        [orders], [stock] = (said[n].data.data_points for n in ("shop.orders", "shop.stock"))
+        reported = metrics_by_name(reader.get_metrics_data())
+        [orders], [stock] = (reported[n].data.data_points for n in ("shop.orders", "shop.stock"))
         assert (orders.value, stock.value, orders.attributes) == (2, 5, {})
-        [sizes] = said["shop.sizes"].data.data_points
+        [sizes] = reported["shop.sizes"].data.data_points
         assert (sizes.count, sizes.sum) == (2, 5)
 
 
-def test_a_view_may_choose_exponential_buckets(telemetry: Telemetry) -> None:
+def test_view_can_select_exponential_buckets(telemetry: Telemetry) -> None:
     reader = InMemoryMetricReader()
     views = [
         View(instrument_name="shop.spread", aggregation=ExponentialBucketHistogramAggregation())
     ]
-    given = MeterProvider([reader], views=views, shutdown_on_exit=False)
-    MeterBridge(ALL, given, telemetry).attach()
+    meter_provider = MeterProvider([reader], views=views, shutdown_on_exit=False)
+    MeterBridge(ALL, meter_provider, telemetry).attach()
     place(telemetry)
-    said = found(reader.get_metrics_data())
-    assert isinstance(said["shop.spread"].data, ExponentialHistogram)
+    reported = metrics_by_name(reader.get_metrics_data())
+    assert isinstance(reported["shop.spread"].data, ExponentialHistogram)
 
 
 def bounds(reader: InMemoryMetricReader, name: str) -> Sequence[float]:
-    [point] = found(reader.get_metrics_data())[name].data.data_points
+    [point] = metrics_by_name(reader.get_metrics_data())[name].data.data_points
     explicit: Sequence[float] = point.explicit_bounds
     return explicit
 
 
-def test_an_exponential_histogram_has_bounds_for_durations_otherwise(
+def test_exponential_durations_use_fallback_bounds_without_a_view(
     telemetry: Telemetry,
 ) -> None:
-    given, reader = provider()
-    MeterBridge(ALL, given, telemetry).attach()
+    meter_provider, reader = provider()
+    MeterBridge(ALL, meter_provider, telemetry).attach()
     place(telemetry)
     assert tuple(bounds(reader, "shop.spread")) == FALLBACK_BUCKETS
     assert tuple(bounds(reader, "shop.sizes")) == (1, 2)
@@ -287,27 +290,27 @@ def test_an_exponential_histogram_has_bounds_for_durations_otherwise(
 
 
 @pytest.mark.parametrize(
-    "given", [api.NoOpMeterProvider(), api.get_meter_provider()], ids=["none", "proxy"]
+    "meter_provider", [api.NoOpMeterProvider(), api.get_meter_provider()], ids=["none", "proxy"]
 )
-def test_a_provider_that_does_nothing_does_no_harm(
-    telemetry: Telemetry, given: api.MeterProvider
+def test_no_op_provider_is_accepted(
+    telemetry: Telemetry, meter_provider: api.MeterProvider
 ) -> None:
-    bridge = MeterBridge(ALL, given, telemetry)
+    bridge = MeterBridge(ALL, meter_provider, telemetry)
     bridge.attach()
     place(telemetry)
     bridge.detach()
     assert bridge.aggregate.skipped == {}
 
 
-def test_definitions_and_catalogs_are_taken() -> None:
+def test_bridge_accepts_a_catalog_or_definitions() -> None:
     from heliograph.catalog import load
 
-    given, _ = provider()
+    meter_provider, _ = provider()
     catalog = load("modboss")
-    bridge = MeterBridge(catalog, given)
+    bridge = MeterBridge(catalog, meter_provider)
     assert [each.name for each in bridge.aggregate.definitions] == list(catalog.metrics)
     definitions: list[Definition] = [ORDERS]
-    assert MeterBridge(iter(definitions), given).aggregate.definitions == (ORDERS,)
+    assert MeterBridge(iter(definitions), meter_provider).aggregate.definitions == (ORDERS,)
 
 
 def test_observations_carry_the_exemplars_of_measurements(telemetry: Telemetry) -> None:
@@ -321,14 +324,14 @@ def test_observations_carry_the_exemplars_of_measurements(telemetry: Telemetry) 
                 metric.data.data_points[0].value,
                 [(e.value, e.trace_id, e.span_id) for e in metric.data.data_points[0].exemplars],
             )
-            for name, metric in found(reader.get_metrics_data()).items()
+            for name, metric in metrics_by_name(reader.get_metrics_data()).items()
         }
 
     place(telemetry, 5)
     sampled = NonRecordingSpan(SpanContext(1, 2, is_remote=False, trace_flags=TraceFlags(1)))
     with trace.use_span(sampled):
         place(telemetry, 3)
-        # Who collects is nobody's exemplar, whatever goes on there.
+        # The collecting thread's span must not become an exemplar.
         first = seen()
     place(telemetry, 4)
     assert first == {
@@ -340,7 +343,7 @@ def test_observations_carry_the_exemplars_of_measurements(telemetry: Telemetry) 
     bridge.detach()
 
 
-def test_a_sum_that_would_not_be_the_same_in_two_parts_has_no_exemplar(
+def test_exemplar_does_not_change_the_value_of_a_sum(
     telemetry: Telemetry,
 ) -> None:
     reader = InMemoryMetricReader()
@@ -351,7 +354,48 @@ def test_a_sum_that_would_not_be_the_same_in_two_parts_has_no_exemplar(
     with trace.use_span(sampled):
         place(telemetry, 1e100)
         place(telemetry, -1e100)
-    [point] = found(reader.get_metrics_data())["shop.stock"].data.data_points
+    [point] = metrics_by_name(reader.get_metrics_data())["shop.stock"].data.data_points
     [(_, exact, _)] = bridge.aggregate.numbers(STOCK)
     assert point.value == exact
     bridge.detach()
+
+
+def test_bridge_extended_before_attaching_reports_all_metrics(telemetry: Telemetry) -> None:
+    meter_provider, reader = provider()
+    bridge = MeterBridge([ORDERS], meter_provider, telemetry)
+    bridge.extend([STOCK])
+    bridge.attach()
+    place(telemetry)
+
+    assert values(reader, "shop.orders") == values(reader, "shop.stock") == {"a": 1}
+
+
+def test_detached_bridge_retains_no_spans_in_flight(telemetry: Telemetry) -> None:
+    meter_provider, reader = provider()
+    bridge = MeterBridge([in_flight_checkouts()], meter_provider, telemetry)
+    bridge.attach()
+    with telemetry.span("shop.checkout", {"country": "de"}):
+        bridge.detach()
+    bridge.attach()
+
+    with telemetry.span("shop.checkout", {"country": "de"}):
+        assert list(values(reader, "shop.checkout.active").values()) == [1]
+
+
+@pytest.mark.parametrize("through_proxy", [True, False])
+def test_counter_continues_after_the_global_provider_is_set(
+    telemetry: Telemetry, through_proxy: bool
+) -> None:
+    proxy = api._internal._ProxyMeterProvider()
+    meter_provider, reader = provider()
+    first = MeterBridge([ORDERS], proxy, telemetry)
+    first.attach()
+    place(telemetry)
+    proxy.on_set_meter_provider(meter_provider)
+    first.detach()
+
+    MeterBridge([ORDERS], proxy if through_proxy else meter_provider, telemetry).attach()
+    place(telemetry)
+
+    (metric,) = reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
+    assert [point.value for point in metric.data.data_points] == [2]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Both ways into OpenTelemetry against the suite for reporters, read in the SDK's own terms."""
+"""Runs the reporter conformance suite against the built-in pipeline and `MeterBridge`."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class Read:
         self.schema = rng.choice(["Thermostat", "Pump", "K\u00fchlung"])
         self.object_type = rng.choice(["coil", "holding_register"])
         self.result = rng.choice([Ok(1), Ok([2]), Error("timeout"), Error(ValueError("x"))])
-        # On the bounds, beside them, and anywhere.
+        # Values on the bounds, next to them, and at random.
         bound = rng.choice([500_000, 1_000_000, 5_000_000, 75_000_000, 10_000_000_000])
         self.request = rng.choice([bound, bound + 1, bound - 1, rng.randrange(20_000_000_000)])
         self.duration = self.request + rng.randrange(1_000_000)
@@ -82,8 +82,8 @@ def emit(telemetry: Telemetry, read: Read) -> None:
     )
 
 
-class ByHand:
-    """What somebody would write who knows OpenTelemetry and no catalog."""
+class SdkInstruments:
+    """The equivalent instrumentation, written directly against the SDK."""
 
     def __init__(self, catalog: Catalog, temporality: Preferred) -> None:
         self.reader = InMemoryMetricReader(preferred_temporality=temporality)
@@ -138,46 +138,46 @@ class ByHand:
 
 @pytest.mark.medium
 @pytest.mark.parametrize("temporality", ["cumulative", "delta"])
-def test_our_pipeline_says_what_instruments_by_hand_say(catalog: Catalog, temporality: Any) -> None:
+def test_built_in_pipeline_matches_sdk_instruments(catalog: Catalog, temporality: Any) -> None:
     rng = random.Random(7)
     telemetry = Telemetry()
-    by_hand = ByHand(catalog, DELTA if temporality == "delta" else CUMULATIVE)
+    reference = SdkInstruments(catalog, DELTA if temporality == "delta" else CUMULATIVE)
     ours = Aggregate(from_catalog(catalog), telemetry=telemetry, exemplar=sampled_span())
     ours.attach()
     for _ in range(3):
         for _ in range(200):
             read = Read(rng)
-            by_hand.observe(read)
+            reference.observe(read)
             emit(telemetry, read)
-        said = to_metrics_data(ours.collect(temporality), RESOURCE)
-        assert snapshot_metrics(said) == snapshot_metrics(by_hand.collect())
+        reported = to_metrics_data(ours.collect(temporality), RESOURCE)
+        assert snapshot_metrics(reported) == snapshot_metrics(reference.collect())
     assert ours.skipped == {}
 
 
 def test_exemplars_are_those_of_instruments_by_hand(catalog: Catalog) -> None:
     rng = random.Random(8)
     telemetry = Telemetry()
-    by_hand = ByHand(catalog, CUMULATIVE)
+    reference = SdkInstruments(catalog, CUMULATIVE)
     ours = Aggregate(from_catalog(catalog), telemetry=telemetry, exemplar=sampled_span())
     ours.attach()
     sampled = 0
     for number in range(1, 60):
-        # One observation for each collection: of several, which one is kept is up to chance.
+        # Record one observation per collection, because the reservoir samples randomly.
         context = SpanContext(number, number + 1000, False, TraceFlags(number % 3 != 0))
         with trace.use_span(NonRecordingSpan(context)):
             read = Read(rng)
-            by_hand.observe(read)
+            reference.observe(read)
             emit(telemetry, read)
         mine = snapshot_metrics(to_metrics_data(ours.collect(), RESOURCE))
-        assert mine == snapshot_metrics(by_hand.collect())
+        assert mine == snapshot_metrics(reference.collect())
         sampled += sum(bool(each[3]["exemplars"]) for each in mine)
     assert sampled > 100
 
 
-def test_a_given_provider_says_what_instruments_by_hand_say(catalog: Catalog) -> None:
+def test_meter_bridge_matches_sdk_instruments(catalog: Catalog) -> None:
     rng = random.Random(9)
     telemetry = Telemetry()
-    by_hand = ByHand(catalog, CUMULATIVE)
+    reference = SdkInstruments(catalog, CUMULATIVE)
     reader = InMemoryMetricReader()
     provider = MeterProvider([reader], resource=RESOURCE, shutdown_on_exit=False)
     MeterBridge(catalog, provider, telemetry).attach()
@@ -185,9 +185,9 @@ def test_a_given_provider_says_what_instruments_by_hand_say(catalog: Catalog) ->
         with trace.use_span(NonRecordingSpan(SpanContext(number, 5, False, TraceFlags(1)))):
             for _ in range(100):
                 read = Read(rng)
-                by_hand.observe(read)
+                reference.observe(read)
                 emit(telemetry, read)
-        mine, theirs = reader.get_metrics_data(), by_hand.collect()
+        mine, theirs = reader.get_metrics_data(), reference.collect()
         assert snapshot_metrics(mine, exemplars=False) == snapshot_metrics(theirs, exemplars=False)
         histograms = [
             [each for each in snapshot_metrics(data) if each[1][0] == "Histogram"]
@@ -197,10 +197,10 @@ def test_a_given_provider_says_what_instruments_by_hand_say(catalog: Catalog) ->
         assert any(each[3]["exemplars"] for each in histograms[0])
 
 
-def test_a_given_provider_makes_deltas_that_add_up_to_those_by_hand(catalog: Catalog) -> None:
+def test_meter_bridge_deltas_add_up_to_the_sdk_totals(catalog: Catalog) -> None:
     rng = random.Random(10)
     telemetry = Telemetry()
-    by_hand = ByHand(catalog, DELTA)
+    reference = SdkInstruments(catalog, DELTA)
     from opentelemetry.sdk.metrics import ObservableCounter
 
     deltas: Preferred = {**DELTA, ObservableCounter: AggregationTemporality.DELTA}
@@ -214,36 +214,38 @@ def test_a_given_provider_makes_deltas_that_add_up_to_those_by_hand(catalog: Cat
     for _ in range(4):
         for _ in range(20):
             read = Read(rng)
-            by_hand.observe(read)
+            reference.observe(read)
             emit(telemetry, read)
         mine = snapshot_metrics(readers[0].get_metrics_data(), exemplars=False)
-        theirs = snapshot_metrics(by_hand.collect(), exemplars=False)
-        # A series that stood still is reported as 0 by an observable counter, and not otherwise.
+        theirs = snapshot_metrics(reference.collect(), exemplars=False)
+        # Only an observable counter reports 0 for an unchanged series.
         assert [each for each in mine if each[1][0] != "Sum" or each[3]["value"]] == [
             each for each in theirs if each[1][0] != "Sum" or each[3]["value"]
         ]
-        for identity, kind, _, said in mine:
+        for identity, kind, _, reported in mine:
             if kind[0] == "Sum":
-                key = (identity[0], *sorted(said["attributes"].items()))
-                totals[key] = totals.get(key, 0) + said["value"]
-    for identity, kind, _, said in snapshot_metrics(readers[1].get_metrics_data(), exemplars=False):
+                key = (identity[0], *sorted(reported["attributes"].items()))
+                totals[key] = totals.get(key, 0) + reported["value"]
+    for identity, kind, _, reported in snapshot_metrics(
+        readers[1].get_metrics_data(), exemplars=False
+    ):
         if kind[0] == "Sum":
             assert kind[1] is AggregationTemporality.CUMULATIVE
-            assert totals[identity[0], *sorted(said["attributes"].items())] == said["value"]
+            assert totals[identity[0], *sorted(reported["attributes"].items())] == reported["value"]
 
 
-def test_order_of_exemplars_is_by_bucket(catalog: Catalog) -> None:
+def test_exemplars_are_ordered_by_bucket(catalog: Catalog) -> None:
     telemetry = Telemetry()
-    by_hand = ByHand(catalog, CUMULATIVE)
+    reference = SdkInstruments(catalog, CUMULATIVE)
     ours = Aggregate(from_catalog(catalog), telemetry=telemetry, exemplar=sampled_span())
     ours.attach()
     with trace.use_span(NonRecordingSpan(SpanContext(1, 2, False, TraceFlags(1)))):
         for seed in range(40):
             read = Read(random.Random(seed))
-            by_hand.observe(read)
+            reference.observe(read)
             emit(telemetry, read)
 
     def histograms(data: MetricsData | None) -> Sequence[Any]:
         return [each for each in snapshot_metrics(data) if each[1][0] == "Histogram"]
 
-    assert histograms(to_metrics_data(ours.collect(), RESOURCE)) == histograms(by_hand.collect())
+    assert histograms(to_metrics_data(ours.collect(), RESOURCE)) == histograms(reference.collect())

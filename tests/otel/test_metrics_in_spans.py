@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""With spans and metrics together, exemplars are of the operation that was measured."""
+"""When spans are exported too, exemplars refer to the span that was measured."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.support.exporting import exporting
 from tests.support.scripted_collector import ScriptedCollector
 
 
-def test_exemplars_are_of_the_operation_itself(
+def test_exemplars_refer_to_the_measured_span(
     telemetry: Telemetry, receiver: ScriptedCollector
 ) -> None:
     base = {"schema": "Thermostat", "names": ["a"], "context": {}}

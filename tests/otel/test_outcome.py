@@ -81,7 +81,7 @@ def test_status_is_enough_for_an_error_type_tag():
         assert points(application, "courier.polls") == [("404", 1)]
 
 
-def test_under_way_counts_with_a_cached_catalog():
+def test_in_flight_metric_works_with_a_cached_catalog():
     application, loaded = SdkApplication(), load_text(CATALOG % "client")
     metric = loaded.metrics["courier.active"]
     copied = replace(metric, measurement=replace(metric.measurement))  # as the cache restores it

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Operations whose times are given, as a collector gets them."""
+"""Spans with explicit start and end times, as a collector receives them."""
 
 from __future__ import annotations
 
@@ -36,9 +36,7 @@ SECOND = 1_000_000_000
 START = 1_740_826_800 * SECOND  # by `date --date 2025-03-01T11:00Z +%s`
 
 
-def test_a_trace_of_the_past_arrives_with_its_own_times(
-    telemetry: Telemetry, tmp_path: Path
-) -> None:
+def test_past_trace_is_exported_with_the_given_times(telemetry: Telemetry, tmp_path: Path) -> None:
     with FakeCollector() as collector, Rotel(collector.http, "http", tmp_path) as rotel:
         with exporting(rotel, SHOP, telemetry=telemetry):
             job = telemetry.span("shop.import", {"job": "A-17"})
@@ -58,7 +56,7 @@ def test_a_trace_of_the_past_arrives_with_its_own_times(
     assert duration.points[0].sum == 300  # type: ignore[union-attr]  # a histogram has a sum
 
 
-def test_without_an_end_it_takes_as_long_as_the_block(telemetry: Telemetry) -> None:
+def test_past_span_without_an_end_measures_the_block(telemetry: Telemetry) -> None:
     importing = telemetry.span("shop.import").at(START)
     with frozen_clock() as clock, capture(telemetry=telemetry) as events, importing:
         clock.advance(2)
@@ -94,7 +92,7 @@ def test_past_span_can_fail_or_end_with_an_expected_exception(telemetry: Telemet
         (START, START - 1, ValueError, "is before start"),
     ],
 )
-def test_times_that_can_not_be_are_refused(
+def test_invalid_times_are_rejected(
     start: object, end: object, error: type[Exception], problem: str
 ) -> None:
     with pytest.raises(error, match=problem):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Spans that are called after their fields, as a collector gets them."""
+"""Span name templates, as a collector receives them."""
 
 from __future__ import annotations
 
@@ -56,18 +56,20 @@ def requests(telemetry: Telemetry) -> None:
         trace.get_current_span().update_name("the program's own")
 
 
-NAMED = ["GET /orders/{id}", "PUT", "GET /orders", "shop.request", "the program's own"]
+EXPECTED_NAMES = ["GET /orders/{id}", "PUT", "GET /orders", "shop.request", "the program's own"]
 
 
-def test_a_span_is_called_after_its_fields(collector: FakeCollector) -> None:
+def test_name_template_is_filled_from_fields(collector: FakeCollector) -> None:
     with exporting(collector, SHOP) as app:
         requests(app.telemetry)
 
-    assert names(collector) == NAMED
+    assert names(collector) == EXPECTED_NAMES
 
 
 @pytest.mark.parametrize("touched", [False, True])
-def test_so_it_is_by_the_applications_own_provider(telemetry: Telemetry, touched: bool) -> None:
+def test_name_template_is_filled_with_an_application_provider(
+    telemetry: Telemetry, touched: bool
+) -> None:
     exporter, provider = InMemorySpanExporter(), TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     if touched:  # then each span is one of the SDK's
@@ -82,18 +84,18 @@ def test_so_it_is_by_the_applications_own_provider(telemetry: Telemetry, touched
     ):
         requests(telemetry)
 
-    assert [span.name for span in exporter.get_finished_spans()] == NAMED
+    assert [span.name for span in exporter.get_finished_spans()] == EXPECTED_NAMES
 
 
-def test_strict_checks_know_such_spans(collector: FakeCollector) -> None:
-    judge = Validator(of_documents([load_text(SHOP)]))
+def test_validator_recognizes_templated_names(collector: FakeCollector) -> None:
+    validator = Validator(of_documents([load_text(SHOP)]))
     with exporting(collector, SHOP) as app:
         requests(app.telemetry)
     for batch in collector.batches:
-        judge.add(batch)
+        validator.add(batch)
 
-    assert judge.findings.all() == []
-    assert [each.count for each in judge.expected.spans.values()] == [5]
+    assert validator.findings.all() == []
+    assert [item.count for item in validator.expected.spans.values()] == [5]
 
 
 @pytest.mark.parametrize(
@@ -106,10 +108,10 @@ def test_strict_checks_know_such_spans(collector: FakeCollector) -> None:
         ("{mehtod}", "no event of the span carries 'mehtod'"),
     ],
 )
-def test_the_check_names_fields_that_do_not_belong_there(name: str, problem: str) -> None:
+def test_catalog_check_reports_unsuitable_name_fields(name: str, problem: str) -> None:
     found = lint(load_text(SHOP.replace("{method} {route}", name)))
 
-    assert [each.rule for each in found if problem in each.message] == ["span-name"] * bool(problem)
+    assert [item.rule for item in found if problem in item.message] == ["span-name"] * bool(problem)
 
 
 def test_span_name_without_a_field_is_exported_verbatim(collector: FakeCollector) -> None:

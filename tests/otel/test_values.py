@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values arrive as what they are: as attributes, as tags, as measurements, in the resource."""
+"""Conversion of values in attributes, tags, measurements and the resource."""
 
 from __future__ import annotations
 
@@ -84,51 +84,51 @@ NUMBERS = [
 
 
 def sell(*events, **options):
-    """What arrives of these events: attributes of log events, and points of metrics."""
+    """Emit the events, and return the exported log attributes and metric points."""
     with serve_otlp_http() as receiver:
         with exporting(receiver, CATALOG, **options) as app:
             for measurements, metadata in events:
                 app.telemetry.execute("shop.sold", measurements, metadata)
-        logs = [told(each.attributes) for each in receiver.accepted("logs")]
+        logs = [decode_attributes(item.attributes) for item in receiver.accepted("logs")]
         points = {
             metric.name: [
-                (told(point.attributes), getattr(point, point.WhichOneof("value")))
+                (decode_attributes(point.attributes), getattr(point, point.WhichOneof("value")))
                 for point in metric.sum.data_points
             ]
             for metric in receiver.accepted("metrics")
         }
         (block,) = receiver.requests("metrics")[0].request.resource_metrics
-        return logs, points, told(block.resource.attributes)
+        return logs, points, decode_attributes(block.resource.attributes)
 
 
-def told(attributes):
+def decode_attributes(attributes):
     def one(value):
         kind = value.WhichOneof("value")
         if kind == "array_value":
             return [one(item) for item in value.array_value.values]
         return getattr(value, kind)
 
-    return {each.key.removeprefix("shop."): one(each.value) for each in attributes}
+    return {item.key.removeprefix("shop."): one(item.value) for item in attributes}
 
 
-def test_texts_have_no_quotation_marks_and_are_tags():
+def test_string_like_values_become_unquoted_attributes_and_tags():
     logs, points, _ = sell(*(({}, {"text": value, "free": value}) for value, _ in TEXTS))
 
-    assert [each["text"] for each in logs] == [text for _, text in TEXTS]
-    assert [each["free"] for each in logs] == [text for _, text in TEXTS]
+    assert [item["text"] for item in logs] == [text for _, text in TEXTS]
+    assert [item["free"] for item in logs] == [text for _, text in TEXTS]
     assert sorted(tags["text"] for tags, _ in points["shop.sales"]) == sorted(t for _, t in TEXTS)
     assert points["shop.red"] == [({}, 2)]
 
 
-def test_numbers_are_numbers_and_tags():
+def test_numeric_values_become_numeric_attributes_and_tags():
     logs, points, _ = sell(*(({}, {"number": value}) for value, _ in NUMBERS))
 
-    assert [each["number"] for each in logs] == [float(number) for _, number in NUMBERS]
+    assert [item["number"] for item in logs] == [float(number) for _, number in NUMBERS]
     tags = {tags["number"] for tags, _ in points["shop.sales"]}
     assert tags == {float(number) for _, number in NUMBERS}
 
 
-def test_true_and_false_of_numpy_and_its_arrays():
+def test_numpy_booleans_and_arrays_are_converted():
     ((attributes,), points, _) = sell(
         ({}, {"flag": numpy.bool_(True), "numbers": numpy.array([0.5, 2]), "whole": Decimal(4)})
     )
@@ -137,7 +137,7 @@ def test_true_and_false_of_numpy_and_its_arrays():
     assert points["shop.sales"] == [({"flag": True, "whole": 4}, 1)]
 
 
-def test_measurements_are_added_up():
+def test_measurements_of_any_numeric_type_are_aggregated():
     events = [({"price": value, "count": numpy.int32(2)}, {}) for value, _ in NUMBERS]
     _, points, _ = sell(
         *events, ({"price": Decimal("NaN")}, {}), ({"price": Decimal("1E+999")}, {})
@@ -148,7 +148,7 @@ def test_measurements_are_added_up():
     assert points["shop.things"] == [({}, 2 * len(NUMBERS))]
 
 
-def test_the_resource_too():
+def test_resource_attributes_are_converted():
     chosen = {value_name(value): value for value, _ in TEXTS}
     _, _, resource = sell(({}, {}), resource_attributes={**chosen, "several": [ID, Colour.RED]})
 
@@ -162,7 +162,7 @@ def value_name(value):
     return type(value).__name__
 
 
-def test_the_reason_of_a_failure(receiver):
+def test_error_reason_is_converted_to_a_string(receiver):
     with exporting(receiver, CATALOG) as app, app.telemetry.span("shop.pay") as paying:
         paying.metadata["result"] = Error(pathlib.PurePosixPath("/a b"))
     (span,) = receiver.accepted("traces")

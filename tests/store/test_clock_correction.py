@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clocks that are set late: what was read before has the right time in the end."""
+"""Correction of timestamps that were taken before the system clock was set."""
 
 from __future__ import annotations
 
@@ -51,11 +51,11 @@ def wall_clock(monkeypatch: pytest.MonkeyPatch) -> SkewedWallClock:
 
 @pytest.fixture
 def disk_buffer(tmp_path: Path) -> DiskBuffer:
-    return DiskBuffer(tmp_path / "kept", batch=60, journal=tmp_path / "memory")
+    return DiskBuffer(tmp_path / "buffer", batch=60, journal=tmp_path / "memory")
 
 
 def read(store: Store, *numbers: int) -> None:
-    """Readings of now, by the clock."""
+    """Add one reading for each number, stamped with the wall clock."""
     series = store.journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for number in numbers:
         store.journal.add(series, encode_point(time.time_ns(), number))
@@ -70,14 +70,14 @@ def drain(store: Store) -> Iterator[tuple[int, float]]:
 
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("behind", [50 * YEAR, 3600 * 10**9])
-def test_readings_from_before_the_clock_was_set_get_their_time(
+def test_timestamps_from_before_the_clock_was_set_are_corrected(
     behind: int, killed: bool, disk_buffer: DiskBuffer, wall_clock: SkewedWallClock, caplog: Any
 ) -> None:
-    began, wall_clock.behind_ns = time.time_ns() + wall_clock.behind_ns, behind
+    started_ns, wall_clock.behind_ns = time.time_ns() + wall_clock.behind_ns, behind
     store = Store(disk_buffer)
     read(store, 1)
     store.commit()
-    read(store, 2)  # is in no request yet when the clock is set
+    read(store, 2)  # still in the journal when the clock is set
     wall_clock.behind_ns = 0
     read(store, 3)
     store.commit()
@@ -87,40 +87,40 @@ def test_readings_from_before_the_clock_was_set_get_their_time(
         store.places.claim.release()
         store = Store(disk_buffer)
     exported = [
-        decode_points(each)
-        for each in requests(disk_buffer.directory, "metrics", disk_buffer.journal)
+        decode_points(item)
+        for item in requests(disk_buffer.directory, "metrics", disk_buffer.journal)
     ]
-    found = dict(drain(store))
+    delivered = dict(drain(store))
     store.close()
 
-    assert sorted(found) == [1, 2, 3, 4]
-    assert all(began <= each <= time.time_ns() for each in found.values())
-    assert {at for each in exported for _, at, _ in each} == set(found.values())
+    assert sorted(delivered) == [1, 2, 3, 4]
+    assert all(started_ns <= item <= time.time_ns() for item in delivered.values())
+    assert {time_ns for item in exported for _, time_ns, _ in item} == set(delivered.values())
     assert "The clock was set. The timestamps of buffered data are corrected." in caplog.messages
 
 
-def test_data_is_held_back_while_the_clock_says_1970(
+def test_data_is_held_back_while_the_clock_is_unset(
     disk_buffer: DiskBuffer, wall_clock: SkewedWallClock
 ) -> None:
     store = Store(disk_buffer)
-    nudged: list[None] = []
-    store.on_put("metrics", lambda: nudged.append(None))
+    notifications: list[None] = []
+    store.on_put("metrics", lambda: notifications.append(None))
     read(store, 1)
     store.commit()
     assert store.next("metrics", live=True) is None
     assert str(store.problem).startswith("the system clock reads 19")
-    assert nudged == [None]
+    assert notifications == [None]
 
     wall_clock.behind_ns = 0
     store.commit()
 
-    assert nudged == [None, None]
+    assert notifications == [None, None]
     assert store.problem is None
     assert [value for value, _ in drain(store)] == [1]
     store.close()
 
 
-def test_times_that_nothing_can_correct_are_reported(
+def test_uncorrectable_timestamps_are_reported(
     disk_buffer: DiskBuffer,
     wall_clock: SkewedWallClock,
     monkeypatch: pytest.MonkeyPatch,
@@ -170,3 +170,45 @@ def test_shifting_a_request_changes_only_its_timestamps() -> None:
             text = text.replace(f"unix_nano: {before}\n", f"unix_nano: {before + 1000}\n")
         assert str(type(request).FromString(shifted)) == text
         assert clock.shifted(signal, shifted, -1000) == request.SerializeToString()
+
+
+@pytest.mark.parametrize("saved", [False, True])
+def test_age_of_pending_data_is_corrected(saved, disk_buffer, wall_clock):
+    started_ns = time.time_ns() + wall_clock.behind_ns
+    store = Store(disk_buffer)
+    read(store, 1)
+    store.commit()
+    wall_clock.behind_ns = 0
+    if saved:
+        store.close()
+        store = Store(disk_buffer)
+
+    assert store.waiting("metrics").since == pytest.approx(started_ns, abs=10**9)
+    store.close()
+
+
+@pytest.mark.parametrize("batched", [False, True])
+def test_correct_timestamps_from_before_a_reboot_are_not_shifted(
+    batched, tmp_path, wall_clock, monkeypatch
+):
+    disk_buffer = DiskBuffer(tmp_path / "buffer", batch=60, sync=60, journal=tmp_path / "memory")
+    wall_clock.behind_ns = 0
+    started_ns = time.time_ns()
+    store = Store(disk_buffer)
+    read(store, 1)
+    if batched:
+        store.commit()
+    store.places.claim.release()  # as after a power failure
+    monkeypatch.setattr(clock, "BOOT_ID", b"the next")
+    wall_clock.behind_ns = 50 * YEAR
+
+    store = Store(disk_buffer)
+    store.commit()
+    read(store, 2)
+    store.close()
+    wall_clock.behind_ns = 0
+    store = Store(disk_buffer)
+    delivered = dict(drain(store))
+    store.close()
+
+    assert delivered == pytest.approx({1: started_ns, 2: started_ns}, abs=10**9)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Single readings on their way into a batch: none is lost or altered by a kill."""
+"""The journal batches individual readings, and recovers them after a kill."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.processes import REPOSITORY
 from tests.support.waiting import wait_until
 
 
-def test_a_batch_has_the_items_of_each_series_side_by_side(tmp_path: Path) -> None:
+def test_batch_groups_items_by_series(tmp_path: Path) -> None:
     batches: list[Batch] = []
     journal = Journal(tmp_path, lambda: None, lambda _: None)
     boiler, pump = (
@@ -35,32 +35,32 @@ def test_a_batch_has_the_items_of_each_series_side_by_side(tmp_path: Path) -> No
     assert journal.waiting() == 4
 
     journal.commit(batches.append)
-    journal.commit(batches.append)  # nothing has come since
+    journal.commit(batches.append)  # nothing was added since the last commit
     journal.extend([(pump, encode_point(3, 8.5)), (boiler, encode_point(3, 0.75))])
     journal.commit(batches.append)
     journal.close()
 
-    assert [decode_points(each.request) for each in batches] == [
+    assert [decode_points(batch.request) for batch in batches] == [
         [("boiler", 1, 0.5), ("boiler", 2, 0.5), ("pump", 1, 7.25), ("pump", 2, 7.25)],
         [("boiler", 3, 0.75), ("pump", 3, 8.5)],
     ]
-    assert [each.items for each in batches] == [4, 2]
+    assert [batch.items for batch in batches] == [4, 2]
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_device_that_comes_and_goes_does_not_fill_the_folder(tmp_path: Path) -> None:
+def test_reregistered_series_is_stored_once(tmp_path: Path) -> None:
     journal = Journal(tmp_path, lambda: None, lambda _: None)
     first = journal.series(GAUGE_FRAME, encode_attributes("pump"))
-    used = sum(each.stat().st_size for each in tmp_path.iterdir())
+    used = sum(item.stat().st_size for item in tmp_path.iterdir())
 
     again = [journal.series(GAUGE_FRAME, encode_attributes("pump")) for _ in range(1000)]
 
-    assert {id(each) for each in again} == {id(first)}
-    assert sum(each.stat().st_size for each in tmp_path.iterdir()) == used
+    assert {id(item) for item in again} == {id(first)}
+    assert sum(item.stat().st_size for item in tmp_path.iterdir()) == used
     journal.close()
 
 
-def test_a_complete_batch_is_announced_and_requests_are_bounded(tmp_path: Path) -> None:
+def test_full_batch_notifies_and_limits_the_request_size(tmp_path: Path) -> None:
     full: list[None] = []
     batches: list[Batch] = []
     journal = Journal(tmp_path, lambda: full.append(None), lambda _: None)
@@ -72,9 +72,9 @@ def test_a_complete_batch_is_announced_and_requests_are_bounded(tmp_path: Path) 
     journal.commit(batches.append)
     journal.close()
 
-    assert [each.items for each in batches] == [MAX_BATCH_ITEMS, 1]
-    found = [point for each in batches for point in decode_points(each.request)]
-    assert found == [("pump", time, 1.0) for time in range(MAX_BATCH_ITEMS + 1)]
+    assert [batch.items for batch in batches] == [MAX_BATCH_ITEMS, 1]
+    points = [point for batch in batches for point in decode_points(batch.request)]
+    assert points == [("pump", time, 1.0) for time in range(MAX_BATCH_ITEMS + 1)]
 
 
 def test_journal_overflow_is_counted(tmp_path: Path) -> None:
@@ -90,7 +90,7 @@ def test_journal_overflow_is_counted(tmp_path: Path) -> None:
     assert sum(lost) == 2
 
 
-def test_of_many_items_those_are_kept_that_fit(tmp_path: Path) -> None:
+def test_extend_keeps_the_items_that_fit(tmp_path: Path) -> None:
     lost: list[int] = []
     journal = Journal(tmp_path, lambda: None, lost.append)
     series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
@@ -102,12 +102,12 @@ def test_of_many_items_those_are_kept_that_fit(tmp_path: Path) -> None:
     assert journal.close() == 4
 
 
-def test_a_kill_between_two_writes_brings_back_no_earlier_items(tmp_path: Path) -> None:
+def test_kill_between_writes_does_not_resurrect_old_items(tmp_path: Path) -> None:
     class Killed(BaseException):
         pass
 
     class MemoryBuffer:
-        """Takes only the first write."""
+        """Accepts one write, and then simulates a kill."""
 
         def __init__(self, memory: Any) -> None:
             self.memory = memory
@@ -132,7 +132,7 @@ def test_a_kill_between_two_writes_brings_back_no_earlier_items(tmp_path: Path) 
     journal.close()
 
 
-def test_code_that_adds_faster_than_items_are_packed_waits_for_room(tmp_path: Path) -> None:
+def test_full_journal_applies_backpressure(tmp_path: Path) -> None:
     lost: list[int] = []
     batches: list[Batch] = []
 
@@ -147,24 +147,24 @@ def test_code_that_adds_faster_than_items_are_packed_waits_for_room(tmp_path: Pa
     for _ in range(10):
         journal.add(series, bytes(500_000))
     journal.commit(batches.append)
-    assert (sum(each.items for each in batches), lost) == (10, [])
+    assert (sum(batch.items for batch in batches), lost) == (10, [])
 
     journal.close()
     journal.add(series, b"")
     assert lost == [1]
 
 
-def test_without_a_folder_it_works_in_the_process(tmp_path: Path) -> None:
-    for folder in (None, tmp_path / "absent"):
+def test_journal_falls_back_to_process_memory(tmp_path: Path) -> None:
+    for directory in (None, tmp_path / "absent"):
         batches: list[Batch] = []
-        journal = Journal(folder, lambda: None, lambda _: None)
+        journal = Journal(directory, lambda: None, lambda _: None)
         journal.add(journal.series(GAUGE_FRAME, encode_attributes("pump")), encode_point(1, 2.0))
         journal.commit(batches.append)
         journal.close()
         assert decode_points(batches[0].request) == [("pump", 1, 2.0)]
 
 
-KILLED = """
+WRITER_SCRIPT = """
     import itertools, os, sys, threading, time
     from heliograph._util.files import filesystems as _mounts
     from heliograph.store import DiskBuffer, Store, segment_files
@@ -183,18 +183,31 @@ KILLED = """
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("old", "disk"), [("28", "ext4"), ("0", "ext4"), ("28", "btrfs")])
-def test_a_killed_process_loses_nothing_that_was_added(tmp_path: Path, old: str, disk: str) -> None:
-    """Killed again and again, in the middle of anything; what it had noted is all there.
+@pytest.mark.parametrize(
+    ("max_dirty_age", "filesystem"), [("28", "ext4"), ("0", "ext4"), ("28", "btrfs")]
+)
+def test_killed_process_loses_no_added_item(
+    tmp_path: Path, max_dirty_age: str, filesystem: str
+) -> None:
+    """Kill a writer repeatedly at arbitrary points, and find every item that it logged.
 
-    At an age of 0, the journal moves to other files all the time. On btrfs nothing is mapped.
+    With a maximum age of 0, the journal rotates its files constantly. On btrfs, it isn't mapped.
     """
-    folder, notes = tmp_path / "store", tmp_path / "notes"
+    directory, notes = tmp_path / "store", tmp_path / "notes"
     notes.touch()
     first = 0
     for _ in range(5):
         process = subprocess.Popen(
-            [sys.executable, "-c", textwrap.dedent(KILLED), folder, notes, str(first), old, disk],
+            [
+                sys.executable,
+                "-c",
+                textwrap.dedent(WRITER_SCRIPT),
+                directory,
+                notes,
+                str(first),
+                max_dirty_age,
+                filesystem,
+            ],
             cwd=REPOSITORY,
         )
         target = notes.stat().st_size + 5000
@@ -205,35 +218,49 @@ def test_a_killed_process_loses_nothing_that_was_added(tmp_path: Path, old: str,
         finally:
             process.kill()
         assert process.wait() == -signal.SIGKILL
-        first = int(notes.read_text().split()[-1]) + 2  # one may be added, and not noted
+        first = int(notes.read_text().split()[-1]) + 2  # one may be added but not logged
 
-    noted = {int(each) for each in notes.read_text().split()}
-    seen = [
+    logged = {int(item) for item in notes.read_text().split()}
+    inspected = [
         point
-        for each in requests(folder, "metrics", folder / "memory")
-        for point in decode_points(each)
+        for item in requests(directory, "metrics", directory / "memory")
+        for point in decode_points(item)
     ]
-    assert noted <= {time for _, time, _ in seen}
+    assert logged <= {time for _, time, _ in inspected}
     assert sum(
-        each.waiting["metrics"].items for each in inspect_buffer(folder, folder / "memory")
-    ) == len(seen)
+        item.waiting["metrics"].items for item in inspect_buffer(directory, directory / "memory")
+    ) == len(inspected)
 
-    store = Store(DiskBuffer(folder, journal=folder / "memory"))
-    found = [point for request in deliver_requests(store) for point in decode_points(request)]
+    store = Store(DiskBuffer(directory, journal=directory / "memory"))
+    delivered = [point for request in deliver_requests(store) for point in decode_points(request)]
     store.close()
 
-    assert noted <= {time for _, time, _ in found}
-    assert all(value == time / 10 for _, time, value in found)
-    assert all(device == ("boiler", "pump")[time % 2] for device, time, _ in found)
+    assert logged <= {time for _, time, _ in delivered}
+    assert all(value == time / 10 for _, time, value in delivered)
+    assert all(device == ("boiler", "pump")[time % 2] for device, time, _ in delivered)
 
 
-def test_a_torn_journal_gives_what_is_whole(tmp_path: Path) -> None:
+def test_truncated_series_file_yields_the_complete_series(tmp_path: Path) -> None:
     journal = Journal(tmp_path, lambda: None, lambda _: None)
     series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
     journal.add(series, encode_point(1, 1.0))
     (names,) = tmp_path.glob("*.series")
     with names.open("ab") as file:
         file.write(b"\x02\x09\0\0\0\xff\0\0\0torn")
+
+    (batch,) = read_journals(tmp_path)
+
+    assert decode_points(batch.request) == [("pump", 1, 1.0)]
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    "content", [bytes(64), b"\x02\x01\0\0\0\x04\0\0\0\x07\0\0\0"], ids=["zeros", "unknown frame"]
+)
+def test_corrupt_journal_does_not_block_later_ones(content, tmp_path):
+    (tmp_path / "0-1.series").write_bytes(content)
+    journal = Journal(tmp_path, lambda: None, lambda _: None)
+    journal.add(journal.series(GAUGE_FRAME, encode_attributes("pump")), encode_point(1, 1.0))
 
     (batch,) = read_journals(tmp_path)
 

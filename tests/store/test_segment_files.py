@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Files that need not reach the device, and what they do where a disk refuses."""
+"""The storage backends of segments, including their behavior on a failing disk."""
 
 from __future__ import annotations
 
@@ -16,60 +16,60 @@ from heliograph.store.segment_files import DiskFile, PageCacheFile, UnmappedFile
 SIZE = 256 * 1024
 
 
-def test_a_young_file_moves_before_its_pages_are_old(tmp_path: Path) -> None:
+def test_page_cache_file_rotates_before_writeback(tmp_path: Path) -> None:
     removed: list[PageCacheFile] = []
-    young = PageCacheFile([tmp_path / name for name in "abc"], SIZE, removed)
-    young.write(0, b"first" + bytes(100_000))
-    young.renew(young.size(), 0)
-    assert young.path == tmp_path / "a"
+    file = PageCacheFile([tmp_path / name for name in "abc"], SIZE, removed)
+    file.write(0, b"first" + bytes(100_000))
+    file.renew(file.size(), 0)
+    assert file.path == tmp_path / "a"
 
     for name, others in (("b", "ac"), ("c", "ab"), ("a", "bc")):
-        young.renew(young.size(), math.inf)
-        young.write(5, name.encode())
-        assert young.path == tmp_path / name
+        file.renew(file.size(), math.inf)
+        file.write(5, name.encode())
+        assert file.path == tmp_path / name
         assert (tmp_path / name).read_bytes().rstrip(b"\0") == b"first" + name.encode()
-        assert {(tmp_path / each).read_bytes() for each in others} == {bytes(SIZE)}
-        assert young.read(0, 10**9) == b"first" + name.encode() + bytes(99_999)
+        assert {(tmp_path / path).read_bytes() for path in others} == {bytes(SIZE)}
+        assert file.read(0, 10**9) == b"first" + name.encode() + bytes(99_999)
 
-    young.remove()
-    assert removed == [young]
-    assert {each.read_bytes() for each in tmp_path.iterdir()} == {bytes(SIZE)}
-    young.delete()
+    file.remove()
+    assert removed == [file]
+    assert {path.read_bytes() for path in tmp_path.iterdir()} == {bytes(SIZE)}
+    file.delete()
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_young_file_takes_what_fits(tmp_path: Path) -> None:
-    young = PageCacheFile([tmp_path / name for name in "abc"], SIZE)
-    young.write(0, bytes(SIZE))
+def test_page_cache_file_rejects_writes_beyond_its_capacity(tmp_path: Path) -> None:
+    file = PageCacheFile([tmp_path / name for name in "abc"], SIZE)
+    file.write(0, bytes(SIZE))
     with pytest.raises(OSError, match="No space left"):
-        young.write(SIZE, b"more")
-    young.remove()
+        file.write(SIZE, b"more")
+    file.remove()
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_young_file_that_cannot_move_stays(tmp_path: Path) -> None:
-    young = PageCacheFile([tmp_path / name for name in "abc"], SIZE)
-    young.write(0, b"content")
+def test_page_cache_file_keeps_its_content_if_rotation_fails(tmp_path: Path) -> None:
+    file = PageCacheFile([tmp_path / name for name in "abc"], SIZE)
+    file.write(0, b"content")
     (tmp_path / "b").unlink()
-    young.renew(young.size(), math.inf)
-    assert young.read(0, 100) == b"content"
-    assert young.path == tmp_path / "a"
+    file.renew(file.size(), math.inf)
+    assert file.read(0, 100) == b"content"
+    assert file.path == tmp_path / "a"
 
 
-def test_a_file_frees_the_room_that_it_did_not_need(
+def test_trim_frees_unused_preallocated_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    taken = []
+    allocated = []
     for name in ("large", "small"):
         file = DiskFile(tmp_path / name, new=True, max_size=SIZE)
         file.write(0, b"content")
-        taken.append(512 * (tmp_path / name).stat().st_blocks)
+        allocated.append(512 * (tmp_path / name).stat().st_blocks)
         file.trim()
         file.release()
         assert (tmp_path / name).read_bytes() == b"content"
         assert 512 * (tmp_path / name).stat().st_blocks <= os.statvfs(tmp_path).f_bsize
         monkeypatch.setattr(segment_files, "_fallocate", None)  # as on other systems
-    assert taken[0] >= SIZE > taken[1]
+    assert allocated[0] >= SIZE > allocated[1]
 
 
 def test_failed_writes_to_a_full_disk_are_skipped() -> None:
@@ -79,10 +79,8 @@ def test_failed_writes_to_a_full_disk_are_skipped() -> None:
     full.close()
 
 
-def test_a_file_of_another_user_can_be_read(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Only a file's owner may read it without a trace."""
+def test_file_of_another_user_is_readable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only a file's owner may open it with `O_NOATIME`."""
     (tmp_path / "a").write_bytes(b"content")
     real = os.open
 
@@ -97,12 +95,12 @@ def test_a_file_of_another_user_can_be_read(
     file.release()
 
 
-def test_a_young_file_needs_nothing_that_macos_lacks(
+def test_page_cache_file_works_without_posix_fallocate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delattr(os, "posix_fallocate")
-    young = PageCacheFile([tmp_path / name for name in "abc"], SIZE)
-    assert {each.read_bytes() for each in tmp_path.iterdir()} == {bytes(SIZE)}
-    young.write(0, b"first")
-    assert young.read(0, 5) == b"first"
-    young.delete()
+    file = PageCacheFile([tmp_path / name for name in "abc"], SIZE)
+    assert {path.read_bytes() for path in tmp_path.iterdir()} == {bytes(SIZE)}
+    file.write(0, b"first")
+    assert file.read(0, 5) == b"first"
+    file.delete()

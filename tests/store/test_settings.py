@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Settings that can't be used are refused by name; the folder in memory is one that is safe."""
+"""Validation of the settings, and the choice of the staging directory."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from heliograph.store.inspection import requests
     ("settings", "message"),
     [
         ({"directory": ""}, "`directory` is empty; specify a directory"),
-        ({"size": 1000}, "`size` is 1000; pass a number of at least 1.04858e+06"),
+        ({"size": 1000}, "`size` is 1000; pass a number of at least 1048576"),
         ({"age": "7 days"}, "`age` is '7 days'; pass a number"),
         ({"sync": True}, "`sync` is True; pass a number"),
         ({"rate": 0}, "`rate` is 0; pass a number of at least 1"),
@@ -30,13 +30,13 @@ from heliograph.store.inspection import requests
 )
 def test_invalid_settings_are_rejected(settings: dict[str, Any], message: str) -> None:
     with pytest.raises((TypeError, ValueError)) as raised:
-        DiskBuffer(**{"directory": "kept", **settings})
+        DiskBuffer(**{"directory": "buffer", **settings})
     assert str(raised.value) == message
 
 
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A machine that is no container, with memory in the folders `shm` and `run`."""
+    """Simulate a host, not a container, with the in-memory directories `shm` and `run`."""
     monkeypatch.setattr(directories, "_CONTAINER_MARKERS", ())
     monkeypatch.setattr(
         directories, "_HOST_PID_NAMESPACE_INODE", Path("/proc/self/ns/pid").stat().st_ino
@@ -51,35 +51,35 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_readings_on_their_way_are_in_memory_that_outlives_the_process(
+def test_staging_uses_shared_memory_only_if_it_outlives_the_process(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kept = machine / "kept"
-    assert staging_directory(kept, None).parent == machine / "shm"
+    directory = machine / "buffer"
+    assert staging_directory(directory, None).parent == machine / "shm"
 
-    # systemd deletes what people and dynamic users have there.
+    # systemd deletes the shared memory of regular and dynamic users.
     (machine / "systemd").mkdir()
     monkeypatch.setattr(os, "getuid", lambda: 61184)
-    assert staging_directory(kept, None) == kept / "journal"
+    assert staging_directory(directory, None) == directory / "journal"
     monkeypatch.undo()
 
 
-def test_a_service_of_systemd_has_memory_of_its_own(
+def test_systemd_service_stages_in_its_runtime_directory(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("RUNTIME_DIRECTORY", f"{machine}/service:{machine}/other")
-    assert staging_directory(machine / "kept", None).parent == machine / "service"
+    assert staging_directory(machine / "buffer", None).parent == machine / "service"
 
 
-def test_any_container_is_known_by_its_processes(
+def test_container_is_detected_by_its_pid_namespace(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(directories, "_HOST_PID_NAMESPACE_INODE", 1)
-    assert staging_directory(machine / "kept", None) == machine / "kept" / "journal"
+    assert staging_directory(machine / "buffer", None) == machine / "buffer" / "journal"
 
 
-def keep_one(folder: Path) -> Store:
-    store = Store(DiskBuffer(folder, sync=60))
+def open_store_with_one_request(directory: Path) -> Store:
+    store = Store(DiskBuffer(directory, sync=60))
     store.put("logs", b"request", 3, time.time_ns())
     return store
 
@@ -87,65 +87,73 @@ def keep_one(folder: Path) -> Store:
 def test_staged_data_is_found_in_any_environment(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kept = machine / "kept"
+    directory = machine / "buffer"
     monkeypatch.setenv("RUNTIME_DIRECTORY", str(machine / "service"))
-    keep_one(kept).places.claim.release()  # as if it had been killed
+    open_store_with_one_request(directory).places.claim.release()  # simulates a kill
     monkeypatch.delenv("RUNTIME_DIRECTORY")
 
-    assert list(requests(kept, "logs")) == [b"request"]
-    store = Store(DiskBuffer(kept, sync=60))
+    assert list(requests(directory, "logs")) == [b"request"]
+    store = Store(DiskBuffer(directory, sync=60))
     assert store.places.memory is not None
     assert store.places.memory.parent.parent == machine / "shm"
     assert store.waiting("logs").items == 3
     store.close()
-    assert list(requests(kept, "logs")) == [b"request"]
-    assert sorted(each.name for each in kept.iterdir()) == ["1"]
+    assert list(requests(directory, "logs")) == [b"request"]
+    assert sorted(path.name for path in directory.iterdir()) == ["1"]
     assert [*(machine / "shm").iterdir(), *(machine / "service").iterdir()] == []
 
 
-def test_memory_that_was_deleted_with_a_killed_process_is_not_trusted_again(
+def test_staging_directory_deleted_with_its_process_is_not_reused(
     machine: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    kept = machine / "kept"
-    for waiting in (3, 3, 6):  # the first three are lost, and nothing after them
-        store = keep_one(kept)
+    directory = machine / "buffer"
+    for waiting in (3, 3, 6):  # only the first process's items are lost
+        store = open_store_with_one_request(directory)
         assert store.waiting("logs").items == waiting
-        store.places.claim.release()  # as if it had been killed
-        for each in (machine / "shm").iterdir():
-            shutil.rmtree(each)
+        store.places.claim.release()  # simulates a kill
+        for path in (machine / "shm").iterdir():
+            shutil.rmtree(path)
 
-    assert caplog.text.count(f"Data is now staged in {kept}.") == 2
+    assert caplog.text.count(f"Data is now staged in {directory}.") == 2
 
 
-def test_a_folder_in_memory_is_used_only_if_it_is_safe(
+def test_unsafe_staging_directory_is_not_used(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tmp_path = machine
-    kept = tmp_path / "kept"
+    directory = tmp_path / "buffer"
 
-    found = staging_directory(kept, None)
-    assert found.parent == tmp_path / "shm"
-    assert found.stat().st_mode & 0o777 == 0o700
-    assert staging_directory(kept, None) == found
+    staging = staging_directory(directory, None)
+    assert staging.parent == tmp_path / "shm"
+    assert staging.stat().st_mode & 0o777 == 0o700
+    assert staging_directory(directory, None) == staging
 
-    found.chmod(0o777)  # somebody else could have written there
-    assert staging_directory(kept, None) == tmp_path / "run" / found.name
-    found.rmdir()
-    found.symlink_to(tmp_path)
-    assert staging_directory(kept, None) == tmp_path / "run" / found.name
+    staging.chmod(0o777)  # another user could have written there
+    assert staging_directory(directory, None) == tmp_path / "run" / staging.name
+    staging.rmdir()
+    staging.symlink_to(tmp_path)
+    assert staging_directory(directory, None) == tmp_path / "run" / staging.name
 
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
-    assert staging_directory(kept, None) == kept / "journal"
-    assert staging_directory(kept, tmp_path / "mine").parent == tmp_path / "mine"
+    assert staging_directory(directory, None) == directory / "journal"
+    assert staging_directory(directory, tmp_path / "mine").parent == tmp_path / "mine"
 
 
-def test_a_folder_that_everybody_uses_is_full_at_some_time(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_claim_raises_at_the_process_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(directories, "_MAX_PROCESSES", 2)
     first = directories.claim([tmp_path])
     with pytest.raises(OSError, match="give this one its own directory"):
         directories.claim([tmp_path])
     first.release()
     directories.claim([tmp_path]).release()
-    assert [each.name for each in tmp_path.iterdir()] == ["1"]
+    assert [path.name for path in tmp_path.iterdir()] == ["1"]
+
+
+def test_application_file_named_like_the_staging_link_is_preserved(machine):
+    directory = machine / "buffer"
+    directory.mkdir()
+    (directory / "memory").write_text("application data")
+
+    Store(DiskBuffer(directory)).close()
+
+    assert (directory / "memory").read_text() == "application data"

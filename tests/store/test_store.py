@@ -1,23 +1,26 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What was put comes out again, whole and in order, or is counted, whatever the disk does."""
+"""Stored requests are delivered intact and in order, or counted as dropped, even on a bad disk."""
 
 from __future__ import annotations
 
 import errno
+import gc
 import math
 import os
 import random
+import resource
 import shutil
 import sys
 import tempfile
 import textwrap
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from heliograph.store import DiskBuffer, Frame, Store, Waiting, locations, retention
+from heliograph.store import DiskBuffer, Frame, Store, Waiting, locations, retention, segment_files
 from heliograph.store import clock_correction as clock
 from heliograph.store import segment as segments
 from heliograph.store import store as stores
@@ -31,17 +34,17 @@ Open = Callable[..., Store]
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
-    return tmp_path / "kept"
+def directory(tmp_path: Path) -> Path:
+    return tmp_path / "buffer"
 
 
 @pytest.fixture
-def open_store(folder: Path) -> Iterator[Open]:
+def open_store(directory: Path) -> Iterator[Open]:
     opened: list[Store] = []
 
     def make(**settings: Any) -> Store:
         disk_buffer = DiskBuffer(
-            folder, **{"batch": 60, "journal": folder.parent / "memory", **settings}
+            directory, **{"batch": 60, "journal": directory.parent / "memory", **settings}
         )
         opened.append(Store(disk_buffer))
         return opened[-1]
@@ -51,7 +54,7 @@ def open_store(folder: Path) -> Iterator[Open]:
         store.close()
 
 
-def test_live_requests_are_told_from_the_backlog(open_store: Open) -> None:
+def test_export_failure_moves_live_requests_to_the_backlog(open_store: Open) -> None:
     store = open_store()
     put_requests(store, 1, 2)
     assert store.next("metrics", live=False) is None
@@ -65,25 +68,25 @@ def test_live_requests_are_told_from_the_backlog(open_store: Open) -> None:
 
 @pytest.fixture(params=["/dev/shm", None])
 def memory(request: Any, tmp_path: Path) -> Iterator[Path]:
-    """A folder in memory, which is another device than the disk; or on it, as in a container."""
+    """Return a staging directory in memory, as on a host, or on disk, as in a container."""
     with tempfile.TemporaryDirectory(dir=request.param or tmp_path) as name:
         yield Path(name)
 
 
 def test_promptly_delivered_data_never_reaches_the_disk(
-    open_store: Open, folder: Path, memory: Path
+    open_store: Open, directory: Path, memory: Path
 ) -> None:
     store = open_store(journal=memory, sync=60)
     put_requests(store, 1, 2, 3)
     assert drain(store, live=True) == [1, 2, 3]
     store.commit()
-    assert list(folder.glob("1/*.otlp")) == []
+    assert list(directory.glob("1/*.otlp")) == []
     store.close()
-    assert list(folder.iterdir()) == list(memory.iterdir()) == []
+    assert list(directory.iterdir()) == list(memory.iterdir()) == []
 
 
-def test_a_request_may_go_to_the_disk_while_it_is_sent(
-    open_store: Open, folder: Path, memory: Path
+def test_in_flight_request_can_be_moved_to_disk(
+    open_store: Open, directory: Path, memory: Path
 ) -> None:
     store = open_store(journal=memory, sync=0)
     put_requests(store, 1, 2, 3)
@@ -99,7 +102,7 @@ def test_a_request_may_go_to_the_disk_while_it_is_sent(
 
     store.commit()
 
-    assert len(list(folder.glob("1/*.otlp"))) == 1
+    assert len(list(directory.glob("1/*.otlp"))) == 1
     assert store.holds("metrics", sent[0])
     store.done("metrics", sent[0], 4)
     assert drain(store, live=True) == drain(store) == []
@@ -108,8 +111,8 @@ def test_a_request_may_go_to_the_disk_while_it_is_sent(
     assert store.waiting("metrics").items == 0
 
 
-def test_files_that_are_used_again_keep_the_order(open_store: Open, memory: Path) -> None:
-    """What has not come to the disk yet is newer than what has, whatever its files are called."""
+def test_reused_page_cache_files_preserve_the_order(open_store: Open, memory: Path) -> None:
+    """Staged requests are newer than those on disk, regardless of their file names."""
     store = open_store(journal=memory, sync=0)
     for number in range(1, 9, 2):
         put_requests(store, number, number + 1)
@@ -118,10 +121,10 @@ def test_files_that_are_used_again_keep_the_order(open_store: Open, memory: Path
     put_requests(store, 9)
     store._rotate_files(math.inf)
     put_requests(store, 10)
-    store.places.claim.release()  # as if it had been killed
+    store.places.claim.release()  # simulates a kill
 
     waiting = [
-        int(each.split()[0]) for each in requests(store.settings.directory, "metrics", memory)
+        int(request.split()[0]) for request in requests(store.settings.directory, "metrics", memory)
     ]
     assert waiting == [*range(1, 11)]
     (contents,) = inspect_buffer(store.settings.directory, memory)
@@ -132,7 +135,7 @@ def test_files_that_are_used_again_keep_the_order(open_store: Open, memory: Path
     assert drain(store) == [*range(1, 12)]
 
 
-def test_in_the_order_of_time_there_are_no_live_requests(open_store: Open) -> None:
+def test_time_order_sends_the_oldest_request_first(open_store: Open) -> None:
     store = open_store(order="time")
     put_requests(store, 1, 2)
     store.interrupt("metrics", broken=True)
@@ -141,7 +144,7 @@ def test_in_the_order_of_time_there_are_no_live_requests(open_store: Open) -> No
     assert drain(store) == [1, 2, 3]
 
 
-def test_the_next_process_goes_on_in_order_whatever_the_clock_says(open_store: Open) -> None:
+def test_order_after_a_restart_is_independent_of_timestamps(open_store: Open) -> None:
     store = open_store()
     put_requests(store, 1, 2, time_ns=4_000_000_000_000_000_000)  # in the year 2096
     put_requests(store, 3, time_ns=5)  # in 1970
@@ -157,7 +160,7 @@ def test_the_next_process_goes_on_in_order_whatever_the_clock_says(open_store: O
 
 
 def test_process_claims_a_directory_and_takes_over_orphaned_ones(
-    open_store: Open, folder: Path
+    open_store: Open, directory: Path
 ) -> None:
     first, second = open_store(), open_store()
     put_requests(first, 1)
@@ -165,8 +168,8 @@ def test_process_claims_a_directory_and_takes_over_orphaned_ones(
     second.journal.add(second.journal.series(Frame(((1, b""),), 1), b""), b"")
     first.inherit()
     first.interrupt("metrics", broken=False)
-    assert {each.name for each in folder.iterdir()} == {"1", "2"}
-    assert first.waiting("metrics").items == 2  # the other one lives
+    assert {path.name for path in directory.iterdir()} == {"1", "2"}
+    assert first.waiting("metrics").items == 2  # the second store is still open
 
     second.close()
     first.inherit()
@@ -177,19 +180,19 @@ def test_process_claims_a_directory_and_takes_over_orphaned_ones(
 
 
 @pytest.mark.medium
-def test_the_child_of_a_fork_holds_nothing_of_its_parent(open_store: Open) -> None:
+def test_forked_child_releases_the_parents_directory(open_store: Open) -> None:
     parent = open_store()
     put_requests(parent, 1)
     series = parent.journal.series(Frame(((1, b""),), 1), b"")
-    ready, go_on = os.pipe(), os.pipe()
+    ready, proceed = os.pipe(), os.pipe()
 
     def restart_store() -> None:  # pragma: no cover - in the child, where nothing is measured
         journal = parent.journal
         parent.restart()
-        journal.add(series, b"")  # what an old reference does is not the parent's
+        journal.add(series, b"")  # a stale reference must not write to the parent's files
         put_requests(parent, 2)
         os.write(ready[1], b"%d" % parent.places.claim.number)
-        os.read(go_on[0], 1)
+        os.read(proceed[0], 1)
 
     child = fork_child(restart_store)
     assert os.read(ready[0], 1) == b"2"
@@ -197,15 +200,15 @@ def test_the_child_of_a_fork_holds_nothing_of_its_parent(open_store: Open) -> No
     parent.close()
 
     store = open_store()
-    assert store.places.claim.number == 1  # though the child lives
+    assert store.places.claim.number == 1  # even though the child is still running
     assert drain(store) == [1]
-    os.write(go_on[1], b".")
+    os.write(proceed[1], b".")
     assert wait_for_child(child) == 0
     store.inherit()
     assert drain(store) == [2]
 
 
-def test_the_oldest_spans_make_room_before_log_events_and_readings(open_store: Open) -> None:
+def test_full_buffer_evicts_spans_then_logs_then_metrics(open_store: Open) -> None:
     store = open_store(size=1024**2)
     put_requests(store, *range(5), signal="traces", size=70_000)
     put_requests(store, *range(5), signal="logs", size=70_000)
@@ -215,9 +218,9 @@ def test_the_oldest_spans_make_room_before_log_events_and_readings(open_store: O
     assert store.dropped("traces") == {"store_full": 1 + 2 + 3 + 4 + 5}
     assert store.dropped("logs") == {"store_full": 1 + 2 + 3 + 4 + 5}
     dropped = store.dropped("metrics").get("store_full", 0)
-    found = drain(store)
-    assert found == list(range(14 - len(found), 14))  # the newest ones
-    assert sum(each % 10 + 1 for each in range(14)) == dropped + store.delivered("metrics")
+    delivered = drain(store)
+    assert delivered == list(range(14 - len(delivered), 14))  # the newest ones
+    assert sum(number % 10 + 1 for number in range(14)) == dropped + store.delivered("metrics")
 
     put_requests(store, 1, size=900_000)
     put_requests(store, 7, signal="traces", size=200_000)  # no span displaces a reading
@@ -237,24 +240,24 @@ def test_expired_data_is_dropped_and_counted(
 
 
 @pytest.mark.parametrize("resend_window", [0, 30])
-def test_after_a_kill_what_was_delivered_last_is_sent_again_if_wanted(
+def test_resend_window_repeats_recent_deliveries_after_a_kill(
     resend_window: float, open_store: Open
 ) -> None:
     store = open_store(resend_window=resend_window)
     put_requests(store, 1, 2, 3)
     assert drain(store, live=True, max_requests=2) == [1, 2]
-    store.places.claim.release()  # as if it had been killed
+    store.places.claim.release()  # simulates a kill
 
     store = open_store(resend_window=resend_window)
     assert drain(store) == ([1, 2, 3] if resend_window else [3])
     store.close()
 
-    store = open_store(resend_window=resend_window)  # ended by itself: the collector had answered
+    store = open_store(resend_window=resend_window)  # after a clean shutdown
     assert drain(store) == []
 
 
-def test_after_a_kill_only_the_last_files_are_read_whole(
-    open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
+def test_recovery_scans_only_unfinished_segments(
+    open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = open_store(size=2 * 1024**2)
     put_requests(store, *range(31), size=50_000)
@@ -265,8 +268,8 @@ def test_after_a_kill_only_the_last_files_are_read_whole(
 
     store = open_store(size=2 * 1024**2)
 
-    assert len(list(folder.glob("1/*.otlp"))) >= 10
-    assert len(read) <= 3  # the last one on the disk, and what had not come there yet
+    assert len(list(directory.glob("1/*.otlp"))) >= 10
+    assert len(read) <= 3  # the last segment on disk, and the staged ones
     assert drain(store) == list(range(31))
 
 
@@ -275,62 +278,64 @@ def test_after_a_kill_only_the_last_files_are_read_whole(
 
 def damage(path: Path, kind: str, random: random.Random) -> None:
     content = bytearray(path.read_bytes())
-    at = random.randrange(len(content))
+    offset = random.randrange(len(content))
     if kind == "bit":
-        content[at] ^= 1 << random.randrange(8)
+        content[offset] ^= 1 << random.randrange(8)
     elif kind == "block":
-        content[at : at + 4096] = bytes(min(4096, len(content) - at))
+        content[offset : offset + 4096] = bytes(min(4096, len(content) - offset))
     elif kind == "end":
-        del content[at:]
+        del content[offset:]
     else:
-        del content[at : at + 100]
+        del content[offset : offset + 100]
     path.write_bytes(content)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["bit", "block", "end", "gap"])
-def test_a_damaged_file_costs_what_is_damaged(kind: str, open_store: Open, folder: Path) -> None:
-    chance = random.Random(kind)
+def test_corrupt_segment_loses_only_the_damaged_records(
+    kind: str, open_store: Open, directory: Path
+) -> None:
+    rng = random.Random(kind)
     for _ in range(15):
         store = open_store()
         put_requests(store, *range(100), size=300)
         store.close()
-        (path,) = folder.glob("1/*.otlp")
-        damage(path, kind, chance)
+        (path,) = directory.glob("1/*.otlp")
+        damage(path, kind, rng)
 
         store = open_store()
-        found = drain(store)
-        lost = sum(each % 10 + 1 for each in set(range(100)) - set(found))
+        delivered = drain(store)
+        lost = sum(item % 10 + 1 for item in set(range(100)) - set(delivered))
         counted = store.dropped("metrics").get("damaged", 0)
         store.close()
 
-        assert found == sorted(set(found))
+        assert delivered == sorted(set(delivered))
         if kind != "end":
-            assert len(found) >= 85
+            assert len(delivered) >= 85
             assert counted == lost
-        for each in folder.glob("1/*"):
-            each.unlink()
+        for item in directory.glob("1/*"):
+            item.unlink()
 
 
-def test_files_of_earlier_releases_are_read(folder: Path, open_store: Open) -> None:
-    """Never write these files again: what a release has kept, the next one has to deliver."""
-    shutil.copytree(Path(__file__).parents[1] / "data/store", folder)
-    found = list(requests(folder, "logs", folder.parent / "memory"))
-    assert found == [b"\n\x00second", b"\n\x00third"]  # the first one had been delivered
+def test_files_of_earlier_releases_are_read(directory: Path, open_store: Open) -> None:
+    """Never regenerate these files: every release must deliver its predecessors' data."""
+    shutil.copytree(Path(__file__).parents[1] / "data/store", directory)
+    delivered = list(requests(directory, "logs", directory.parent / "memory"))
+    assert delivered == [b"\n\x00second", b"\n\x00third"]  # the first one had been delivered
 
     store = open_store()
     assert store.waiting("logs") == Waiting(8, 4310, 1_766_000_000_000_000_000)
 
 
-def test_a_file_of_a_newer_version_is_left_alone(
-    open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
+def test_segment_of_a_newer_version_is_skipped(
+    open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
     with monkeypatch.context() as patched:
         patched.setattr(segments, "VERSION", 2)
         store = open_store()
         put_requests(store, 1)
         store.close()
-    (path,) = folder.glob("1/*.otlp")
+    (path,) = directory.glob("1/*.otlp")
     before = path.read_bytes()
 
     store = open_store()
@@ -345,11 +350,11 @@ def test_a_file_of_a_newer_version_is_left_alone(
     )
 
 
-# -- Disks that take nothing -----------------------------------------------------------------------
+# -- Failing disks ---------------------------------------------------------------------------------
 
 
-def in_a_small_disk(script: str, tmp_path: Path, mebibytes: int = 2) -> None:
-    """Run a script with a small file system of its own, mounted at `disk`."""
+def run_with_small_disk(script: str, tmp_path: Path, mebibytes: int = 2) -> None:
+    """Run a script in a mount namespace with a small file system at `disk`."""
     program = textwrap.dedent(script)
     mount = f'mount -t tmpfs -o size={mebibytes}m tmpfs "$1" && exec "$2" -c "$3" "$1" "$4"'
     disk, memory = tmp_path / "disk", tmp_path / "memory"
@@ -361,8 +366,8 @@ def in_a_small_disk(script: str, tmp_path: Path, mebibytes: int = 2) -> None:
 
 
 @pytest.mark.medium
-def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> None:
-    in_a_small_disk(
+def test_full_disk_is_reported_and_can_be_drained(tmp_path: Path) -> None:
+    run_with_small_disk(
         """
         import os, signal, sys
         from pathlib import Path
@@ -370,7 +375,7 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
         from tests.store.support import drain, put_requests
 
         disk, memory = Path(sys.argv[1]), sys.argv[2]
-        disk_buffer = DiskBuffer(disk / "kept", journal=memory, batch=60, sync=0)
+        disk_buffer = DiskBuffer(disk / "buffer", journal=memory, batch=60, sync=0)
         if os.fork() == 0:
             store = Store(disk_buffer)
             put_requests(store, *range(10), size=50_000)
@@ -392,7 +397,7 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
         store = Store(disk_buffer)
         assert store.waiting("metrics").items == 2 * 55
         assert drain(store) == list(range(20))
-        store.commit()  # removes what is delivered
+        store.commit()  # removes the delivered segments
         assert store.problem is None
         put_requests(store, 20, 21, size=50_000)
         assert drain(store, live=True) == [20, 21]
@@ -404,8 +409,8 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
 
 
 @pytest.mark.medium
-def test_readings_outlive_a_kill_once_a_full_disk_has_room(tmp_path: Path) -> None:
-    in_a_small_disk(
+def test_journal_is_reopened_after_a_full_disk_recovers(tmp_path: Path) -> None:
+    run_with_small_disk(
         """
         import os, signal, sys
         from pathlib import Path
@@ -413,7 +418,7 @@ def test_readings_outlive_a_kill_once_a_full_disk_has_room(tmp_path: Path) -> No
 
         locations._DISK_RETRY_DELAY_S = 0
         disk = Path(sys.argv[1])
-        disk_buffer = DiskBuffer(disk / "kept", journal=disk, batch=60)  # as in a container
+        disk_buffer = DiskBuffer(disk / "buffer", journal=disk, batch=60)  # as in a container
         if os.fork() == 0:
             (disk / "other").write_bytes(bytes(os.statvfs(disk).f_bavail * 4096))
             store = Store(disk_buffer)
@@ -438,8 +443,8 @@ def test_readings_outlive_a_kill_once_a_full_disk_has_room(tmp_path: Path) -> No
 
 
 @pytest.mark.medium
-def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
-    in_a_small_disk(
+def test_read_only_disk_loses_no_data(tmp_path: Path) -> None:
+    run_with_small_disk(
         """
         import subprocess, sys
         from pathlib import Path
@@ -450,7 +455,7 @@ def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
             subprocess.run(["mount", "-o", f"remount,{how}", sys.argv[1]], check=True)
 
         locations._DISK_RETRY_DELAY_S = 0
-        disk_buffer = DiskBuffer(Path(sys.argv[1]) / "kept", journal=sys.argv[2], batch=60)
+        disk_buffer = DiskBuffer(Path(sys.argv[1]) / "buffer", journal=sys.argv[2], batch=60)
         store = Store(disk_buffer)
         put_requests(store, 1, 2)
         store.close()
@@ -465,7 +470,7 @@ def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
         store.close()
         mount("rw")
         store = Store(disk_buffer)
-        assert sorted(drain(store)) == [1, 2, 5]  # nobody could note that two were delivered
+        assert sorted(drain(store)) == [1, 2, 5]  # the deliveries couldn't be recorded
         put_requests(store, 6)
         assert store.problem is None
         store.close()
@@ -474,11 +479,11 @@ def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
     )
 
 
-def test_a_full_disk_is_seen_soon_while_little_is_written(
-    open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
+def test_full_disk_is_detected_between_syncs(
+    open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(folder: Path) -> None:
-        raise OSError(errno.ENOSPC, "No space left on device", str(folder))
+    def full(directory: Path) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device", str(directory))
 
     monkeypatch.setattr(stores, "_MAX_UNDIVIDED_WAIT_S", 0.01)
     monkeypatch.setattr(stores, "_STEPS_PER_ROTATION", 10_000)
@@ -489,19 +494,19 @@ def test_a_full_disk_is_seen_soon_while_little_is_written(
     assert "No space left on device" in str(store.problem)
 
 
-def test_memory_is_bounded_while_the_disk_takes_nothing(
-    open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
+def test_memory_is_bounded_while_the_disk_is_failing(
+    open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(retention, "MAX_IN_MEMORY_BYTES", 500_000)
-    folder.write_text("a file where a folder should be")
+    directory.write_text("a file where a directory should be")
     store = open_store(size=2 * 1024**2)
     put_requests(store, *range(20), size=50_000)
     store.interrupt("metrics", broken=False)
-    found = drain(store)
-    assert found == list(range(20 - len(found), 20))
-    assert 5 <= len(found) <= 10
+    delivered = drain(store)
+    assert delivered == list(range(20 - len(delivered), 20))
+    assert 5 <= len(delivered) <= 10
     assert store.dropped("metrics") == {
-        "disk_full": sum(each % 10 + 1 for each in range(20 - len(found)))
+        "disk_full": sum(number % 10 + 1 for number in range(20 - len(delivered)))
     }
 
 
@@ -519,7 +524,7 @@ def test_data_held_in_memory_is_saved_or_counted(
     store.places.retry_at = 0.0  # some seconds later
     put_requests(store, 3)
     store.commit()
-    store.places.claim.release()  # as if it had been killed
+    store.places.claim.release()  # simulates a kill
 
     store = open_store()
     assert sorted(drain(store)) == [1, 2, 3]
@@ -532,21 +537,21 @@ def test_data_held_in_memory_is_saved_or_counted(
     assert store.waiting("logs").items == 0
 
 
-def test_a_folder_that_cannot_be_used_is_reported_once(
-    open_store: Open, folder: Path, caplog: Any
+def test_unusable_directory_is_reported_once(
+    open_store: Open, directory: Path, caplog: Any
 ) -> None:
-    folder.write_text("a file where a folder should be")
+    directory.write_text("a file where a directory should be")
     store = open_store()
     put_requests(store, 1, 2)
     store.interrupt("metrics", broken=False)
     assert store.problem is not None
     assert drain(store) == [1, 2]
     (line,) = caplog.messages
-    assert line.startswith(f"Cannot buffer data in {folder}: Not a directory.")
+    assert line.startswith(f"Cannot buffer data in {directory}: Not a directory.")
 
 
-def test_a_store_can_do_without_a_folder_in_memory(
-    open_store: Open, folder: Path, tmp_path: Path, caplog: Any
+def test_store_works_without_a_staging_directory(
+    open_store: Open, directory: Path, tmp_path: Path, caplog: Any
 ) -> None:
     (tmp_path / "file").touch()
     store = open_store(journal=tmp_path / "file")
@@ -555,11 +560,11 @@ def test_a_store_can_do_without_a_folder_in_memory(
     put_requests(store, 1)
     assert store.problem is None
     assert caplog.messages == []
-    store.places.claim.release()  # as if it had been killed
+    store.places.claim.release()  # simulates a kill
     assert open_store().waiting("metrics").items == 1 + 2
 
 
-def test_readings_that_come_after_the_end_are_counted(open_store: Open) -> None:
+def test_readings_added_after_close_are_counted(open_store: Open) -> None:
     store = open_store()
     series = store.journal.series(Frame(((1, b""),), 1), b"")
     store.close()
@@ -567,17 +572,17 @@ def test_readings_that_come_after_the_end_are_counted(open_store: Open) -> None:
     assert store.dropped("metrics") == {"shutdown": 1}
 
 
-def test_a_folder_is_used_as_soon_as_it_can_be(
-    open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
+def test_directory_is_claimed_when_it_becomes_usable(
+    open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
     monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
-    folder.write_text("a file where a folder should be")
-    store = open_store(journal=folder / "journal")  # as in a container
+    directory.write_text("a file where a directory should be")
+    store = open_store(journal=directory / "journal")  # as in a container
     series = store.journal.series(Frame(((1, b""),), 1), b"")
     put_requests(store, 1, 2)
     store.commit()
     assert store.problem is not None
-    folder.unlink()
+    directory.unlink()
 
     store._reopen()
     put_requests(store, 3)
@@ -588,20 +593,20 @@ def test_a_folder_is_used_as_soon_as_it_can_be(
     store.journal.add(series, b"")
 
     assert store.problem is None
-    assert caplog.messages[1:] == [f"{folder} is writable again"]
-    # As if it had been killed: its thread was woken, and must not move what the next store reads.
+    assert caplog.messages[1:] == [f"{directory} is writable again"]
+    # Simulate a kill. The locks keep the store's thread from moving the files meanwhile.
     with store._committing, store._lock:
         store.places.claim.release()
-        assert open_store(journal=folder / "journal").waiting("metrics").items == 2 + 3 + 4 + 4
+        assert open_store(journal=directory / "journal").waiting("metrics").items == 2 + 3 + 4 + 4
 
 
-def test_a_folder_that_is_removed_is_made_again(
-    open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
+def test_deleted_directory_is_recreated(
+    open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
     monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
     store = open_store(sync=0)
     put_requests(store, 1)
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     store.commit()
     assert "No such file or directory" in str(store.problem)
     put_requests(store, 2)
@@ -610,12 +615,12 @@ def test_a_folder_that_is_removed_is_made_again(
     store.commit()
 
     assert store.problem is None
-    store.places.claim.release()  # as if it had been killed
+    store.places.claim.release()  # simulates a kill
     assert drain(open_store()) == [1, 2]  # the first one could still be read
 
 
-def with_closed_files(open_store: Open) -> Store:
-    """A store whose requests 1 and 2 are in a file each, which it has not opened."""
+def open_store_with_closed_files(open_store: Open) -> Store:
+    """Return a store with requests 1 and 2 in separate files that it has not opened."""
     for number in (1, 2):
         before = open_store(sync=0)
         put_requests(before, number)
@@ -623,12 +628,12 @@ def with_closed_files(open_store: Open) -> Store:
     return open_store(sync=0)
 
 
-def test_closed_files_of_a_removed_folder_are_counted_as_lost_at_once(
-    open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
+def test_closed_files_in_a_deleted_directory_are_counted_as_lost(
+    open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
-    store = with_closed_files(open_store)
-    shutil.rmtree(folder)
+    store = open_store_with_closed_files(open_store)
+    shutil.rmtree(directory)
     store.commit()
 
     assert store.dropped("metrics") == {"damaged": 2 + 3}
@@ -638,40 +643,38 @@ def test_closed_files_of_a_removed_folder_are_counted_as_lost_at_once(
     assert drain(store) == [3]
 
 
-def test_a_removed_file_is_counted_while_the_collector_is_away(
-    open_store: Open, folder: Path
-) -> None:
-    store = with_closed_files(open_store)
+def test_deleted_file_is_counted_during_an_outage(open_store: Open, directory: Path) -> None:
+    store = open_store_with_closed_files(open_store)
     store.interrupt("metrics", broken=False)
-    max(folder.glob("1/metrics-*.otlp")).unlink()
+    max(directory.glob("1/metrics-*.otlp")).unlink()
     store.commit()
 
     assert (store.dropped("metrics"), store.waiting("metrics").items) == ({"damaged": 3}, 2)
 
 
-def test_a_removed_file_does_not_hold_up_the_backlog(open_store: Open, folder: Path) -> None:
-    store = with_closed_files(open_store)
-    min(folder.glob("1/metrics-*.otlp")).unlink()
+def test_deleted_file_does_not_block_the_backlog(open_store: Open, directory: Path) -> None:
+    store = open_store_with_closed_files(open_store)
+    min(directory.glob("1/metrics-*.otlp")).unlink()
 
     assert drain(store) == [2]
     assert store.dropped("metrics") == {"damaged": 2}
     assert store.waiting("metrics").items == 0
 
 
-def test_a_removed_folder_is_made_again_long_before_the_next_sync(
-    open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
+def test_deleted_directory_is_recreated_between_syncs(
+    open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
     monkeypatch.setattr(stores, "_STEPS_PER_ROTATION", 1000)
     store = open_store(sync=3600)
     store.away.add("metrics")
     put_requests(store, 1)
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     wait_until(lambda: (disk := store.places.disk) is not None and disk.exists())
 
 
 @pytest.mark.medium
-def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_path: Path) -> None:
+def test_permission_error_is_logged_once_and_recovered_from(tmp_path: Path) -> None:
     program = textwrap.dedent(
         """
         import logging, os, sys
@@ -684,32 +687,32 @@ def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_pat
         logging.basicConfig(format="%(message)s", stream=sys.stdout)
         locations._DISK_RETRY_DELAY_S = 0
         stores._STEPS_PER_ROTATION = 1000
-        folder = Path(sys.argv[1], "kept")
-        store = Store(DiskBuffer(folder, journal=sys.argv[1] + "/memory", batch=60, sync=0))
+        directory = Path(sys.argv[1], "buffer")
+        store = Store(DiskBuffer(directory, journal=sys.argv[1] + "/memory", batch=60, sync=0))
         put_requests(store, 1)
         store.commit()
-        os.chmod(folder, 0)
+        os.chmod(directory, 0)
         for number in range(2, 9):
             put_requests(store, number)
             store.commit()
         assert "Permission denied" in store.problem, store.problem
-        os.chmod(folder, 0o700)
+        os.chmod(directory, 0o700)
         put_requests(store, 9)
         store.commit()
         assert store.problem is None, store.problem
         assert drain(store, live=True) == list(range(1, 10))
 
-        os.chmod(store.places.disk, 0o500)  # nothing waits, so nothing is written
+        os.chmod(store.places.disk, 0o500)  # nothing is pending, so nothing is written
         wait_until(lambda: store.problem is not None)
         assert "Permission denied" in store.problem, store.problem
         os.chmod(store.places.disk, 0o700)
         store.close()
         """
     )
-    # Root may do everything, unless this is taken away.
-    rights = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"]
+    # Root ignores file permissions unless it loses these capabilities.
+    drop_capabilities = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"]
     done = run_process(
-        *(rights if os.geteuid() == 0 else ()),
+        *(drop_capabilities if os.geteuid() == 0 else ()),
         sys.executable,
         "-c",
         program,
@@ -717,15 +720,15 @@ def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_pat
         cwd=REPOSITORY,
     )
     assert done.returncode == 0, done.stderr
-    kept = tmp_path / "kept"
-    refused, taken, *_ = done.stdout.splitlines()
-    assert refused.startswith(
+    kept = tmp_path / "buffer"
+    failure, recovery, *_ = done.stdout.splitlines()
+    assert failure.startswith(
         f"Cannot buffer data in {kept}: Permission denied. Until that is fixed"
     )
-    assert taken == f"{kept} is writable again"
+    assert recovery == f"{kept} is writable again"
 
 
-def test_a_request_beyond_every_limit_is_counted(
+def test_oversized_request_is_dropped_and_counted(
     open_store: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(stores, "_MAX_REQUEST_BYTES", 10)
@@ -736,12 +739,180 @@ def test_a_request_beyond_every_limit_is_counted(
     assert store.waiting("metrics").items == 0
 
 
-def test_data_added_after_close_is_counted(open_store: Open, folder: Path) -> None:
+def test_data_added_after_close_is_counted(open_store: Open, directory: Path) -> None:
     store = open_store()
     put_requests(store, 1)
     store.close()
-    files = {each: each.read_bytes() for each in folder.glob("1/*")}
+    files = {path: path.read_bytes() for path in directory.glob("1/*")}
     put_requests(store, 2)
     store.close()
     assert store.dropped("metrics") == {"shutdown": 3}
-    assert {each: each.read_bytes() for each in folder.glob("1/*")} == files
+    assert {path: path.read_bytes() for path in directory.glob("1/*")} == files
+
+
+@pytest.mark.parametrize("size", [2e6, 1e7])
+def test_size_may_be_a_float(size, open_store, memory):
+    store = open_store(size=size, journal=memory, sync=0)
+
+    put_requests(store, 1, 2)
+    store.commit()
+
+    assert drain(store, live=True) == [1, 2]
+
+
+def test_relative_directories_survive_a_change_of_working_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    store = Store(DiskBuffer("buffer", journal="memory", batch=60, sync=60))
+    (tmp_path / "elsewhere").mkdir()
+    monkeypatch.chdir(tmp_path / "elsewhere")
+
+    put_requests(store, 1)
+
+    assert list(requests(tmp_path / "buffer", "metrics", tmp_path / "memory")) == [b"1 "]
+    store.close()
+
+
+def test_rejected_requests_are_saved_after_a_restart(open_store, directory):
+    for request in (b"first", b"second"):
+        store = open_store()
+        store.set_aside("logs", request, 1)
+        store.close()
+
+    assert list(requests(directory, "logs", refused=True)) == [b"first", b"second"]
+
+
+def test_empty_segment_file_is_not_reported_as_unreadable(directory):
+    (directory / "1").mkdir(parents=True)
+    (directory / "1" / "logs-001000000000.otlp").touch()
+
+    (contents,) = inspect_buffer(directory)
+
+    assert contents.unreadable == {}
+
+
+def test_inspection_reports_a_subdirectory_that_it_cannot_list(open_store, directory, monkeypatch):
+    store = open_store()
+    put_requests(store, 1)
+    store.close()
+    list_directory = os.listdir
+
+    def deny_subdirectory(path):
+        if Path(path) == directory / "1":
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return list_directory(path)
+
+    monkeypatch.setattr(os, "listdir", deny_subdirectory)
+
+    (contents,) = inspect_buffer(directory)
+
+    assert "Permission denied" in contents.unreadable[str(directory / "1")]
+
+
+# -- Resources -------------------------------------------------------------------------------------
+
+
+def count_cached_entries():
+    gc.collect()
+    return sum(type(item) is segments.SegmentEntry for item in gc.get_objects())
+
+
+def count_open_files(directory):
+    descriptors = Path("/proc/self/fd").iterdir()
+    return sum(Path(os.path.realpath(path)).is_relative_to(directory) for path in descriptors)
+
+
+@pytest.mark.medium
+def test_long_outage_does_not_accumulate_open_files_or_memory(open_store, directory):
+    entries_before = count_cached_entries()
+    store = open_store(size=2 * 1024**2, sync=0)
+    for number in range(150):
+        put_requests(store, number, size=10_000)
+        store.interrupt("metrics", broken=True)
+        store.commit()
+
+    assert len(list(directory.glob("1/*.otlp"))) >= 10
+    assert count_open_files(directory) <= 2  # the lock and the newest segment
+    assert count_cached_entries() - entries_before < 20
+    assert drain(store) == list(range(150))
+
+
+@contextmanager
+def no_free_file_descriptors():
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+
+
+@pytest.mark.parametrize("killed", [False, True])
+def test_backlog_survives_running_out_of_file_descriptors(killed, open_store, monkeypatch):
+    monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
+    store = open_store(sync=0)
+    put_requests(store, 1, 2, 3)
+    store.commit()
+    if killed:
+        store.places.claim.release()
+    else:
+        store.close()
+    store = open_store()
+    notifications = []
+    store.on_put("metrics", lambda: notifications.append("ready"))
+
+    with no_free_file_descriptors():
+        pending = store.next("metrics", live=False)
+    assert pending is None
+    assert "Too many open files" in store.problem
+
+    store.commit()
+    assert notifications == ["ready"]
+    assert drain(store) == [1, 2, 3]
+    assert store.dropped("metrics") == {}
+
+
+def test_segment_that_is_delivered_during_its_sync_is_no_disk_failure(open_store, monkeypatch):
+    store = open_store(sync=0)
+    put_requests(store, 1)
+    sync = segment_files.DiskFile.sync
+
+    def remove_then_sync(file):
+        file.remove()
+        sync(file)
+
+    monkeypatch.setattr(segment_files.DiskFile, "sync", remove_then_sync)
+    store.commit()
+
+    assert store.problem is None
+
+
+def test_directory_that_is_claimed_late_keeps_its_inherited_segments(
+    open_store, directory, monkeypatch
+):
+    monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
+    first = open_store()
+    second = open_store()
+    put_requests(second, 1)
+    second.close()
+    first.inherit()
+    put_requests(first, 2)
+    first.close()
+    unmounted = directory.rename(directory.with_name("unmounted"))
+    directory.write_text("a file where a directory should be")
+    store = open_store()
+    directory.unlink()
+    unmounted.rename(directory)
+
+    store._reopen()
+
+    assert drain(store) == [1, 2]
+
+
+def test_inspection_includes_a_group_writable_journal(directory):
+    store = Store(DiskBuffer(directory, batch=60, journal=directory / "elsewhere"))
+    put_requests(store, 1)
+    store.places.claim.release()  # as after a kill
+    journal = store.places.shared[1].rename(directory / "journal")
+    journal.chmod(0o775)  # as with a umask of 002, or Kubernetes's `fsGroup`
+
+    assert list(requests(directory, "metrics")) == [b"1 "]

@@ -16,6 +16,7 @@ import heliograph
 from heliograph import metrics
 from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
+from tests.support.exporting import running_app
 from tests.support.processes import run_process
 
 
@@ -112,3 +113,37 @@ def test_the_process_is_described_once(
     if shared:  # whichever worker answers
         written = json.loads((tmp_path / "workers" / "service.json").read_text())
         assert target.labels["service_instance_id"] == written["instance"]
+
+
+SERVICE = """
+from heliograph import otel, web
+
+otel.configure("none", service_name="shop", catalogs="heliograph")
+wsgi = web.wsgi()
+asgi = web.asgi()
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(sys.platform == "win32", reason="running_app requires POSIX")
+@pytest.mark.parametrize(
+    ("command", "is_shared", "warns"),
+    [
+        ("gunicorn service:wsgi --bind 127.0.0.1:{port} --workers 2", False, True),
+        ("gunicorn service:wsgi --bind 127.0.0.1:{port} --workers 2", True, False),
+        ("uvicorn service:asgi --port {port} --workers 2", False, True),
+        ("uvicorn service:asgi --port {port}", False, False),
+    ],
+)
+def test_one_of_several_workers_warns_once_without_a_shared_directory(
+    command: str, is_shared: bool, warns: bool, tmp_path: Path
+) -> None:
+    (tmp_path / "service.py").write_text(SERVICE, "utf-8")
+    directory = str(tmp_path / "shared") if is_shared else ""
+    with running_app(command, cwd=tmp_path, HELIOGRAPH_MULTIPROCESS_DIR=directory) as app:
+        for _ in range(5):
+            app.request("/metrics")
+        warnings = [line for line in app.output().splitlines() if "MULTIPROCESS_DIR" in line]
+
+    assert bool(warnings) is warns
+    assert len(set(warnings)) == len(warnings)  # each one names its process

@@ -86,20 +86,33 @@ class Policy:
         for name in "url_metadata", "measurement_attributes", "metadata_attributes":
             attributes = _merge_attributes(getattr(self, name), declarations.get(name, {}))
             setattr(merged, name, attributes)
-        merged._hide_shared_attributes()
+        if merged.sensitive_attributes == self.sensitive_attributes:
+            # The other events have already been checked against these attributes.
+            merged._hide_shared_attributes(
+                declarations.get("measurement_attributes", ()),
+                declarations.get("metadata_attributes", ()),
+            )
+        else:
+            merged._hide_shared_attributes(
+                merged.measurement_attributes, merged.metadata_attributes
+            )
         # Unlike a declaration, a failure is cleared when the same list is loaded again.
         unreadable = {**self.unreadable, **declarations.get("unreadable", {})}
         merged.unreadable = {source: names for source, names in unreadable.items() if names}
         return self if vars(merged) == vars(self) else merged
 
-    def _hide_shared_attributes(self) -> None:
+    def _hide_shared_attributes(
+        self, measurement_events: Iterable[str], metadata_events: Iterable[str]
+    ) -> None:
         """Mark the public fields as sensitive whose attribute is sensitive in another catalog."""
         sensitive = self.sensitive_attributes
         self.sensitive_measurements = _merge_names(
-            self.sensitive_measurements, _keys_exported_as(sensitive, self.measurement_attributes)
+            self.sensitive_measurements,
+            _keys_exported_as(sensitive, self.measurement_attributes, measurement_events),
         )
         self.sensitive_metadata = _merge_names(
-            self.sensitive_metadata, _keys_exported_as(sensitive, self.metadata_attributes)
+            self.sensitive_metadata,
+            _keys_exported_as(sensitive, self.metadata_attributes, metadata_events),
         )
         self.sensitive_context |= {
             key for key, attributes in self.context_attributes.items() if attributes & sensitive
@@ -161,11 +174,13 @@ def _merge_attributes(current: _AttributesByEvent, added: _AttributesByEvent) ->
     return merged
 
 
-def _keys_exported_as(names: frozenset[str], events: _AttributesByEvent) -> dict[str, list[str]]:
+def _keys_exported_as(
+    names: frozenset[str], attributes: _AttributesByEvent, events: Iterable[str]
+) -> dict[str, list[str]]:
     return {
-        event: [key for key, attribute in attributes.items() if attribute in names]
-        for event, attributes in events.items()
-        if not names.isdisjoint(attributes.values())
+        event: [key for key, attribute in attributes[event].items() if attribute in names]
+        for event in events
+        if not names.isdisjoint(attributes[event].values())
     }
 
 

@@ -4,9 +4,10 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from operator import is_
+from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._core.policy import declare_policy
+from heliograph._core.policy import declare_policy, record
 from heliograph.catalog.exported import attribute_type, unexported_keys
 from heliograph.catalog.model import STANDARD_METADATA
 from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
@@ -18,10 +19,26 @@ if TYPE_CHECKING:
     from heliograph.catalog.model import Document, EventSpec, FieldSpec, SpanSpec, Use
 
 
+class _LastRegistration:
+    """The catalogs that were registered last, followed by the policy that resulted."""
+
+    objects: tuple[object, ...] = ()
+
+
+_last: Final = _LastRegistration()
+
+
 def register(documents: Iterable[Document]) -> None:
     """Add catalogs to the process-wide policy."""
+    documents = tuple(documents)
+    # Each component of a bridge registers the same catalogs, which is slow and changes nothing.
+    current = (*documents, record.policy)
+    previous = _last.objects
+    if len(current) == len(previous) and all(map(is_, current, previous)):
+        return
     for document in documents:
         declare_policy(declarations_of(document))
+    _last.objects = (*documents, record.policy)
 
 
 def declarations_of(document: Document, *, compact: bool = False) -> dict[str, Any]:

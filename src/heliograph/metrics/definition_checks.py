@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from inspect import Parameter, signature
 from itertools import pairwise
 from math import isfinite
+from operator import attrgetter, itemgetter, methodcaller
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from heliograph._core.validation import check_name
@@ -44,9 +45,9 @@ class DefinitionBuilder:
         self.last: str = segments[-1]
         self.events: tuple[str, ...] = self._validate_events(event, ".".join(segments[:-1]))
 
-    def definition(self, **given: Any) -> Definition:
+    def definition(self, **fields: Any) -> Definition:
         """Build the definition from arguments that the other methods have validated."""
-        return Definition(self.name, self.instrument, self.events, **given)
+        return Definition(self.name, self.instrument, self.events, **fields)
 
     def fail(self, problem: str, fix: str, cause: Exception | None = None) -> NoReturn:
         """Raise a `DefinitionError` that names the metric, the problem and the fix."""
@@ -67,16 +68,16 @@ class DefinitionBuilder:
             self.fail(f"cardinality_limit is {_short_repr(value)}", "expected a positive integer")
         return value
 
-    def _validate_events(self, given: str | Iterable[str] | None, default: str) -> tuple[str, ...]:
-        if given is None:
+    def _validate_events(self, event: str | Iterable[str] | None, default: str) -> tuple[str, ...]:
+        if event is None:
             if not default:
                 self.fail("no event", "add event=..., or start the name with the event's name")
-            given = default
-        return self._event_names(given)
+            event = default
+        return self._event_names(event)
 
-    def _event_names(self, given: str | Iterable[str]) -> tuple[str, ...]:
+    def _event_names(self, names: str | Iterable[str]) -> tuple[str, ...]:
         try:
-            events = (given,) if isinstance(given, str) else tuple(given)
+            events = (names,) if isinstance(names, str) else tuple(names)
             for event in events:
                 check_name(event)
         except (TypeError, EventNameError) as failure:
@@ -88,41 +89,43 @@ class DefinitionBuilder:
         return events
 
     def ended_by(
-        self, given: str | Iterable[str] | None, tags: Any, tag_values: Tagging | None
+        self, names: str | Iterable[str] | None, tags: Any, tag_values: Tagging | None
     ) -> tuple[str, ...]:
-        if given is None:
+        if names is None:
             return ()
         if callable(tags) or tag_values is not None:
             self.fail("ended_by needs tags that are keys, not a function", "list the tag keys")
         if not tags:
             self.fail("ended_by without tags", "add the tags that identify the series to end")
-        events = self._event_names(given)
+        events = self._event_names(names)
         for event in events:
             if event in self.events:
                 self.fail(f"{event} both sets the value and ends it", "name another event")
         return events
 
-    def measurement(self, given: Any) -> str | Measure | None:
-        if given is None:
+    def measurement(self, measurement: Any) -> str | Measure | None:
+        if measurement is None:
             return None if self.instrument == "counter" else self.last
-        if callable(given):
-            return self._adapt_function(given, "measurement", "measurements", "metadata")
-        key = self.text(given, "measurement")
+        if callable(measurement):
+            return self._adapt_function(measurement, "measurement", "measurements", "metadata")
+        key = self.text(measurement, "measurement")
         if not key:
             self.fail("measurement is empty", "expected a key or a function")
         return key
 
     def units(self, unit: str | None, measured: str | None) -> dict[str, Any]:
         """Validate the units, and determine the conversion factor between them."""
-        for given in (unit, measured):
-            if given is not None and not self.text(given, "unit"):
+        for code in (unit, measured):
+            if code is not None and not self.text(code, "unit"):
                 self.fail("empty unit", 'expected a UCUM code or "1"')
         source = measured or unit or "1"
         target = unit or source
         factor = conversion(source, target)
         if factor is None:
             suggestions = [
-                repr(intended_ucum_code(one)) for one in (source, target) if intended_ucum_code(one)
+                repr(intended_ucum_code(side))
+                for side in (source, target)
+                if intended_ucum_code(side)
             ]
             fix = f"did you mean {' and '.join(suggestions)}?" if suggestions else ""
             fix = fix or f"expected one of {', '.join(same_family(source))}"
@@ -130,14 +133,14 @@ class DefinitionBuilder:
         double = factor != 1 or self.instrument in {"histogram", "summary"}
         return {"unit": target, "factor": factor, "double": double}
 
-    def buckets(self, given: Any, unit: Any) -> dict[str, Any]:
-        if given is None:
+    def buckets(self, buckets: Any, unit: Any) -> dict[str, Any]:
+        if buckets is None:
             return {"buckets": default_buckets(unit if isinstance(unit, str) else "1")}
-        if isinstance(given, str):
-            if given != "exponential":
-                self.fail(f"buckets is {_short_repr(given)}", 'expected bounds or "exponential"')
+        if isinstance(buckets, str):
+            if buckets != "exponential":
+                self.fail(f"buckets is {_short_repr(buckets)}", 'expected bounds or "exponential"')
             return {"exponential": True}
-        bounds = self._validate_items(given, "buckets")
+        bounds = self._validate_items(buckets, "buckets")
         for bound in bounds:
             if isinstance(bound, bool) or not isinstance(bound, int | float):
                 self.fail(f"bucket {_short_repr(bound)}", "expected a number")
@@ -149,52 +152,53 @@ class DefinitionBuilder:
         return {"buckets": bounds}
 
     def tags(
-        self, given: Iterable[str] | Mapping[str, str] | Tagging, values: Tagging | None
+        self, tags: Iterable[str] | Mapping[str, str] | Tagging, values: Tagging | None
     ) -> dict[str, Any]:
         """Validate the tags, and determine the sources of `error.type`."""
-        found: dict[str, Any] = {}
+        fields: dict[str, Any] = {}
         if values is not None:
-            found["tag_values"] = self._adapt_function(values, "tag_values", "metadata")
-        if callable(given):
+            fields["tag_values"] = self._adapt_function(values, "tag_values", "metadata")
+        if callable(tags):
             if values is not None:
                 self.fail(
                     "tags is a function, so tag_values is never used",
                     "do both in the tags function",
                 )
-            found["tagging"] = self._adapt_function(given, "tags", "metadata")
-            return found
-        if isinstance(given, str):
-            self.fail(f"tags is the string {given!r}", f"write [{given!r}]")
-        keys = self._validate_items(given, "tags")
-        names = tuple(given.values()) if isinstance(given, Mapping) else keys
+            fields["tagging"] = self._adapt_function(tags, "tags", "metadata")
+            return fields
+        if isinstance(tags, str):
+            self.fail(f"tags is the string {tags!r}", f"write [{tags!r}]")
+        keys = self._validate_items(tags, "tags")
+        names = tuple(tags.values()) if isinstance(tags, Mapping) else keys
         for name in (*keys, *names):
             if not self.text(name, "tag"):
                 self.fail("empty tag", "expected a metadata key")
-        for each in (keys, names):
-            if len(set(each)) < len(each):
+        for listed in (keys, names):
+            if len(set(listed)) < len(listed):
                 self.fail("a tag is listed twice", "remove the duplicate")
         if ERROR_TYPE in keys:
-            found["errors"] = dict.fromkeys(self.events, _DEFAULT_ERROR_SOURCES)
+            fields["errors"] = dict.fromkeys(self.events, _DEFAULT_ERROR_SOURCES)
         pairs = zip(keys, names, strict=True)
-        found["tags"] = tuple(Tag(key, name) for key, name in pairs if key != ERROR_TYPE)
-        return found
+        fields["tags"] = tuple(Tag(key, name) for key, name in pairs if key != ERROR_TYPE)
+        return fields
 
     def conditions(self, keep: Any, drop: Any) -> dict[str, Any]:
         if keep is not None and drop is not None:
             self.fail("both keep and drop", "use only one of them")
-        given = drop if keep is None else keep
+        event_filter = drop if keep is None else keep
         argument = "drop" if keep is None else "keep"
-        if given is None:
+        if event_filter is None:
             return {}
-        if callable(given):
-            predicate = self._adapt_function(given, argument, "metadata", "measurements")
+        if callable(event_filter):
+            predicate = self._adapt_function(event_filter, argument, "metadata", "measurements")
             return {"predicate": predicate, "inverted": keep is None}
-        if not isinstance(given, Mapping) or not given:
+        if not isinstance(event_filter, Mapping) or not event_filter:
             self.fail(
-                f"{argument} is {_short_repr(given)}", "use {key: value or [values]} or a function"
+                f"{argument} is {_short_repr(event_filter)}",
+                "use {key: value or [values]} or a function",
             )
         conditions = []
-        for key, expected in given.items():
+        for key, expected in event_filter.items():
             values = tuple(expected) if isinstance(expected, list | tuple | set) else (expected,)
             if self.text(key, f"key of {argument}") == ERROR_TYPE:
                 self.fail(
@@ -211,16 +215,19 @@ class DefinitionBuilder:
             conditions.append(Condition(key, values))
         return {"keep": tuple(conditions), "inverted": keep is None}
 
-    def _validate_items(self, given: Iterable[Any], argument: str) -> tuple[Any, ...]:
+    def _validate_items(self, items: Iterable[Any], argument: str) -> tuple[Any, ...]:
         try:
-            return tuple(given)
+            return tuple(items)
         except TypeError as failure:
-            self.fail(f"{argument} is {_short_repr(given)}", "expected a list", failure)
+            self.fail(f"{argument} is {_short_repr(items)}", "expected a list", failure)
 
     def _adapt_function(
         self, function: Callable[..., Any], argument: str, *names: str
     ) -> Callable[..., Any]:
         """Validate a function's signature, and adapt it to accept all the named arguments."""
+        if isinstance(function, attrgetter | itemgetter | methodcaller):
+            # Some Python versions report their signature as (*args, **kwargs).
+            return _first_only(function, len(names))
         try:
             parameters = signature(function).parameters.values()
         except (TypeError, ValueError):
@@ -239,8 +246,16 @@ class DefinitionBuilder:
             signatures = " or ".join(f"({', '.join(names[: i + 1])})" for i in range(len(names)))
             problem = f"{argument} is a function that cannot be called with {signatures}"
             self.fail(problem, "change its signature")
+        if len(positional) > 1 and _captures_value(positional[1]):
+            arity = 1
         arity = min(arity, len(names))
         return function if arity == len(names) else _first_only(function, len(names))
+
+
+def _captures_value(parameter: Parameter) -> bool:
+    """Return whether a parameter only holds its default, as in `lambda tags, code=code: ...`."""
+    default = parameter.default
+    return not (default is Parameter.empty or default is None or isinstance(default, Mapping))
 
 
 def _first_only(function: Callable[..., Any], arity: int) -> Callable[..., Any]:

@@ -84,7 +84,8 @@ class ExponentialBuckets:
         if not counts:
             self.low = self.high = index
         elif not self.low <= index <= self.high:
-            low, high = min(self.low, index), max(self.high, index)
+            low = min(self.low, index)
+            high = max(self.high, index)
             change = 0
             while (high >> change) - (low >> change) >= self.max_size:
                 change += 1
@@ -94,7 +95,8 @@ class ExponentialBuckets:
                 # Shift the index instead of recomputing it. Because of rounding, a recomputed index
                 # could disagree with those of neighboring values that were recorded earlier.
                 index >>= change
-            self.low, self.high = low >> change, high >> change
+            self.low = low >> change
+            self.high = high >> change
         counts[index] = counts.get(index, 0) + 1
 
     def merge(self, other: ExponentialBuckets) -> None:
@@ -106,15 +108,18 @@ class ExponentialBuckets:
         counts = self._downscale_counts(self.scale - scale)
         for index, count in other._downscale_counts(other.scale - scale).items():
             counts[index] = counts.get(index, 0) + count
-        low, high = min(counts), max(counts)
+        low = min(counts)
+        high = max(counts)
         change = 0
         while (high >> change) - (low >> change) >= self.max_size:
             change += 1
-        self.counts, self.scale = counts, scale
+        self.counts = counts
+        self.scale = scale
         if change:
             self.counts = self._downscale_counts(change)
             self.scale -= change
-        self.low, self.high = low >> change, high >> change
+        self.low = low >> change
+        self.high = high >> change
 
     def _downscale_counts(self, change: int) -> dict[int, int]:
         merged: dict[int, int] = {}
@@ -131,7 +136,9 @@ class ExponentialBuckets:
 
     def copy(self) -> ExponentialBuckets:
         copied = ExponentialBuckets(self.max_size, self.scale)
-        copied.zeros, copied.low, copied.high = self.zeros, self.low, self.high
+        copied.zeros = self.zeros
+        copied.low = self.low
+        copied.high = self.high
         copied.counts = self.counts.copy()
         return copied
 
@@ -179,7 +186,8 @@ def read_cells(cells: Sequence[float]) -> ExponentialBuckets | None:
     counts = cells[bank + _COUNTS_OFFSET : bank + _BANK_SIZE - 1]
     buckets.counts = {index: int(count) for index, count in enumerate(counts, low) if count}
     if buckets.counts:
-        buckets.low, buckets.high = min(buckets.counts), max(buckets.counts)
+        buckets.low = min(buckets.counts)
+        buckets.high = max(buckets.counts)
     return buckets
 
 

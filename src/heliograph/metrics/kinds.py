@@ -49,7 +49,8 @@ def counter(
             `reason`. Values may be strings, numbers or booleans; None is omitted.
         tag_values: A function that transforms the metadata before the keys are looked up.
         keep: Selects the events to record. Either `{key: value or [values]}`, all of which must
-            match the metadata, or a function of `(metadata)` or `(metadata, measurements)`.
+            match the metadata, or a function of `(metadata)` or `(metadata, measurements)`. A
+            second parameter keeps its default, unless that is None or a mapping.
         drop: Selects the events to ignore, in the same forms. Mutually exclusive with `keep`.
         cardinality_limit: Maximum number of series. Further ones are merged into one overflow
             series, whose only attribute is `otel.metric.overflow=true`.
@@ -98,7 +99,7 @@ def sum(  # noqa: A001 - the established name; callers write metrics.sum
             `(measurements, metadata)`. Defaults to the last segment of the metric's name.
         unit: UCUM code of the exported values. Defaults to `measurement_unit`.
         measurement_unit: UCUM code of the measurement. Defaults to `unit`, or to `1` if both are
-            None. Units of time and of data size are converted.
+            None. The measurement is converted to `unit`.
         tags: As for `counter`.
         tag_values: As for `counter`.
         keep: As for `counter`.
@@ -188,7 +189,8 @@ def histogram(
     base-2 exponential buckets, which adapt to the data. The default depends on the unit: 5 ms to
     10 s for durations, and 64 B to 64 MiB for sizes in bytes.
 
-    The other arguments are those of `sum`. Negative measurements are skipped.
+    The other arguments are those of `sum`. Negative measurements are skipped, unless a bound is
+    negative.
 
     Raises:
         DefinitionError: An argument is invalid.

@@ -20,19 +20,20 @@ def quantile(
     maximum, if known. The result is None if there are no observations, or if the bucket has no
     finite edge.
     """
-    found = list(buckets)
-    total = sum(count for _, _, count in found)
-    rank, has_observations = q * total, 0
-    for lower, upper, count in found:
-        if count and has_observations + count >= rank:
+    ordered = list(buckets)
+    total = sum(count for _, _, count in ordered)
+    rank = q * total
+    cumulative = 0
+    for lower, upper, count in ordered:
+        if count and cumulative + count >= rank:
             # The observed minimum and maximum narrow the bucket.
             low = lower if least is None else max(lower, least)
             high = upper if greatest is None else min(upper, greatest)
             if not (math.isfinite(low) and math.isfinite(high)):
                 return low if math.isfinite(low) else high if math.isfinite(high) else None
             # Rounding errors could exceed the bound.
-            return min(high, low + (high - low) * (max(0.0, rank - has_observations) / count))
-        has_observations += count
+            return min(high, low + (high - low) * (max(0.0, rank - cumulative) / count))
+        cumulative += count
     return None
 
 

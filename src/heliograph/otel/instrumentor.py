@@ -13,6 +13,7 @@ from opentelemetry.instrumentation.instrumentor import (  # type: ignore[attr-de
     BaseInstrumentor,
 )
 
+from heliograph._util.launcher import record_launcher_components
 from heliograph.otel.setup import instrument
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ class HeliographInstrumentor(BaseInstrumentor):  # type: ignore[misc] # its modu
     def _instrument(self, **kwargs: Any) -> None:
         self._bridge = instrument(**kwargs)
         self._bridge.launched = True
+        record_launcher_components(self._bridge.providers.values())
 
     def _uninstrument(self, **kwargs: Any) -> None:  # noqa: ARG002 - the base class's signature
         bridge, self._bridge = self._bridge, None

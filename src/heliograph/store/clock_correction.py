@@ -58,13 +58,13 @@ def is_plausible(time_ns: int) -> bool:
     return time_ns >= _MIN_PLAUSIBLE_TIME_NS
 
 
-def age(time_ns: int, up: float, boot: bytes) -> float:
-    """Return the age in seconds of a timestamp that was taken at uptime `up` during `boot`.
+def age(time_ns: int, uptime_s: float, boot: bytes) -> float:
+    """Return the age in seconds of a timestamp that was taken at uptime `uptime_s` of `boot`.
 
     Within the same boot, the uptime is used, because the clock may have been set since.
     """
     if boot == BOOT_ID:
-        return uptime() - up
+        return uptime() - uptime_s
     return (time.time_ns() - time_ns) / 1e9 if is_plausible(time_ns) else 0.0
 
 
@@ -168,34 +168,36 @@ def corrected(signal: Signal, compressed: bytes, offset_ns: int) -> bytes:
 
 
 def _shift(
-    data: bytearray, at: int, end: int, fields: _Fields, offset_ns: int, now_ns: int | None
+    data: bytearray, offset: int, end: int, fields: _Fields, offset_ns: int, now_ns: int | None
 ) -> None:
-    while at < end:
-        key, at = _read_varint(data, at)
+    while offset < end:
+        key, offset = _read_varint(data, offset)
         wire_type, subfields = key & 7, fields.get(key >> 3)
         if wire_type == 1:
             if subfields is not None:
-                (found,) = _TIMESTAMP.unpack_from(data, at)
-                old = now_ns is None or abs(found - now_ns + offset_ns) < abs(found - now_ns)
-                if found and old:
-                    _TIMESTAMP.pack_into(data, at, max(1, found + offset_ns))
-            at += 8
+                (timestamp_ns,) = _TIMESTAMP.unpack_from(data, offset)
+                predates_step = now_ns is None or abs(timestamp_ns - now_ns + offset_ns) < abs(
+                    timestamp_ns - now_ns
+                )
+                if timestamp_ns and predates_step:
+                    _TIMESTAMP.pack_into(data, offset, max(1, timestamp_ns + offset_ns))
+            offset += 8
         elif wire_type == 5:
-            at += 4
+            offset += 4
         else:
-            size, at = _read_varint(data, at)
+            size, offset = _read_varint(data, offset)
             if wire_type == 2:
                 if subfields:
-                    _shift(data, at, at + size, subfields, offset_ns, now_ns)
-                at += size
+                    _shift(data, offset, offset + size, subfields, offset_ns, now_ns)
+                offset += size
 
 
-def _read_varint(data: bytearray, at: int) -> tuple[int, int]:
+def _read_varint(data: bytearray, offset: int) -> tuple[int, int]:
     number = shift = 0
     while True:
-        byte = data[at]
-        at += 1
+        byte = data[offset]
+        offset += 1
         number |= (byte & 127) << shift
         if byte < 128:
-            return number, at
+            return number, offset
         shift += 7

@@ -64,14 +64,14 @@ class Claim:
 
     def without(self, directory: Path) -> Claim:
         """Return this claim without a directory that has been deleted."""
-        others = [each for each in self.directories if each != directory]
+        others = [path for path in self.directories if path != directory]
         return Claim(self.number, others, self._locks)
 
     def end(self) -> None:
         """Remove the empty directories and release the locks."""
         for directory in self.directories:
             with suppress(OSError):
-                if [each.name for each in directory.iterdir()] == [_LOCK_FILE]:
+                if [path.name for path in directory.iterdir()] == [_LOCK_FILE]:
                     (directory / _LOCK_FILE).unlink()
                     directory.rmdir()
         self.release()
@@ -116,8 +116,8 @@ def _claim(number: int, shared: Sequence[Path], *, create: bool) -> Claim | None
     directories: list[Path] = []
     locks: list[int] = []
     errors: list[OSError] = []
-    for each in shared:
-        directory = each / str(number)
+    for root in shared:
+        directory = root / str(number)
         try:
             lock = _lock(directory, create=create)
         except OSError as failure:
@@ -138,9 +138,9 @@ def claim(shared: Sequence[Path]) -> Claim:
     directories that can't be used are skipped.
     """
     for number in range(1, _MAX_PROCESSES):
-        found = _claim(number, shared, create=True)
-        if found is not None:
-            return found
+        new_claim = _claim(number, shared, create=True)
+        if new_claim is not None:
+            return new_claim
     raise OSError(
         f"{_MAX_PROCESSES - 1} processes use {shared[0]}; give this one its own directory"
     )
@@ -148,17 +148,17 @@ def claim(shared: Sequence[Path]) -> Claim:
 
 def subdirectory_numbers(shared: Sequence[Path]) -> list[int]:
     """Return the numbers of all existing per-process subdirectories."""
-    found: set[int] = set()
-    for each in shared:
+    numbers: set[int] = set()
+    for root in shared:
         with suppress(OSError):
-            found |= {int(entry.name) for entry in each.iterdir() if entry.name.isdecimal()}
-    return sorted(found)
+            numbers |= {int(entry.name) for entry in root.iterdir() if entry.name.isdecimal()}
+    return sorted(numbers)
 
 
 def is_locked(shared: Sequence[Path], number: int) -> bool:
     """Return whether a running process has locked the subdirectories with this number."""
-    for each in shared:
-        with suppress(OSError), (each / str(number) / _LOCK_FILE).open("rb") as file:
+    for root in shared:
+        with suppress(OSError), (root / str(number) / _LOCK_FILE).open("rb") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError:
@@ -166,14 +166,14 @@ def is_locked(shared: Sequence[Path], number: int) -> bool:
     return False
 
 
-def claim_orphaned(shared: Sequence[Path], own: int) -> Iterator[Claim]:
+def claim_orphaned(shared: Sequence[Path], own_number: int) -> Iterator[Claim]:
     """Claim and yield the directories of exited processes. The caller must release each claim."""
     for number in subdirectory_numbers(shared):
-        if number != own:
+        if number != own_number:
             with suppress(OSError):
-                found = _claim(number, shared, create=False)
-                if found is not None:
-                    yield found
+                orphan = _claim(number, shared, create=False)
+                if orphan is not None:
+                    yield orphan
 
 
 def staging_directory(directory: Path, chosen: str | os.PathLike[str] | None) -> Path:
@@ -184,14 +184,15 @@ def staging_directory(directory: Path, chosen: str | os.PathLike[str] | None) ->
     """
     user, name = _owner_and_name(directory)
     if chosen is not None:
-        return Path(chosen) / name
+        return Path(chosen).absolute() / name
     deleted = _find_deleted_target(directory / MEMORY_LINK_NAME)
     if deleted is not None:
         text = "%s was deleted and may have held unsaved data. Data is now staged in %s."
         _log.warning(text, deleted, directory)
-    for each in () if deleted else _persistent_memory_directories():
-        path = Path(each) / name
-        if os.access(each, os.W_OK | os.X_OK):
+        return directory / "journal"
+    for root in _persistent_memory_directories():
+        path = Path(root) / name
+        if os.access(root, os.W_OK | os.X_OK):
             with suppress(OSError):
                 path.mkdir(mode=0o700)
             if _is_safe(path, user):
@@ -203,10 +204,13 @@ def existing_staging_directories(directory: Path) -> list[Path]:
     """Return all of a disk buffer's staging directories, including those of earlier processes."""
     user, name = _owner_and_name(directory)
     candidates = (*_systemd_runtime_directory(), _SHM_PATH, os.environ.get("XDG_RUNTIME_DIR", ""))
-    found = [directory / "journal", *(Path(each) / name for each in candidates if each)]
+    paths = [Path(root) / name for root in candidates if root]
     with suppress(OSError):
-        found.append((directory / MEMORY_LINK_NAME).readlink())
-    return [each for each in dict.fromkeys(found) if _is_safe(each, user)]
+        paths.append((directory / MEMORY_LINK_NAME).readlink())
+    safe = [path for path in dict.fromkeys(paths) if _is_safe(path, user)]
+    # This one is as trustworthy as the buffer around it, even if the umask lets a group write.
+    journal = directory / "journal"
+    return [journal, *safe] if os.path.isdir(journal) else safe  # noqa: PTH112 - never raises
 
 
 def _owner_and_name(directory: Path) -> tuple[int, str]:
@@ -220,7 +224,7 @@ def _owner_and_name(directory: Path) -> tuple[int, str]:
 
 def _systemd_runtime_directory() -> list[str]:
     """Return the service's systemd runtime directory, as a list with at most one item."""
-    return [each for each in os.environ.get("RUNTIME_DIRECTORY", "").split(":")[:1] if each]
+    return [path for path in os.environ.get("RUNTIME_DIRECTORY", "").split(":")[:1] if path]
 
 
 def _persistent_memory_directories() -> list[str]:
@@ -250,16 +254,18 @@ def _find_deleted_target(link: Path) -> Path | None:
     That happens, for example, in a systemd service without `RuntimeDirectoryPreserve`.
     """
     try:
-        since, target = link.lstat().st_mtime, link.readlink()
+        created_at = link.lstat().st_mtime
+        target = link.readlink()
     except OSError:
         return None
-    return None if target.exists() or since < time.time() - uptime() else target
+    is_from_earlier_boot = created_at < time.time() - uptime()
+    return None if target.exists() or is_from_earlier_boot else target
 
 
 def _is_safe(path: Path, user: int) -> bool:
     """Return whether we control a directory. In `/dev/shm`, any user could have created it."""
     try:
-        found = path.lstat()
+        status = path.lstat()
     except OSError:
         return False
-    return found.st_uid in {user, os.getuid()} and not found.st_mode & 0o022 and path.is_dir()
+    return status.st_uid in {user, os.getuid()} and not status.st_mode & 0o022 and path.is_dir()

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import gzip
 import os
-import struct
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -49,7 +48,7 @@ class Contents:
     refused: int
     """The number of files with requests that the collector rejected."""
     unreadable: Mapping[str, str] = field(default_factory=dict)
-    """The error for each file that can't be read."""
+    """The error for each file or directory that can't be read."""
 
 
 def _root_directories(
@@ -61,15 +60,15 @@ def _root_directories(
 
 
 def _list_files(shared: list[Path], number: int, suffix: str) -> list[Path]:
-    found = [each for directory in shared for each in (directory / str(number)).glob(f"*{suffix}")]
-    return sorted(found, key=position)
+    paths = [path for directory in shared for path in (directory / str(number)).glob(f"*{suffix}")]
+    return sorted(paths, key=position)
 
 
 def _read_journaled(shared: list[Path], number: int) -> Iterator[Batch]:
     """Yield the readings that a killed process had not batched yet."""
     if not is_locked(shared, number):
         for directory in shared:
-            with suppress(OSError, LookupError, struct.error):
+            with suppress(OSError):
                 yield from read_journals(directory / str(number), remove=False)
 
 
@@ -82,38 +81,51 @@ def inspect_buffer(
     """
     shared = _root_directories(directory, journal)
     os.listdir(shared[0])  # noqa: PTH208 - only to raise if the directory is unreadable
-    found = []
-    for number in subdirectory_numbers(shared):
-        waiting: dict[Signal, list[Segment]] = {signal: [] for signal in SIGNALS}
-        unreadable: dict[str, str] = {}
-        for path in _list_files(shared, number, SUFFIX):
-            signal, _ = parse_name(path)
-            try:
-                segment = Segment(DiskFile(path, writable=False), 0)
-            except FileNotFoundError:
-                continue  # it has been delivered and removed
-            except (OSError, UnsupportedVersionError) as failure:
-                unreadable[str(path)] = str(failure)
+    return [_inspect_subdirectory(shared, number) for number in subdirectory_numbers(shared)]
+
+
+def _inspect_subdirectory(shared: list[Path], number: int) -> Contents:
+    unreadable = _find_unlistable_directories(shared, number)
+    pending = dict.fromkeys(SIGNALS, Waiting())
+    for path in _list_files(shared, number, SUFFIX):
+        signal, _ = parse_name(path)
+        try:
+            if signal is None or not path.stat().st_size:
                 continue
-            segment.storage.release()
-            if signal is not None and segment.waiting:
-                waiting[signal].append(segment)
-        summed = {
-            signal: Waiting(
-                sum(each.waiting for each in segments),
-                sum(each.size for each in segments),
-                min((each.oldest for each in segments), default=0),
-            )
-            for signal, segments in waiting.items()
-        }
-        for batch in _read_journaled(shared, number):
-            known = summed["metrics"]
-            since = known.since or batch.time
-            size = known.size + len(batch.request)
-            summed["metrics"] = Waiting(known.items + batch.items, size, since)
-        refused = len(_list_files(shared, number, REJECTED_SUFFIX))
-        found.append(Contents(number, is_locked(shared, number), summed, refused, unreadable))
-    return found
+            segment = Segment(DiskFile(path, writable=False), 0)
+        except FileNotFoundError:
+            continue  # it has been delivered and removed
+        except (OSError, UnsupportedVersionError) as failure:
+            unreadable[str(path)] = str(failure)
+            continue
+        segment.storage.release()
+        if segment.waiting:
+            amount = Waiting(segment.waiting, segment.size, segment.oldest_time())
+            pending[signal] = _add(pending[signal], amount)
+    for batch in _read_journaled(shared, number):
+        amount = Waiting(batch.items, len(batch.request), batch.time)
+        pending["metrics"] = _add(pending["metrics"], amount)
+    rejected_count = len(_list_files(shared, number, REJECTED_SUFFIX))
+    return Contents(number, is_locked(shared, number), pending, rejected_count, unreadable)
+
+
+def _find_unlistable_directories(shared: list[Path], number: int) -> dict[str, str]:
+    """Return the error for each subdirectory that can't be listed, and so would appear empty."""
+    errors = {}
+    for root in shared:
+        subdirectory = root / str(number)
+        try:
+            os.listdir(subdirectory)  # noqa: PTH208 - only to raise if it is unreadable
+        except (FileNotFoundError, NotADirectoryError):
+            continue
+        except OSError as failure:
+            errors[str(subdirectory)] = str(failure)
+    return errors
+
+
+def _add(total: Waiting, amount: Waiting) -> Waiting:
+    since = min(total.since, amount.since) if total.items else amount.since
+    return Waiting(total.items + amount.items, total.size + amount.size, since)
 
 
 def requests(
@@ -137,10 +149,8 @@ def requests(
                 segment = Segment(DiskFile(path, writable=False), 0)
                 for entry in segment.entries():
                     with suppress(DamagedError):
-                        request, offset_ns = (
-                            gzip.decompress(segment.read(entry)),
-                            segment.clock_offset(),
-                        )
+                        request = gzip.decompress(segment.read(entry))
+                        offset_ns = segment.clock_offset()
                         yield clock.shifted(signal, request, offset_ns) if offset_ns else request
                 segment.storage.release()
         if signal == "metrics" and not refused:

@@ -30,6 +30,9 @@ if TYPE_CHECKING:
 
 MAX_IN_MEMORY_BYTES: Final = 16 * 1024 * 1024
 """Maximum size of the data that is held in memory while the disk is failing."""
+# Eviction removes whole segments, so a segment holds only a small share of the buffer.
+_MIN_SEGMENTS_PER_BUFFER: Final = 16
+_MIN_SEGMENT_BYTES: Final = 64 * 1024
 # Maximum size of a segment that is staged in memory.
 _MAX_STAGED_SEGMENT_BYTES: Final = 1024 * 1024
 # Maximum size of a segment in a page cache file, whose space is allocated up front.
@@ -56,12 +59,13 @@ class StoreLocations:
         self.directory: Path = Path(os.path.realpath(settings.directory))
         memory = staging_directory(self.directory, settings.journal)
         # An earlier process may have chosen another directory because its environment differed.
-        others = [each for each in existing_staging_directories(self.directory) if each != memory]
+        others = [path for path in existing_staging_directories(self.directory) if path != memory]
         self.shared: tuple[Path, ...] = (self.directory, memory, *others)
         self.claim: Claim = Claim(0, (), ())
         self.problem: str | None = None  # why the disk is currently failing
         self.retry_at: float = 0.0  # when to retry the disk, on the monotonic clock
-        self._segment_size = max(65536, min(MAX_SEGMENT_BYTES, settings.size // 16))
+        share = int(settings.size) // _MIN_SEGMENTS_PER_BUFFER
+        self._segment_size = max(_MIN_SEGMENT_BYTES, min(MAX_SEGMENT_BYTES, share))
         # Empty page cache files that are available for reuse.
         self._unused: dict[Signal, list[PageCacheFile]] = {signal: [] for signal in SIGNALS}
         self.open()
@@ -73,37 +77,38 @@ class StoreLocations:
         """Create a symlink through which tools such as `heliograph buffer` find `memory`."""
         link = self.directory / MEMORY_LINK_NAME
         with suppress(OSError):
-            link.unlink(missing_ok=True)
+            if link.is_symlink():
+                link.unlink()
             link.symlink_to(memory)
 
     def open(self) -> Sequence[Path]:
         """Claim any directories that were unavailable before, and return the newly claimed ones."""
-        known = {each.parent for each in self.claim.directories}
-        missing = [each for each in self.shared if each not in known]
+        claimed_roots = {path.parent for path in self.claim.directories}
+        missing = [path for path in self.shared if path not in claimed_roots]
         if not missing or time.monotonic() < self.retry_at:
             return ()
         try:
-            found = claim(missing)
+            new_claim = claim(missing)
         except OSError as failure:
             self.report(failure)
             return ()
-        self.claim = self.claim.joined(found)
+        self.claim = self.claim.joined(new_claim)
         if self.disk is None:  # the in-memory directory is optional
-            self.report(found.errors[0])
-        return found.directories
+            self.report(new_claim.errors[0])
+        return new_claim.directories
 
     @property
     def disk(self) -> Path | None:
         """The directory on disk, or None if it is unavailable."""
         return next(
-            (each for each in self.claim.directories if each.parent == self.directory), None
+            (path for path in self.claim.directories if path.parent == self.directory), None
         )
 
     @property
     def memory(self) -> Path | None:
         """The directory for the journal and staged requests, preferably in memory."""
-        found = [each for each in self.claim.directories if each.parent != self.directory]
-        return found[0] if found else self.disk
+        candidates = [path for path in self.claim.directories if path.parent != self.directory]
+        return candidates[0] if candidates else self.disk
 
     def is_staging(self) -> bool:
         """Return whether requests are staged elsewhere before they are written to disk."""
@@ -112,7 +117,7 @@ class StoreLocations:
     def uses_page_cache(self) -> bool:
         """Return whether page cache files on the disk replace the in-memory directory."""
         try:
-            devices = [each and each.stat().st_dev for each in (self.disk, self.memory)]
+            devices = [path and path.stat().st_dev for path in (self.disk, self.memory)]
         except OSError:  # one of them has been deleted
             return False
         return (
@@ -166,31 +171,29 @@ class StoreLocations:
             raise
 
     def _create_page_cache_segment(self, directory: Path, signal: Signal, number: int) -> Segment:
-        unused, max_size = (
-            self._unused[signal],
-            min(self._segment_size, _MAX_PAGE_CACHE_SEGMENT_BYTES),
-        )
+        unused = self._unused[signal]
+        max_size = min(self._segment_size, _MAX_PAGE_CACHE_SEGMENT_BYTES)
         if unused:
             return Segment(unused.pop(), number, max_size)
         check_free_space(directory)
         # The two alternate files use the next numbers, which are reserved for them.
-        paths = [directory / f"{signal}-{number + each:012}{SUFFIX}" for each in range(3)]
+        paths = [directory / f"{signal}-{number + index:012}{SUFFIX}" for index in range(3)]
         return Segment(PageCacheFile(paths, 2 * max_size, unused), number, max_size)
 
     def renew(self, ahead_s: float) -> None:
         """Rotate the unused page cache files, so that they are not written back either."""
         for unused in self._unused.values():
-            for each in unused:
-                each.renew(0, ahead_s)
+            for file in unused:
+                file.renew(0, ahead_s)
 
     def close(self) -> None:
         """Unlock the directories, and remove the empty ones."""
         self._delete_unused()
         self.claim.end()
-        for each in self.shared[1:]:
+        for root in self.shared[1:]:
             with suppress(OSError):
-                each.rmdir()
-                if (self.directory / MEMORY_LINK_NAME).readlink() == each:
+                root.rmdir()
+                if (self.directory / MEMORY_LINK_NAME).readlink() == root:
                     (self.directory / MEMORY_LINK_NAME).unlink()
 
     def _delete_unused(self) -> None:
@@ -201,7 +204,10 @@ class StoreLocations:
     def report(self, failure: OSError) -> None:
         """Record a disk failure, and log it if it is the first in a row."""
         reason = failure.strerror or str(failure)
-        if self.problem is None:
+        was_healthy = self.problem is None
+        # Update the state before logging, or another thread would log the same failure meanwhile.
+        self.problem = f"cannot buffer data in {self.directory}: {reason}"
+        if was_healthy:
             _log.error(
                 "Cannot buffer data in %s: %s. Until that is fixed, "
                 "up to %d MiB are held in memory.",
@@ -209,15 +215,14 @@ class StoreLocations:
                 reason,
                 MAX_IN_MEMORY_BYTES >> 20,
             )
-        self.problem = f"cannot buffer data in {self.directory}: {reason}"
         if time.monotonic() >= self.retry_at:
             self.retry_at = time.monotonic() + _DISK_RETRY_DELAY_S
 
     def recovered(self) -> None:
         """Record that the disk is writable."""
         if self.problem is not None:
-            _log.warning("%s is writable again", self.directory)
             self.problem = None
+            _log.warning("%s is writable again", self.directory)
 
     def check(self) -> bool:
         """Probe the disk, which otherwise sees no writes while everything is being delivered.
@@ -237,7 +242,7 @@ class StoreLocations:
             if self.problem is not None or not os.access(disk, os.W_OK):
                 probe = disk / "probe"
                 probe.write_bytes(bytes(4096))
-                probe.unlink()
+                probe.unlink(missing_ok=True)  # another thread may be probing too
         except OSError as failure:
             self.report(failure)
         else:

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import gzip
 import logging
-import struct
 import time
 from collections import Counter
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from heliograph.store import clock_correction as clock
@@ -75,31 +75,39 @@ class Retention:
         The segment is in memory if requests are staged or the disk is failing, and otherwise on
         disk.
         """
-        staged = self.places.is_staging()
-        direct = not staged and self.places.is_disk_usable()
-        if direct:
+        if not self.places.is_staging() and self.places.is_disk_usable():
             self.save(signal)  # write the older requests in memory first
-        for in_memory in (False, True) if direct else (True,):
-            segment = self._writable_segment(signal, in_memory=in_memory)
-            if segment is None:
-                if staged:
-                    self.save(signal)  # the staged segment is full
-                if not self._evict(signal, len(compressed)):
-                    self.drop(signal, "store_full", items)
-                    return
-            add = self._stage if in_memory else self._write
             try:
-                self.queues[signal].put(add(segment, signal, compressed, items, time_ns))
+                self._append(signal, compressed, items, time_ns, in_memory=False)
                 return
             except OSError as failure:
                 self.places.report(failure)
+        self._append(signal, compressed, items, time_ns, in_memory=True)
+
+    def _append(
+        self, signal: Signal, compressed: bytes, items: int, time_ns: int, *, in_memory: bool
+    ) -> None:
+        """Append a request in memory or on disk, making room first if it needs a new segment."""
+        segment = self._writable_segment(signal, in_memory=in_memory)
+        if segment is None:
+            if self.places.is_staging():
+                self.save(signal)  # the staged segment is full
+            if not self._evict(signal, len(compressed)):
+                self.drop(signal, "store_full", items)
+                return
+        add = self._stage if in_memory else self._write
+        self.queues[signal].put(add(segment, signal, compressed, items, time_ns))
 
     def _writable_segment(self, signal: Signal, *, in_memory: bool) -> Segment | None:
         """Return the segment that the next request can be appended to, if there is one."""
-        found = self.queues[signal].segments[::-1]
+        newest_first = self.queues[signal].segments[::-1]
         if in_memory:
-            found = found[:1]  # appending behind a newer segment on disk would break the order
-        latest = next((each for each in found if self.places.is_in_memory(each) == in_memory), None)
+            # Appending behind a newer segment on disk would break the order.
+            newest_first = newest_first[:1]
+        latest = next(
+            (segment for segment in newest_first if self.places.is_in_memory(segment) == in_memory),
+            None,
+        )
         return None if latest is None or latest.full or not latest.fits() else latest
 
     def number(self) -> int:
@@ -153,8 +161,13 @@ class Retention:
 
     def save(self, signal: Signal) -> None:
         """Move a signal's pending requests from memory to disk."""
-        queue, places = self.queues[signal], self.places
-        in_memory = [each for each in queue.segments if each.waiting and places.is_in_memory(each)]
+        queue = self.queues[signal]
+        places = self.places
+        in_memory = [
+            segment
+            for segment in queue.segments
+            if segment.waiting and places.is_in_memory(segment)
+        ]
         if not in_memory or not places.is_disk_usable():
             return
         moved: dict[SegmentEntry, SegmentEntry] = {}
@@ -163,9 +176,7 @@ class Retention:
                 for entry in segment.entries():
                     request = queue.read(entry)
                     if request is not None:
-                        request = clock.corrected(signal, request, entry.segment.clock_offset())
-                        latest = self._writable_segment(signal, in_memory=False)
-                        moved[entry] = self._write(latest, signal, request, entry.items, entry.time)
+                        moved[entry] = self._copy_to_disk(signal, entry, request)
                         segment.mark(entry)
                 segment.full = True
         except OSError as failure:
@@ -173,14 +184,42 @@ class Retention:
         queue.replace(moved)
         queue.clear()
 
+    def _copy_to_disk(self, signal: Signal, entry: SegmentEntry, compressed: bytes) -> SegmentEntry:
+        """Write a staged request to disk, correcting its timestamps if the clock has been set."""
+        if not entry.segment.is_from_this_boot() and clock.unsynchronized_boot_time():
+            return self._write_uncorrected(signal, compressed, entry.items, entry.time)
+        offset_ns = entry.segment.clock_offset()
+        corrected = clock.corrected(signal, compressed, offset_ns)
+        segment = self._writable_segment(signal, in_memory=False)
+        return self._write(segment, signal, corrected, entry.items, entry.time + offset_ns)
+
+    def _write_uncorrected(
+        self, signal: Signal, compressed: bytes, items: int, time_ns: int
+    ) -> SegmentEntry:
+        """Write a request from an earlier boot, to which this boot's clock error doesn't apply."""
+        entry = self._write(None, signal, compressed, items, time_ns)
+        entry.segment.disable_clock_correction()
+        return entry
+
+    def unload_idle_segments(self) -> None:
+        """Close the full segments on disk that aren't being read, and discard their cached entries.
+
+        Otherwise, a long outage would use up the process's memory and file descriptors.
+        """
+        for signal, segment in self.segments():
+            if segment is not self.queues[signal].reading and not self.places.is_in_memory(segment):
+                segment.unload()
+
     def set_aside(self, signal: Signal, request: bytes, items: int) -> None:
         """Save a rejected request to a separate file, unless the limits for those are reached."""
         disk = self.places.disk
         if disk is None:
             return
-        sizes = [each.stat().st_size for each in disk.glob(f"*{REJECTED_SUFFIX}")]
-        if len(sizes) < _MAX_REJECTED_FILES and sum(sizes) + len(request) <= MAX_SEGMENT_BYTES:
-            path = disk / f"{signal}-{self.number():012}{REJECTED_SUFFIX}"
+        existing = list(disk.glob(f"*{REJECTED_SUFFIX}"))
+        total_bytes = sum(path.stat().st_size for path in existing) + len(request)
+        if len(existing) < _MAX_REJECTED_FILES and total_bytes <= MAX_SEGMENT_BYTES:
+            number = 1 + max((parse_name(path)[1] for path in existing), default=0)
+            path = disk / f"{signal}-{number:012}{REJECTED_SUFFIX}"
             segment = Segment(DiskFile(path, new=True), 0)
             segment.append(gzip.compress(request, mtime=0), items, time.time_ns())
             segment.close()
@@ -214,29 +253,31 @@ class Retention:
         evictable = _EVICTION_ORDER[: _EVICTION_ORDER.index(signal) + 1]
         for queue in self.queues.values():
             queue.clear()
-        while sum(each.size for _, each in self.segments()) + size > self._settings.size:
-            oldest = next((each for each in self.segments(evictable) if each[1].waiting), None)
-            if oldest is None:
+        while sum(segment.size for _, segment in self.segments()) + size > self._settings.size:
+            candidates = [
+                (owner, segment) for owner, segment in self.segments(evictable) if segment.waiting
+            ]
+            if not candidates:
                 return False
-            self.remove(*oldest, "store_full")
+            self.remove(*candidates[0], "store_full")
         return True
 
     def _evict_from_memory(self, size: int) -> None:
         """Evict segments from memory until `size` more bytes fit within the memory limit."""
         while True:
             in_memory = [
-                each for each in self.segments(_EVICTION_ORDER) if self.places.is_in_memory(each[1])
+                (signal, segment)
+                for signal, segment in self.segments(_EVICTION_ORDER)
+                if self.places.is_in_memory(segment)
             ]
-            if (
-                not in_memory
-                or sum(each.size for _, each in in_memory) + size <= MAX_IN_MEMORY_BYTES
-            ):
+            used_bytes = sum(segment.size for _, segment in in_memory)
+            if not in_memory or used_bytes + size <= MAX_IN_MEMORY_BYTES:
                 return
             self.remove(*in_memory[0], "disk_full")
 
     def segments(self, signals: Sequence[Signal] = SIGNALS) -> list[tuple[Signal, Segment]]:
         """Return the segments of the given signals, grouped by signal and oldest first."""
-        return [(signal, each) for signal in signals for each in self.queues[signal].segments]
+        return [(signal, segment) for signal in signals for segment in self.queues[signal].segments]
 
     def remove(self, signal: Signal, segment: Segment, reason: str) -> None:
         """Remove a segment, and count its pending items as dropped."""
@@ -285,22 +326,32 @@ class Retention:
         try:
             for batch in read_journals(directory):
                 compressed = gzip.compress(batch.request, 1, mtime=0)
+                if not batch.is_from_this_boot and clock.unsynchronized_boot_time():
+                    self.save("metrics")  # the staged requests are older
+                    with suppress(OSError):  # `append` handles a failing disk
+                        self._write_uncorrected("metrics", compressed, batch.items, batch.time)
+                        continue
                 self.append("metrics", compressed, batch.items, batch.time)
             self.queues["metrics"].interrupt()  # they belong to the backlog
-        except (OSError, LookupError, struct.error) as failure:
+        except OSError as failure:
             _log.warning("Readings in %s can't be read and are skipped: %s", directory, failure)
 
     def take_over(self, directory: Path) -> None:
         """Move the pending data from another process's directory into ours."""
-        own = next(
-            each for each in self.places.claim.directories if each.parent == directory.parent
+        destination = next(
+            claimed
+            for claimed in self.places.claim.directories
+            if claimed.parent == directory.parent
         )
+        # A directory that was claimed late may already use the numbers below ours.
+        numbers = [parse_name(path)[1] for path in destination.glob(f"*{SUFFIX}")]
+        self._lowest_number = min([self._lowest_number, *filter(None, numbers)])
         # Process the newest first, because the numbers are assigned in descending order.
         for path in sorted(directory.glob(f"*{SUFFIX}"), key=position)[::-1]:
             signal, _ = parse_name(path)
             if signal is not None:
                 self._lowest_number -= 1
-                target = own / f"{signal}-{self._lowest_number:012}{SUFFIX}"
+                target = destination / f"{signal}-{self._lowest_number:012}{SUFFIX}"
                 path.rename(target)
                 self._load_segment(signal, target, self._lowest_number, renumber=True)
         self.load_journals(directory)

@@ -31,7 +31,8 @@ _PREALLOCATION_BYTES: Final = 1024 * 1024
 # Without this flag, reading a modified file updates its access time, which writes to the device.
 _NO_ATIME: Final = getattr(os, "O_NOATIME", 0)
 # FALLOC_FL_KEEP_SIZE and FALLOC_FL_ZERO_RANGE, which are flags of the Linux `fallocate` call.
-_FALLOC_KEEP_SIZE, _FALLOC_ZERO_RANGE = 1, 16
+_FALLOC_KEEP_SIZE: Final = 1
+_FALLOC_ZERO_RANGE: Final = 16
 
 _libc: Final = ctypes.CDLL(None)
 # On 32-bit systems, the C library has both functions, and only the first takes 64-bit offsets.
@@ -40,9 +41,9 @@ if _fallocate is not None:
     _fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
 
 
-def _allocate(file: int, mode: int, at: int, size: int) -> bool:
+def _allocate(file: int, mode: int, offset: int, size: int) -> bool:
     """Call `fallocate`, and return whether it succeeded. Not all file systems support it."""
-    return _fallocate is not None and _fallocate(file, mode | _FALLOC_KEEP_SIZE, at, size) == 0
+    return _fallocate is not None and _fallocate(file, mode | _FALLOC_KEEP_SIZE, offset, size) == 0
 
 
 def fill(file: int, size: int) -> None:
@@ -57,11 +58,11 @@ def fill(file: int, size: int) -> None:
 class SegmentStorage(Protocol):
     """The storage that holds a segment's bytes."""
 
-    def read(self, at: int, size: int) -> bytes:
+    def read(self, offset: int, size: int) -> bytes:
         """Read up to `size` bytes at an offset."""
         ...
 
-    def write(self, at: int, data: bytes) -> None:
+    def write(self, offset: int, data: bytes) -> None:
         """Write all of `data` at an offset, or raise `OSError`."""
 
     def size(self) -> int:
@@ -110,36 +111,43 @@ class DiskFile:
                 self._file = os.open(self.path, flags)
         return self._file
 
-    def read(self, at: int, size: int) -> bytes:
+    def read(self, offset: int, size: int) -> bytes:
         file = self._open()
-        found = os.pread(file, size, at)
-        while 0 < len(found) < size:
-            chunk = os.pread(file, size - len(found), at + len(found))
+        data = os.pread(file, size, offset)
+        while 0 < len(data) < size:
+            chunk = os.pread(file, size - len(data), offset + len(data))
             if not chunk:
                 break
-            found += chunk
-        return found
+            data += chunk
+        return data
 
-    def write(self, at: int, data: bytes) -> None:
-        file, view = self._open(), memoryview(data)
-        if self._allocated < at + len(data) < self._max_size:
-            chunk = min(_PREALLOCATION_BYTES, self._max_size - at)
+    def write(self, offset: int, data: bytes) -> None:
+        file = self._open()
+        view = memoryview(data)
+        if self._allocated < offset + len(data) < self._max_size:
+            chunk = min(_PREALLOCATION_BYTES, self._max_size - offset)
             # If preallocation fails, stop trying. The write either succeeds anyway or raises.
-            self._allocated = at + chunk if _allocate(file, 0, at, chunk) else self._max_size
+            self._allocated = (
+                offset + chunk if _allocate(file, 0, offset, chunk) else self._max_size
+            )
         while view:
-            written = os.pwrite(file, view, at)
-            view, at = view[written:], at + written
+            written = os.pwrite(file, view, offset)
+            view = view[written:]
+            offset += written
 
     def size(self) -> int:
         return os.fstat(self._open()).st_size
 
     def sync(self) -> None:
-        # Duplicate the descriptor, because another thread may close it concurrently.
-        copy = os.dup(self._open())
+        # Use a separate descriptor, because another thread may close ours concurrently.
         try:
-            getattr(os, "fdatasync", os.fsync)(copy)
+            file = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
+        except FileNotFoundError:
+            return  # the segment has been delivered or evicted in the meantime
+        try:
+            getattr(os, "fdatasync", os.fsync)(file)
         finally:
-            os.close(copy)
+            os.close(file)
         if self._is_new:  # the directory entry of a new file has to be synced too
             directory = os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)
             try:
@@ -171,7 +179,7 @@ class PageCacheFile(DiskFile):
     system metadata the first time for each page, so those first writes are done together up front.
 
     The content rotates through three files, and `path` is the current one. Two are not enough,
-    because Linux still considers a just-discarded file old and would write its new pages at once.
+    because Linux still considers a just-discarded file old and would flush its new pages early.
     Creating the files is the most expensive part, so `remove` returns the object to the pool
     `removed` for reuse.
     """
@@ -187,11 +195,12 @@ class PageCacheFile(DiskFile):
         self._removed = removed
         self._end = 0
         # The bytes in use at the last rotation, and the typical growth between two rotations.
-        self._used, self._typical_growth = 0, 4 * _PAGE_BYTES
+        self._used = 0
+        self._typical_growth = 4 * _PAGE_BYTES
         self._dirty_since: float | None = None
         try:
-            for each in (*self._alternate_paths, self.path):
-                file = os.open(each, self._flags | os.O_CREAT | os.O_EXCL, 0o600)
+            for path in (*self._alternate_paths, self.path):
+                file = os.open(path, self._flags | os.O_CREAT | os.O_EXCL, 0o600)
                 try:
                     # Preallocate, or a write to the mapping on a full disk would raise SIGBUS.
                     fill(file, size)
@@ -214,10 +223,9 @@ class PageCacheFile(DiskFile):
         finally:
             os.close(file)
         # Dirty no more pages than needed, because a system under write pressure flushes them early.
-        for at in range(
-            0, min(self._capacity, used + self._typical_growth * 5 // 4 + _PAGE_BYTES), _PAGE_BYTES
-        ):
-            memory[at] = memory[at]
+        expected_bytes = used + self._typical_growth * 5 // 4 + _PAGE_BYTES
+        for offset in range(0, min(self._capacity, expected_bytes), _PAGE_BYTES):
+            memory[offset] = memory[offset]
         self._dirty_since = time.monotonic()
 
     def renew(self, used: int, ahead_s: float) -> None:
@@ -257,15 +265,15 @@ class PageCacheFile(DiskFile):
 
     # -- Segment storage --------------------------------------------------------------------------
 
-    def read(self, at: int, size: int) -> bytes:
-        return self.memory[at : min(at + size, self._end)]
+    def read(self, offset: int, size: int) -> bytes:
+        return self.memory[offset : min(offset + size, self._end)]
 
-    def write(self, at: int, data: bytes) -> None:
-        end = at + len(data)
+    def write(self, offset: int, data: bytes) -> None:
+        end = offset + len(data)
         if end > self._capacity:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self.path))
         self.begin()
-        self.memory[at:end] = data
+        self.memory[offset:end] = data
         self._end = max(self._end, end)
 
     def size(self) -> int:
@@ -289,9 +297,9 @@ class PageCacheFile(DiskFile):
             self.delete()
 
     def delete(self) -> None:
-        for each in (*self._alternate_paths, self.path):
+        for path in (*self._alternate_paths, self.path):
             with suppress(OSError):
-                each.unlink()
+                path.unlink()
 
 
 def is_gone(path: Path) -> bool:
@@ -311,11 +319,11 @@ class MemoryBuffer:
     def __init__(self) -> None:
         self._data = bytearray()
 
-    def read(self, at: int, size: int) -> bytes:
-        return bytes(self._data[at : at + size])
+    def read(self, offset: int, size: int) -> bytes:
+        return bytes(self._data[offset : offset + size])
 
-    def write(self, at: int, data: bytes) -> None:
-        self._data[at : at + len(data)] = data
+    def write(self, offset: int, data: bytes) -> None:
+        self._data[offset : offset + len(data)] = data
 
     def size(self) -> int:
         return len(self._data)
@@ -343,11 +351,10 @@ class UnmappedFile:
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         self._write_failed = False
 
-    def __setitem__(self, at: int | slice, data: int | bytes) -> None:
-        start = at.start if isinstance(at, slice) else at
-        if (
-            self._write_failed and start
-        ):  # writes to a full disk fail slowly, so retry once per batch
+    def __setitem__(self, offset: int | slice, data: int | bytes) -> None:
+        start = offset.start if isinstance(offset, slice) else offset
+        # Writes to a full disk fail slowly, so only the first write of each batch is retried.
+        if self._write_failed and start:
             return
         try:
             os.pwrite(self._file, data if isinstance(data, bytes) else bytes((data,)), start)

@@ -63,15 +63,15 @@ class DiskBuffer:
     def __post_init__(self) -> None:
         if not os.fspath(self.directory):
             raise ValueError("`directory` is empty; specify a directory")
-        minimums = {"size": 1024**2, "age": 1.0, "sync": 0.0, "batch": 0.01, "resend_window": 0.0}
+        minimums = {"size": 1024**2, "age": 1, "sync": 0, "batch": 0.01, "resend_window": 0}
         if self.rate is not None:
-            minimums["rate"] = 1.0
+            minimums["rate"] = 1
         for name, minimum in minimums.items():
             value = getattr(self, name)
             if isinstance(value, bool) or not isinstance(value, (int, float)):
                 raise TypeError(f"`{name}` is {value!r}; pass a number")
             if not minimum <= value < math.inf:
-                raise ValueError(f"`{name}` is {value!r}; pass a number of at least {minimum:g}")
+                raise ValueError(f"`{name}` is {value!r}; pass a number of at least {minimum}")
         if self.order not in {"live", "time"}:
             raise ValueError(f"`order` is {self.order!r}; choose live or time")
 

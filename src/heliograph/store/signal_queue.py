@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import errno
 import time
 from collections import deque
 from contextlib import suppress
@@ -21,6 +22,8 @@ _MAX_LIVE_REQUESTS: Final = 1000
 # A fully delivered segment is removed after this time even if it isn't full. The kernel writes
 # files back after 30 seconds, so data that is delivered promptly never reaches the device.
 _DELIVERED_SEGMENT_TTL_S: Final = 10.0
+# These errors mean that the process is out of resources, not that a file is damaged.
+_TRANSIENT_ERRORS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 
 
 class SignalQueue:
@@ -39,7 +42,7 @@ class SignalQueue:
         self.damaged: int = 0
         self._live: deque[SegmentEntry] = deque()
         self._backlog: deque[SegmentEntry] = deque()
-        self._reading: Segment | None = None
+        self.reading: Segment | None = None  # the segment that the backlog is being read from
         self._recently_delivered: deque[tuple[float, SegmentEntry]] = deque()
         self._added_at: dict[Segment, float] = {}
         self._deferred: set[SegmentEntry] = set()
@@ -51,7 +54,7 @@ class SignalQueue:
         """Add a segment. Inherited segments have lower numbers, so they sort before our own."""
         self._count_damage(segment)
         self.segments.append(segment)
-        self.segments.sort(key=lambda each: each.number)
+        self.segments.sort(key=lambda queued: queued.number)
         self._added_at[segment] = time.monotonic()
 
     def put(self, entry: SegmentEntry) -> None:
@@ -90,12 +93,12 @@ class SignalQueue:
         """Record that requests have moved to another segment, preserving their order."""
         if not moved:
             return
-        for entry, now in list(self._moved.items()):
-            self._moved[entry] = moved.get(now, now)
+        for entry, location in list(self._moved.items()):
+            self._moved[entry] = moved.get(location, location)
         self._moved.update(moved)
-        self._live = deque(moved.get(each, each) for each in self._live)
-        self._backlog = deque(moved.get(each, each) for each in self._backlog)
-        self._deferred = {moved.get(each, each) for each in self._deferred}
+        self._live = deque(moved.get(queued, queued) for queued in self._live)
+        self._backlog = deque(moved.get(queued, queued) for queued in self._backlog)
+        self._deferred = {moved.get(queued, queued) for queued in self._deferred}
 
     def _resolve(self, entry: SegmentEntry) -> SegmentEntry:
         return self._moved.get(entry, entry)
@@ -115,18 +118,18 @@ class SignalQueue:
                 continue
             try:
                 entries = segment.entries()
-            except FileNotFoundError:  # a deleted file must not block the ones after it
+            except OSError as error:
+                if error.errno in _TRANSIENT_ERRORS:
+                    raise
+                # A deleted or unreadable file must not block the ones after it.
                 self.damaged += self.remove(segment)
                 continue
             self._count_damage(segment)
             if live is not None and segment is live.segment:
-                entries = [each for each in entries if each.number < live.number]
-            entries = [each for each in entries if each not in self._deferred]
+                entries = [entry for entry in entries if entry.number < live.number]
+            entries = [entry for entry in entries if entry not in self._deferred]
             if entries:
-                if self._reading not in {None, segment, self.segments[-1]}:
-                    assert self._reading is not None, "checked above"
-                    self._reading.forget()
-                self._reading = segment
+                self.reading = segment
                 self._backlog.extend(entries)
                 return True
         return False
@@ -141,7 +144,7 @@ class SignalQueue:
 
         It is unknown which records those were, so recently updated segments are requeued entirely.
         """
-        latest = max((each.marked for each in self.segments), default=0)
+        latest = max((segment.marked for segment in self.segments), default=0)
         for segment in self.segments:
             if segment.marked and latest - segment.marked <= self._resend_window_s * 1e9:
                 self.repeated += segment.repeat()
@@ -150,8 +153,8 @@ class SignalQueue:
         """Requeue the recently delivered requests, and return their number of items."""
         since = time.monotonic() - self._resend_window_s
         count = 0
-        for at, entry in self._recently_delivered:
-            if at >= since and entry.segment in self._added_at:
+        for delivered_at, entry in self._recently_delivered:
+            if delivered_at >= since and entry.segment in self._added_at:
                 entry.segment.mark(entry, done=False)
                 count += entry.items
         self._recently_delivered.clear()
@@ -162,11 +165,17 @@ class SignalQueue:
     # -- Reading and acknowledging ----------------------------------------------------------------
 
     def read(self, entry: SegmentEntry) -> bytes | None:
-        """Return a request's compressed body. If it is corrupt, count it and return None."""
+        """Return a request's compressed body. If it is corrupt, count it and return None.
+
+        Raises:
+            OSError: The process is out of file descriptors or memory. The request stays pending.
+        """
         try:
             return entry.segment.read(entry)
-        except (OSError, DamagedError):
-            entry.segment.lose(entry)
+        except (OSError, DamagedError) as error:
+            if isinstance(error, OSError) and error.errno in _TRANSIENT_ERRORS:
+                raise
+            entry.segment.discard_damaged(entry)
             self._count_damage(entry.segment)
             return None
 
@@ -197,19 +206,21 @@ class SignalQueue:
             self._recently_delivered.popleft()
         needed = {entry.segment for _, entry in self._recently_delivered}
         for segment in list(self.segments):
-            done = not segment.waiting and segment not in needed
-            if done and (segment.full or now - self._added_at[segment] > _DELIVERED_SEGMENT_TTL_S):
+            is_finished = not segment.waiting and segment not in needed
+            if is_finished and (
+                segment.full or now - self._added_at[segment] > _DELIVERED_SEGMENT_TTL_S
+            ):
                 self.remove(segment)
 
     def remove(self, segment: Segment) -> int:
         """Remove a segment, and return the number of items that were still pending in it."""
         self.segments.remove(segment)
         del self._added_at[segment]
-        self._deferred = {each for each in self._deferred if each.segment is not segment}
-        self._live = deque(each for each in self._live if each.segment is not segment)
-        self._backlog = deque(each for each in self._backlog if each.segment is not segment)
-        if self._reading is segment:
-            self._reading = None
+        self._deferred = {entry for entry in self._deferred if entry.segment is not segment}
+        self._live = deque(entry for entry in self._live if entry.segment is not segment)
+        self._backlog = deque(entry for entry in self._backlog if entry.segment is not segment)
+        if self.reading is segment:
+            self.reading = None
         with suppress(OSError):  # on a read-only disk, the data is resent after a restart
             segment.storage.remove()
         return segment.waiting

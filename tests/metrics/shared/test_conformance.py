@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What one worker shares reads like what an aggregate keeps alone: the same suite, and more."""
+"""Runs the reporter conformance suite against shared metrics."""
 
 from __future__ import annotations
 
@@ -19,10 +19,12 @@ from tests.metrics.support import AggregateReporter
 class TestSharing(ReporterConformance):
     @pytest.fixture(autouse=True)
     def _use_folder(self, tmp_path: Path) -> None:
-        self.folder = tmp_path
+        self.directory = tmp_path
 
     def make_reporter(
         self, definitions: Sequence[Definition], telemetry: Telemetry
     ) -> AggregateReporter:
-        folder = Path(mkdtemp(dir=self.folder))  # else their numbers would add up
-        return AggregateReporter(definitions, telemetry, workers=Workers(folder))
+        directory = Path(
+            mkdtemp(dir=self.directory)
+        )  # otherwise, the tests' totals would be summed
+        return AggregateReporter(definitions, telemetry, workers=Workers(directory))

@@ -21,10 +21,10 @@ LIVING = 4
 
 @pytest.mark.medium
 @pytest.mark.parametrize("kills", [6, pytest.param(150, marks=pytest.mark.slow)])
-def test_no_confirmed_event_is_missing_and_no_total_goes_back(kills: int, tmp_path: Path) -> None:
+def test_killed_workers_lose_no_confirmed_event(kills: int, tmp_path: Path) -> None:
     confirmed = memoryview(mmap.mmap(-1, 8 * (kills + LIVING))).cast("q")
     reader = FakeWorker(tmp_path)
-    # What OpenTelemetry's instruments record is kept in the same way.
+    # OpenTelemetry's instruments use the same storage.
     recorded = Definition("shop.pages", "sum", (), VALUE, tagging=scalars)
     add = reader.aggregate.recorder(recorded)
     children: dict[int, int] = {}

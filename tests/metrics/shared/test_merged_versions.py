@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Old and new code side by side, as in a rolling restart: nothing that was counted is lost."""
+"""Totals are preserved when two releases run side by side, as in a rolling restart."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from heliograph import metrics
-from heliograph.metrics.definitions import Scope
+from heliograph.metrics.definitions import Scope, Tag
+from heliograph.metrics.exponential_buckets import MAX_SCALE
 from heliograph.metrics.points import ExponentialPoint, HistogramPoint
 from heliograph.metrics.prometheus_text import exposition
 from tests.metrics.support import ORDER_EVENT, FakeWorker
@@ -21,7 +22,7 @@ def histogram(buckets: Any, **options: Any) -> metrics.Definition:
 
 
 def both(tmp_path: Path, old: metrics.Definition, new: metrics.Definition) -> tuple[Any, Any]:
-    """The point of the metric while both versions run, and after the old one has ended."""
+    """Return the metric's point while both versions run, and after the old one has exited."""
     one, two = FakeWorker(tmp_path, old), FakeWorker(tmp_path, new)
     one.emit(0, 1, 3)
     two.emit(4, 100)
@@ -45,7 +46,7 @@ def both(tmp_path: Path, old: metrics.Definition, new: metrics.Definition) -> tu
         ("exponential", [1, 5], (2, 2, 1)),
     ],
 )
-def test_changed_bounds(old: Any, new: Any, counts: Any, tmp_path: Path) -> None:
+def test_changed_bounds_keep_count_and_sum(old: Any, new: Any, counts: Any, tmp_path: Path) -> None:
     during, after = both(tmp_path, histogram(old), histogram(new))
 
     assert isinstance(during, HistogramPoint)
@@ -54,7 +55,7 @@ def test_changed_bounds(old: Any, new: Any, counts: Any, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("old", [[1, 5], "exponential"])
-def test_exponential_buckets_in_place_of_bounds(old: Any, tmp_path: Path) -> None:
+def test_change_to_exponential_buckets_keeps_the_count(old: Any, tmp_path: Path) -> None:
     other = {"measurement_unit": "ms", "unit": "ms"} if old == "exponential" else {}
     new = histogram("exponential", **({"measurement_unit": "s", "unit": "ms"} if other else {}))
     during, after = both(tmp_path, histogram(old, **other), new)
@@ -64,8 +65,8 @@ def test_exponential_buckets_in_place_of_bounds(old: Any, tmp_path: Path) -> Non
     assert after.zero_count + sum(after.counts) == after.count == 6
 
 
-def test_the_series_of_a_total_goes_on_in_the_next_version(tmp_path: Path) -> None:
-    """A new one would begin at the old total, which an alert would take for growth."""
+def test_series_continues_across_scope_versions(tmp_path: Path) -> None:
+    """A new series would start at the old total, which an alert would read as an increase."""
     lines = []
     for version in ("1", "2"):
         worker = FakeWorker(
@@ -79,14 +80,14 @@ def test_the_series_of_a_total_goes_on_in_the_next_version(tmp_path: Path) -> No
     assert lines == ['t_total{otel_scope_name="shop"} 1', 't_total{otel_scope_name="shop"} 2']
 
 
-def test_a_counter_becomes_a_sum(tmp_path: Path) -> None:
+def test_counter_changed_to_a_sum_keeps_its_total(tmp_path: Path) -> None:
     old = metrics.counter("t", event=ORDER_EVENT, unit="1")
     during, after = both(tmp_path, old, metrics.sum("t", event=ORDER_EVENT, measurement="m"))
 
     assert (during.value, after.value) == (107, 108)
 
 
-def test_a_last_value_is_that_of_the_new_version(tmp_path: Path) -> None:
+def test_workers_of_both_versions_report_the_same_last_value(tmp_path: Path) -> None:
     old = metrics.last_value("t", event=ORDER_EVENT, measurement="m")
     one, two = FakeWorker(tmp_path, old), FakeWorker(tmp_path, replace(old, workers="max"))
     two.emit(5)
@@ -96,8 +97,8 @@ def test_a_last_value_is_that_of_the_new_version(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("make", ["counter", "last_value"])
-def test_a_tag_that_is_gone_splits_nothing_any_more(make: str, tmp_path: Path) -> None:
-    """It may be gone because its values are sensitive now."""
+def test_series_with_a_removed_tag_are_not_reported(make: str, tmp_path: Path) -> None:
+    """The tag may have been removed because its values are sensitive."""
     options: Any = {} if make == "counter" else {"measurement": "m"}
     old = getattr(metrics, make)("t", event=ORDER_EVENT, tags=["customer", "country"], **options)
     one = FakeWorker(tmp_path, old)
@@ -108,3 +109,74 @@ def test_a_tag_that_is_gone_splits_nothing_any_more(make: str, tmp_path: Path) -
     assert two.read() == {("t", "de"): 1}
     one.kill()
     assert two.read() == {("t", "de"): 1}
+
+
+@pytest.mark.parametrize("buckets", [[1, 5], "exponential"])
+def test_summary_changed_to_a_histogram_keeps_its_totals(buckets: Any, tmp_path: Path) -> None:
+    summary = metrics.summary("t", event=ORDER_EVENT, measurement="m")
+    during, after = both(tmp_path, summary, histogram(buckets))
+
+    assert (during.count, during.sum, sum(during.counts)) == (5, 108, 5)
+    assert (after.count, after.sum) == (6, 109)
+
+
+def test_histogram_changed_to_a_summary_keeps_its_totals(tmp_path: Path) -> None:
+    summary = metrics.summary("t", event=ORDER_EVENT, measurement="m")
+    during, _ = both(tmp_path, histogram([1, 5]), summary)
+
+    assert (during.counts, during.sum) == ((5,), 108)
+
+
+def test_changed_unit_is_reported_after_a_rollback(tmp_path: Path) -> None:
+    for unit in ("ms", "s", "ms"):
+        worker = FakeWorker(tmp_path)
+        definition = metrics.Definition("wait", "sum", (), "value", unit=unit)
+        worker.aggregate.recorder(definition)(1)
+        (metric,) = worker.aggregate.collect()
+        assert metric.unit == unit
+        worker.kill()
+
+
+def test_tag_whose_type_changed_loses_no_event(tmp_path: Path) -> None:
+    counter = metrics.counter("t", event=ORDER_EVENT)
+    old = FakeWorker(tmp_path, replace(counter, tags=(Tag("code", "code", "string"),)))
+    old.emit(1, code="ok")
+    old.kill()
+    new = FakeWorker(tmp_path, replace(counter, tags=(Tag("code", "code", "int"),)))
+    new.emit(1, code=200)
+
+    assert new.read() == {("t", "ok"): 1, ("t", 200): 1}
+
+
+def test_exponential_buckets_of_two_releases_are_merged_exactly(tmp_path: Path) -> None:
+    definition = histogram("exponential")
+    values = [1.1**power for power in range(100)]
+    old = FakeWorker(tmp_path, definition)
+    old.emit(*values)
+    (before,) = old.aggregate.collect()[0].points
+    new = FakeWorker(tmp_path, replace(definition, whole=True))
+    new.emit(*values)
+
+    (after,) = new.aggregate.collect()[0].points
+    assert (after.scale, after.offset) == (before.scale, before.offset)
+    assert after.counts == tuple(2 * count for count in before.counts)
+
+
+def test_readings_do_not_hide_a_metric_of_the_same_name_in_another_scope(tmp_path: Path) -> None:
+    gauge = metrics.last_value("t", event=ORDER_EVENT, measurement="m")
+    forwarded = replace(gauge, readings=True, scope=Scope("sensors"))
+    worker = FakeWorker(tmp_path, gauge, forwarded, readings=lambda *_: lambda *_: None)
+    worker.emit(1)
+
+    assert [metric.scope for metric in worker.aggregate.collect()] == [gauge.scope]
+
+
+def test_exponential_histogram_of_only_zeros_does_not_lower_the_scale(tmp_path: Path) -> None:
+    definition = histogram("exponential")
+    old = FakeWorker(tmp_path, definition)
+    new = FakeWorker(tmp_path, replace(definition, whole=True))
+    old.emit(0)
+    new.emit(3)
+
+    (point,) = new.aggregate.collect()[0].points
+    assert (point.zero_count, point.counts, point.scale) == (1, (1,), MAX_SCALE)

@@ -13,12 +13,13 @@ import heliograph.otel
 from heliograph import Error, Telemetry, default
 from heliograph.apps.collect import HistogramPoint, NumberPoint
 from heliograph.catalog import Catalog, load, load_text
-from heliograph.otel import Backoff
+from heliograph.otel import AttributeLimits, Backoff
 from heliograph.otel.settings.configuration import Protocol, Signal
 from tests.otel.delivery.weaver_conformance import RegistryChecker, execute_everything
 from tests.support.bakery import BAKERY_YAML
 from tests.support.collectors import FakeCollector, Rotel
 from tests.support.exporting import exporting
+from tests.support.plant import PLANT_YAML
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 CATALOG = (
@@ -109,17 +110,17 @@ def test_signals_pass_through_a_real_collector(
     assert histogram.sum == pytest.approx(bake.duration / 1e9, rel=0.1)
     assert (exponential.unit, exponential.kind) == ("ms", "exponential_histogram")
 
-    for each in (bake, knead, opened, loaves, duration):
-        assert each.source.service == "bakery-1"
-        assert each.source.resource["deployment.environment.name"] == "test"
-        scope = each.source.scope
+    for item in (bake, knead, opened, loaves, duration):
+        assert item.source.service == "bakery-1"
+        assert item.source.resource["deployment.environment.name"] == "test"
+        scope = item.source.scope
         assert (scope.name, scope.version) == ("bakery", "2.1.0")
         assert scope.schema_url == "https://bakery.example/schemas/2.1.0"
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_differences_of_metrics_arrive_as_such(protocol: Protocol, tmp_path: Path) -> None:
+def test_delta_metrics_pass_through_a_real_collector(protocol: Protocol, tmp_path: Path) -> None:
     telemetry = Telemetry()
     with FakeCollector() as collector, Rotel(collector.grpc, "grpc", tmp_path) as rotel:
         with exporting(
@@ -134,12 +135,12 @@ def test_differences_of_metrics_arrive_as_such(protocol: Protocol, tmp_path: Pat
                     telemetry.execute("bakery.door.opened", {"count": 1}, {"oven": "large"})
                 app.flush()
         collector.wait_until(
-            lambda: len([each for each in collector.metrics if each.name == "bakery.customers"]) > 1
+            lambda: len([item for item in collector.metrics if item.name == "bakery.customers"]) > 1
         )
-        customers = [each for each in collector.metrics if each.name == "bakery.customers"]
+        customers = [item for item in collector.metrics if item.name == "bakery.customers"]
 
-    assert {each.temporality for each in customers} == {"delta"}
-    points = [point for each in customers for point in each.points]
+    assert {item.temporality for item in customers} == {"delta"}
+    points = [point for item in customers for point in item.points]
     assert [point.value for point in points if isinstance(point, NumberPoint)] == [1, 2]
 
 
@@ -181,8 +182,8 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
             return [log.attributes["order.id"] for log in collector.logs]
 
         def customers() -> list[float]:
-            metrics = [each for each in collector.metrics if each.name == "bakery.customers"]
-            points = [point for each in metrics for point in each.points]
+            metrics = [item for item in collector.metrics if item.name == "bakery.customers"]
+            points = [point for item in metrics for point in item.points]
             return [p.value or 0 for p in points if isinstance(p, NumberPoint)]
 
         before = open_doors(10)
@@ -191,7 +192,7 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
 
         rotel.kill()
         during = open_doors(5 * queue_size)
-        failed = bridge.flush(timeout=WAIT_TIMEOUT_S)  # at once, since connections are refused
+        failed = bridge.flush(timeout=WAIT_TIMEOUT_S)  # the connection is refused
         health = bridge.health()
         assert failed.status == "failed"
         for signal in QUEUED:
@@ -199,7 +200,7 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
             assert state.unavailable
             assert state.error
             assert state.dropped["queue_full"] + state.queued == len(during)
-            assert queue_size <= state.queued <= queue_size + 20  # a batch may be on its way
+            assert queue_size <= state.queued <= queue_size + 20  # a batch may be in flight
 
         rotel.start()
         assert bridge.flush(timeout=WAIT_TIMEOUT_S)
@@ -213,14 +214,14 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
         collector.wait_until(lambda: max(customers(), default=0) == sent)
         spans, logs = arrived(), arrived_logs()
 
-    for found, signal in zip((spans, logs), QUEUED, strict=True):
-        # Once each, all from before and after, and of the outage what was kept.
-        assert len(set(found)) == len(found)
-        assert set(before) | set(after) <= set(found)
-        assert health.signals[signal].exported == len(found)
+    for received, signal in zip((spans, logs), QUEUED, strict=True):
+        # No duplicates, and only items that overflowed during the outage are missing.
+        assert len(set(received)) == len(received)
+        assert set(before) | set(after) <= set(received)
+        assert health.signals[signal].exported == len(received)
         assert health.signals[signal].queued == 0
         assert not health.signals[signal].unavailable
-        assert dropped[signal] == sent - len(found)
+        assert dropped[signal] == sent - len(received)
 
 
 @pytest.mark.thorough
@@ -233,7 +234,7 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
         ("heliograph", None),
     ],
 )
-def test_the_registry_describes_exactly_what_is_received(
+def test_weaver_registry_matches_the_received_telemetry(
     name: str, handles: ModuleType | None, tmp_path: Path
 ) -> None:
     catalog = bakery() if name == "bakery" else load(name)
@@ -247,3 +248,34 @@ def test_the_registry_describes_exactly_what_is_received(
         differences = registry.check(collector.spans, collector.metrics, collector.logs)
 
     assert differences == []
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("buffered", [False, True], ids=["memory", "disk"])
+def test_batch_above_the_grpc_limit_passes_through_a_real_collector(
+    buffered: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    telemetry = Telemetry()
+    with (
+        FakeCollector() as collector,
+        Rotel(collector.http, "http", tmp_path) as rotel,
+        exporting(
+            rotel,
+            PLANT_YAML,
+            protocol="grpc",
+            telemetry=telemetry,
+            signals=["traces"],
+            attribute_limits=AttributeLimits(text=10_000_000),
+            compression="none",
+            disk_buffer=tmp_path / "buffer" if buffered else None,
+        ) as app,
+    ):
+        # The span of 5 MB exceeds rotel's limit of 4 MiB even when it is sent alone.
+        for size in [*[18_000] * 300, 5_000_000, 1]:
+            with telemetry.span("plant.fill", {"tank": "x" * size}):
+                pass
+        result = app.bridge.flush(WAIT_TIMEOUT_S)
+
+        assert (result.exported["traces"], result.dropped["traces"]) == (301, 1)
+        assert "OUT_OF_RANGE" in caplog.text
+        collector.wait_until(lambda: len(collector.spans) == 301)

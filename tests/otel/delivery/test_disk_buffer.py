@@ -15,7 +15,7 @@ from google.rpc.error_details_pb2 import RetryInfo  # type: ignore[import-untype
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge
 from heliograph.otel.delivery.delivery_policy import DeliveryPolicy
-from heliograph.store import DiskBuffer
+from heliograph.store import DiskBuffer, clock_correction
 from heliograph.store.inspection import inspect_buffer
 from heliograph.testing import capture
 from tests.support.plant import (
@@ -83,7 +83,7 @@ def test_buffered_data_arrives_once_the_collector_is_available(
 
 
 @pytest.mark.medium
-def test_a_backlog_that_is_due_a_moment_after_the_sender_has_looked_is_sent(
+def test_backlog_that_becomes_due_during_a_round_is_sent(
     start: Start, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     choose = DeliveryPolicy.choose
@@ -106,7 +106,9 @@ def test_a_backlog_that_is_due_a_moment_after_the_sender_has_looked_is_sent(
 
 
 @pytest.mark.medium
-def test_without_a_folder_readings_wait_in_memory(start: Start, telemetry: Telemetry) -> None:
+def test_readings_are_queued_in_memory_without_a_disk_buffer(
+    start: Start, telemetry: Telemetry
+) -> None:
     with serve_otlp_http() as receiver:
         bridge = start(receiver.port, disk_buffer=None)
         assert bridge.store is None
@@ -117,7 +119,7 @@ def test_without_a_folder_readings_wait_in_memory(start: Start, telemetry: Telem
 
 
 @pytest.mark.medium
-def test_the_next_bridge_sends_what_the_last_one_left(start: Start, telemetry: Telemetry) -> None:
+def test_next_bridge_sends_the_previous_backlog(start: Start, telemetry: Telemetry) -> None:
     bridge = start(free_port())
     emit_numbered(telemetry, 1, 2)
     result = bridge.shutdown(WAIT_TIMEOUT_S)
@@ -133,32 +135,36 @@ def test_the_next_bridge_sends_what_the_last_one_left(start: Start, telemetry: T
         assert sorted(accepted_numbers(receiver, signal)) == [1, 2]
 
 
-class Judge(ScriptedCollector):
-    """Answers with a status to each request that has one of some numbers, or to all of them."""
+class RejectingCollector(ScriptedCollector):
+    """Sends `reply` to requests that contain one of `numbers`, or to all if there are none."""
 
     def __init__(self, reply: Response, *numbers: int) -> None:
         super().__init__()
         self.reply: Response | None = reply
         self.numbers = set(numbers)
-        self.largest = 1 << 30
+        self.max_items = 1 << 30
 
     def choose_response(self, signal: str, request: Any) -> Response:
         if self.reply is not None:
             numbers = set(reading_numbers(request))
-            if not self.numbers or self.numbers & numbers or len(numbers) > self.largest:
+            if not self.numbers or self.numbers & numbers or len(numbers) > self.max_items:
                 return self.reply
         return Response()
 
 
-def held(bridge: Bridge) -> tuple[int, int, dict[str, int]]:
-    """Readings that wait, that were delivered, that were dropped."""
+def metric_counts(bridge: Bridge) -> tuple[int, int, dict[str, int]]:
+    """Return the queued, exported and dropped counts of the metrics signal."""
     health = bridge.health().signals["metrics"]
     return health.queued, health.exported, dict(health.dropped)
 
 
+def logged_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
+
+
 def wait_until_delivered(bridge: Bridge, count: int) -> None:
-    """Wait for the bridge: a receiver notes a request before it answers."""
-    wait_until(lambda: held(bridge)[1] >= count, describe=bridge.health)
+    """Wait for the bridge's counter, because a collector records a request before responding."""
+    wait_until(lambda: metric_counts(bridge)[1] >= count, describe=bridge.health)
 
 
 @pytest.mark.medium
@@ -175,41 +181,41 @@ def wait_until_delivered(bridge: Bridge, count: int) -> None:
     ],
     ids=["wrong-token", "forbidden", "wrong-path", "redirect", "web-page", "all-bad", "broken"],
 )
-def test_a_collector_that_takes_nothing_costs_nothing(
+def test_collector_that_accepts_nothing_causes_no_loss(
     reply: Response, start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with serve_otlp_http(receiver=(judge := Judge(reply))) as receiver:
+    with serve_otlp_http(receiver=(collector := RejectingCollector(reply))) as receiver:
         bridge = start(receiver.port, signals=["metrics"])
         for number in range(10):
             emit_numbered(telemetry, number)
             assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
-        assert held(bridge) == (10, 0, {})
-        (said,) = [each.getMessage() for each in caplog.records if each.levelname == "WARNING"]
-        assert "All data is buffered in" in said
+        assert metric_counts(bridge) == (10, 0, {})
+        (message,) = logged_warnings(caplog)
+        assert "All data is buffered in" in message
 
-        judge.reply = None
+        collector.reply = None
         receiver.received.clear()
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
 
     assert sorted(accepted_numbers(receiver, "metrics")) == list(range(10))
-    assert held(bridge) == (0, 10, {})
+    assert metric_counts(bridge) == (0, 10, {})
 
 
 @pytest.mark.medium
-def test_the_log_says_what_to_do_when_that_changes(
+def test_warning_is_repeated_when_the_advice_changes(
     start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with serve_otlp_http(receiver=(judge := Judge(Response(503)))) as receiver:
+    with serve_otlp_http(receiver=(collector := RejectingCollector(Response(503)))) as receiver:
         bridge = start(receiver.port, signals=["metrics"])
         for status in (503, 401, 401, 503, 404):
-            judge.reply = Response(status)
+            collector.reply = Response(status)
             emit_numbered(telemetry, 1)
             assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
-    said = [each.getMessage() for each in caplog.records if each.levelname == "WARNING"]
-    assert ["503" in said[0], "Check the token" in said[1], "Check the endpoint" in said[2]] == [
-        True
-    ] * 3
-    assert len(said) == 3
+    messages = logged_warnings(caplog)
+    assert "503" in messages[0]
+    assert "Check the token" in messages[1]
+    assert "Check the endpoint" in messages[2]
+    assert len(messages) == 3
 
 
 @pytest.mark.medium
@@ -217,7 +223,7 @@ def test_the_log_says_what_to_do_when_that_changes(
 def test_invalid_items_are_isolated_and_set_aside(
     status: int, start: Start, telemetry: Telemetry, tmp_path: Path
 ) -> None:
-    with serve_otlp_http(receiver=Judge(Response(status), 13, 77)) as receiver:
+    with serve_otlp_http(receiver=RejectingCollector(Response(status), 13, 77)) as receiver:
         bridge = start(
             receiver.port, signals=["metrics"], disk_buffer=DiskBuffer(tmp_path / "kept", batch=60)
         )
@@ -225,12 +231,12 @@ def test_invalid_items_are_isolated_and_set_aside(
         bridge.flush(WAIT_TIMEOUT_S)
 
     assert sorted(accepted_numbers(receiver, "metrics")) == sorted(set(range(100)) - {13, 77})
-    assert held(bridge) == (0, 98, {"refused": 2})
+    assert metric_counts(bridge) == (0, 98, {"refused": 2})
     assert len(list((tmp_path / "kept/1").glob("*.refused"))) == 2
 
 
 @pytest.mark.medium
-def test_live_data_flow_while_a_database_refuses_the_backlog(
+def test_live_data_is_delivered_while_the_backlog_is_rejected(
     start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
     port = free_port()
@@ -239,7 +245,7 @@ def test_live_data_flow_while_a_database_refuses_the_backlog(
         emit_numbered(telemetry, number)
         bridge.flush(WAIT_TIMEOUT_S)
 
-    with serve_otlp_http(port, receiver=Judge(Response(400), *range(20))) as receiver:
+    with serve_otlp_http(port, receiver=RejectingCollector(Response(400), *range(20))) as receiver:
         for number in range(100, 120):
             emit_numbered(telemetry, number)
             receiver.wait_until(
@@ -249,37 +255,56 @@ def test_live_data_flow_while_a_database_refuses_the_backlog(
         assert "accepts other metrics but rejects some" in caplog.text
 
     assert accepted_numbers(receiver, "metrics") == list(range(100, 120))
-    queued, delivered, dropped = held(bridge)
+    queued, delivered, dropped = metric_counts(bridge)
     assert (delivered, queued + dropped["refused"]) == (20, 20)
     assert dropped["refused"] > 3
 
 
 @pytest.mark.medium
-def test_a_request_that_is_too_large_is_halved(start: Start, telemetry: Telemetry) -> None:
-    judge = Judge(Response(413), -1)
-    judge.largest = 30
-    with serve_otlp_http(receiver=judge) as receiver:
+def test_oversized_request_is_halved(start: Start, telemetry: Telemetry) -> None:
+    collector = RejectingCollector(Response(413), -1)
+    collector.max_items = 30
+    with serve_otlp_http(receiver=collector) as receiver:
         bridge = start(receiver.port, signals=["metrics"])
         emit_numbered(telemetry, *range(100))
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
 
     assert sorted(accepted_numbers(receiver, "metrics")) == list(range(100))
-    assert held(bridge) == (0, 100, {})
+    assert metric_counts(bridge) == (0, 100, {})
 
 
 @pytest.mark.medium
-def test_a_request_over_which_the_collector_fails_holds_up_no_other(
+def test_request_that_causes_server_errors_blocks_no_others(
     start: Start, telemetry: Telemetry
 ) -> None:
-    with serve_otlp_http(receiver=Judge(Response(500), 1)) as receiver:
+    with serve_otlp_http(receiver=RejectingCollector(Response(500), 1)) as receiver:
         bridge = start(receiver.port, signals=["metrics"])
         for number in range(4):
             emit_numbered(telemetry, number)
             bridge.flush(WAIT_TIMEOUT_S)
         receiver.wait_until(lambda: {0, 2, 3} <= set(accepted_numbers(receiver, "metrics")))
         wait_until_delivered(bridge, 3)
+        assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
 
-    assert held(bridge) == (1, 3, {})
+    assert metric_counts(bridge) == (1, 3, {})
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("status", [400, 413])
+def test_revoked_api_key_loses_no_data(status, start, telemetry):
+    with serve_otlp_http() as receiver:
+        bridge = start(receiver.port, signals=["metrics"])
+        emit_numbered(telemetry, 0)
+        assert bridge.flush(WAIT_TIMEOUT_S)
+
+        receiver.choose_response = lambda *_: Response(status)
+        emit_numbered(telemetry, *range(1, 10))
+        assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
+
+        receiver.choose_response = lambda *_: Response()
+        assert bridge.flush(WAIT_TIMEOUT_S)
+
+    assert metric_counts(bridge) == (0, 10, {})
 
 
 @pytest.mark.medium
@@ -292,11 +317,11 @@ def test_partially_rejected_items_are_counted(start: Start, telemetry: Telemetry
         emit_numbered(telemetry, 1, 2, 3)
         bridge.flush(WAIT_TIMEOUT_S)
 
-    assert held(bridge) == (0, 1, {"rejected": 2})
+    assert metric_counts(bridge) == (0, 1, {"rejected": 2})
 
 
 @pytest.mark.medium
-def test_a_time_to_come_back_at_is_respected(start: Start, telemetry: Telemetry) -> None:
+def test_retry_after_is_honored(start: Start, telemetry: Telemetry) -> None:
     with serve_otlp_http() as receiver:
         receiver.enqueue(Response(503, headers={"retry-after": "1"}))
         start(receiver.port, signals=["metrics"])
@@ -309,7 +334,7 @@ def test_a_time_to_come_back_at_is_respected(start: Start, telemetry: Telemetry)
 
 
 @pytest.mark.medium
-def test_grpc_is_understood_as_well(start: Start, telemetry: Telemetry) -> None:
+def test_grpc_errors_cause_no_loss(start: Start, telemetry: Telemetry) -> None:
     info = RetryInfo()
     info.retry_delay.FromMilliseconds(300)
     codes = [
@@ -324,13 +349,13 @@ def test_grpc_is_understood_as_well(start: Start, telemetry: Telemetry) -> None:
         bridge = start(receiver.port, signals=["metrics"], protocol="grpc")
         emit_numbered(telemetry, 1, 2)
         while bridge.flush(WAIT_TIMEOUT_S).status != "ok":
-            assert held(bridge)[2] == {}
+            assert metric_counts(bridge)[2] == {}
 
     assert sorted(accepted_numbers(receiver, "metrics")) == [1, 2]
 
 
 @pytest.mark.medium
-def test_live_data_come_first_and_the_backlog_in_its_order(
+def test_live_data_overtakes_the_backlog_which_stays_in_order(
     start: Start, telemetry: Telemetry, tmp_path: Path
 ) -> None:
     disk_buffer = DiskBuffer(tmp_path / "kept", batch=60, rate=20)
@@ -347,10 +372,10 @@ def test_live_data_come_first_and_the_backlog_in_its_order(
         bridge.store.commit()
         wait_for(receiver, 21, "metrics")
 
-    found = accepted_numbers(receiver, "metrics")
-    assert found.index(100) < 10
-    found.remove(100)
-    assert found == list(range(20))
+    numbers = accepted_numbers(receiver, "metrics")
+    assert numbers.index(100) < 10
+    numbers.remove(100)
+    assert numbers == list(range(20))
     assert max(len(reading_numbers(each.request)) for each in receiver.requests("metrics")) == 2
 
 
@@ -370,14 +395,14 @@ def test_recent_deliveries_are_resent_after_a_connection_failure_if_enabled(
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
 
     assert sorted(accepted_numbers(another, "metrics")) == [1, 2, 3]
-    assert held(bridge) == (0, 3, {})
+    assert metric_counts(bridge) == (0, 3, {})
 
 
 @pytest.mark.medium
-def test_the_child_of_a_fork_has_a_store_of_its_own(
+def test_forked_child_uses_a_separate_store(
     start: Start, telemetry: Telemetry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is in the parent's folder, also after a change of the working directory."""
+    """The store is in the parent's directory, even if the working directory has changed."""
     port = free_port()
     monkeypatch.chdir(tmp_path)
     bridge = start(port, disk_buffer=DiskBuffer("kept", batch=0.05, journal="memory"))
@@ -408,7 +433,7 @@ def test_the_child_of_a_fork_has_a_store_of_its_own(
 
 
 @pytest.mark.medium
-def test_a_process_that_has_nothing_to_send_sends_what_a_dead_one_has_left(start: Start) -> None:
+def test_idle_process_sends_the_backlog_of_a_dead_one(start: Start) -> None:
     with serve_otlp_http() as receiver:
         bridge = start(receiver.port)
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
@@ -435,10 +460,43 @@ def test_disk_buffer_contents_are_reported(
         bridge.flush(WAIT_TIMEOUT_S)
         bridge.report()
     assert events[-1].metadata == {"signal": "metrics"}
-    found = events[-1].measurements
-    assert (found["items"], found["failing"]) == (2, 1)
-    assert found["size"] > 0
-    assert found["age"] > 0
+    measurements = events[-1].measurements
+    assert (measurements["items"], measurements["failing"]) == (2, 1)
+    assert measurements["size"] > 0
+    assert measurements["age"] > 0
     problem = bridge.health().problem
     assert problem is not None
     assert problem.startswith(f"cannot buffer data in {tmp_path / 'kept'}: ")
+
+
+def test_flush_fails_while_data_is_held_back(start, telemetry, receiver, monkeypatch):
+    monkeypatch.setattr(clock_correction, "is_plausible", lambda _: False)
+    bridge = start(receiver.port, signals=["logs"])
+    emit_numbered(telemetry, 1)
+
+    result = bridge.flush(WAIT_TIMEOUT_S)
+
+    assert result.status == "failed"
+    assert "clock" in result.errors["logs"]
+
+
+def test_unencodable_item_is_logged_and_fails_the_flush(start, receiver, caplog):
+    bridge = start(receiver.port, signals=["traces"], delay=600)
+    bridge._parts.pipeline.putter("traces")(object())
+
+    result = bridge.flush(WAIT_TIMEOUT_S)
+
+    assert result.status == "failed"
+    assert "can't be encoded" in result.errors["traces"]
+    assert "can't be encoded" in caplog.text
+
+
+def test_time_order_survives_a_transient_server_error(start, telemetry, receiver, tmp_path):
+    disk_buffer = DiskBuffer(tmp_path / "ordered", order="time", journal=tmp_path / "memory")
+    bridge = start(receiver.port, signals=["logs"], disk_buffer=disk_buffer)
+    receiver.enqueue(Response(200), Response(500))
+    for number in range(3):
+        emit_numbered(telemetry, number)
+        bridge.flush(WAIT_TIMEOUT_S)
+
+    assert accepted_numbers(receiver, "logs") == [0, 1, 2]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Programs and collectors that are killed again and again: every reading arrives all the same."""
+"""No reading is lost when the application and the collector are killed repeatedly."""
 
 from __future__ import annotations
 
@@ -43,9 +43,9 @@ PROGRAM = """
 
 
 def run_and_kill(folder: Path, notes: Path, url: str, meanwhile: Callable[[], object]) -> None:
-    """Run the program until it has noted some hundred readings, and longer; then kill it."""
-    noted = notes.read_text().split()
-    first = int(noted[-1]) + 2 if noted else 1  # one may have been taken, and not noted
+    """Run the application, call `meanwhile` while it emits readings, and then kill it."""
+    emitted = notes.read_text().split()
+    first = int(emitted[-1]) + 2 if emitted else 1  # the last one may not be in the file
     program = textwrap.dedent(PROGRAM)
     command = [sys.executable, "-c", program, PLANT_YAML, str(folder), str(notes), url, str(first)]
     with running_app(command, cwd=folder) as app:
@@ -61,23 +61,23 @@ def run_and_kill(folder: Path, notes: Path, url: str, meanwhile: Callable[[], ob
 
 
 @pytest.mark.slow
-def test_every_reading_arrives_whoever_is_killed(tmp_path: Path) -> None:
+def test_readings_survive_kills_of_the_application_and_the_collector(tmp_path: Path) -> None:
     notes = tmp_path / "notes"
     notes.touch()
     with FakeCollector() as collector, Rotel(collector.http, "http", tmp_path) as rotel:
         url = rotel.endpoint("http/protobuf")
         run_and_kill(tmp_path, notes, url, lambda: None)
         run_and_kill(tmp_path, notes, url, rotel.kill)
-        run_and_kill(tmp_path, notes, url, lambda: None)  # the collector is away all the time
+        run_and_kill(tmp_path, notes, url, lambda: None)  # the collector is down for the whole run
         run_and_kill(tmp_path, notes, url, rotel.start)
         with exporting(
             url, PLANT_YAML, disk_buffer=DiskBuffer(tmp_path / "kept", journal=tmp_path)
         ) as app:
             app.flush()
             health = app.bridge.health().signals["metrics"]
-        noted = {int(each) for each in notes.read_text().split()}
+        emitted = {int(number) for number in notes.read_text().split()}
 
-        def found() -> Counter[tuple[int, float]]:
+        def received_readings() -> Counter[tuple[int, float]]:
             return Counter(
                 (point.time, point.value)
                 for metric in collector.metrics
@@ -85,10 +85,10 @@ def test_every_reading_arrives_whoever_is_killed(tmp_path: Path) -> None:
                 for point in metric.points
             )
 
-        collector.wait_until(lambda: noted <= {time for time, _ in found()})
+        collector.wait_until(lambda: emitted <= {time for time, _ in received_readings()})
 
-    assert all(value == time / 10 for time, value in found())
-    assert {time for time, _ in found()} - noted <= {max(noted) + 1} | {
-        each + 1 for each in noted if each + 1 not in noted
+    assert all(value == time / 10 for time, value in received_readings())
+    assert {time for time, _ in received_readings()} - emitted <= {max(emitted) + 1} | {
+        number + 1 for number in emitted if number + 1 not in emitted
     }
     assert (health.queued, health.dropped) == (0, {})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Collectors that are away, hang, babble or refuse: bounded time, bounded memory, honest counts."""
+"""Time and memory stay bounded, and drops are counted, however the collector fails."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ from tests.support.scripted_collector import (
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 Start = Callable[..., Bridge]
-# A return that kept no deadline would wait for its request, which may take a minute.
-LATE = 30
+# A call that ignored its deadline would wait for the request's timeout of a minute.
+DEADLINE_SLACK_S = 30
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def bake(telemetry: Telemetry, times: int = 1) -> None:
             pass
 
 
-def lines(caplog: pytest.LogCaptureFixture, level: int) -> list[str]:
+def log_messages(caplog: pytest.LogCaptureFixture, level: int) -> list[str]:
     return [
         record.getMessage()
         for record in caplog.records
@@ -69,7 +69,7 @@ def lines(caplog: pytest.LogCaptureFixture, level: int) -> list[str]:
 
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 class TestDeadline:
-    """Flush and shutdown return by their deadline, whoever is on the other side."""
+    """Flush and shutdown return by their deadline, however the server behaves."""
 
     @pytest.mark.medium
     @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ class TestDeadline:
         [unresponsive_server, garbage_server, disconnecting_server],
         ids=lambda each: each.__name__,
     )
-    def test_flush_and_shutdown_keep_it(
+    def test_flush_and_shutdown_return_by_the_deadline(
         self, server: Any, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
         with server() as port:
@@ -90,8 +90,8 @@ class TestDeadline:
             ended = bridge.shutdown(0.3)
             shut = time.monotonic()
 
-        assert flushed - began < 0.3 + LATE
-        assert shut - flushed < 0.3 + LATE
+        assert flushed - began < 0.3 + DEADLINE_SLACK_S
+        assert shut - flushed < 0.3 + DEADLINE_SLACK_S
         assert result.status in {"timed out", "failed"}
         assert (result.exported["traces"], result.queued["traces"]) == (0, 3)
         assert ended.status in {"timed out", "failed"}
@@ -99,7 +99,7 @@ class TestDeadline:
         assert bridge.health().signals["traces"].dropped == {"shutdown": 3}
 
     @pytest.mark.medium
-    def test_a_refused_connection_fails_at_once(
+    def test_refused_connection_fails_immediately(
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
         bridge = start(free_port(), protocol=protocol)
@@ -114,7 +114,7 @@ class TestDeadline:
         assert result.errors["traces"] == "connection refused"
 
     @pytest.mark.medium
-    def test_a_hanging_collector_holds_no_thread_after_the_shutdown(
+    def test_shutdown_stops_a_sender_whose_collector_hangs(
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
         connected = threading.Event()
@@ -132,7 +132,7 @@ class TestDeadline:
             assert not sender._thread.is_alive()
 
 
-def test_a_slow_collector_is_waited_for_within_the_deadline(
+def test_request_stays_in_flight_after_a_flush_times_out(
     start: Start, telemetry: Telemetry, receiver: ScriptedCollector
 ) -> None:
     bridge = start(receiver.port)
@@ -146,8 +146,8 @@ def test_a_slow_collector_is_waited_for_within_the_deadline(
     assert len(receiver.accepted("traces")) == 1
 
 
-class TestAnswers:
-    """What becomes of a batch is decided by the answer."""
+class TestResponses:
+    """The response determines whether a batch is retried, split or dropped."""
 
     @pytest.mark.medium
     @pytest.mark.parametrize("status", [429, 502, 503, 504])
@@ -166,7 +166,7 @@ class TestAnswers:
         assert len(receiver.accepted("traces")) == 2
 
     @pytest.mark.medium
-    @pytest.mark.parametrize("status", [301, 400, 401, 404, 500])
+    @pytest.mark.parametrize("status", [301, 401, 404, 415, 500])
     def test_non_retryable_failure_drops_and_counts_the_batch(
         self, status: int, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
@@ -180,7 +180,7 @@ class TestAnswers:
         assert bridge.health().signals["traces"].dropped == {"refused": 2}
         assert len(receiver.received) == 1
 
-    def test_a_second_refusal_in_a_row_spares_what_waits(
+    def test_consecutive_rejections_do_not_drain_the_queue(
         self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
         bridge = start(receiver.port, batch_size=2)
@@ -197,7 +197,7 @@ class TestAnswers:
         assert health.dropped["refused"] + health.queued == 10
         assert health.queued >= 4
 
-    def test_a_batch_that_is_too_large_is_halved(
+    def test_oversized_batch_is_halved(
         self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
         bridge = start(receiver.port)
@@ -215,16 +215,16 @@ class TestAnswers:
         assert sizes[:3] == [8, 4, 2]
 
     @pytest.mark.medium
-    @pytest.mark.parametrize("keeps", [False, True])
+    @pytest.mark.parametrize("buffered", [False, True])
     @pytest.mark.parametrize("when", ["0", "Wed, 21 Oct 2015 07:28:00 GMT", "empty"])
-    def test_a_busy_collector_that_names_no_time_is_asked_after_a_pause(
-        self, when: str, keeps: bool, start: Start, telemetry: Telemetry, tmp_path: Path
+    def test_backoff_applies_if_retry_after_is_zero_or_past(
+        self, when: str, buffered: bool, start: Start, telemetry: Telemetry, tmp_path: Path
     ) -> None:
         info = ("google.rpc.retryinfo-bin", RetryInfo().SerializeToString())
         busy = (grpc.StatusCode.UNAVAILABLE, "busy", (info,))
         over_grpc = when == "empty"
         with serve_otlp_grpc(errors=[busy] * 3) if over_grpc else serve_otlp_http() as receiver:
-            options: dict[str, Any] = {"disk_buffer": tmp_path} if keeps else {}
+            options: dict[str, Any] = {"disk_buffer": tmp_path} if buffered else {}
             bridge = start(
                 receiver.port,
                 protocol="grpc" if over_grpc else "http/protobuf",
@@ -240,7 +240,7 @@ class TestAnswers:
             assert bridge.flush(WAIT_TIMEOUT_S)
             assert time.monotonic() - began > 3 * 0.08
 
-    def test_a_flush_asks_no_earlier_than_the_collector_wants(
+    def test_flush_honors_retry_after_but_shutdown_does_not(
         self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
         bridge = start(receiver.port)
@@ -251,11 +251,11 @@ class TestAnswers:
         assert len(receiver.received) == 1
         assert bridge.health().signals["traces"].retry_after > 100
 
-        assert bridge.shutdown(120).exported == {"traces": 1}  # there is no later time
+        assert bridge.shutdown(120).exported == {"traces": 1}  # the last chance
 
     @pytest.mark.medium
     @pytest.mark.parametrize("when", ["3600", "Wed, 21 Oct 2099 07:28:00 GMT", "soon", "-1"])
-    def test_a_flush_does_not_wait_beyond_its_deadline_for_that(
+    def test_retry_after_does_not_extend_a_flush(
         self, when: str, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
         bridge = start(receiver.port)
@@ -276,7 +276,7 @@ class TestAnswers:
             ("application/json", b"{}", "ok"),
         ],
     )
-    def test_a_page_is_no_answer_of_a_collector(
+    def test_success_status_with_a_non_otlp_body_is_a_failure(
         self,
         kind: str,
         body: bytes,
@@ -293,9 +293,7 @@ class TestAnswers:
         dropped = bridge.health().signals["traces"].dropped
         assert dropped == ({} if status == "ok" else {"refused": 1})
 
-    def test_an_answer_without_end_is_not_read_for_ever(
-        self, start: Start, telemetry: Telemetry
-    ) -> None:
+    def test_endless_response_is_abandoned(self, start: Start, telemetry: Telemetry) -> None:
         def babble(connection: Any) -> None:
             connection.recv(65536)
             connection.sendall(b"HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\n\r\n")
@@ -319,7 +317,7 @@ class TestAnswers:
         ],
         ids=["too long", "broken", "busy"],
     )
-    def test_the_status_counts_where_the_answer_cannot_be_read(
+    def test_status_decides_if_the_body_is_unreadable(
         self,
         reply: Response,
         sent: int,
@@ -358,7 +356,7 @@ class TestAnswers:
         ],
         ids=lambda each: getattr(each, "name", str(each)),
     )
-    def test_grpc_statuses_mean_the_same(
+    def test_grpc_status_decides_whether_a_batch_is_retried(
         self, code: grpc.StatusCode, kept: bool, start: Start, telemetry: Telemetry
     ) -> None:
         with serve_otlp_grpc(errors=[(code, "no", ())]) as receiver:
@@ -371,10 +369,14 @@ class TestAnswers:
             assert sum(bridge.health().signals["traces"].dropped.values()) == int(not kept)
 
     @pytest.mark.medium
-    def test_a_used_up_quota_over_grpc_is_no_matter_of_size(
-        self, start: Start, telemetry: Telemetry
+    @pytest.mark.parametrize(
+        "details",
+        ["quota exceeded for today", "ingestion rate exceeds the limit", "Quota exceeds max"],
+    )
+    def test_grpc_rate_limit_is_not_a_size_error(
+        self, details: str, start: Start, telemetry: Telemetry
     ) -> None:
-        quota = (grpc.StatusCode.RESOURCE_EXHAUSTED, "quota exceeded for today", ())
+        quota = (grpc.StatusCode.RESOURCE_EXHAUSTED, details, ())
         with serve_otlp_grpc(errors=[quota] * 1000) as receiver:
             bridge = start(receiver.port, protocol="grpc", batch_size=10)
             bake(telemetry, 100)
@@ -387,7 +389,7 @@ class TestAnswers:
 
     @pytest.mark.medium
     @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
-    def test_a_collector_for_which_all_is_too_large_is_left_alone(
+    def test_size_errors_for_every_item_start_the_backoff(
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
         size = (grpc.StatusCode.RESOURCE_EXHAUSTED, "Received message larger than max", ())
@@ -402,7 +404,7 @@ class TestAnswers:
 
     @pytest.mark.medium
     @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
-    def test_the_port_of_the_other_protocol_is_named(
+    def test_protocol_mismatch_names_the_right_port(
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
         with (serve_otlp_grpc if protocol == "http/protobuf" else serve_otlp_http)() as receiver:
@@ -417,7 +419,7 @@ class TestAnswers:
 
     @pytest.mark.medium
     @pytest.mark.parametrize("form", ["retryinfo", "details", "broken"])
-    def test_grpc_says_when_to_come_back_too(
+    def test_grpc_retry_info_is_honored(
         self, form: str, start: Start, telemetry: Telemetry
     ) -> None:
         info = RetryInfo()
@@ -457,7 +459,7 @@ class TestTls:
         authority.cert_pem.write_to_path(str(path))
         return str(path)
 
-    def test_a_trusted_collector_gets_everything(
+    def test_trusted_collector_receives_spans(
         self, context: ssl.SSLContext, trusted: str, start: Start, telemetry: Telemetry
     ) -> None:
         with serve_otlp_http(tls=context) as receiver:
@@ -467,7 +469,7 @@ class TestTls:
             assert bridge.flush(WAIT_TIMEOUT_S)
             assert len(receiver.accepted("traces")) == 1
 
-    def test_a_trusted_collector_gets_everything_over_grpc(
+    def test_trusted_collector_receives_spans_over_grpc(
         self, authority: trustme.CA, trusted: str, start: Start, telemetry: Telemetry
     ) -> None:
         issued = authority.issue_cert("localhost")
@@ -484,7 +486,7 @@ class TestTls:
     @pytest.mark.thorough
     @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
     @pytest.mark.parametrize("mismatch", ["unknown authority", "plain client", "plain server"])
-    def test_a_mismatch_is_one_clear_warning(
+    def test_tls_mismatch_logs_one_warning(
         self,
         mismatch: str,
         protocol: str,
@@ -502,7 +504,7 @@ class TestTls:
                 result = bridge.flush(WAIT_TIMEOUT_S)
                 assert (result.status, result.queued["traces"]) == ("failed", 1)
 
-        (warning,) = lines(caplog, logging.WARNING)
+        (warning,) = log_messages(caplog, logging.WARNING)
         assert "Cannot send traces to" in warning
         if protocol == "http/protobuf" and mismatch == "unknown authority":
             assert "certificate verify failed" in warning
@@ -510,7 +512,7 @@ class TestTls:
 
 @pytest.mark.medium
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
-def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
+def test_export_resumes_automatically_with_all_queued_items(
     protocol: str, start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, "heliograph.otel")
@@ -544,8 +546,8 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
     assert (back.queued, back.exported, back.dropped) == (0, 150, {"queue_full": 50})
     assert not back.unavailable
     assert len({span.span_id for span in receiver.accepted("traces")}) == 150
-    assert len(lines(caplog, logging.WARNING)) == 1
-    (recovered,) = lines(caplog, logging.INFO)
+    assert len(log_messages(caplog, logging.WARNING)) == 1
+    (recovered,) = log_messages(caplog, logging.INFO)
     assert "50 dropped" in recovered
     others = [r for r in caplog.records if r.name.startswith("opentelemetry")]
     assert others == []
@@ -560,11 +562,11 @@ def test_several_signals_share_one_warning(
 
     bridge.flush(WAIT_TIMEOUT_S)
 
-    assert len(lines(caplog, logging.WARNING)) == 1
+    assert len(log_messages(caplog, logging.WARNING)) == 1
 
 
 @pytest.mark.thorough
-def test_memory_is_bounded_while_the_collector_is_away(start: Start, telemetry: Telemetry) -> None:
+def test_memory_is_bounded_while_the_collector_hangs(start: Start, telemetry: Telemetry) -> None:
     import tracemalloc
 
     connected = threading.Event()
@@ -588,28 +590,28 @@ def test_memory_is_bounded_while_the_collector_is_away(start: Start, telemetry: 
 
 
 @pytest.mark.medium
-def test_drops_become_few_events_however_many_they_are(
+def test_drop_events_are_rate_limited(
     start: Start, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(health_reports, "_DROP_REPORT_INTERVAL_S", 3600.0)
-    told: list[int] = []
+    counts: list[int] = []
     telemetry.attach(
         "test",
         "heliograph.otel.dropped",
-        lambda _, measurements, *__: told.append(measurements["count"]),
+        lambda _, measurements, *__: counts.append(measurements["count"]),
     )
     bridge = start(free_port(), queue_size=10, batch_size=10)
     for _ in range(20):
         bake(telemetry, 50)
         bridge.flush(WAIT_TIMEOUT_S)
 
-    assert len(told) == 1
-    assert 0 < told[0] <= 50  # the worker may have told it while there came more
+    assert len(counts) == 1
+    assert 0 < counts[0] <= 50  # the sender may report in mid-burst
     bridge.shutdown(WAIT_TIMEOUT_S)
-    assert sum(told) == sum(bridge.health().signals["traces"].dropped.values()) - 10  # at shutdown
+    assert sum(counts) == bridge.health().signals["traces"].dropped["queue_full"]
 
 
-def test_an_observer_that_raises_does_not_end_the_worker(
+def test_sender_survives_an_observer_that_raises(
     start: Start,
     telemetry: Telemetry,
     caplog: pytest.LogCaptureFixture,
@@ -630,7 +632,7 @@ def test_an_observer_that_raises_does_not_end_the_worker(
     assert "failed unexpectedly" in caplog.text
 
 
-EXIT = """
+EXIT_SCRIPT = """
 import sys, time
 import heliograph
 from heliograph import otel
@@ -645,7 +647,7 @@ print(time.monotonic(), flush=True)
 
 # The bridge takes 2 s at most, the interpreter and a busy machine some more. An exit that waited
 # for a request would take the 100 s that one may last.
-EXITED = 60.0
+MAX_EXIT_TIME_S = 60.0
 
 
 @pytest.mark.slow
@@ -655,21 +657,21 @@ EXITED = 60.0
     [unresponsive_server, garbage_server, disconnecting_server, lambda: nullcontext(free_port())],
     ids=["hanging", "garbage", "closing", "refusing"],
 )
-def test_the_process_exits_within_seconds(
+def test_process_exit_does_not_wait_for_a_broken_collector(
     server: Callable[[], AbstractContextManager[int]], protocol: str
 ) -> None:
     with server() as port:
-        child = run_script(EXIT, f"http://127.0.0.1:{port}", protocol)
+        child = run_script(EXIT_SCRIPT, f"http://127.0.0.1:{port}", protocol)
         ended = time.monotonic()
 
     assert "Traceback" not in child.stderr
-    assert ended - float(child.stdout) < EXITED
+    assert ended - float(child.stdout) < MAX_EXIT_TIME_S
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 def test_pending_data_is_exported_at_exit(protocol: str) -> None:
-    script = EXIT.replace("catalogs=", "exit_timeout=120, catalogs=")
+    script = EXIT_SCRIPT.replace("catalogs=", "exit_timeout=120, catalogs=")
     with (serve_otlp_http if protocol == "http/protobuf" else serve_otlp_grpc)() as receiver:
         run_script(script, receiver.endpoint(), protocol)
 
@@ -679,7 +681,7 @@ def test_pending_data_is_exported_at_exit(protocol: str) -> None:
 
 @pytest.mark.slow
 def test_two_bridges_exit_no_slower_than_one() -> None:
-    script = EXIT.replace(
+    script = EXIT_SCRIPT.replace(
         "bridge = otel.configure(sys.argv[1]", "for url in urls: otel.configure(url"
     )
     urls = 'urls = [sys.argv[1], sys.argv[1].replace("127.0.0.1", "localhost")]'
@@ -689,10 +691,10 @@ def test_two_bridges_exit_no_slower_than_one() -> None:
         child = run_script(script, f"http://127.0.0.1:{port}", "http/protobuf")
         ended = time.monotonic()
 
-    assert ended - float(child.stdout) < EXITED
+    assert ended - float(child.stdout) < MAX_EXIT_TIME_S
 
 
-def test_the_last_message_says_how_much_was_lost(
+def test_shutdown_logs_the_total_loss(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture, start_export: Start
 ) -> None:
     with start_export(unreachable_endpoint(), bakery_catalog(), queue_size=5):
@@ -701,12 +703,12 @@ def test_the_last_message_says_how_much_was_lost(
                 pass
         telemetry.execute("bakery.door.opened", {"count": 1}, {"oven": "stone"})
 
-    first, last = lines(caplog, logging.WARNING)
+    first, last = log_messages(caplog, logging.WARNING)
     assert "connection refused. Is a collector running? " in first
     assert last.startswith("Exporter shut down; dropped 7 spans, 1 log record")
 
 
-def test_a_busy_collector_is_reported_once(
+def test_overloaded_collector_is_logged_once(
     start: Start,
     telemetry: Telemetry,
     caplog: pytest.LogCaptureFixture,
@@ -719,5 +721,5 @@ def test_a_busy_collector_is_reported_once(
         assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
 
-    (warning,) = lines(caplog, logging.WARNING)
+    (warning,) = log_messages(caplog, logging.WARNING)
     assert "503" in warning

@@ -11,6 +11,7 @@ import pytest
 
 from heliograph.metrics import Aggregate
 from heliograph.metrics.shared.workers import Workers
+from heliograph.otel.libraries.prometheus.ledger import ledger
 from heliograph.otel.libraries.prometheus_metrics import PrometheusMetrics
 from tests.otel.libraries.support import ORDER_COUNTER
 
@@ -36,6 +37,7 @@ def register() -> Iterator[Callable[[Any], Any]]:
 @pytest.fixture
 def start_prometheus_bridge() -> Iterator[Callable[..., PrometheusMetrics]]:
     """A function that starts reading prometheus_client's metrics until the test ends."""
+    ledger.__init__()  # earlier tests use the same names
     bridges = []
 
     def start(temporality: str = "cumulative", directory: Path | None = None) -> PrometheusMetrics:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What stands in for an object of OpenTelemetry's is called as OpenTelemetry's API says."""
+"""heliograph's replacements for OpenTelemetry's objects have the API's signatures."""
 
 from __future__ import annotations
 
@@ -138,7 +138,7 @@ def test_method_signatures_match_the_api(make: Callable[[], Any], abstract: Any)
         method(**{argument: GIVEN[argument] for argument, *_ in said})
 
 
-def test_a_logger_takes_a_whole_record_by_its_name() -> None:
+def test_logger_accepts_a_record_as_a_keyword_argument() -> None:
     provider, taken = _LoggerProvider(SETTINGS.resource, SETTINGS), []
     provider.records.put = taken.append
     provider.get_logger("quay").emit(record=LogRecord(body="moored"))

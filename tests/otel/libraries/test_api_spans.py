@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Spans that libraries make by OpenTelemetry's API are the SDK's in all but cost."""
+"""Spans created through OpenTelemetry's API export the same data as the SDK's."""
 
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from opentelemetry.sdk.trace import ReadableSpan, Span, Tracer, TracerProvider
@@ -138,7 +140,7 @@ def test_api_spans_export_the_same_data_as_sdk_spans(
     assert seen(taken) == seen(list(exporter.get_finished_spans()))
 
 
-class Marking(Sampler):
+class AttributeSampler(Sampler):
     """Returns what it adds, and nothing else, as the SDK's samplers do from 1.46 on."""
 
     def __init__(self, added: dict[str, str] | None) -> None:
@@ -152,14 +154,14 @@ class Marking(Sampler):
 
 
 @pytest.mark.parametrize("added", [None, {"by": "rule 7"}])
-def test_a_sampler_adds_attributes_and_takes_none_away(added: dict[str, str] | None) -> None:
-    provider, taken = ours(Marking(added))
+def test_sampler_attributes_are_merged_with_the_spans(added: dict[str, str] | None) -> None:
+    provider, taken = ours(AttributeSampler(added))
     provider.get_tracer("library").start_span("bake", attributes={"oven": "left"}).end()
 
     assert dict(taken[0].attributes) == {"oven": "left"} | (added or {})
 
 
-def test_processors_of_the_application_see_spans_of_the_sdk() -> None:
+def test_application_processors_receive_sdk_spans() -> None:
     provider, taken = ours(DEFAULT_ON)
     exporter = InMemorySpanExporter()
     tracer = provider.get_tracer("library")
@@ -170,7 +172,7 @@ def test_processors_of_the_application_see_spans_of_the_sdk() -> None:
     assert seen(taken) == seen(list(exporter.get_finished_spans()))
 
 
-def test_names_with_ids_in_them_do_not_fill_the_memory() -> None:
+def test_operation_cache_is_bounded() -> None:
     provider, taken = ours(DEFAULT_ON)
     tracer = provider.get_tracer("library")
     for number in range(3000):
@@ -181,7 +183,7 @@ def test_names_with_ids_in_them_do_not_fill_the_memory() -> None:
 
 
 @pytest.mark.parametrize("by", [-3600, 3600])
-def test_a_span_is_as_long_as_it_took_when_the_clock_is_set(by: int) -> None:
+def test_span_duration_ignores_clock_adjustments(by: int) -> None:
     provider, taken = ours(DEFAULT_ON)
     with frozen_clock() as clock:
         span = provider.get_tracer("library").start_span("bake")
@@ -199,7 +201,7 @@ def test_api_spans_are_instances_of_the_sdk_span() -> None:
     assert "press apples" in str(span)
 
 
-def test_an_attribute_that_comes_too_late_is_named(caplog: pytest.LogCaptureFixture) -> None:
+def test_attribute_set_after_the_end_logs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     provider, _ = ours(ALWAYS_ON)
     span = provider.get_tracer("orchard").start_span("press apples")
     span.end()
@@ -207,7 +209,7 @@ def test_an_attribute_that_comes_too_late_is_named(caplog: pytest.LogCaptureFixt
     assert caplog.messages == ["Span 'press apples' has already ended; dropping attribute 'apples'"]
 
 
-def test_an_object_that_cannot_be_read_costs_itself_alone(caplog: pytest.LogCaptureFixture) -> None:
+def test_unreadable_attribute_does_not_affect_the_others(caplog: pytest.LogCaptureFixture) -> None:
     class Broken:
         def __str__(self) -> str:
             raise ValueError("no text")
@@ -227,7 +229,7 @@ def test_an_object_that_cannot_be_read_costs_itself_alone(caplog: pytest.LogCapt
 
 
 @pytest.mark.parametrize("signal", ["traces", "metrics", "logs"])
-def test_a_provider_flushes_when_it_is_told_to(signal: str) -> None:
+def test_provider_flush_and_shutdown_flush_the_bridge(signal: str) -> None:
     settings = resolve_settings(Options(), {})
     provider: Any = {"traces": _Tracers, "logs": _LoggerProvider}.get(
         signal, lambda made, _: Meters(made)
@@ -242,3 +244,25 @@ def test_a_provider_flushes_when_it_is_told_to(signal: str) -> None:
     assert asked == [pytest.approx(30 if flushes else 10, abs=1), 10.0]
     assert provider.force_flush(500) is False, "the collector has not taken all"
     assert asked[2:] == [pytest.approx(0.5, abs=0.1)]
+
+
+@pytest.mark.parametrize("signal", ["traces", "logs"])
+def test_application_processors_are_flushed_while_the_collector_is_down(signal: str) -> None:
+    def time_out(timeout: float) -> bool:
+        time.sleep(timeout)
+        return False
+
+    settings = resolve_settings(Options(), {})
+    processor = Mock()
+    provider: Any
+    if signal == "traces":
+        provider = _Tracers(settings.resource, settings)
+        provider.spans.flush = time_out
+        provider.add_span_processor(processor)
+    else:
+        provider = _LoggerProvider(settings.resource, settings)
+        provider.records.flush = time_out
+        provider.add_log_record_processor(processor)
+
+    assert provider.force_flush(500) is False
+    processor.force_flush.assert_called_once()

@@ -80,7 +80,7 @@ logging.getLogger("library").warning("logged")
 
 
 @pytest.mark.thorough
-def test_a_provider_of_the_application_stays_and_is_named(
+def test_application_provider_is_kept_with_a_warning(
     tmp_path: Path, receiver: ScriptedCollector
 ) -> None:
     said = run_script(OWN_PROVIDERS, export_to=receiver, cwd=tmp_path).stderr
@@ -146,9 +146,7 @@ span("unwanted", sampler="always_off")
 
 
 @pytest.mark.slow
-def test_a_later_bridge_takes_the_providers_over(
-    tmp_path: Path, receiver: ScriptedCollector
-) -> None:
+def test_later_bridge_takes_over_the_providers(tmp_path: Path, receiver: ScriptedCollector) -> None:
     run_script(AGAIN, export_to=receiver, cwd=tmp_path)
 
     assert [span.name for span in receiver.accepted("traces")] == ["first", "second"]
@@ -185,7 +183,7 @@ for _ in range(3):
 
 
 @pytest.mark.thorough
-def test_records_of_logging_arrive_once_and_change_nothing(
+def test_logging_records_are_exported_once_without_changing_the_output(
     tmp_path: Path, receiver: ScriptedCollector
 ) -> None:
     said = run_script(
@@ -232,7 +230,7 @@ assert os.waitpid(child, 0)[1] == 0
 
 
 @pytest.mark.thorough
-def test_a_forked_child_counts_from_zero_and_has_an_instance_of_its_own(
+def test_forked_child_counts_from_zero_with_a_new_instance_id(
     tmp_path: Path, receiver: ScriptedCollector
 ) -> None:
     run_script(FORKED, export_to=receiver, cwd=tmp_path)
@@ -270,7 +268,7 @@ os._exit(0)
 
 
 @pytest.mark.thorough
-def test_a_forked_child_makes_instruments_while_its_parent_did(tmp_path: Path) -> None:
+def test_fork_during_instrument_creation_does_not_block_the_child(tmp_path: Path) -> None:
     run_script(FORKED_MEANWHILE, cwd=tmp_path)
 
 
@@ -289,9 +287,7 @@ logging.warning(name)
 
 
 @pytest.mark.slow
-def test_other_libraries_data_are_kept_through_an_outage(
-    tmp_path: Path, receiver: ScriptedCollector
-) -> None:
+def test_library_telemetry_survives_an_outage(tmp_path: Path, receiver: ScriptedCollector) -> None:
     folder = {"FOLDER": str(tmp_path / "kept")}
     run_script(KEPT, export_to=unreachable_endpoint(), NAME="during", SECONDS="2", **folder)
     run_script(KEPT, export_to=receiver, NAME="after", SECONDS="30", **folder)
@@ -317,7 +313,7 @@ assert hasattr(requests.Session.send, "__wrapped__")
 
 
 @pytest.mark.slow
-def test_the_launcher_finds_the_distribution(tmp_path: Path, receiver: ScriptedCollector) -> None:
+def test_launcher_loads_the_distribution(tmp_path: Path, receiver: ScriptedCollector) -> None:
     said = run_script(
         LAUNCHED,
         launcher=LAUNCHER,
@@ -356,7 +352,7 @@ assert bridge.shutdown(60)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("distribution", ["heliograph", "distro"])
-def test_the_code_has_the_last_word_under_the_launcher(distribution: str, tmp_path: Path) -> None:
+def test_configure_overrides_the_launcher(distribution: str, tmp_path: Path) -> None:
     with serve_otlp_http() as platforms, serve_otlp_http() as codes:
         said = run_script(
             TAKEN_OVER,
@@ -447,7 +443,7 @@ print(show_metrics(WebRequest("GET", "/metrics")).body.decode(), file=sys.stderr
 
 
 @pytest.mark.thorough
-def test_metrics_that_are_not_exported_are_there_for_prometheus(
+def test_scrape_includes_metrics_that_are_not_exported(
     tmp_path: Path, receiver: ScriptedCollector
 ) -> None:
     said = run_script(UNEXPORTED, export_to=receiver, cwd=tmp_path).stderr
@@ -483,7 +479,7 @@ for _ in range(2):
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("first", ["web", "otel"])
-def test_prometheus_gets_totals_while_differences_are_exported(
+def test_scrape_is_cumulative_while_deltas_are_exported(
     first: str, tmp_path: Path, receiver: ScriptedCollector
 ) -> None:
     said = run_script(DELTAS, export_to=receiver, cwd=tmp_path, FIRST=first).stderr
@@ -498,3 +494,130 @@ def test_prometheus_gets_totals_while_differences_are_exported(
         assert tuple(int(line.rpartition(" ")[2]) for line in lines) == totals
     assert exported.count(("shop.orders", 2)) == 2
     assert exported.count(("heliograph.catalog.violations", 1)) == 2
+
+
+RECONFIGURED_SERVICE_NAME = """
+from opentelemetry import trace
+from heliograph import otel
+
+tracer = trace.get_tracer("library")
+for name in ("first", "second"):
+    bridge = otel.configure(service_name=name, auto_instrument=True, catalogs="heliograph")
+    tracer.start_span(name).end()
+    assert bridge.flush(60)
+"""
+
+
+@pytest.mark.thorough
+def test_second_setup_replaces_the_resource_of_library_spans(collector) -> None:
+    run_script(RECONFIGURED_SERVICE_NAME, export_to=collector)
+
+    for name in ("first", "second"):
+        assert collector.span(name).source.resource["service.name"] == name
+
+
+TWO_SERVICES = """
+from opentelemetry import trace
+from heliograph import otel
+
+otel.configure(service_name="shop", auto_instrument=True)
+other = otel.configure("none", service_name="audit", auto_instrument=True)
+trace.get_tracer("library").start_span("query").end()
+print(other.resource["service.name"])
+"""
+
+
+@pytest.mark.thorough
+def test_concurrent_bridge_does_not_replace_the_resource_of_the_first(collector) -> None:
+    assert run_script(TWO_SERVICES, export_to=collector).stdout == "audit\n"
+    assert collector.span("query").source.resource["service.name"] == "shop"
+
+
+SECOND_EXPORTER = """
+from opentelemetry import trace
+from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from heliograph import otel
+
+otel.configure(auto_instrument=True)
+trace.get_tracer_provider().add_span_processor(SimpleSpanProcessor(OTLPSpanExporter()))
+"""
+
+
+@pytest.mark.thorough
+def test_duplicate_exporter_warning_omits_the_password(collector) -> None:
+    endpoint = collector.endpoint().replace("//", "//shop:hunter2@")
+    stderr = run_script(SECOND_EXPORTER, export_to=endpoint).stderr
+    assert "second exporter" in stderr
+    assert "hunter2" not in stderr
+
+
+SLOW_CALLBACK = """
+import time
+from opentelemetry import metrics
+from opentelemetry.sdk.metrics._internal import measurement_consumer
+from heliograph import otel
+
+def take_a_minute(options):
+    measurement_consumer.time_ns = lambda: time.time_ns() + 60 * 10**9
+    return [metrics.Observation(1)]
+
+otel.configure(auto_instrument=True)
+meter = metrics.get_meter("library")
+meter.create_observable_gauge("slow", [take_a_minute])
+meter.create_observable_gauge("fast", [lambda options: [metrics.Observation(2)]])
+"""
+
+
+@pytest.mark.thorough
+def test_slow_callback_does_not_fail_the_collection(collector) -> None:
+    run_script(SLOW_CALLBACK, export_to=collector)
+    assert {"slow", "fast"} <= {metric.name for metric in collector.metrics}
+
+
+CONFIGURED_AT_STARTUP = """
+import asyncio
+from contextlib import asynccontextmanager
+from fastapi import FastAPI
+from heliograph import otel
+
+@asynccontextmanager
+async def lifespan(app):
+    otel.configure("none", auto_instrument=True)
+    yield
+
+async def receive():
+    return {"type": "lifespan.startup"}
+
+async def send(message):
+    pass
+
+app = FastAPI(lifespan=lifespan)
+asyncio.run(app({"type": "lifespan"}, receive, send))
+"""
+
+
+@pytest.mark.thorough
+def test_configure_in_a_lifespan_handler_warns() -> None:
+    assert "already started" in run_script(CONFIGURED_AT_STARTUP).stderr
+
+
+BOUND_DURING_SDK_SPAN = """
+from opentelemetry import trace
+from opentelemetry.sdk.trace import SpanProcessor
+import heliograph
+from heliograph import otel
+
+otel.configure(auto_instrument=True)
+trace.get_tracer_provider().add_span_processor(SpanProcessor())
+heliograph.bind(plan="free")
+tracer = trace.get_tracer("library")
+with tracer.start_as_current_span("GET", kind=trace.SpanKind.SERVER, attributes={"tenant": "a"}):
+    heliograph.bind(tenant="b", plan="paid", user="ada")
+"""
+
+
+@pytest.mark.thorough
+def test_bound_field_does_not_replace_an_attribute_of_an_sdk_span(collector) -> None:
+    run_script(BOUND_DURING_SDK_SPAN, export_to=collector)
+    assert collector.span("GET").attributes == {"tenant": "a", "plan": "paid", "user": "ada"}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Workers of real servers deliver what libraries make by OpenTelemetry's API, each item once."""
+"""Workers of real servers export each item of library telemetry exactly once."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("kind", ["gunicorn, preloaded", "gunicorn with gevent", "uWSGI"])
-def test_a_server_delivers_each_request(
+def test_server_exports_every_request(
     kind: str, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     command = SERVERS[kind].command.replace("shop:wsgi", "library_shop:wsgi")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A record of an exception is in its trace, also if it is written after the span has ended."""
+"""A logged exception is correlated with its trace, even after the span has ended."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ except LookupError as failure:
 
 
 @pytest.mark.medium
-def test_a_late_record_of_an_exception_is_in_its_trace(collector):
+def test_exception_logged_after_its_span_is_correlated(collector):
     run_script(SERVICE, export_to=collector)
 
     failed = {

@@ -36,6 +36,28 @@ def test_libraries_are_instrumented_on_import(collector):
     assert sorted(span.name for span in collector.spans) == ["GET /orders", "SELECT"]
 
 
+SQLALCHEMY = """
+import sqlalchemy
+with sqlalchemy.create_engine("sqlite://").connect() as connection:
+    connection.execute(sqlalchemy.text("SELECT 1"))
+assert "sqlalchemy.orm" not in sys.modules
+
+import wrapt
+from sqlalchemy.ext import asyncio
+assert isinstance(asyncio.create_async_engine, wrapt.FunctionWrapper)
+
+from opentelemetry.instrumentation.sqlalchemy import SQLAlchemyInstrumentor
+SQLAlchemyInstrumentor().uninstrument()
+assert not isinstance(asyncio.create_async_engine, wrapt.FunctionWrapper)
+"""
+
+
+def test_sqlalchemy_asyncio_extension_is_only_instrumented_on_import(collector):
+    run_script(CONFIGURE + SQLALCHEMY, export_to=collector)
+
+    assert any(span.name.startswith("SELECT") for span in collector.spans)
+
+
 SETTINGS = """
 from django.http import HttpResponse
 from django.urls import path

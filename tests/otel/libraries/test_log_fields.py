@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Formats of `logging` that name the trace, as services have them from OpenTelemetry's set-up."""
+"""Log formats can use OpenTelemetry's trace correlation fields."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ assert "Formatting field not found" in sys.stderr.getvalue() and taken() == []
 
 @pytest.mark.medium
 @pytest.mark.parametrize("auto_instrument", [True, False])
-def test_formats_with_the_trace_never_break_a_line(auto_instrument: bool, tmp_path: Path) -> None:
+def test_format_with_trace_fields_never_loses_a_line(auto_instrument: bool, tmp_path: Path) -> None:
     said = run_script(PROGRAM.replace("AUTO_INSTRUMENT", str(auto_instrument)), cwd=tmp_path).stderr
 
     assert "Logging error" not in said
@@ -96,7 +96,7 @@ logging.getLogger("shop").info("placed")
 
 
 @pytest.mark.medium
-def test_the_variable_of_log_correlation_sets_a_format(tmp_path: Path) -> None:
+def test_log_correlation_variable_sets_a_format(tmp_path: Path) -> None:
     said = run_script(CORRELATED, cwd=tmp_path, OTEL_PYTHON_LOG_CORRELATION="true").stderr
     chosen = run_script(
         CORRELATED,

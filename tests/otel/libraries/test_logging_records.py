@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Records of `logging` that the application's handlers take are exported, with their fields."""
+"""`logging` records that the application's handlers accept are exported with their fields."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from heliograph.otel.recording.bound_fields import BoundFields
 
 
 @pytest.fixture
-def taken() -> Iterator[list[Any]]:
-    """What would be exported."""
+def exported() -> Iterator[list[Any]]:
+    """The log records that would be exported."""
     found: list[Any] = []
-    own = OwnLogging(Resource({}), lambda record: found.append(record.log_record))
+    exporter = OwnLogging(Resource({}), lambda record: found.append(record.log_record))
     bound = BoundFields(Catalog([]))
-    records = LoggingRecords(own, AttributeLimits(), 1000, (), Counter(), bound)
+    records = LoggingRecords(exporter, AttributeLimits(), 1000, (), Counter(), bound)
     records.attach()
     yield found
     records.detach()
 
 
-def alone(parent: logging.Logger | None = None) -> logging.Logger:
-    """A logger that pytest does not know: it adds a handler to all others."""
+def isolated_logger(parent: logging.Logger | None = None) -> logging.Logger:
+    """Create an unregistered logger, because pytest adds a handler to all others."""
     log = logging.Logger("quay", logging.DEBUG)  # noqa: LOG001
     log.parent = parent
     return log
@@ -41,71 +41,71 @@ def alone(parent: logging.Logger | None = None) -> logging.Logger:
 
 @pytest.fixture
 def log() -> logging.Logger:
-    return alone()
+    return isolated_logger()
 
 
-class Kept(logging.Handler):
+class SilentHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         pass
 
 
-class ByItself(Kept):
+class CustomHandleHandler(SilentHandler):
     def handle(self, record: logging.LogRecord) -> bool:
         return False
 
 
 def test_records_rejected_by_all_handlers_are_not_exported(
-    taken: list[Any], log: logging.Logger
+    exported: list[Any], log: logging.Logger
 ) -> None:
-    log.addHandler(Kept(logging.WARNING))
+    log.addHandler(SilentHandler(logging.WARNING))
     log.addHandler(logging.NullHandler())
     log.debug("Content: %s", {"code": "login('ada', 'opensesame')"})
     log.warning("the kernel has no children")
-    assert [each.body for each in taken] == ["the kernel has no children"]
+    assert [each.body for each in exported] == ["the kernel has no children"]
 
 
-def test_a_filter_of_a_handler_keeps_a_record_back(taken: list[Any], log: logging.Logger) -> None:
-    asked: list[str] = []
-    handler = Kept()
-    handler.addFilter(lambda record: asked.append(record.msg) or "secret" not in record.msg)
+def test_handler_filter_prevents_the_export(exported: list[Any], log: logging.Logger) -> None:
+    filtered: list[str] = []
+    handler = SilentHandler()
+    handler.addFilter(lambda record: filtered.append(record.msg) or "secret" not in record.msg)
     log.addHandler(handler)
     log.info("a secret")
     log.info("moored")
-    assert [each.body for each in taken] == ["moored"]
-    assert asked == ["a secret", "moored"], "a filter may count, so it is asked once"
+    assert [each.body for each in exported] == ["moored"]
+    assert filtered == ["a secret", "moored"], "a filter may count, so it is filtered once"
 
 
-def test_handlers_of_loggers_above_count_as_far_as_records_go_there(
-    taken: list[Any], log: logging.Logger
+def test_ancestor_handlers_decide_whether_a_record_is_exported(
+    exported: list[Any], log: logging.Logger
 ) -> None:
-    inner = alone(log)
+    inner = isolated_logger(log)
     inner.info("no handler")
-    log.addHandler(Kept(logging.ERROR))
+    log.addHandler(SilentHandler(logging.ERROR))
     inner.info("too low")
-    log.addHandler(ByItself(logging.INFO))
+    log.addHandler(CustomHandleHandler(logging.INFO))
     inner.debug("too low")
     inner.info("a handler with a way of its own")
-    assert [each.body for each in taken] == ["no handler", "a handler with a way of its own"]
+    assert [each.body for each in exported] == ["no handler", "a handler with a way of its own"]
 
 
-def test_a_record_within_a_handler_says_nothing_of_the_one_around_it(
-    taken: list[Any], log: logging.Logger
+def test_nested_record_does_not_mark_the_outer_one_as_accepted(
+    exported: list[Any], log: logging.Logger
 ) -> None:
-    inner = alone()
-    inner.addHandler(Kept())
+    inner = isolated_logger()
+    inner.addHandler(SilentHandler())
 
-    class Speaking(Kept):
+    class LoggingFilterHandler(SilentHandler):
         def filter(self, record: logging.LogRecord) -> bool:
             inner.error("taken")
             return False
 
-    log.addHandler(Speaking())
+    log.addHandler(LoggingFilterHandler())
     log.error("refused")
-    assert [each.body for each in taken] == ["taken"]
+    assert [each.body for each in exported] == ["taken"]
 
 
-def test_lines_that_structlog_has_made_json_of_have_their_fields(
-    taken: list[Any], log: logging.Logger
+def test_structlog_json_lines_are_parsed_into_attributes(
+    exported: list[Any], log: logging.Logger
 ) -> None:
     structlog.configure(
         processors=[structlog.stdlib.add_log_level, structlog.processors.JSONRenderer()],
@@ -120,14 +120,16 @@ def test_lines_that_structlog_has_made_json_of_have_their_fields(
     for each in others:
         log.warning(each)
 
-    unloaded, *texts = taken
-    own = {key: value for key, value in unloaded.attributes.items() if not key.startswith("code.")}
+    unloaded, *texts = exported
+    fields = {
+        key: value for key, value in unloaded.attributes.items() if not key.startswith("code.")
+    }
     assert unloaded.body == "box unloaded"
-    assert own == {"crane": 7, "box": '{"id": "B4"}', "level": "warning"}
+    assert fields == {"crane": 7, "box": '{"id": "B4"}', "level": "warning"}
     assert [each.body[:20] for each in texts] == [each[:20] for each in others]
 
 
-def test_records_of_structlog_have_their_fields(taken: list[Any]) -> None:
+def test_structlog_fields_become_attributes(exported: list[Any]) -> None:
     structlog.configure(
         processors=[
             structlog.stdlib.add_log_level,
@@ -145,43 +147,48 @@ def test_records_of_structlog_have_their_fields(taken: list[Any]) -> None:
             crane.error("box lost", exc_info=error)
     finally:
         structlog.reset_defaults()
-    unloaded, *lost = taken
-    own = {key: value for key, value in unloaded.attributes.items() if not key.startswith("code.")}
-    assert (unloaded.body, own) == ("box unloaded", {"crane": 7, "box": "B4", "level": "warning"})
+    unloaded, *lost = exported
+    fields = {
+        key: value for key, value in unloaded.attributes.items() if not key.startswith("code.")
+    }
+    assert (unloaded.body, fields) == (
+        "box unloaded",
+        {"crane": 7, "box": "B4", "level": "warning"},
+    )
     for each in lost:
         assert (each.body, each.attributes["exception.type"]) == ("box lost", "KeyError")
         assert "exc_info" not in each.attributes
 
 
-def test_a_dictionary_that_is_logged_becomes_attributes(
-    taken: list[Any], log: logging.Logger
-) -> None:
+def test_logged_dictionary_becomes_attributes(exported: list[Any], log: logging.Logger) -> None:
     log.info({"message": "box unloaded", "box": "B4"})
     log.info({"box": "B5"})
-    assert [each.body for each in taken] == ["box unloaded", "{'box': 'B5'}"]
-    assert [each.attributes["box"] for each in taken] == ["B4", "B5"]
+    assert [each.body for each in exported] == ["box unloaded", "{'box': 'B5'}"]
+    assert [each.attributes["box"] for each in exported] == ["B4", "B5"]
 
 
-def test_a_message_that_cannot_be_read_is_its_class(taken: list[Any], log: logging.Logger) -> None:
+def test_unreadable_message_is_exported_as_its_class_name(
+    exported: list[Any], log: logging.Logger
+) -> None:
     class Broken:
         def __repr__(self) -> str:
             raise ValueError("no text")
 
     log.info(Broken())
     log.info({"event": Broken(), "box": "B4"})
-    assert [each.body for each in taken] == ["<Broken>", "<Broken>"]
+    assert [each.body for each in exported] == ["<Broken>", "<Broken>"]
 
 
-def test_an_object_is_told_as_its_class_tells_it(taken: list[Any], log: logging.Logger) -> None:
+def test_extra_object_is_converted_with_str(exported: list[Any], log: logging.Logger) -> None:
     class Ship:
         def __str__(self) -> str:
             return "Gray Heron"
 
     log.info("moored", extra={"ship": Ship()})
-    assert taken[0].attributes["ship"] == "Gray Heron"
+    assert exported[0].attributes["ship"] == "Gray Heron"
 
 
-def test_secrets_among_the_fields_are_left_out(taken: list[Any], log: logging.Logger) -> None:
+def test_secret_fields_are_omitted_or_redacted(exported: list[Any], log: logging.Logger) -> None:
     fields = {
         "user": {"id": 7, "password": "opensesame"},
         "api_token": "opensesame",
@@ -190,11 +197,26 @@ def test_secrets_among_the_fields_are_left_out(taken: list[Any], log: logging.Lo
     }
     log.info("moored", extra=fields)
     log.info({"event": "moored", **fields})
-    for record in taken:
+    for record in exported:
         named = {key: value for key, value in record.attributes.items() if key[:5] != "code."}
         assert named == {
             "user": '{"id": 7, "password": ***}',
             "url": "https://***@quay.example/",
             "box": "B4",
         }
-    assert len(taken) == 2
+    assert len(exported) == 2
+
+
+def test_dictionary_without_a_message_has_no_secrets_in_the_body(
+    exported: list[Any], log: logging.Logger
+) -> None:
+    log.info({"user": {"id": 7, "password": "opensesame"}, "url": "https://ada:opensesame@quay/"})
+    assert "'id': 7" in exported[0].body
+    assert "opensesame" not in exported[0].body
+
+
+def test_record_from_a_socket_keeps_its_stack_trace(
+    exported: list[Any], log: logging.Logger
+) -> None:
+    log.handle(logging.makeLogRecord({"name": "quay", "levelno": 40, "exc_text": "Traceback"}))
+    assert exported[0].attributes["exception.stacktrace"] == "Traceback"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A request for a mounted application is one request in the metrics."""
+"""A request to a mounted application is counted once."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ assert re.findall("^http_server_active_requests.* (.+)$", metrics, re.M) == ["0"
 
 @pytest.mark.medium
 @pytest.mark.parametrize("names", ["", "http"])
-def test_a_request_is_counted_by_the_outermost_application(collector, names):
+def test_request_is_counted_by_the_outermost_application(collector, names):
     """With today's names, FastAPI observes its requests itself."""
     run_script(SERVICE, export_to=collector, OTEL_SEMCONV_STABILITY_OPT_IN=names)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Scrapes and the live page are no requests of the service, in its metrics as in its traces."""
+"""Requests for heliograph's pages are excluded from a service's metrics and traces."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def respond(_scope: Any, _receive: Any, send: Any) -> None:
 
 
 @pytest.mark.parametrize("is_read", [False, True])
-def test_only_requests_of_customers_are_counted(is_read: bool) -> None:
+def test_scrapes_are_excluded_from_request_metrics(is_read: bool) -> None:
     aggregate, meters, active, own = Aggregate([]), Meters(Resource({})), [], web.asgi()
     meters.instruments.share(aggregate)
     reader = InMemoryMetricReader()
@@ -72,7 +72,7 @@ def test_only_requests_of_customers_are_counted(is_read: bool) -> None:
         assert [each.count for each in metrics["http.server.duration"].data.data_points] == [2]
 
 
-def test_a_page_says_nothing_if_the_span_of_its_request_has_ended(caplog) -> None:
+def test_page_logs_no_warning_if_the_request_span_has_ended(caplog) -> None:
     """Tornado's `WSGIContainer` calls the page after the handler of the request has finished."""
     span = TracerProvider(shutdown_on_exit=False).get_tracer("server").start_span("GET /metrics")
     span.end()
@@ -83,7 +83,7 @@ def test_a_page_says_nothing_if_the_span_of_its_request_has_ended(caplog) -> Non
     assert not caplog.messages
 
 
-def test_a_page_beside_the_application_takes_back_no_earlier_request() -> None:
+def test_uninstrumented_page_does_not_revert_an_earlier_request() -> None:
     """A thread of gunicorn answers them one after the other, and the page has no middleware."""
     aggregate, meters, own = Aggregate([]), Meters(Resource({})), web.wsgi()
     meters.instruments.share(aggregate)

@@ -12,8 +12,8 @@ from prometheus_client import Counter, Gauge, Histogram, Summary
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.samples import Timestamp
 
-from heliograph.otel.libraries import prometheus_metrics
-from heliograph.otel.libraries.prometheus_families import family_of
+from heliograph.otel.libraries.prometheus import internals, ledger, write_through
+from heliograph.otel.libraries.prometheus.families import family_of
 from heliograph.otel.process import hooks
 from tests.otel.libraries.support import StubPrometheusCollector
 from tests.support.exporting import run_script
@@ -82,7 +82,7 @@ class Backend:
 
     def metrics(self):
         self.source.observe()
-        source = self.source._shared._aggregate if self.mode == "workers" else self.source
+        source = self.source._aggregate if self.mode == "workers" else self.source
         return [each for each in source.collect() if each.name.startswith("compared")]
 
     def read(self):
@@ -126,8 +126,8 @@ def test_forked_child_exports_only_its_increase(
         monkeypatch.undo()
         backend.source.restart()
         if mode == "workers":
-            backend.source._shared._aggregate.workers.restart()
-            backend.source._shared._aggregate.clear()
+            backend.source._aggregate.workers.restart()
+            backend.source._aggregate.clear()
         record(7)
         increase = {key: each - inherited[key] for key, each in totals_of(metric.collect()).items()}
         assert backend.read() == pytest.approx(increase)
@@ -184,11 +184,11 @@ def test_timestamps_are_kept(register, start_prometheus_bridge, timestamp):
     assert [each.start_time for each in points] == [None, 9 * 10**11, 10**12]
 
 
-@pytest.mark.parametrize("kind", [Counter, Tolerant])
+@pytest.mark.parametrize("kind", [Counter, Tolerant, Histogram, Milliseconds, Summary])
 def test_next_bridge_continues_the_totals(register, start_prometheus_bridge, tmp_path, kind):
     metric = register(kind("compared", "Compared"))
     for _ in range(3):
-        metric.inc(2)
+        getattr(metric, "inc" if issubclass(kind, Counter) else "observe")(2)
         backend = Backend(start_prometheus_bridge, "workers", tmp_path)
         assert backend.read() == totals_of(metric.collect())
         backend.source.end()
@@ -199,7 +199,7 @@ def test_polled_gauge_keeps_the_most_recent_value(register, start_prometheus_bri
     gauge = register(Percent("compared", "Compared", multiprocess_mode="mostrecent"))
     gauge.set(1)
     assert [*backend.read().values()] == [100]
-    prometheus_metrics._series["compared"].set({}, 50)  # as another worker would
+    write_through.hooks.series["compared"].set({}, 50)  # as another worker would
     assert [*backend.read().values()] == [50]
     gauge.set(2)
     assert [*backend.read().values()] == [200]
@@ -212,8 +212,9 @@ def test_renamed_internals_fall_back_to_polling(
     def renamed(child):
         return child._renamed
 
-    monkeypatch.setattr(prometheus_metrics, "_cells", renamed)
-    monkeypatch.setattr(prometheus_metrics, "_unsupported", set())
+    monkeypatch.setattr(internals, "cells_of", renamed)
+    monkeypatch.setattr(ledger, "cells_of", renamed)
+    monkeypatch.setattr(write_through.hooks, "unsupported", set())
     monkeypatch.setattr(hooks, "_failed_features", set())
     metric = register(Counter("compared", "Compared", ["shop"]))
     if early:
@@ -238,13 +239,41 @@ def test_disabled_hook_leaves_metrics_alone(register, start_prometheus_bridge, m
 def test_probe_before_the_import_loses_nothing():
     program = """
 import importlib.util, sys
-from heliograph.otel.libraries import prometheus_metrics
-finders, seen = list(sys.meta_path), []
-prometheus_metrics._subscribe(seen.append)
+from heliograph.otel.libraries.prometheus_metrics import PrometheusMetrics
+finders = list(sys.meta_path)
+PrometheusMetrics("cumulative").begin(None)
 for _ in range(2):
     assert importlib.util.find_spec("prometheus_client")
 import prometheus_client
-assert prometheus_client.Counter("orders", "Orders") in seen
+assert type(prometheus_client.Counter("orders", "Orders")) is not prometheus_client.Counter
 assert sys.meta_path == finders
 """
     run_script(program)
+
+
+IMPORTED_LATE = """
+import sys
+from heliograph import otel
+from heliograph.otel.libraries.prometheus_metrics import prometheus_client_texts
+
+finders = list(sys.meta_path)
+bridge = otel.configure(service_name="shop", auto_instrument=True)
+assert bridge.flush(60)
+assert "heliograph.otel.libraries.prometheus" not in sys.modules
+assert prometheus_client_texts([], str, openmetrics=False) == ([], [])
+assert "heliograph.otel.libraries.prometheus.families" not in sys.modules
+if "without_hook" in sys.argv:
+    sys.meta_path[:] = finders
+
+import prometheus_client
+prometheus_client.Counter("orders", "Orders").inc(3)
+assert bridge.shutdown(60)
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("arguments", [[], ["without_hook"]])
+def test_exporter_is_only_loaded_with_prometheus_client(collector, arguments):
+    run_script(IMPORTED_LATE, *arguments, export_to=collector)
+
+    assert [point.value for point in collector.metric("orders").points] == [3]

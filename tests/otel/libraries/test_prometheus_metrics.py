@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A service that moves over from prometheus_client finds the same series in `/metrics`."""
+"""A service that migrates from prometheus_client keeps the same series in `/metrics`."""
 
 from __future__ import annotations
 
 import json
+import os
+import queue
 import subprocess
 import sys
 import threading
 from decimal import Decimal
 from pathlib import Path
+from types import SimpleNamespace
 
 import prometheus_client
 import pytest
@@ -18,15 +21,17 @@ from prometheus_client.openmetrics import parser as openmetrics
 from prometheus_client.parser import text_string_to_metric_families as plain
 
 from heliograph.metrics.points import NumberPoint
-from heliograph.otel.libraries import prometheus_families, prometheus_metrics
+from heliograph.otel.libraries import prometheus_metrics
+from heliograph.otel.libraries.prometheus import collectors, ledger
+from heliograph.otel.libraries.prometheus.families import texts
 from tests.otel.libraries.support import StubPrometheusCollector
 from tests.support.processes import clean_environment, run_in_child
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
 SERVICE = Path(__file__).with_name("prometheus_service.py")
-MOVING = ("process_", "python_gc_")
-LASTING = {"counter", "histogram", "summary"}
+VOLATILE_PREFIXES = ("process_", "python_gc_")
+CUMULATIVE_TYPES = {"counter", "histogram", "summary"}
 
 
 class Service:
@@ -61,7 +66,7 @@ class Service:
 def samples(text, parse):
     return {
         (family.name, family.type, family.documentation, each.name, *sorted(each.labels.items())): (
-            None if each.name.startswith(MOVING) else round(each.value, 9),
+            None if each.name.startswith(VOLATILE_PREFIXES) else round(each.value, 9),
             each.exemplar,
         )
         for family in parse(text)
@@ -71,7 +76,7 @@ def samples(text, parse):
 
 
 @pytest.mark.thorough
-def test_a_process_alone_has_the_series_of_prometheus_client():
+def test_single_process_has_the_same_series_as_prometheus_client():
     service = Service()
     try:
         service.do("work", 3)
@@ -87,7 +92,7 @@ def test_a_process_alone_has_the_series_of_prometheus_client():
 @pytest.mark.parametrize(
     "variables", [{"OTEL_METRICS_EXPORTER": "none"}, {"OTEL_EXPORTER_OTLP_ENDPOINT": "ftp://a"}]
 )
-def test_metrics_that_are_not_exported_are_shown(variables):
+def test_scrape_includes_metrics_that_are_not_exported(variables):
     service = Service(**variables)
     try:
         service.do("work", 3)
@@ -98,7 +103,7 @@ def test_metrics_that_are_not_exported_are_shown(variables):
 
 
 @pytest.mark.thorough
-def test_four_workers_have_the_series_of_prometheus_client(tmp_path):
+def test_four_workers_have_the_same_series_as_prometheus_client(tmp_path):
     (tmp_path / "theirs").mkdir()
     folders = {
         "HELIOGRAPH_MULTIPROCESS_DIR": str(tmp_path / "ours"),
@@ -116,7 +121,7 @@ def test_four_workers_have_the_series_of_prometheus_client(tmp_path):
         services[3].do("work", 9)
         services[3].kill()
         for ours, theirs in services[1].texts():
-            lasting = {key: each for key, each in theirs.items() if key[1] in LASTING}
+            lasting = {key: each for key, each in theirs.items() if key[1] in CUMULATIVE_TYPES}
             assert lasting.items() <= ours.items()
 
         services[0].do("count_in_private_registry")
@@ -133,14 +138,11 @@ class Rooms:
 
     def __init__(self, *names):
         self.names = names
-        self.answers = threading.Event()
-        self.answers.set()
 
     def describe(self):
         return []
 
     def collect(self):
-        assert self.answers.wait(WAIT_TIMEOUT_S)
         for name in self.names:
             yield CounterMetricFamily(name, "", self.total(name))
 
@@ -162,99 +164,167 @@ def totals(metrics):
     }
 
 
-def test_a_collector_that_hangs_or_raises_costs_only_itself(
-    register, start_prometheus_bridge, monkeypatch, caplog
+@pytest.fixture
+def clock(monkeypatch):
+    """The clock of the collectors' time limit, which only advances when a test sets `now`."""
+    clock = SimpleNamespace(now=0.0)
+    monkeypatch.setattr(collectors, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    monkeypatch.setattr(
+        collectors._CollectorThread,
+        "join",
+        lambda thread, _timeout: threading.Thread.join(thread, 0.001),
+    )
+    return clock
+
+
+class SlowCollector:
+    """Counts its runs. Each takes `duration_s` on the clock, and waits for `finish_run`."""
+
+    def __init__(self, clock):
+        self.clock = clock
+        self.duration_s = 7
+        self.runs = 0
+        self.threads = queue.Queue()
+        self.permits = threading.Semaphore(0)
+
+    def describe(self):
+        return []
+
+    def collect(self):
+        self.runs += 1
+        self.clock.now += self.duration_s
+        self.threads.put(threading.current_thread())
+        assert self.permits.acquire(timeout=WAIT_TIMEOUT_S)
+        yield CounterMetricFamily("runs", "", self.runs)
+
+    def finish_run(self):
+        thread = self.threads.get(timeout=WAIT_TIMEOUT_S)
+        self.permits.release()
+        threading.Thread.join(thread, WAIT_TIMEOUT_S)
+
+
+def test_hung_or_failing_collector_does_not_affect_others(
+    register, start_prometheus_bridge, clock, caplog
 ):
-    slow, rooms = register(Rooms("slow")), register(Rooms("rooms"))
+    collectors._report_once.cache_clear()  # other tests have slow collectors too
+    slow = register(SlowCollector(clock))
+    rooms = register(Rooms("rooms"))
     register(Broken("broken"))
-    programs = start_prometheus_bridge()
-    slow.answers.clear()
+    bridge = start_prometheus_bridge()
 
-    def join_or_time_out(thread, _timeout=None):
-        """Let the time limit expire immediately for the blocked collector, and never for others."""
-
-        def is_blocked():
-            return thread.collector is slow and not slow.answers.is_set()
-
-        wait_until(lambda: is_blocked() or not thread.is_alive(), interval=0.001)
-
-    monkeypatch.setattr(prometheus_families._CollectorThread, "join", join_or_time_out)
-
-    assert totals(programs.collect()) == {"rooms": 3}
+    assert totals(bridge.collect()) == {"rooms": 3}
     rooms.names = ("rooms", "attic")
-    assert totals(programs.collect()) == {"rooms": 3, "attic": 3}
-    assert ["Broken" in each or "Rooms" in each for each in caplog.messages] == [True, True]
-
-    (late,) = programs._reader._timed_out.values()
-    slow.answers.set()
-    late.join()
-    assert totals(programs.collect()) == {"rooms": 3, "attic": 3, "slow": 3}
+    assert totals(bridge.collect()) == {"rooms": 3, "attic": 3}
+    timeout, failure = caplog.messages
+    assert "SlowCollector" in timeout
+    assert "Broken" in failure
+    slow.finish_run()
 
 
-def test_differences_are_exported_once(register, start_prometheus_bridge):
+def test_slow_collector_appears_in_every_read_after_its_first_result(clock):
+    slow = SlowCollector(clock)
+    reader = collectors.CollectorReader()
+
+    def read():
+        return [family.samples[0].value for family in reader.families([slow])]
+
+    assert read() == []
+    for run in (1, 2):
+        slow.finish_run()
+        assert read() == [run]
+        assert read() == [run]
+    slow.finish_run()
+
+
+def test_slow_collector_disappears_if_it_hangs(clock):
+    slow = SlowCollector(clock)
+    reader = collectors.CollectorReader()
+    reader.families([slow])
+    slow.finish_run()
+    slow.duration_s = 301
+    assert reader.families([slow])
+    wait_until(lambda: not slow.threads.empty())
+
+    assert not reader.families([slow])
+    slow.finish_run()
+
+
+def test_slow_collector_is_awaited_again_once_it_is_fast(clock):
+    slow = SlowCollector(clock)
+    reader = collectors.CollectorReader()
+    reader.families([slow])
+    slow.finish_run()
+    slow.duration_s = 0
+    reader.families([slow])
+    slow.finish_run()
+    slow.permits.release()
+
+    (family,) = reader.families([slow])
+    assert family.samples[0].value == 3
+
+
+def test_deltas_are_exported_once(register, start_prometheus_bridge):
     orders = register(prometheus_client.Counter("orders", "Orders"))
     sizes = register(prometheus_client.Histogram("sizes", "Sizes", buckets=[1, 5]))
     orders.inc(2)
-    programs = start_prometheus_bridge("delta")
+    bridge = start_prometheus_bridge("delta")
     sizes.observe(3)
 
-    assert totals(programs.collect()) == {"orders": 2, "sizes": 1}
+    assert totals(bridge.collect()) == {"orders": 2, "sizes": 1}
     orders.inc(5)
     sizes.observe(4)
     sizes.observe(9)
-    found = {each.name: each for each in programs.collect()}
+    found = {each.name: each for each in bridge.collect()}
     assert totals(found.values()) == {"orders": 5, "sizes": 2}
     assert found["sizes"].points[0].counts == (0, 1, 1)
     assert found["sizes"].temporality == "delta"
 
 
 @pytest.mark.parametrize("number", [int, Decimal, str])
-def test_the_total_of_a_collector_is_added_once(
-    register, start_prometheus_bridge, tmp_path, number
-):
+def test_collector_total_is_added_once(register, start_prometheus_bridge, tmp_path, number):
     """The driver of a database gives a sum as `Decimal`, and a file gives it as text."""
-    collector, programs = (
+    collector, bridge = (
         register(StubPrometheusCollector()),
         start_prometheus_bridge(directory=tmp_path),
     )
     for total in (5, 5, 7):
         collector.families = [CounterMetricFamily("paid", "Paid", number(total))]
-        programs.observe()
-        assert totals(programs._shared._aggregate.collect()) == {"paid": total}
+        bridge.observe()
+        assert totals(bridge._aggregate.collect()) == {"paid": total}
 
 
-def test_a_sum_may_fall_and_be_negative(register, start_prometheus_bridge):
+def test_summary_sum_may_decrease_and_be_negative(register, start_prometheus_bridge):
     balance = register(prometheus_client.Summary("balance", "Balance"))
-    programs = start_prometheus_bridge("delta")
+    bridge = start_prometheus_bridge("delta")
     for amount in (10, -3, -20, 1):
         balance.observe(amount)
-        (point,) = next(each.points for each in programs.collect() if each.name == "balance")
+        (point,) = next(each.points for each in bridge.collect() if each.name == "balance")
         assert (point.count, point.sum) == (1, amount)
 
 
-def test_a_histogram_begins_anew_with_all_of_its_buckets(register, start_prometheus_bridge):
-    collector, programs = register(StubPrometheusCollector()), start_prometheus_bridge("delta")
+def test_histogram_reset_applies_to_all_buckets(register, start_prometheus_bridge):
+    collector, bridge = register(StubPrometheusCollector()), start_prometheus_bridge("delta")
     for small, count, total in ((4, 5, 9), (1, 6, 50)):
         buckets = [("1", small), ("+Inf", count)]
         collector.families = [HistogramMetricFamily("waits", "Waits", buckets, total)]
-        (point,) = next(each.points for each in programs.collect() if each.name == "waits")
+        (point,) = next(each.points for each in bridge.collect() if each.name == "waits")
         assert (point.counts, point.sum) == ((small, count - small), total)
 
 
 def test_totals_of_vanished_series_are_kept_up_to_a_limit(
     register, start_prometheus_bridge, monkeypatch
 ):
-    monkeypatch.setattr(prometheus_metrics, "_MAX_ABSENT_SAMPLES", 1)
-    collector, programs = register(StubPrometheusCollector()), start_prometheus_bridge("delta")
+    monkeypatch.setattr(ledger, "_MAX_ABSENT_SAMPLES", 1)
+    collector, bridge = register(StubPrometheusCollector()), start_prometheus_bridge("delta")
     for names in (["old"], ["recent"], []):
         collector.families = [CounterMetricFamily(name, "Paid", 5) for name in names]
-        programs.collect()
+        bridge.collect()
     collector.families = [CounterMetricFamily(name, "Paid", 7) for name in ("old", "recent")]
 
-    assert totals(programs.collect()) == {"old": 7, "recent": 2}
+    assert totals(bridge.collect()) == {"old": 7, "recent": 2}
 
 
-def test_quantiles_are_named_and_make_no_series(register, start_prometheus_bridge, caplog):
+def test_quantiles_are_omitted_with_a_warning(register, start_prometheus_bridge, caplog):
     family = SummaryMetricFamily("pauses", "Pauses", labels=["le"])
     family.add_metric(["a label like any other"], 2, 4.0)
     family.add_sample("pauses", {"le": "a label like any other", "quantile": "0.5"}, 1.5)
@@ -281,7 +351,7 @@ def test_invalid_family_does_not_affect_other_metrics(register, start_prometheus
     assert "metric odd: " in caplog.text
 
 
-def test_a_label_that_cannot_be_read_costs_the_scrape_only_its_metric(caplog):
+def test_unreadable_label_only_omits_its_metric_from_the_scrape(caplog):
     class Unreadable:
         def __repr__(self):
             raise RuntimeError
@@ -290,35 +360,35 @@ def test_a_label_that_cannot_be_read_costs_the_scrape_only_its_metric(caplog):
     odd.add_sample("unreadable_total", {"of": Unreadable()}, 1)
     families = [odd, CounterMetricFamily("paid", "Paid", 5)]
 
-    (text,) = prometheus_families.texts(families, openmetrics=False)
+    (text,) = texts(families, openmetrics=False)
     assert "paid_total 5" in text
     assert "metric unreadable: AttributeError" in caplog.text
 
 
-def test_a_child_exports_what_it_has_counted_itself(register, start_prometheus_bridge):
+def test_forked_child_excludes_inherited_totals(register, start_prometheus_bridge):
     orders = register(prometheus_client.Counter("orders", "Orders"))
     orders.inc(40)
-    programs = start_prometheus_bridge()
+    bridge = start_prometheus_bridge()
 
     def child():
-        programs.restart()
+        bridge.restart()
         orders.inc(2)
-        assert totals(programs.collect())["orders"] == 2
+        assert totals(bridge.collect())["orders"] == 2
 
     assert run_in_child(child) == 0
 
 
-def test_values_name_the_sampled_span_that_they_are_of(register, start_prometheus_bridge):
+def test_values_get_the_sampled_span_as_an_exemplar(register, start_prometheus_bridge):
     orders = register(prometheus_client.Counter("orders", "Orders"))
     sizes = register(prometheus_client.Histogram("sizes", "Sizes", buckets=[1, 5]))
-    programs = start_prometheus_bridge()
+    bridge = start_prometheus_bridge()
     sampled = SpanContext(10, 11, is_remote=False, trace_flags=TraceFlags(TraceFlags.SAMPLED))
     with use_span(NonRecordingSpan(sampled)):
         orders.inc(2)
         sizes.observe(3)
         sizes.observe(9, {"trace_id": "c", "span_id": "d", "of": "theirs"})
 
-    found = {each.name: each.points[0].exemplars for each in programs.collect() if each.points}
+    found = {each.name: each.points[0].exemplars for each in bridge.collect() if each.points}
     spans = {
         name: [(each.value, each.trace_id, each.span_id, each.attributes) for each in found[name]]
         for name in ("orders", "sizes")
@@ -329,9 +399,7 @@ def test_values_name_the_sampled_span_that_they_are_of(register, start_prometheu
     }
 
 
-def test_workers_go_on_where_the_bridge_before_has_ended(
-    register, start_prometheus_bridge, tmp_path
-):
+def test_shared_totals_continue_across_bridges(register, start_prometheus_bridge, tmp_path):
     orders = register(prometheus_client.Counter("orders", "Orders"))
     orders.inc(2)
     first = start_prometheus_bridge(directory=tmp_path)
@@ -341,12 +409,10 @@ def test_workers_go_on_where_the_bridge_before_has_ended(
     second = start_prometheus_bridge(directory=tmp_path)
     orders.inc()
 
-    assert totals(second._shared._aggregate.collect())["orders"] == 5
-    orders.reset()
-    assert not totals(second._shared._aggregate.collect())["orders"]
+    assert totals(second._aggregate.collect())["orders"] == 5
 
 
-def test_a_new_worker_leaves_the_most_recent_value_as_it_is(
+def test_new_worker_does_not_overwrite_a_mostrecent_gauge(
     register, start_prometheus_bridge, tmp_path
 ):
     def worker_before():
@@ -355,34 +421,211 @@ def test_a_new_worker_leaves_the_most_recent_value_as_it_is(
 
     assert run_in_child(worker_before) == 0
 
-    programs = start_prometheus_bridge(directory=tmp_path)
+    bridge = start_prometheus_bridge(directory=tmp_path)
     succeeded = prometheus_client.Gauge("succeeded", "Time", multiprocess_mode="mostrecent")
     register(succeeded)
-    assert totals(programs._shared._aggregate.collect())["succeeded"] == 11
+    assert totals(bridge._aggregate.collect())["succeeded"] == 11
     succeeded.set(0)
-    assert totals(programs._shared._aggregate.collect())["succeeded"] == 0
+    assert totals(bridge._aggregate.collect())["succeeded"] == 0
 
 
-def test_a_gauge_has_no_value_before_its_function_was_asked(
+def test_function_gauge_has_no_value_until_it_is_polled(
     register, start_prometheus_bridge, tmp_path
 ):
-    programs = start_prometheus_bridge(directory=tmp_path)
+    bridge = start_prometheus_bridge(directory=tmp_path)
     register(prometheus_client.Gauge("depth", "Asked")).set_function(lambda: 12)
-    assert "depth" not in totals(programs._shared._aggregate.collect())
-    programs.observe()
-    assert totals(programs._shared._aggregate.collect())["depth"] == 12
+    assert "depth" not in totals(bridge._aggregate.collect())
+    bridge.observe()
+    assert totals(bridge._aggregate.collect())["depth"] == 12
 
 
-def test_a_registry_of_the_program_is_shared_if_it_is_registered(
-    register, start_prometheus_bridge, tmp_path
-):
+def test_nested_registry_is_shared(register, start_prometheus_bridge, tmp_path):
     own = prometheus_client.CollectorRegistry()
     prometheus_client.Counter("before", "Before", registry=own).inc(2)
     register(own)
-    programs = start_prometheus_bridge(directory=tmp_path)
+    bridge = start_prometheus_bridge(directory=tmp_path)
     waiting = prometheus_client.Gauge("after", "After", registry=own, multiprocess_mode="livesum")
     waiting.set(3)
 
-    found = programs._shared._aggregate.collect()
+    found = bridge._aggregate.collect()
     assert totals(found) == {"before": 2, "after": 3}
     assert next(each for each in found if each.name == "after").definition.workers == "sum"
+
+
+def shared_totals(bridge):
+    bridge.observe()
+    return totals(bridge._aggregate.collect())
+
+
+def shared_text(bridge):
+    aggregate = bridge._aggregate
+    _, families = prometheus_metrics.prometheus_client_texts(
+        aggregate.collect(), aggregate.workers.process_of, openmetrics=False
+    )
+    return "".join(families)
+
+
+def test_reset_does_not_lower_a_shared_counter(register, start_prometheus_bridge, tmp_path):
+    bridge = start_prometheus_bridge(directory=tmp_path)
+    orders = register(prometheus_client.Counter("orders", "Orders"))
+    orders.inc(10)
+    orders.reset()
+    orders.inc()
+
+    assert shared_totals(bridge) == {"orders": 11}
+
+
+def test_next_bridge_does_not_repeat_exported_deltas(register, start_prometheus_bridge):
+    orders = register(prometheus_client.Counter("orders", "Orders"))
+    for amount in (5, 2):
+        orders.inc(amount)
+        bridge = start_prometheus_bridge("delta")
+        assert totals(bridge.collect()) == {"orders": amount}
+        bridge.end()
+
+    assert totals(start_prometheus_bridge("cumulative").collect()) == {"orders": 7}
+
+
+def test_next_bridge_does_not_add_a_collectors_total_again(
+    register, start_prometheus_bridge, tmp_path
+):
+    register(Rooms("rooms"))
+    for _ in range(2):
+        bridge = start_prometheus_bridge(directory=tmp_path)
+        assert shared_totals(bridge) == {"rooms": 3}
+        bridge.end()
+
+
+def test_series_recreated_between_bridges_is_counted_in_full(
+    register, start_prometheus_bridge, tmp_path
+):
+    orders = register(prometheus_client.Counter("orders", "Orders", ["shop"]))
+    orders.labels("a").inc(5)
+    orders.labels("a")._created -= 1  # the system clock may not advance during the test
+    start_prometheus_bridge(directory=tmp_path).end()
+    orders.clear()
+    orders.labels("a").inc(2)
+
+    assert shared_totals(start_prometheus_bridge(directory=tmp_path)) == {"orders": 7}
+
+
+@pytest.mark.parametrize(("method", "expected"), [("inc", 8), ("dec", 4), ("set", 8)])
+def test_shared_gauge_starts_at_zero_in_a_forked_child(
+    register, start_prometheus_bridge, tmp_path, method, expected
+):
+    bridge = start_prometheus_bridge(directory=tmp_path)
+    running = register(prometheus_client.Gauge("running", "Jobs", multiprocess_mode="livesum"))
+    running.inc(5)
+
+    def child():
+        bridge.restart()
+        getattr(running, method)(2)
+        running.inc()
+        assert shared_totals(bridge) == {"running": expected}
+
+    assert run_in_child(child) == 0
+
+
+def test_livemostrecent_gauge_ignores_exited_workers(register, start_prometheus_bridge, tmp_path):
+    bridge = start_prometheus_bridge(directory=tmp_path)
+    leader = register(prometheus_client.Gauge("leader", "", multiprocess_mode="livemostrecent"))
+    leader.set(9)
+
+    def child():
+        bridge.restart()
+        leader.set(1)
+        assert shared_totals(bridge) == {"leader": 1}
+
+    assert run_in_child(child) == 0
+    assert shared_totals(bridge) == {"leader": 9}
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_gauge_keeps_a_label_named_worker(register, start_prometheus_bridge, tmp_path, is_shared):
+    if not is_shared:
+        tmp_path.chmod(0o777)  # a world-writable directory is rejected
+    bridge = start_prometheus_bridge(directory=tmp_path)
+    register(prometheus_client.Gauge("tasks", "Tasks", ["worker"])).labels("celery@one").set(3)
+
+    assert f'tasks{{pid="{os.getpid()}",worker="celery@one"}} 3' in shared_text(bridge)
+
+
+def test_summary_changed_to_a_histogram_keeps_its_count(
+    register, start_prometheus_bridge, tmp_path
+):
+    def old_release():
+        prometheus_client.Summary("checkout", "Time").observe(0.2)
+        start_prometheus_bridge(directory=tmp_path)
+
+    assert run_in_child(old_release) == 0
+    bridge = start_prometheus_bridge(directory=tmp_path)
+    register(prometheus_client.Histogram("checkout", "Time", buckets=[1])).observe(0.3)
+
+    text = shared_text(bridge)
+    assert "checkout_count 2" in text
+    assert 'checkout_bucket{le="1.0"} 1' in text  # the summary's maximum is unknown
+
+
+@pytest.mark.parametrize("name", ["requests_total", "requests"])
+def test_counter_named_like_its_samples_is_exported(register, start_prometheus_bridge, name):
+    collector = register(StubPrometheusCollector())
+    bridge = start_prometheus_bridge("delta")
+    for total, delta in ((42, 42), (45, 3), (2, 2)):
+        family = prometheus_client.Metric(name, "Requests", "counter")
+        family.add_sample(name, {}, total)
+        collector.families = [family]
+        assert totals(bridge.collect()) == {"requests": delta}
+
+
+def test_sample_with_an_unrelated_name_is_reported(register, start_prometheus_bridge, caplog):
+    family = prometheus_client.Metric("pool", "Pool", "gauge")
+    family.add_sample("pool_idle", {}, 1)
+    register(StubPrometheusCollector()).families = [family]
+
+    assert not totals(start_prometheus_bridge().collect())
+    assert "pool_idle" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("trace_id", "span_id"), [(str(2**127), "b"), ("a", str(2**63)), ("-a", "b"), ("0", "0")]
+)
+def test_exemplar_with_invalid_ids_is_omitted(register, start_prometheus_bridge, trace_id, span_id):
+    orders = register(prometheus_client.Counter("orders", "Orders"))
+    orders.inc(1, {"trace_id": trace_id, "span_id": span_id})
+
+    metrics = {metric.name: metric for metric in start_prometheus_bridge().collect()}
+    (point,) = metrics["orders"].points
+    assert (point.value, point.exemplars) == (1, ())
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_registering_again_does_not_repeat_shared_totals(
+    register, start_prometheus_bridge, tmp_path, is_nested
+):
+    bridge = start_prometheus_bridge(directory=tmp_path)
+    nested = prometheus_client.CollectorRegistry()
+    orders = prometheus_client.Counter("orders", "Orders", registry=nested)
+    collector = register(nested if is_nested else orders)
+    orders.inc(5)
+    prometheus_client.REGISTRY.unregister(collector)
+    prometheus_client.REGISTRY.register(collector)
+
+    assert shared_totals(bridge) == {"orders": 5}
+
+
+@pytest.mark.parametrize(
+    ("kind", "method", "options"),
+    [("Gauge", "set", {}), ("Histogram", "observe", {"buckets": [1, 2, 3]})],
+)
+def test_name_reused_for_another_kind_of_metric_is_not_shared(
+    register, start_prometheus_bridge, tmp_path, caplog, kind, method, options
+):
+    bridge = start_prometheus_bridge(directory=tmp_path)
+    original = prometheus_client.Histogram("sizes", "Sizes", buckets=[1])
+    original.observe(1)
+    prometheus_client.REGISTRY.unregister(original)
+    replacement = register(getattr(prometheus_client, kind)("sizes", "Sizes", **options))
+    getattr(replacement, method)(2)
+
+    assert shared_totals(bridge) == {"sizes": 1}
+    assert "not shared" in caplog.text

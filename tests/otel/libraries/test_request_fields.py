@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A bound field is on the span of the request for which it is bound, and on none above it."""
+"""Fields bound during a request are added to its span, but not to enclosing spans."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ def by_name(collector):
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("sampler", ["always_on", "always_off"])
-def test_a_request_to_fastapi_has_what_is_bound_anywhere_within(collector, sampler):
+def test_fastapi_request_span_has_the_fields_bound_during_the_request(collector, sampler):
     run_script(FASTAPI, export_to=collector, OTEL_TRACES_SAMPLER=sampler)
     spans, logs = by_name(collector)
 
@@ -145,7 +145,7 @@ def test_a_request_to_fastapi_has_what_is_bound_anywhere_within(collector, sampl
 
 
 @pytest.mark.thorough
-def test_a_request_to_django_has_what_its_middleware_binds(collector):
+def test_django_request_span_has_the_fields_bound_by_middleware(collector):
     run_script(DJANGO, export_to=collector)
     spans, logs = by_name(collector)
 

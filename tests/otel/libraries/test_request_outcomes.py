@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import grpc, sqlalchemy
+from opentelemetry import trace
 from heliograph import otel
 
 bridge = otel.configure(service_name="till", auto_instrument=True)
@@ -44,8 +45,16 @@ def missing(request, context):
 def good(request, context):
     return b""
 
+def recovered(request, context):
+    try:
+        raise TimeoutError("the cache is down")
+    except TimeoutError as failure:
+        trace.get_current_span().record_exception(failure)
+    return b""
+
 handlers = {
-    each.__name__: grpc.unary_unary_rpc_method_handler(each) for each in (broken, missing, good)
+    handler.__name__: grpc.unary_unary_rpc_method_handler(handler)
+    for handler in (broken, missing, good, recovered)
 }
 server = grpc.server(ThreadPoolExecutor(1))
 server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("till", handlers),))
@@ -63,7 +72,7 @@ bridge.shutdown(60)
 
 
 @pytest.mark.thorough
-def test_statements_come_once_and_a_handler_that_raises_has_failed(collector):
+def test_statements_are_traced_once_and_only_failed_grpc_calls_are_errors(collector):
     run_script(PROGRAM, export_to=collector)
     spans = collector.spans
 
@@ -79,6 +88,7 @@ def test_statements_come_once_and_a_handler_that_raises_has_failed(collector):
         ("grpc", "/till/broken", "error"),
         ("grpc", "/till/missing", "unset"),
         ("grpc", "/till/good", "unset"),
+        ("grpc", "/till/recovered", "unset"),
     ]
     assert spans[6].status_message == "ValueError: the key is lost"
     assert spans[6].attributes["rpc.grpc.status_code"] == 2
@@ -161,7 +171,7 @@ bridge.shutdown(60)
 
 
 @pytest.mark.thorough
-def test_a_call_that_is_cancelled_has_its_span(collector):
+def test_canceled_grpc_call_is_exported(collector):
     run_script(CANCELLED, export_to=collector)
     spans = collector.spans
 
@@ -253,7 +263,9 @@ def test_fastapi_stream_only_fails_if_its_body_raises(collector):
         (None, "LookupError: no such page", True),
     ],
 )
-def test_only_what_an_exception_said_of_a_clients_mistake_is_taken_back(code, description, failed):
+def test_error_status_is_only_cleared_for_an_exception_with_a_4xx_response(
+    code, description, failed
+):
     span = TracerProvider().get_tracer("web").start_span("GET", kind=SpanKind.SERVER)
     span.record_exception(LookupError("no such page"))
     span.set_status(Status(StatusCode.ERROR, description))
@@ -262,3 +274,58 @@ def test_only_what_an_exception_said_of_a_clients_mistake_is_taken_back(code, de
     correct_outcome(span)
 
     assert (span.status.status_code is StatusCode.ERROR) == failed
+
+
+FAILING_FASTAPI_APP = """
+import asyncio, contextlib, sys
+from heliograph import otel
+
+bridge = otel.configure(auto_instrument=True, signals=sys.argv[1:])
+import fastapi
+
+app = fastapi.FastAPI()
+
+@app.get("/order")
+def order():
+    raise ValueError("no such tariff")
+
+async def receive():
+    return {"type": "http.request", "body": b""}
+
+async def send(message):
+    pass
+
+scope = {"type": "http", "method": "GET", "path": "/order", "query_string": b"", "headers": []}
+with contextlib.suppress(ValueError):
+    asyncio.run(app(scope, receive, send))
+assert bridge.shutdown(60)
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("signals", "disabled"), [(["traces"], ""), (["traces"], "fastapi"), (["traces", "logs"], "")]
+)
+def test_fastapi_exception_is_recorded_on_the_span_once(signals, disabled, collector):
+    run_script(
+        FAILING_FASTAPI_APP,
+        *signals,
+        export_to=collector,
+        OTEL_SEMCONV_STABILITY_OPT_IN="http",
+        OTEL_PYTHON_DISABLED_INSTRUMENTATIONS=disabled,
+    )
+
+    [event] = collector.span("GET /order").events
+    assert event.attributes["exception.message"] == "no such tariff"
+    assert "in order" in event.attributes["exception.stacktrace"]
+
+
+def test_client_span_with_a_4xx_response_stays_failed():
+    tracer = TracerProvider(shutdown_on_exit=False).get_tracer("library")
+    span = tracer.start_span("GET", kind=SpanKind.CLIENT, attributes={"http.status_code": 404})
+    span.record_exception(LookupError("not found"))
+    span.set_status(Status(StatusCode.ERROR, "LookupError: not found"))
+
+    correct_outcome(span)
+
+    assert span.status.status_code is StatusCode.ERROR

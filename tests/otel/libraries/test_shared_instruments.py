@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Instruments of OpenTelemetry's API say the same whether the SDK keeps them or all workers."""
+"""API instruments export the same data through the aggregate as through the SDK."""
 
 from __future__ import annotations
 
@@ -19,11 +19,13 @@ import pytest
 from opentelemetry.metrics import CallbackOptions, Meter, Observation
 from opentelemetry.sdk.metrics.export import Gauge, InMemoryMetricReader, Metric, MetricsData
 from opentelemetry.sdk.resources import Resource
+from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags, use_span
 
 from heliograph.metrics import Aggregate
+from heliograph.metrics.definitions import Definition
 from heliograph.metrics.prometheus_text import exposition
 from heliograph.metrics.shared.workers import Workers
-from heliograph.otel.libraries import library_points
+from heliograph.otel.libraries import library_points, shared_instruments
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import to_metrics_data
 from tests.otel.libraries.support import ORDER_COUNTER
@@ -31,20 +33,20 @@ from tests.support.processes import run_in_child
 from tests.support.threads import run_concurrently
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
-NOTHING = Resource({})
+EMPTY_RESOURCE = Resource({})
 
 
 class Service:
     """The meters of one worker."""
 
-    def __init__(self, folder: Path | None) -> None:
-        self.meters = Meters(NOTHING)
+    def __init__(self, directory: Path | None) -> None:
+        self.meters = Meters(EMPTY_RESOURCE)
         self.reader = InMemoryMetricReader()
         self.meters.add_own_reader(self.reader)
         self.aggregate = Aggregate(
-            [ORDER_COUNTER], workers=None if folder is None else Workers(folder)
+            [ORDER_COUNTER], workers=None if directory is None else Workers(directory)
         )
-        if folder is not None:
+        if directory is not None:
             self.meters.instruments.share(self.aggregate)
 
     def meter(self, name: str = "shop.page") -> Meter:
@@ -68,11 +70,14 @@ class Service:
             for point in metric.points
         }
 
-    def said(self) -> list[Any]:
-        """What the SDK exports, and what the aggregate does."""
+    def exported(self) -> list[Any]:
+        """Return the metrics that the SDK and the aggregate would export."""
         self.meters.instruments.observe()
         collected = self.reader.get_metrics_data()
-        return [*plain(collected), *plain(to_metrics_data(self.aggregate.collect(), NOTHING))]
+        return [
+            *plain(collected),
+            *plain(to_metrics_data(self.aggregate.collect(), EMPTY_RESOURCE)),
+        ]
 
 
 def plain(data: MetricsData | None) -> Iterable[Any]:
@@ -112,18 +117,18 @@ def use_all(meter: Meter) -> None:
     meter.create_observable_up_down_counter("shop.threads", [lambda _: [Observation(4)]])
 
 
-def test_names_units_scopes_bounds_and_numbers_are_those_of_the_sdk(tmp_path: Path) -> None:
+def test_shared_metrics_match_the_sdk(tmp_path: Path) -> None:
     alone, shared = Service(None), Service(tmp_path)
     for service in (alone, shared):
         use_all(service.meter())
-    expected = alone.said()
+    expected = alone.exported()
 
     assert len(expected) == 7
-    assert shared.said() == expected
+    assert shared.exported() == expected
     assert shared.reader.get_metrics_data() is None
 
 
-def test_a_process_alone_says_the_same_and_so_does_a_reader_of_the_application() -> None:
+def test_single_process_and_application_reader_match_the_sdk() -> None:
     alone, kept, read = Service(None), Service(None), Service(None)
     own = InMemoryMetricReader()
     for service in (kept, read):
@@ -134,7 +139,7 @@ def test_a_process_alone_says_the_same_and_so_does_a_reader_of_the_application()
         use_all(service.meter())
 
     expected = [*plain(alone.reader.get_metrics_data())]
-    assert sorted(kept.said(), key=str) == sorted(expected, key=str)
+    assert sorted(kept.exported(), key=str) == sorted(expected, key=str)
     assert [each for each in plain(own.get_metrics_data()) if each[0][0] == "shop.page"] == expected
     of_sdk = read.reader.get_metrics_data()
     assert of_sdk is not None
@@ -148,7 +153,7 @@ def test_a_process_alone_says_the_same_and_so_does_a_reader_of_the_application()
     assert [name for name, twice in once.items() if not twice] == ["shop.cpu", "shop.threads"]
 
 
-def test_a_library_makes_instruments_during_an_export(frequent_thread_switches: None) -> None:
+def test_instruments_may_be_created_during_an_export(frequent_thread_switches: None) -> None:
     service = Service(None)
     instruments = service.meters.instruments
     instruments.share(service.aggregate)
@@ -165,7 +170,7 @@ def test_a_library_makes_instruments_during_an_export(frequent_thread_switches: 
     run_concurrently(make, export)
 
 
-def test_metrics_shows_the_same_of_one_process_and_of_all_workers(
+def test_scrape_is_the_same_with_and_without_workers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     alone, shared = Service(None), Service(tmp_path)
@@ -207,7 +212,7 @@ def test_totals_stay_until_a_new_worker_uses_them(tmp_path: Path) -> None:
     }
 
 
-def test_totals_that_no_new_worker_uses_end_after_a_week(tmp_path: Path) -> None:
+def test_unused_totals_expire_after_a_week(tmp_path: Path) -> None:
     old = Service(tmp_path)
     use(old)
     old.end()
@@ -223,7 +228,7 @@ def test_totals_that_no_new_worker_uses_end_after_a_week(tmp_path: Path) -> None
     assert ended[0] == ended[1] != set()  # the second worker has not prolonged the week
 
 
-def test_a_slot_that_waits_for_its_next_worker_keeps_its_totals(tmp_path: Path) -> None:
+def test_vacant_slot_keeps_its_totals(tmp_path: Path) -> None:
     """As while a server starts again, worker by worker."""
     first, second = Service(tmp_path), Service(tmp_path)
     for service in (first, second):
@@ -237,11 +242,11 @@ def test_a_slot_that_waits_for_its_next_worker_keeps_its_totals(tmp_path: Path) 
     assert new.totals(days=30)["shop.refunds"] == 1
 
 
-def test_gauges_are_of_each_worker(tmp_path: Path) -> None:
+def test_gauges_are_reported_per_worker(tmp_path: Path) -> None:
     first, second = Service(tmp_path), Service(tmp_path)
     for number, service in enumerate((first, second), start=5):
         service.meter().create_gauge("shop.queue").set(number, {"queue": "a"})
-    [(*_, kind, _, points)] = first.said()
+    [(*_, kind, _, points)] = first.exported()
 
     assert kind == "Gauge"
     assert [(point["attributes"], point["value"]) for point in points] == [
@@ -278,7 +283,7 @@ def test_numeric_types_are_all_accepted(
         level.set(value, {"n": name})
 
     found: dict[str, list[float]] = {}
-    for _, name, _, _, _, _, points in service.said():
+    for _, name, _, _, _, _, points in service.exported():
         found[name] = [point["value"] for point in points]
 
     expected = [1, 0.75, 1.25, 2, 0.5]
@@ -301,12 +306,12 @@ def callback(observed: dict[str, float]) -> Callable[[CallbackOptions], list[Obs
 def values(service: Service) -> dict[str, float]:
     return {
         point["attributes"]["of"]: point["value"]
-        for *_, points in service.said()
+        for *_, points in service.exported()
         for point in points
     }
 
 
-def test_observed_totals_of_workers_add_up(
+def test_observed_totals_are_summed_across_workers(
     tmp_path: Path, observed: dict[str, float], callback: Any
 ) -> None:
     services = Service(tmp_path), Service(tmp_path)
@@ -325,12 +330,12 @@ def test_observation_with_a_list_attribute_is_collected() -> None:
     observation = Observation(1, {"ports": [80, 443]})
     service.meter().create_observable_gauge("shop.open", [lambda _: [observation]])
 
-    ((*_, (point,)),) = service.said()
+    ((*_, (point,)),) = service.exported()
 
     assert point["attributes"] == {"ports": (80, 443)}
 
 
-def test_a_total_is_not_added_again_after_its_callback_has_failed(
+def test_total_is_not_recounted_after_its_callback_fails(
     tmp_path: Path, observed: dict[str, float]
 ) -> None:
     service = Service(tmp_path)
@@ -359,7 +364,7 @@ def test_series_that_are_no_longer_observed_disappear(
     assert values(sums) == {"a": 0, "b": 2}
 
 
-def test_totals_of_the_machine_are_not_added_up(
+def test_host_totals_are_not_summed_across_workers(
     tmp_path: Path, observed: dict[str, float], callback: Any
 ) -> None:
     service = Service(tmp_path)
@@ -382,20 +387,20 @@ def test_name_conflict_is_reported_without_data_loss(
         meter.create_up_down_counter("shop.orders").add(5)
 
     assert "Each worker exports it separately, and /metrics omits it" in caplog.text
-    assert sorted(points[0]["value"] for *_, points in service.said()) == [2, 5]
+    assert sorted(points[0]["value"] for *_, points in service.exported()) == [2, 5]
 
 
-def test_instruments_change_with_the_bridge(tmp_path: Path) -> None:
+def test_instruments_follow_the_current_bridge(tmp_path: Path) -> None:
     service = Service(None)
     orders = service.meter().create_counter("shop.orders")
     orders.add(1)
     service.meters.instruments.share(service.aggregate)
     orders.add(2)
-    assert [points[0]["value"] for *_, points in service.said()] == [1, 2]
+    assert [points[0]["value"] for *_, points in service.exported()] == [1, 2]
 
     service.meters.instruments.share(None)
     orders.add(3)
-    assert [points[0]["value"] for *_, points in service.said()] == [4, 2]
+    assert [points[0]["value"] for *_, points in service.exported()] == [4, 2]
 
 
 def test_exponential_buckets_are_kept(tmp_path: Path) -> None:
@@ -403,12 +408,12 @@ def test_exponential_buckets_are_kept(tmp_path: Path) -> None:
     service.meters.instruments.share(service.aggregate, exponential=True)
     service.meter().create_histogram("shop.size").record(17)
 
-    [(*_, kind, _, points)] = service.said()
+    [(*_, kind, _, points)] = service.exported()
     assert (kind, points[0]["count"]) == ("ExponentialHistogram", 1)
 
 
 @pytest.mark.medium
-def test_a_child_does_not_count_what_it_inherits(
+def test_forked_child_excludes_inherited_totals(
     tmp_path: Path, observed: dict[str, float], callback: Any
 ) -> None:
     """A server that preloads the application forks a worker again and again."""
@@ -433,13 +438,13 @@ def test_observations_of_the_same_series_are_summed(tmp_path: Path) -> None:
     for service in (alone, shared):
         callbacks = [lambda _: [Observation(2)], lambda _: [Observation(3)]]
         service.meter().create_observable_counter("shop.cpu", callbacks)
-    expected = alone.said()
+    expected = alone.exported()
 
-    assert shared.said() == expected
+    assert shared.exported() == expected
     assert expected[0][-1][0]["value"] == 5
 
 
-def test_a_callback_may_make_an_instrument() -> None:
+def test_callback_may_create_an_instrument() -> None:
     service = Service(None)
     meter = service.meter()
 
@@ -449,9 +454,87 @@ def test_a_callback_may_make_an_instrument() -> None:
 
     meter.create_observable_gauge("rooms", [rooms])
     # With the SDK's own lock, this thread would wait for itself for ever.
-    reading = threading.Thread(target=service.said, daemon=True)
+    reading = threading.Thread(target=service.exported, daemon=True)
     reading.start()
     reading.join(WAIT_TIMEOUT_S)
 
     assert not reading.is_alive()
-    assert {name for _, name, *_ in service.said()} == {"rooms", "attic"}
+    assert {name for _, name, *_ in service.exported()} == {"rooms", "attic"}
+
+
+HOST_LABELS = {
+    "http.host": "a.example:80",
+    "http.server_name": "a.example",
+    "net.host.name": "a.example",
+    "net.host.port": 80,
+}
+
+
+def test_host_labels_are_dropped_from_server_metrics_only(tmp_path: Path) -> None:
+    service = Service(tmp_path)
+    labels = {"http.status_code": 500, **HOST_LABELS}
+    for name in ("http.server.duration", "http.client.duration"):
+        service.meter().create_histogram(name).record(1, labels)
+
+    assert {metric.name: metric.points[0].attributes for metric in service.aggregate.collect()} == {
+        "http.server.duration": {"http.status_code": 500},
+        "http.client.duration": labels,
+    }
+
+
+@pytest.mark.medium
+def test_stored_host_series_do_not_count_toward_the_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as old_release:
+        old_release.setattr(shared_instruments, "_HOST_LABELS", frozenset())
+        old = Service(tmp_path)
+        duration = old.meter().create_histogram("http.server.duration")
+        for number in range(Definition("a", "counter", ()).cardinality_limit):
+            duration.record(1, {"http.host": f"{number}.example"})
+        old.end()
+    new = Service(tmp_path)
+    new.meter().create_histogram("http.server.duration").record(1, {"http.status_code": 500})
+
+    (metric,) = new.aggregate.collect()
+    assert [point.attributes for point in metric.points] == [{"http.status_code": 500}]
+
+
+def test_invalid_observation_does_not_affect_other_instruments(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    service = Service(tmp_path)
+    invalid = Observation(1, {"rooms": {"unhashable"}})
+    service.meter().create_observable_gauge("shop.unhashable", [lambda _: [invalid]])
+    service.meter().create_observable_gauge("shop.stock", [lambda _: [Observation(7)]])
+    service.meters.instruments.observe()
+
+    assert service.totals()["shop.stock"] == 7
+    assert "shop.unhashable" in service.totals() or "shop.unhashable" in caplog.text
+
+
+def test_exemplars_of_sdk_metrics_reach_the_metrics_endpoint(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    service = Service(None)
+    sampled = SpanContext(10, 11, is_remote=False, trace_flags=TraceFlags(TraceFlags.SAMPLED))
+    with use_span(NonRecordingSpan(sampled)):
+        service.meter().create_counter("shop.refunds").add(1)
+    data = service.reader.get_metrics_data()
+    assert data is not None
+    (scope,) = data.resource_metrics[0].scope_metrics
+    monkeypatch.setattr(library_points, "library_metrics", lambda: [(scope.scope, *scope.metrics)])
+
+    text = exposition(library_points.library_points(), openmetrics=True)
+    assert f'# {{trace_id="{10:032x}",span_id="{11:016x}"}} 1' in text
+
+
+@pytest.mark.medium
+def test_observable_instrument_may_be_created_repeatedly() -> None:
+    service = Service(None)
+    meter = service.meter()
+    for _ in range(1500):  # more than the recursion limit
+        meter.create_observable_gauge("pool", [lambda _: [Observation(3)]])
+
+    (metric,) = service.reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
+    assert metric.data.data_points[0].value == 3

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A program's last events arrive, wherever in its end they are emitted."""
+"""An application's last events are exported, at whichever stage of its exit they are emitted."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from tests.support.exporting import run_script, running_app, unreachable_endpoint
 from tests.support.scripted_collector import Response, ScriptedCollector, serve_otlp_http
 
-BEGIN = """
+PRELUDE = """
 import atexit, os, sys, threading
 import heliograph
 
@@ -27,8 +27,10 @@ otel.configure(sys.argv[1], catalogs="modboss", delay=600, metric_interval=600, 
 """
 
 
-def schemas(receiver: ScriptedCollector, program: str, status: int = 0) -> list[str]:
-    """The spans that arrive from a program, by a name that it gives them."""
+def run_and_collect_schemas(
+    receiver: ScriptedCollector, program: str, status: int = 0
+) -> list[str]:
+    """Run a script, and return the sorted schema names of the spans that it exported."""
     run_script(program, receiver.endpoint(), exit_code=status)
     return sorted(
         attribute.value.string_value
@@ -41,16 +43,18 @@ def schemas(receiver: ScriptedCollector, program: str, status: int = 0) -> list[
 @pytest.mark.thorough
 def test_events_that_a_library_emits_at_exit_arrive(receiver: ScriptedCollector) -> None:
     closes = 'atexit.register(read, "library")\n'
-    arrived = schemas(receiver, f'{BEGIN}{closes}{CONFIGURE}atexit.register(read, "program")\n')
+    arrived = run_and_collect_schemas(
+        receiver, f'{PRELUDE}{closes}{CONFIGURE}atexit.register(read, "program")\n'
+    )
 
     assert arrived == ["library", "program"]
 
 
 @pytest.mark.medium
-def test_a_child_of_multiprocessing_that_turns_the_export_on_delivers(
+def test_multiprocessing_child_that_configures_flushes_at_exit(
     receiver: ScriptedCollector,
 ) -> None:
-    """Python 3.13 and newer forget there what the parent has registered with `atexit`."""
+    """Since Python 3.13, such a child discards its parent's `atexit` handlers."""
     starts = f"""
 import multiprocessing
 
@@ -60,14 +64,14 @@ def work():
 
 multiprocessing.get_context("fork").Process(target=work).start()
 """
-    assert schemas(receiver, BEGIN + starts) == ["child"]
+    assert run_and_collect_schemas(receiver, PRELUDE + starts) == ["child"]
 
 
 @pytest.mark.thorough
-def test_a_child_that_is_terminated_at_once_ends_and_repeats_nothing(
+def test_child_terminated_right_after_fork_exits_without_duplicates(
     receiver: ScriptedCollector,
 ) -> None:
-    """Python forgets a signal that comes before its hooks, unless that signal is blocked."""
+    """Python discards a signal that arrives before its fork hooks, unless it is blocked."""
     early = """
 import signal
 
@@ -88,11 +92,11 @@ if os.fork() == 0:
 assert os.waitstatus_to_exitcode(os.wait()[1]) == -signal.SIGTERM
 assert not is_blocked()
 """
-    assert schemas(receiver, BEGIN + early + CONFIGURE + forks) == ["parent"]
+    assert run_and_collect_schemas(receiver, PRELUDE + early + CONFIGURE + forks) == ["parent"]
 
 
 @pytest.mark.thorough
-def test_a_worker_of_a_pool_ends_although_sigterm_does_not_end_its_wait(
+def test_pool_worker_flushes_after_a_missed_sigterm(
     receiver: ScriptedCollector,
 ) -> None:
     """A signal that another thread catches is missed like one that comes as the wait begins."""
@@ -120,11 +124,11 @@ worker.start()
 worker.join(30)
 worker.kill()
 """
-    assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
+    assert run_and_collect_schemas(receiver, PRELUDE + CONFIGURE + pool) == ["worker"]
 
 
 @pytest.mark.thorough
-def test_a_worker_of_a_pool_goes_on_under_gevent(receiver: ScriptedCollector) -> None:
+def test_pool_worker_is_not_blocked_under_gevent(receiver: ScriptedCollector) -> None:
     patches = "from gevent import monkey; monkey.patch_all()"
     starts = """
 import multiprocessing
@@ -135,11 +139,11 @@ worker.start()
 worker.join(30)
 worker.kill()
 """
-    assert schemas(receiver, patches + BEGIN + CONFIGURE + starts) == ["worker"]
+    assert run_and_collect_schemas(receiver, patches + PRELUDE + CONFIGURE + starts) == ["worker"]
 
 
 @pytest.mark.thorough
-def test_a_thread_that_outlives_the_main_thread_turns_the_export_on(
+def test_configure_works_after_the_main_thread_has_finished(
     receiver: ScriptedCollector,
 ) -> None:
     late = f"""
@@ -153,7 +157,7 @@ def work():
 os.environ["OTEL_SERVICE_NAME"] = "shop"
 threading.Thread(target=work).start()
 """
-    assert schemas(receiver, BEGIN + late) == ["late"]
+    assert run_and_collect_schemas(receiver, PRELUDE + late) == ["late"]
     (spans,) = receiver.requests("traces")[0].request.resource_spans
 
     resource = {each.key: each.value.string_value for each in spans.resource.attributes}
@@ -162,10 +166,10 @@ threading.Thread(target=work).start()
 
 
 @pytest.mark.thorough
-def test_a_child_of_a_fork_server_has_the_catalogs_of_its_parent(
+def test_forkserver_child_inherits_the_catalogs(
     tmp_path: Path, receiver: ScriptedCollector
 ) -> None:
-    """The variable is set after the server has begun, and names a file of another directory."""
+    """The variable is set after the server has started, and its path is relative."""
     (tmp_path / "till.yaml").write_text("""
 catalog: till
 version: 0.1.0
@@ -187,7 +191,7 @@ os.chdir("/")
 pays = "import heliograph; heliograph.execute('till.paid', dict(), dict(card='4711'))"
 multiprocessing.get_context("forkserver").Process(target=exec, args=(pays,)).start()
 """
-    schemas(receiver, BEGIN + program)
+    run_and_collect_schemas(receiver, PRELUDE + program)
     (record,) = receiver.accepted("logs")
 
     assert record.event_name == "till.paid"
@@ -195,10 +199,10 @@ multiprocessing.get_context("forkserver").Process(target=exec, args=(pays,)).sta
 
 
 @pytest.mark.thorough
-def test_a_second_signal_does_not_cost_the_last_data_of_uvicorn(
+def test_second_signal_under_uvicorn_loses_no_data(
     receiver: ScriptedCollector,
 ) -> None:
-    """After Ctrl-C, uvicorn's supervisor sends SIGTERM to workers that are ending already."""
+    """After Ctrl-C, uvicorn's supervisor sends SIGTERM to workers that are already exiting."""
     ends = f"""
 import signal, uvicorn
 
@@ -210,11 +214,11 @@ atexit.register(end)
 with uvicorn.Server(uvicorn.Config(None)).capture_signals():
 {indent(CONFIGURE, "    ")}
 """
-    assert schemas(receiver, BEGIN + ends, -signal.SIGTERM) == ["last"]
+    assert run_and_collect_schemas(receiver, PRELUDE + ends, -signal.SIGTERM) == ["last"]
 
 
 @pytest.mark.thorough
-def test_a_process_that_a_thread_forks_ends_and_delivers(receiver: ScriptedCollector) -> None:
+def test_child_forked_in_a_thread_flushes_and_exits(receiver: ScriptedCollector) -> None:
     forks = """
 def fork():
     child = os.fork()
@@ -228,13 +232,11 @@ thread = threading.Thread(target=fork)
 thread.start()
 thread.join()
 """
-    assert schemas(receiver, BEGIN + CONFIGURE + forks) == ["child", "parent"]
+    assert run_and_collect_schemas(receiver, PRELUDE + CONFIGURE + forks) == ["child", "parent"]
 
 
 @pytest.mark.thorough
-def test_the_first_process_of_a_container_exports_until_it_is_killed(
-    tmp_path: Path, receiver: ScriptedCollector
-) -> None:
+def test_pid_1_keeps_exporting_after_sigterm(tmp_path: Path, receiver: ScriptedCollector) -> None:
     ignores = """
 import signal, time, types
 from heliograph.otel.process import signals
@@ -244,7 +246,7 @@ for number in range(10_000):
     read("after")
     time.sleep(0.1)
 """
-    command = ["python", "-c", BEGIN + CONFIGURE + ignores, receiver.endpoint()]
+    command = ["python", "-c", PRELUDE + CONFIGURE + ignores, receiver.endpoint()]
     with running_app(command, cwd=tmp_path) as app:
         receiver.wait_until(lambda: len(receiver.requests("traces")) >= 2)
         assert app.process.poll() is None
@@ -282,7 +284,7 @@ if HOW == "signal":
 @pytest.mark.thorough
 @pytest.mark.parametrize("how", ["return", "signal"])
 @pytest.mark.parametrize("held", ["callback", "changing"])
-def test_a_process_ends_in_time_whatever_its_bridge_waits_for(
+def test_process_exits_even_if_the_final_flush_blocks(
     held: str, how: str, receiver: ScriptedCollector
 ) -> None:
     exit_code = 0 if how == "return" else -signal.SIGTERM
@@ -328,10 +330,10 @@ os.kill = miss_the_first_redelivery
     [("", "threading.Event().wait()"), (MISSES_ONE, "threading.Event().wait()"), ("", "")],
     ids=["at once", "if Python misses it once", "if the program ends meanwhile"],
 )
-def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for(
+def test_sigterm_lets_the_main_thread_release_a_pipeline_lock(
     before: str, after: str, receiver: ScriptedCollector
 ) -> None:
-    program = f"{BEGIN}{before}from heliograph import otel\n{INTERRUPTED}{after}"
+    program = f"{PRELUDE}{before}from heliograph import otel\n{INTERRUPTED}{after}"
     run_script(program, receiver.endpoint(), exit_code=-signal.SIGTERM)
     arrived = [span.name for span in receiver.accepted("traces")]
 
@@ -339,7 +341,7 @@ def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for(
 
 
 @pytest.mark.thorough
-def test_a_signal_lets_the_main_thread_finish_what_a_gauge_waits_for(
+def test_sigterm_lets_the_main_thread_release_a_gauge_lock(
     receiver: ScriptedCollector,
 ) -> None:
     program = """
@@ -360,12 +362,12 @@ with lock:
     os.kill(os.getpid(), signal.SIGTERM)
 threading.Event().wait()
 """
-    schemas(receiver, BEGIN + program, -signal.SIGTERM)
+    run_and_collect_schemas(receiver, PRELUDE + program, -signal.SIGTERM)
     assert "quay.depth" in [each.name for each in receiver.accepted("metrics")]
 
 
 @pytest.mark.thorough
-def test_a_signal_lets_a_handler_of_logging_finish_so_that_the_loss_is_logged() -> None:
+def test_sigterm_inside_a_logging_handler_still_logs_dropped_data() -> None:
     program = """
 import logging, signal
 from heliograph import otel
@@ -382,7 +384,7 @@ read("last")
 logging.warning("interrupted")
 threading.Event().wait()
 """
-    done = run_script(BEGIN + program, unreachable_endpoint(), exit_code=-signal.SIGTERM)
+    done = run_script(PRELUDE + program, unreachable_endpoint(), exit_code=-signal.SIGTERM)
 
     assert "shut down; dropped 1 span" in done.stderr
 
@@ -402,7 +404,7 @@ os.kill(os.getpid(), signal.SIGTERM)
     receiver.enqueue(*[Response(release=late)] * 9)
     with serve_otlp_http(receiver=receiver):
         try:
-            schemas(receiver, BEGIN + program, -signal.SIGTERM)
+            run_and_collect_schemas(receiver, PRELUDE + program, -signal.SIGTERM)
         finally:
             late.set()
 
@@ -420,7 +422,9 @@ def hang():
 
 atexit.register(hang)
 """
-    assert schemas(receiver, BEGIN + hangs + CONFIGURE, -signal.SIGTERM) == ["last"]
+    assert run_and_collect_schemas(receiver, PRELUDE + hangs + CONFIGURE, -signal.SIGTERM) == [
+        "last"
+    ]
 
 
 EXITS_AT_SIGTERM = """
@@ -432,7 +436,7 @@ signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
 
 
 @pytest.mark.thorough
-def test_a_handler_that_exits_does_not_cut_the_last_export_short(
+def test_sys_exit_in_a_signal_handler_does_not_abort_the_final_flush(
     receiver: ScriptedCollector,
 ) -> None:
     """The gauge is read by that export, so the signal comes while the main thread waits for it."""
@@ -449,17 +453,17 @@ os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
 otel.configure(sys.argv[1], auto_instrument=True, metric_interval=600, exit_timeout=30)
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [terminate])
 """
-    schemas(receiver, BEGIN + EXITS_AT_SIGTERM + again)
+    run_and_collect_schemas(receiver, PRELUDE + EXITS_AT_SIGTERM + again)
     assert "quay.depth" in [each.name for each in receiver.accepted("metrics")]
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
-def test_a_worker_that_ends_delivers_although_its_handler_exits(
+def test_exiting_worker_flushes_even_if_its_handler_calls_sys_exit(
     method: str, receiver: ScriptedCollector
 ) -> None:
-    """A pool tells its workers to end, and terminates them a moment later."""
-    works = f"""{BEGIN}{EXITS_AT_SIGTERM}
+    """A pool asks its workers to exit, and terminates them a moment later."""
+    works = f"""{PRELUDE}{EXITS_AT_SIGTERM}
 read("worker")
 util.Finalize(None, signal.raise_signal, (signal.SIGTERM,), exitpriority=1)
 """
@@ -471,11 +475,11 @@ pool.apply(exec, ({works!r}, dict()))
 pool.close()
 pool.join()
 """
-    assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
+    assert run_and_collect_schemas(receiver, PRELUDE + CONFIGURE + pool) == ["worker"]
 
 
 @pytest.mark.thorough
-def test_a_worker_that_waits_for_its_threads_calls_its_handler(receiver: ScriptedCollector) -> None:
+def test_worker_runs_its_signal_handler_while_joining_threads(receiver: ScriptedCollector) -> None:
     pool = """
 import multiprocessing, signal
 
@@ -499,14 +503,14 @@ pool.apply(work)
 pool.close()
 pool.join()
 """
-    assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["saved"]
+    assert run_and_collect_schemas(receiver, PRELUDE + CONFIGURE + pool) == ["saved"]
 
 
 @pytest.mark.thorough
-def test_a_child_that_is_started_during_the_last_export_ends_too(
+def test_child_started_during_the_final_flush_is_terminated(
     receiver: ScriptedCollector,
 ) -> None:
-    """A pool replaces the workers that a signal to its whole group has ended."""
+    """A pool replaces the workers that a signal to its process group has terminated."""
     starts = """
 import multiprocessing, signal, time
 from opentelemetry import metrics
@@ -527,13 +531,13 @@ metrics.get_meter("quay").create_observable_gauge("quay.depth", [replace])
 os.kill(os.getpid(), signal.SIGTERM)
 threading.Event().wait()
 """
-    done = run_script(BEGIN + starts, receiver.endpoint(), exit_code=-signal.SIGTERM)
+    done = run_script(PRELUDE + starts, receiver.endpoint(), exit_code=-signal.SIGTERM)
 
     assert done.stdout == ""
 
 
 @pytest.mark.thorough
-def test_a_child_that_is_forked_during_the_exit_can_be_terminated(
+def test_child_forked_during_exit_can_be_terminated(
     receiver: ScriptedCollector,
 ) -> None:
     forks = """
@@ -562,6 +566,6 @@ otel.configure(sys.argv[1], auto_instrument=True, metric_interval=600, exit_time
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [observe])
 threading.Thread(target=fork, daemon=True).start()
 """
-    done = run_script(BEGIN + forks, receiver.endpoint())
+    done = run_script(PRELUDE + forks, receiver.endpoint())
 
     assert int(done.stdout) == -signal.SIGTERM

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A forked child exports what it does itself, as itself, and nothing of its parent's."""
+"""A forked child exports only its own telemetry, with its own resource."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.scripted_collector import (
     unresponsive_server,
 )
 
-# Threads of the parent are in the middle of everything when it forks: spans, exports, collections.
+# The parent forks while its threads record spans, export and collect metrics.
 UNDER_LOAD = """
 import os, sys, threading
 import heliograph
@@ -74,7 +74,7 @@ sys.exit(3 if failed or not health else 0)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("options", ["{}", "{'temporality': 'delta'}"], ids=["totals", "deltas"])
-def test_children_forked_under_load_export_their_own_and_nothing_twice(
+def test_children_forked_under_load_export_without_duplicates(
     options: str, receiver: ScriptedCollector
 ) -> None:
     run_script(UNDER_LOAD, receiver.endpoint(), "http/protobuf", options)
@@ -88,7 +88,7 @@ def test_children_forked_under_load_export_their_own_and_nothing_twice(
         if attribute.key == "modboss.schema"
     )
     assert {schemas[f"child-{number}"] for number in range(8)} == {25}
-    # Everything a child has sent says which process and which instance it is.
+    # Each process exports with a distinct PID and instance ID.
     senders: dict[str, set[tuple[int, str]]] = {}
     for arrived in receiver.requests("traces"):
         (block,) = arrived.request.resource_spans
@@ -105,16 +105,16 @@ def test_children_forked_under_load_export_their_own_and_nothing_twice(
 @pytest.mark.skipif(
     os.environ.get("GRPC_ENABLE_FORK_SUPPORT") == "0", reason="gRPC was told not to support forks"
 )
-def test_a_child_exports_over_grpc_too() -> None:
+def test_child_exports_over_grpc() -> None:
     script = UNDER_LOAD.replace("range(8)", "range(1)").replace("range(4)", "range(1)")
     with serve_otlp_grpc() as receiver:
         run_script(script, receiver.endpoint(), "grpc", "{}", GRPC_ENABLE_FORK_SUPPORT="1")
 
 
 class TestResource:
-    """The resource says what is true of the present process."""
+    """The resource describes the current process."""
 
-    def test_process_attributes_are_brought_up_to_date(self) -> None:
+    def test_refresh_updates_the_process_attributes(self) -> None:
         resource = ProcessResource(
             Resource({"process.pid": 1, "service.instance.id": "a", "service.name": "shop"})
         )
@@ -186,8 +186,8 @@ os._exit(0)
 
 @pytest.mark.thorough
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has sockets without files")
-def test_processes_that_share_a_named_instance_differ(receiver: ScriptedCollector) -> None:
-    """A platform names it after the container, for all workers in it."""
+def test_shared_instance_id_gets_a_pid_suffix(receiver: ScriptedCollector) -> None:
+    """A platform sets one instance ID for all workers in a container."""
 
     @contextmanager
     def worker(port: int) -> Iterator[list[tuple[str, str]]]:
@@ -238,7 +238,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 
 
 @pytest.mark.medium
-def test_a_child_exports_only_when_grpc_is_ready_there() -> None:
+def test_child_starts_its_threads_after_grpc_fork_hooks() -> None:
     with serve_otlp_grpc() as receiver:
         run_script(ORDERED, receiver.endpoint(), GRPC_ENABLE_FORK_SUPPORT="1")
 
@@ -265,3 +265,38 @@ def test_child_does_not_see_its_parents_totals() -> None:
     program = run_script(FIRST)
 
     assert program.stdout == "child ()\nparent 1\n", program.stderr
+
+
+OUTLIVING_THREAD = """
+import os, threading, time
+import heliograph
+from heliograph import otel
+from heliograph.otel.process import exits
+
+exits._THREAD_POLL_INTERVAL_S = 0.01
+otel.configure(exit_timeout=60)
+
+def work(forking_thread):
+    while forking_thread in threading.enumerate():
+        time.sleep(0.01)
+    time.sleep(0.5)  # long enough for a premature shutdown; a slow machine can't fail the test
+    with heliograph.span("shop.late"):
+        pass
+
+def fork():
+    if child := os.fork():
+        os.waitpid(child, 0)
+    else:
+        threading.Thread(target=work, args=[threading.current_thread()]).start()
+
+thread = threading.Thread(target=fork)
+thread.start()
+thread.join()
+"""
+
+
+@pytest.mark.thorough
+def test_child_forked_in_a_thread_exports_until_its_last_thread_exits(collector, tmp_path):
+    run_script(OUTLIVING_THREAD, export_to=collector, cwd=tmp_path)
+
+    assert [span.name for span in collector.spans] == ["shop.late"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A fork and the program's threads never wait for each other for ever."""
+"""A fork never deadlocks with the application's threads."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ LINES = histogram("shop.order.lines", event="shop.order.placed", measurement="li
 
 
 @pytest.mark.medium
-def test_a_fork_finds_its_turn_while_every_lock_is_in_use(tmp_path, monkeypatch):
-    monkeypatch.setattr(locks, "_ACQUIRE_TIMEOUT_S", 1000.0)  # so that a deadlock is one
+def test_fork_succeeds_while_all_locks_are_contended(tmp_path, monkeypatch):
+    monkeypatch.setattr(locks, "_ACQUIRE_TIMEOUT_S", 1000.0)  # so that a deadlock can't time out
     telemetry, provider, numbers = Telemetry(), MeterProvider(shutdown_on_exit=False), count()
 
     def share():
-        """A new folder each time: the first event opens it."""
+        """Use a new directory each time, which the first event opens."""
         workers = Workers(tmp_path / str(next(numbers)), "shop")
         with Aggregate([ORDERS], telemetry=telemetry, workers=workers) as aggregate:
             telemetry.execute("shop.order.placed", {})
@@ -59,7 +59,7 @@ def test_a_fork_finds_its_turn_while_every_lock_is_in_use(tmp_path, monkeypatch)
 
     threads = [threading.Thread(target=repeat, args=(work,)) for work in works]
     before = sys.getswitchinterval()
-    sys.setswitchinterval(1e-4)  # threads take turns in the middle of everything
+    sys.setswitchinterval(1e-4)  # switch threads often
     try:
         for thread in threads:
             thread.start()
@@ -73,7 +73,7 @@ def test_a_fork_finds_its_turn_while_every_lock_is_in_use(tmp_path, monkeypatch)
     assert ended == [0] * 6
 
 
-def test_a_fork_goes_on_without_a_lock_that_does_not_come_free(tmp_path, monkeypatch):
+def test_fork_proceeds_if_a_lock_is_never_released(tmp_path, monkeypatch):
     monkeypatch.setattr(locks, "_ACQUIRE_TIMEOUT_S", 0.05)
     telemetry, taken, done = Telemetry(), threading.Event(), threading.Event()
     workers = Workers(tmp_path, "shop")

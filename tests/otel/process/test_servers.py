@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every kind of process delivers its last data: real servers, pools and children, counted behind.
+"""Real servers, pools and child processes flush their pending data when they exit.
 
-Nothing is exported while they run, so whatever arrives was sent at their end.
+Nothing is exported while they run, so whatever arrives was sent by the final flush.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("kind", SERVERS)
-def test_a_server_delivers_each_request(
+def test_server_exports_every_request(
     kind: str, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     command, asgi_workers = SERVERS[kind]
@@ -52,7 +52,7 @@ def test_a_server_delivers_each_request(
 
 
 @pytest.mark.parametrize("lazy", ["", "--lazy-apps"])
-def test_the_log_says_if_uwsgi_needs_lazy_apps(
+def test_uwsgi_warning_recommends_lazy_apps(
     lazy: str, tmp_path: Path, receiver: ScriptedCollector
 ) -> None:
     command = f"uwsgi --http-socket 127.0.0.1:{{port}} --module shop:wsgi --master {lazy}"
@@ -72,7 +72,7 @@ def test_the_log_says_if_uwsgi_needs_lazy_apps(
         "gunicorn shop:wsgi -b 127.0.0.1:{port} --threads 2 --preload",
     ],
 )
-def test_a_server_that_waits_for_a_request_delivers_before_it_is_killed(
+def test_draining_server_flushes_before_it_is_killed(
     command: str, tmp_path: Path, receiver: ScriptedCollector
 ) -> None:
     with (
@@ -207,9 +207,7 @@ assert os.waitpid(child, 0)[1] == 0
     reason="CPython can crash in a child that inherits waiting threads without running its fork "
     "hooks; seen in 1 of 120 runs on Python 3.14",
 )
-def test_a_child_of_a_fork_in_c_delivers_its_own_events(
-    tmp_path: Path, receiver: ScriptedCollector
-) -> None:
+def test_child_forked_in_c_exports_its_events(tmp_path: Path, receiver: ScriptedCollector) -> None:
     run_script(FORKED_IN_C, **shop_variables(receiver))
 
     assert count_received(receiver) == (3, 3, 3)
@@ -226,7 +224,7 @@ while True:  # Python misses a signal that comes just as a wait begins, until th
 
 
 @pytest.mark.parametrize("number", ["SIGTERM", "SIGHUP", "SIGINT"])
-def test_a_program_ended_by_a_signal_delivers_and_ends_by_it(
+def test_signal_flushes_and_then_terminates_the_process(
     number: str, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     signum = getattr(signal, number)

@@ -62,7 +62,7 @@ def orders(receiver: ScriptedCollector) -> list[int]:
     ]
 
 
-def test_the_service_is_one_resource_and_its_processes_are_many(
+def test_metrics_use_the_service_resource_and_spans_the_process_resource(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     bridge = start(service_name="shop", multiprocess_dir=tmp_path)
@@ -77,7 +77,7 @@ def test_the_service_is_one_resource_and_its_processes_are_many(
     assert not [name for name in of_metrics if name.startswith("process.")]
 
 
-def test_the_instance_that_a_user_has_named_stays(
+def test_configured_instance_id_is_preserved(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     bridge = start(multiprocess_dir=tmp_path, resource_attributes={"service.instance.id": "till-1"})
@@ -89,7 +89,7 @@ def test_the_instance_that_a_user_has_named_stays(
 
 @contextmanager
 def another_worker(task: Callable[[], object]) -> Iterator[Callable[[], None]]:
-    """A process that has done something and then waits; call what it yields to kill it."""
+    """Run `task` in a child that then waits, and yield a function that kills the child."""
     reading, writing = os.pipe()
 
     def work_and_wait() -> None:
@@ -187,22 +187,22 @@ def test_worker_takes_over_when_a_preloading_master_dies(
 
 
 @pytest.mark.usefixtures("frequent_elections")
-def test_the_workers_make_the_folder_and_not_the_server_that_forks_them(
+def test_directory_is_created_by_workers_and_not_by_the_master(
     start: Start, tmp_path: Path
 ) -> None:
-    """Its user may be another one, such as root."""
-    folder = tmp_path / "metrics"
-    bridge = start(service_name="shop", multiprocess_dir=folder)
+    """The master may run as another user, such as root."""
+    directory = tmp_path / "metrics"
+    bridge = start(service_name="shop", multiprocess_dir=directory)
     ticker: Any = bridge._parts.ticker
     ticker._task()
     assert bridge.flush(WAIT_TIMEOUT_S)
-    assert not folder.exists()
+    assert not directory.exists()
 
     with another_worker(lambda: True):
-        wait_until((folder / "0.cells").exists)
+        wait_until((directory / "0.cells").exists)
 
 
-def test_a_worker_that_exports_nothing_leaves_it_to_the_others(tmp_path: Path) -> None:
+def test_worker_without_an_endpoint_does_not_become_leader(tmp_path: Path) -> None:
     options: Any = {"catalogs": SHOP, "telemetry": Telemetry(), "multiprocess_dir": tmp_path}
     with configure("none", service_name="shop", **options) as bridge:
         sell(bridge)
@@ -214,7 +214,7 @@ def test_a_worker_that_exports_nothing_leaves_it_to_the_others(tmp_path: Path) -
 
 
 @pytest.mark.medium
-def test_a_worker_that_does_not_export_for_all_does_so_when_it_is_flushed_and_when_it_ends(
+def test_follower_exports_on_flush_and_shutdown(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     with another_worker(lambda: Workers(tmp_path, "shop").exports()):
@@ -228,7 +228,7 @@ def test_a_worker_that_does_not_export_for_all_does_so_when_it_is_flushed_and_wh
     assert (flushed, orders(receiver)) == ([2], [2, 4])
 
 
-def test_a_worker_waits_while_another_one_exports(
+def test_flush_waits_while_another_worker_exports(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     with another_worker(lambda: Workers(tmp_path, "shop").take_turn(0)) as kill:
@@ -243,7 +243,7 @@ def test_a_worker_waits_while_another_one_exports(
 
 
 @pytest.mark.medium
-def test_no_total_goes_back_whichever_workers_export(
+def test_totals_are_monotonic_across_exporting_workers(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     bridge = start(service_name="shop", multiprocess_dir=tmp_path)
@@ -268,7 +268,7 @@ def test_no_total_goes_back_whichever_workers_export(
     assert found[-1][1] == 60
 
 
-def test_a_folder_that_can_not_be_shared_does_not_keep_the_service_from_starting(
+def test_unusable_directory_falls_back_to_process_metrics(
     start: Start, receiver: ScriptedCollector, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "file").touch()
@@ -281,10 +281,10 @@ def test_a_folder_that_can_not_be_shared_does_not_keep_the_service_from_starting
     assert "use a directory that the service's user can write to" in caplog.text
 
 
-def test_the_variable_names_the_folder_too(
+def test_environment_variable_selects_the_directory(
     start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Prometheus may be the only one that asks: then nothing is exported, and all is counted."""
+    """Metrics are aggregated even if they are only scraped and not exported."""
     monkeypatch.setenv("HELIOGRAPH_MULTIPROCESS_DIR", str(tmp_path / "metrics"))
     bridge = start(signals=["traces"])
     sell(bridge)
@@ -296,7 +296,7 @@ def test_the_variable_names_the_folder_too(
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "message"),
     [
         (
             {"multiprocess_dir": ""},
@@ -312,11 +312,11 @@ def test_the_variable_names_the_folder_too(
         ),
     ],
 )
-def test_invalid_workers_settings_are_rejected(options: Any, said: str, start: Start) -> None:
+def test_invalid_workers_settings_are_rejected(options: Any, message: str, start: Start) -> None:
     with pytest.raises(ConfigurationError) as failure:
         start(**options)
 
-    assert said in str(failure.value)
+    assert message in str(failure.value)
 
 
 def test_worker_report_measures_the_process(tmp_path: Path) -> None:

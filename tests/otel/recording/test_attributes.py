@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is taken from an event, against a plain statement of the rules."""
+"""Attribute extraction, compared with a simple reference implementation."""
 
 from __future__ import annotations
 
@@ -36,22 +36,22 @@ TYPES = {
 }
 NAMES = {key: f"bakery.{key}" for key in TYPES} | {"order": "order.id"}
 METADATA = [key for key in TYPES if key != "loaves"]
-UNTOLD = object()
+OMITTED = object()
 
 
 def scalar(kind: str, value: Any) -> tuple[Any, bool]:
-    """The value as an attribute, and whether it was cut; `UNTOLD` if it can't be one."""
+    """Return the attribute value, or `OMITTED`, and whether it was truncated."""
     number = isinstance(value, (int, float)) and not isinstance(value, bool)
     if kind == "int":
         whole = number and math.isfinite(value) and value == int(value)
         if whole and -(2**63) <= value < 2**63:
             return int(value), False
         if not whole or isinstance(value, float):
-            return UNTOLD, False
+            return OMITTED, False
     if kind == "double":
-        return (float(value) if number and math.isfinite(value) else UNTOLD), False
+        return (float(value) if number and math.isfinite(value) else OMITTED), False
     if kind == "boolean":
-        return (value if isinstance(value, bool) else UNTOLD), False
+        return (value if isinstance(value, bool) else OMITTED), False
     if isinstance(value, bytes):
         text = value.hex()
     elif isinstance(value, str):
@@ -63,41 +63,41 @@ def scalar(kind: str, value: Any) -> tuple[Any, bool]:
 
 
 def expected(kind: str, value: Any) -> tuple[Any, bool]:
-    """As `scalar`, for arrays too."""
+    """Like `scalar`, but also for arrays."""
     if value is None:
-        return UNTOLD, False
+        return OMITTED, False
     if not kind.endswith("[]"):
         return scalar(kind, value)
     if not isinstance(value, (list, tuple)):
-        return UNTOLD, False
+        return OMITTED, False
     told = [scalar(kind.removesuffix("[]"), item) for item in value[:3]]
-    if any(item is UNTOLD for item, _ in told):
-        return UNTOLD, False
+    if any(item is OMITTED for item, _ in told):
+        return OMITTED, False
     return tuple(item for item, _ in told), len(value) > 3 or any(cut for _, cut in told)
 
 
 def reference(*mappings: Any) -> dict[str, Any]:
-    """The attributes of what is in the mappings, of which the first one counts that has it."""
-    found: dict[str, Any] = {}
+    """Return the expected attributes. The first mapping that has a key takes precedence."""
+    attributes: dict[str, Any] = {}
     cut = set()
     for key, kind in TYPES.items():
         for mapping in mappings:
             told, was_cut = expected(kind, mapping.get(key))
-            if told is not UNTOLD:
-                found[NAMES[key]] = told
+            if told is not OMITTED:
+                attributes[NAMES[key]] = told
                 if was_cut:
                     cut.add(NAMES[key])
                 break
-    return {**found, TRUNCATED: cut} if cut else found
+    return {**attributes, TRUNCATED: cut} if cut else attributes
 
 
-def same(found: dict[str, Any], wanted: dict[str, Any]) -> bool:
-    """Whether they are equal, types included, but for the order of what was cut."""
-    found = dict(found)
-    if TRUNCATED in found:
-        assert len(set(found[TRUNCATED])) == len(found[TRUNCATED])
-        found[TRUNCATED] = set(found[TRUNCATED])
-    return repr(sorted(found.items(), key=str)) == repr(sorted(wanted.items(), key=str))
+def same(attributes: dict[str, Any], wanted: dict[str, Any]) -> bool:
+    """Compare values and types, ignoring the order of the truncated names."""
+    attributes = dict(attributes)
+    if TRUNCATED in attributes:
+        assert len(set(attributes[TRUNCATED])) == len(attributes[TRUNCATED])
+        attributes[TRUNCATED] = set(attributes[TRUNCATED])
+    return repr(sorted(attributes.items(), key=str)) == repr(sorted(wanted.items(), key=str))
 
 
 scalars = (
@@ -122,44 +122,46 @@ measurements = st.dictionaries(st.just("loaves"), scalars)
 
 @pytest.mark.thorough
 @given(measurements, whole)
-def test_taken_is_what_the_rules_say(counted: dict[str, Any], said: dict[str, Any]) -> None:
-    found: dict[str, Any] = {}
-    STOP.take(found, MappingProxyType(counted), said)
+def test_take_matches_the_reference_implementation(
+    measurement_values: dict[str, Any], metadata_values: dict[str, Any]
+) -> None:
+    attributes: dict[str, Any] = {}
+    STOP.take(attributes, MappingProxyType(measurement_values), metadata_values)
 
-    assert same(found, reference({**said, **counted}))
+    assert same(attributes, reference({**metadata_values, **measurement_values}))
 
 
 @pytest.mark.slow
 @given(whole, whole)
-def test_taken_again_is_what_is_another_object(
+def test_retake_only_extracts_replaced_values(
     first: dict[str, Any], changes: dict[str, Any]
 ) -> None:
-    found: dict[str, Any] = {}
+    attributes: dict[str, Any] = {}
     last = {**first, **changes}
-    STOP.retake(found, last, first)
+    STOP.retake(attributes, last, first)
 
     changed = {key: value for key, value in last.items() if value is not first.get(key)}
-    assert same(found, reference(changed))
+    assert same(attributes, reference(changed))
 
 
 def test_unconvertible_values_are_omitted() -> None:
-    found: dict[str, Any] = {}
-    STOP.take(found, {"loaves": "3"}, {"hot": 1, "share": math.nan, "heat": "220", "steps": 5})
+    attributes: dict[str, Any] = {}
+    STOP.take(attributes, {"loaves": "3"}, {"hot": 1, "share": math.nan, "heat": "220", "steps": 5})
 
-    assert found == {}
+    assert attributes == {}
 
 
-def test_a_set_has_the_same_order_in_each_process() -> None:
-    found: dict[str, Any] = {}
-    STOP.take(found, {}, {"grains": frozenset("rye")})
+def test_set_is_exported_in_sorted_order() -> None:
+    attributes: dict[str, Any] = {}
+    STOP.take(attributes, {}, {"grains": frozenset("rye")})
 
-    assert [value for value in found.values() if type(value) is tuple] == [("e", "r", "y")]
+    assert [value for value in attributes.values() if type(value) is tuple] == [("e", "r", "y")]
 
 
 def test_missing_required_field_does_not_affect_other_attributes() -> None:
     start = Extractor(SPEC.start, ATTRIBUTES, LIMITS)
-    found: dict[str, Any] = {}
-    start.take(found, {}, {"order": "A-17"})
-    start.retake(found, {"order": "B-18"}, {"oven": "left"})
+    attributes: dict[str, Any] = {}
+    start.take(attributes, {}, {"order": "A-17"})
+    start.retake(attributes, {"order": "B-18"}, {"oven": "left"})
 
-    assert found == {"order.id": "B-18"}
+    assert attributes == {"order.id": "B-18"}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""OpenTelemetry's context without "Failed to detach context", as reported of many libraries."""
+"""The context implementation that avoids "Failed to detach context" errors."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_contexts_detached_elsewhere_do_not_accumulate():
     assert [reference() for reference in references[:-1]] == [None] * 4
 
 
-def test_a_copy_keeps_what_was_current_when_it_was_made():
+def test_copied_context_is_unaffected_by_a_later_detach():
     """A task that outlives the request it was started in stays its child."""
     context = SafeContext()
     token = context.attach(A)
@@ -72,7 +72,7 @@ def test_a_copy_keeps_what_was_current_when_it_was_made():
 
 
 def test_safe_context_has_the_interface_of_a_context_variable():
-    """OpenTelemetry's own code reaches it by a token's `var`."""
+    """OpenTelemetry accesses the context variable through a token's `var`."""
     context = SafeContext()
     token = context.set(A)
     assert context.get() is A
@@ -82,7 +82,7 @@ def test_safe_context_has_the_interface_of_a_context_variable():
     assert context.get() == {}
 
 
-def test_another_thread_may_give_back_too():
+def test_context_may_be_detached_on_another_thread():
     context = SafeContext()
     token = context.attach(A)
     thread = Thread(target=context.detach, args=[token])
@@ -92,7 +92,7 @@ def test_another_thread_may_give_back_too():
     assert context.get_current() == {}
 
 
-# Each leaves a generator early, in a way that was reported to log the error.
+# Each of these abandons a generator in a way that is known to log the error.
 LEFT_EARLY = """
 import asyncio, gc, logging, sys, threading
 from contextlib import suppress
@@ -164,7 +164,7 @@ asyncio.run(main())
 
 
 @pytest.mark.thorough
-def test_generators_that_are_left_early_log_nothing_and_leave_no_span_behind():
+def test_abandoned_generators_log_no_error_and_leave_no_current_span():
     ended = run_script(LEFT_EARLY, OTEL_PYTHON_CONTEXT="heliograph", PYTHONWARNINGS="ignore")
 
     assert ended.stdout == ""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What other libraries and the application export arrives, also where OTLP has no such value."""
+"""Values that OTLP can't represent are sanitized instead of failing the export."""
 
 from __future__ import annotations
 
@@ -20,29 +20,37 @@ from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord
 from heliograph.otel.settings.configuration import Options, Signal, resolve_settings
 from tests.support.scripted_collector import REQUEST_TYPES, metrics_of, records_of, spans_of
 
-GREAT = 2**64 - 1
+HUGE_INT = 2**64 - 1
 BROKEN = "caf\udce9"
-ODD = {"id": GREAT, "name": BROKEN, BROKEN: 1, "list": [1, -GREAT], "share": 0.5, "ö": "ü", "a": 7}
-ARRIVED = {
-    "id": str(GREAT),
+ODD = {
+    "id": HUGE_INT,
+    "name": BROKEN,
+    BROKEN: 1,
+    "list": [1, -HUGE_INT],
+    "share": 0.5,
+    "ö": "ü",
+    "a": 7,
+}
+SANITIZED = {
+    "id": str(HUGE_INT),
     "name": r"caf\udce9",
     r"caf\udce9": 1,
-    "list": [1, str(-GREAT)],
+    "list": [1, str(-HUGE_INT)],
     "share": 0.5,
     "ö": "ü",
     "a": 7,
 }
 
 
-def plainly(value: Any) -> Any:
+def decode_value(value: Any) -> Any:
     kind = value.WhichOneof("value")
     if kind == "array_value":
-        return [plainly(each) for each in value.array_value.values]
+        return [decode_value(each) for each in value.array_value.values]
     return attributes(value.kvlist_value.values) if kind == "kvlist_value" else getattr(value, kind)
 
 
 def attributes(pairs: Any) -> dict[str, Any]:
-    return {each.key: plainly(each.value) for each in pairs}
+    return {each.key: decode_value(each.value) for each in pairs}
 
 
 def encoded(signal: Signal, batch: Any) -> Any:
@@ -57,7 +65,7 @@ def _nothing_is_logged(caplog: pytest.LogCaptureFixture) -> Any:
     assert [each.name for each in caplog.records if each.levelno >= logging.ERROR] == []
 
 
-def test_spans() -> None:
+def test_spans_with_invalid_values_are_sanitized() -> None:
     exporter = InMemorySpanExporter()
     provider = TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -71,40 +79,47 @@ def test_spans() -> None:
     inner, other = spans_of(request := encoded("traces", exporter.get_finished_spans()))
     assert (inner.name, other.name) == (r"caf\udce9", "outer")
     assert inner.status.message == r"caf\udce9"
-    assert attributes(inner.attributes) == ARRIVED
-    assert attributes(inner.links[0].attributes) == ARRIVED
-    assert (inner.events[0].name, attributes(inner.events[0].attributes)) == (inner.name, ARRIVED)
+    assert attributes(inner.attributes) == SANITIZED
+    assert attributes(inner.links[0].attributes) == SANITIZED
+    assert (inner.events[0].name, attributes(inner.events[0].attributes)) == (inner.name, SANITIZED)
     assert inner.parent_span_id == inner.links[0].span_id == other.span_id
     (scope,) = request.resource_spans[0].scope_spans
     assert scope.scope.name == r"library caf\udce9"
 
 
 @pytest.mark.parametrize(
-    ("body", "arrived"), [(GREAT, str(GREAT)), (BROKEN, r"caf\udce9"), (ODD, ARRIVED), (7, 7)]
+    ("body", "arrived"),
+    [(HUGE_INT, str(HUGE_INT)), (BROKEN, r"caf\udce9"), (ODD, SANITIZED), (7, 7)],
 )
-def test_log_records(body: Any, arrived: Any) -> None:
+def test_log_records_with_invalid_values_are_sanitized(body: Any, arrived: Any) -> None:
     settings = resolve_settings(Options(resource_attributes=ODD), {})
     record = LogRecord(body=body, attributes=ODD, event_name="sold", timestamp=5)
     request = encoded("logs", [ReadableLogRecord(record, settings.resource)])
 
-    (found,) = records_of(request)
-    assert (plainly(found.body), found.event_name, found.time_unix_nano) == (arrived, "sold", 5)
-    assert attributes(found.attributes) == ARRIVED
-    assert ARRIVED.items() <= attributes(request.resource_logs[0].resource.attributes).items()
+    (decoded,) = records_of(request)
+    assert (decode_value(decoded.body), decoded.event_name, decoded.time_unix_nano) == (
+        arrived,
+        "sold",
+        5,
+    )
+    assert attributes(decoded.attributes) == SANITIZED
+    assert SANITIZED.items() <= attributes(request.resource_logs[0].resource.attributes).items()
 
 
-def test_metrics() -> None:
+def test_metrics_with_invalid_values_are_sanitized() -> None:
     reader = InMemoryMetricReader()
     meter = MeterProvider([reader], shutdown_on_exit=False).get_meter("library")
-    meter.create_counter("sold").add(GREAT, ODD)
-    meter.create_histogram("waited").record(GREAT, ODD)
-    meter.create_gauge("level").set(-GREAT)
+    meter.create_counter("sold").add(HUGE_INT, ODD)
+    meter.create_histogram("waited").record(HUGE_INT, ODD)
+    meter.create_gauge("level").set(-HUGE_INT)
 
-    found = {each.name: each for each in metrics_of(encoded("metrics", reader.get_metrics_data()))}
-    (sold,), (waited,) = found["sold"].sum.data_points, found["waited"].histogram.data_points
-    assert (sold.as_double, attributes(sold.attributes)) == (float(GREAT), ARRIVED)
-    assert (waited.sum, attributes(waited.attributes)) == (float(GREAT), ARRIVED)
-    assert found["level"].gauge.data_points[0].as_double == -float(GREAT)
+    decoded = {
+        each.name: each for each in metrics_of(encoded("metrics", reader.get_metrics_data()))
+    }
+    (sold,), (waited,) = decoded["sold"].sum.data_points, decoded["waited"].histogram.data_points
+    assert (sold.as_double, attributes(sold.attributes)) == (float(HUGE_INT), SANITIZED)
+    assert (waited.sum, attributes(waited.attributes)) == (float(HUGE_INT), SANITIZED)
+    assert decoded["level"].gauge.data_points[0].as_double == -float(HUGE_INT)
 
 
 def test_data_points_never_end_before_they_start() -> None:

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that can't be exported are named in the log, once each."""
+"""Values that can't be exported are logged once per field."""
 
 from __future__ import annotations
 
 import pytest
 
-from heliograph import Telemetry
+from heliograph import Telemetry, bind
 from heliograph.otel import configure
 from heliograph.otel.recording.omitted_values import OmittedValues, problem_of
 
@@ -17,6 +17,7 @@ fields:
   weight: {type: float, unit: kg, brief: Weight}
   pieces: {type: int, brief: Pieces}
   hall: {type: string, brief: Hall}
+  shift: {type: int, brief: Shift, context: local}
 events:
   scale.weighed: {brief: Weighed, measurements: ["weight?", "pieces?"], metadata: ["hall?"]}
 spans:
@@ -27,7 +28,7 @@ metrics:
 """
 
 
-class Hostile:
+class RaisingValue:
     def __float__(self):
         raise RuntimeError("no")
 
@@ -38,7 +39,7 @@ def catalog(tmp_path):
     return tmp_path / "scale.yaml"
 
 
-def test_values_that_do_not_fit_are_named_once(catalog, caplog):
+def test_mistyped_values_are_logged_once(catalog, caplog):
     telemetry = Telemetry()
     with configure("none", telemetry=telemetry, catalogs=catalog) as bridge:
         for _ in range(3):
@@ -59,7 +60,7 @@ def test_values_that_do_not_fit_are_named_once(catalog, caplog):
     assert "scale.tare.start metadata.pieces: expected int, got str." in second
 
 
-def test_values_that_fit_or_are_absent_are_not_named(catalog, caplog):
+def test_valid_and_missing_values_are_not_logged(catalog, caplog):
     telemetry = Telemetry()
     with configure("none", telemetry=telemetry, catalogs=catalog):
         telemetry.execute("scale.weighed", {"weight": 1, "pieces": 2.0}, {"hall": 7})
@@ -69,7 +70,7 @@ def test_values_that_fit_or_are_absent_are_not_named(catalog, caplog):
     assert caplog.messages == []
 
 
-def test_the_log_stays_short(caplog):
+def test_warning_lists_at_most_ten_values(caplog):
     unfit = OmittedValues()
     for number in range(12):
         unfit.note(f"a.b metadata.{number}", "expected int, got str")
@@ -80,8 +81,8 @@ def test_the_log_stays_short(caplog):
     assert "metadata.9: expected int, got str; and 2 more. Correct" in line
 
 
-def test_a_value_that_raises_is_named_by_its_type():
-    assert problem_of(Hostile(), "float") == "expected float, got Hostile"
+def test_value_that_raises_is_described_by_its_type():
+    assert problem_of(RaisingValue(), "float") == "expected float, got RaisingValue"
 
 
 @pytest.mark.parametrize(
@@ -92,5 +93,14 @@ def test_a_value_that_raises_is_named_by_its_type():
         ("two", "int", "expected int, got str"),
     ],
 )
-def test_a_problem_says_what_is_wrong(value, expected, problem):
+def test_problem_describes_the_mismatch(value, expected, problem):
     assert problem_of(value, expected) == problem
+
+
+def test_mistyped_bound_field_is_logged(catalog, caplog):
+    telemetry = Telemetry()
+    with configure("none", telemetry=telemetry, catalogs=catalog), bind(shift="2"):
+        telemetry.execute("scale.weighed", {}, {})
+
+    (message,) = caplog.messages
+    assert "bound field shift: expected int, got str" in message

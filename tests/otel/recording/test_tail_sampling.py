@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whole traces arrive at the collector, or nothing of them."""
+"""Tail sampling exports either all spans of a trace or none."""
 
 from __future__ import annotations
 
@@ -19,7 +19,14 @@ from opentelemetry.sdk.trace.sampling import (
     SamplingResult,
     TraceIdRatioBased,
 )
-from opentelemetry.trace import SpanContext, TraceFlags, TraceState
+from opentelemetry.trace import (
+    NonRecordingSpan,
+    SpanContext,
+    TraceFlags,
+    TraceState,
+    get_current_span,
+    set_span_in_context,
+)
 
 from heliograph.otel import TailSampling
 from heliograph.otel.recording import tail_sampling
@@ -36,24 +43,24 @@ def restore_context():
     otel_context.detach(token)
 
 
-class Ids(RandomIdGenerator):
-    """The same ids each time."""
+class SeededIdGenerator(RandomIdGenerator):
+    """Generates the same IDs in every run."""
 
     def __init__(self):
-        self._chance = random.Random(7)
+        self._random = random.Random(7)
 
     def generate_span_id(self):
-        return self._chance.getrandbits(64)
+        return self._random.getrandbits(64)
 
     def generate_trace_id(self):
-        return self._chance.getrandbits(128)
+        return self._random.getrandbits(128)
 
 
 @contextmanager
-def bridged(**options):
+def exporting_spans(**options):
     """Yield a dispatcher, and a list that holds its exported spans after the block."""
     spans = []
-    options |= {"signals": ["traces"], "id_generator": Ids()}
+    options |= {"signals": ["traces"], "id_generator": SeededIdGenerator()}
     with serve_otlp_http() as receiver, exporting(receiver, bakery_catalog(), **options) as app:
         yield app.telemetry, spans
     spans += receiver.accepted("traces")
@@ -68,46 +75,52 @@ def bake(telemetry, *, fails=False):
         pass
 
 
-def test_failed_traces_are_whole_and_of_the_rest_a_share_that_says_so():
-    with bridged(tail_sampling=TailSampling(sample_ratio=0.25)) as (telemetry, found):
+def test_failed_traces_are_kept_and_others_are_sampled_with_a_threshold():
+    with exporting_spans(tail_sampling=TailSampling(sample_ratio=0.25)) as (telemetry, received):
         for number in range(400):
             bake(telemetry, fails=number % 100 == 0)
-    states = [span.trace_state for span in found]
+    states = [span.trace_state for span in received]
     assert states.count("ot=th:0") == 2 * 4
     rest = states.count("ot=th:c")
-    assert rest == len(found) - 8
+    assert rest == len(received) - 8
     assert 2 * 70 < rest < 2 * 130
-    assert len({span.trace_id for span in found}) * 2 == len(found)
+    assert len({span.trace_id for span in received}) * 2 == len(received)
 
 
 @pytest.mark.medium
 def test_slow_traces_are_kept():
-    with bridged(tail_sampling=TailSampling(sample_ratio=0, slow=0)) as (telemetry, found):
+    with exporting_spans(tail_sampling=TailSampling(sample_ratio=0, slow=0)) as (
+        telemetry,
+        received,
+    ):
         bake(telemetry)
-    assert len(found) == 2
-    with bridged(tail_sampling=TailSampling(sample_ratio=0, slow=600)) as (telemetry, found):
+    assert len(received) == 2
+    with exporting_spans(tail_sampling=TailSampling(sample_ratio=0, slow=600)) as (
+        telemetry,
+        received,
+    ):
         bake(telemetry)
-    assert found == []
+    assert received == []
 
 
 @pytest.mark.medium
 def test_span_buffer_is_bounded_and_released_at_shutdown(monkeypatch):
     monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
     monkeypatch.setattr(tail_sampling, "_MAX_TRACKED_TRACES", 5)
-    with bridged(tail_sampling=TailSampling(sample_ratio=1)) as (telemetry, found):
+    with exporting_spans(tail_sampling=TailSampling(sample_ratio=1)) as (telemetry, received):
         for _ in range(20):
             bake(telemetry)
         with telemetry.span("bakery.bake"):
             for _ in range(25):
                 with telemetry.span("bakery.knead"):
                     pass
-    assert len(found) == 2 * 20 + 26
-    # The process ends while an operation is under way.
-    with bridged(tail_sampling=TailSampling(sample_ratio=1)) as (telemetry, found):
+    assert len(received) == 2 * 20 + 26
+    # The bridge shuts down while a span is open.
+    with exporting_spans(tail_sampling=TailSampling(sample_ratio=1)) as (telemetry, received):
         telemetry.span("bakery.bake").__enter__()
         with telemetry.span("bakery.knead"):
             pass
-    assert {span.name for span in found} == {"bake bread", "bakery.knead"}
+    assert {span.name for span in received} == {"bake bread", "bakery.knead"}
 
 
 def test_failure_after_the_request_exports_the_whole_trace():
@@ -118,37 +131,40 @@ def test_failure_after_the_request_exports_the_whole_trace():
         task.run(bake, telemetry, fails=fails)
         task.run(bake, telemetry)
 
-    with bridged(tail_sampling=TailSampling(sample_ratio=0)) as (telemetry, found):
+    with exporting_spans(tail_sampling=TailSampling(sample_ratio=0)) as (telemetry, received):
         request(telemetry, fails=False)
-        assert not found
+        assert not received
         request(telemetry, fails=True)
-    assert len(found) == 7
-    assert len({span.trace_id for span in found}) == 1
-    # Three spans came too late to count for others, too: their trace was not chosen at first.
-    assert sorted(span.trace_state for span in found) == [""] * 3 + ["ot=th:0"] * 4
+    assert len(received) == 7
+    assert len({span.trace_id for span in received}) == 1
+    # Three spans ended while the trace was unsampled, so they must not be extrapolated.
+    assert sorted(span.trace_state for span in received) == [""] * 3 + ["ot=th:0"] * 4
 
 
 def test_unsampled_traces_are_evicted_first(monkeypatch):
     monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
     rule = TailSampling(sample_ratio=0)
-    with bridged(tail_sampling=rule) as (telemetry, found), telemetry.span("bakery.bake"):
+    with (
+        exporting_spans(tail_sampling=rule) as (telemetry, received),
+        telemetry.span("bakery.bake"),
+    ):
         for _ in range(20):
             contextvars.Context().run(bake, telemetry)
         bake(telemetry, fails=True)
-    assert len(found) == 3
-    assert len({span.trace_id for span in found}) == 1
+    assert len(received) == 3
+    assert len({span.trace_id for span in received}) == 1
 
 
 @pytest.mark.medium
 def test_sampling_rate_holds_behind_a_sampler_without_threshold():
     sampler = ParentBasedTraceIdRatio(0.1)
     rule = TailSampling(sample_ratio=0.5)
-    with bridged(tail_sampling=rule, sampler=sampler) as (telemetry, found):
+    with exporting_spans(tail_sampling=rule, sampler=sampler) as (telemetry, received):
         for _ in range(2000):
             bake(telemetry)
         bake(telemetry, fails=True)
-    assert 2 * 70 < len(found) < 2 * 130
-    assert {span.trace_state for span in found} == {""}
+    assert 2 * 70 < len(received) < 2 * 130
+    assert {span.trace_state for span in received} == {""}
 
 
 @pytest.mark.medium
@@ -163,45 +179,48 @@ def test_sampling_rate_holds_behind_a_sampler_without_threshold():
         ("", ""),
     ],
 )
-def test_a_trace_stands_for_as_many_as_its_sender_and_its_own_share_say(sent, exported):
-    chance = random.Random(3)
+def test_exported_threshold_combines_upstream_and_local_sampling(sent, exported):
+    generator = random.Random(3)
     states = set()
-    with bridged(tail_sampling=TailSampling(sample_ratio=0.5)) as (telemetry, found):
+    with exporting_spans(tail_sampling=TailSampling(sample_ratio=0.5)) as (telemetry, received):
         for _ in range(400):
-            # What the sender's sampler has let through is in the upper half.
-            given = f"{chance.getrandbits(55) | 1 << 55:014x}"
-            own = given if "{" not in sent else f"{chance.getrandbits(56):014x}"
+            # The upstream sampler only keeps randomness values in the upper half.
+            upstream_random = f"{generator.getrandbits(55) | 1 << 55:014x}"
+            id_random = upstream_random if "{" not in sent else f"{generator.getrandbits(56):014x}"
             headers = {
-                "traceparent": f"00-{chance.getrandbits(72):018x}{own}-{1:016x}-01",
-                "tracestate": sent.format(random=given),
+                "traceparent": f"00-{generator.getrandbits(72):018x}{id_random}-{1:016x}-01",
+                "tracestate": sent.format(random=upstream_random),
             }
-            states.add(exported.format(random=given))
+            states.add(exported.format(random=upstream_random))
             with telemetry.propagator.extract(headers):
                 bake(telemetry)
-    assert 2 * 150 < len(found) < 2 * 250 or sent == "ot=th:0"
-    assert {span.trace_state for span in found} <= states
+    assert 2 * 150 < len(received) < 2 * 250 or sent == "ot=th:0"
+    assert {span.trace_state for span in received} <= states
 
 
-def test_a_sender_that_breaks_its_own_threshold_is_not_counted():
+def test_inconsistent_upstream_threshold_is_removed():
     headers = {"traceparent": f"00-{1:032x}-{1:016x}-01", "tracestate": "ot=th:8"}
     rule = TailSampling(sample_ratio=0.5)
-    with bridged(tail_sampling=rule) as (telemetry, found), telemetry.propagator.extract(headers):
+    with (
+        exporting_spans(tail_sampling=rule) as (telemetry, received),
+        telemetry.propagator.extract(headers),
+    ):
         bake(telemetry, fails=True)
-    assert [span.trace_state for span in found] == ["", ""]
+    assert [span.trace_state for span in received] == ["", ""]
 
 
 @pytest.mark.medium
-def test_the_next_service_chooses_the_same_traces():
+def test_downstream_service_samples_the_same_traces():
     headers = []
     rule = TailSampling(sample_ratio=0.25)
-    with bridged(tail_sampling=rule) as (telemetry, first):
+    with exporting_spans(tail_sampling=rule) as (telemetry, first):
         for _ in range(200):
             with telemetry.span("bakery.bake"):
                 headers.append({})
                 telemetry.propagator.inject(headers[-1])
-    with bridged(tail_sampling=rule) as (telemetry, second):
-        for each in headers:
-            with telemetry.propagator.extract(each):
+    with exporting_spans(tail_sampling=rule) as (telemetry, second):
+        for carrier in headers:
+            with telemetry.propagator.extract(carrier):
                 bake(telemetry)
     assert {span.trace_id for span in first} == {span.trace_id for span in second}
     assert {span.trace_state for span in second} == {"ot=th:c"}
@@ -232,7 +251,7 @@ def test_threshold_is_reported_where_the_sampler_allows():
 @pytest.mark.parametrize(
     ("name", "value"), [("sample_ratio", 1.5), ("sample_ratio", -1), ("slow", -1.0)]
 )
-def test_wrong_numbers_are_named(name, value):
+def test_out_of_range_settings_are_rejected(name, value):
     with pytest.raises(ValueError, match=f"TailSampling: {name} must be .*, got {value}"):
         TailSampling(**{name: value})
 
@@ -253,3 +272,74 @@ def test_renamed_sdk_context_attribute_is_logged_once(caplog):
         tail_sampling._set_threshold(RenamedSpan("future SDK"), 1 << 55)
     (message,) = caplog.messages
     assert "has no ReadableSpan._context" in message
+
+
+def test_span_may_end_while_its_thread_updates_the_buffer(monkeypatch):
+    """The garbage collector can close an abandoned generator at any allocation."""
+    hash_trace_id = tail_sampling._hash
+    with exporting_spans(tail_sampling=TailSampling(sample_ratio=1e-9)) as (telemetry, received):
+        finalizers = [lambda: contextvars.Context().run(bake, telemetry, fails=True)]
+
+        def collect_garbage_and_hash(trace_id):
+            while finalizers:
+                finalizers.pop()()
+            return hash_trace_id(trace_id)
+
+        monkeypatch.setattr(tail_sampling, "_hash", collect_garbage_and_hash)
+        monkeypatch.setattr(tail_sampling, "_threshold_in", lambda _state: None)
+        bake(telemetry)
+    assert [span.name for span in received] == ["bakery.knead", "bake bread"]
+
+
+def test_roots_that_never_end_do_not_disable_late_failures(monkeypatch):
+    monkeypatch.setattr(tail_sampling, "_MAX_TRACKED_TRACES", 5)
+    with exporting_spans(tail_sampling=TailSampling(sample_ratio=0)) as (telemetry, received):
+        for number in range(10):
+            metadata = {"telemetry_span_context": number}
+            contextvars.Context().run(telemetry.execute, "bakery.pay.start", {}, metadata)
+        with telemetry.span("bakery.serve"):
+            with telemetry.span("bakery.knead"):
+                pass
+            bake(telemetry, fails=True)
+    assert len(received) == 4
+
+
+def test_health_checks_do_not_delay_the_spans_of_a_job(collector):
+    with (
+        exporting(collector, bakery_catalog(), health_checks=["/healthz"]) as app,
+        app.telemetry.span("bakery.bake"),
+    ):
+        with app.telemetry.span("bakery.knead"):
+            pass
+        app.flush()
+        assert [span.name for span in collector.spans] == ["bakery.knead"]
+
+
+@pytest.mark.parametrize(("status", "exported"), [("200", 0), ("404", 1), ("unknown", 1)])
+def test_health_check_status_may_be_a_string(status, exported):
+    with (
+        exporting_spans(health_checks=["/up"]) as (telemetry, received),
+        telemetry.span("bakery.serve"),
+    ):
+        get_current_span().set_attributes({"url.path": "/up", "http.status_code": status})
+    assert len(received) == exported
+
+
+@pytest.mark.parametrize("caused_by_check", [True, False])
+def test_health_check_only_drops_the_requests_that_it_caused(caused_by_check):
+    def serve(telemetry, parent_id):
+        parent = SpanContext(1, parent_id, is_remote=True, trace_flags=TraceFlags(1))
+        otel_context.attach(set_span_in_context(NonRecordingSpan(parent)))
+        return telemetry.span("bakery.serve")
+
+    def serve_order(telemetry, parent_id):
+        with serve(telemetry, parent_id):
+            get_current_span().set_attribute("url.path", "/orders")
+
+    with exporting_spans(health_checks=["/up"]) as (telemetry, received), serve(telemetry, 2):
+        check = get_current_span()
+        check.set_attribute("url.path", "/up")
+        parent_id = check.get_span_context().span_id if caused_by_check else 2
+        contextvars.Context().run(serve_order, telemetry, parent_id)
+
+    assert len(received) == (0 if caused_by_check else 2)

@@ -44,7 +44,7 @@ def project(tmp_path, monkeypatch):
     return tmp_path
 
 
-def sold(**options):
+def exported_event_names(**options):
     telemetry = Telemetry()
     with serve_otlp_http() as receiver:
         with exporting(receiver, telemetry=telemetry, **options):
@@ -56,11 +56,14 @@ def sold(**options):
 
 
 @pytest.mark.medium
-def test_the_projects_own_table_names_it(project):
+def test_catalog_is_selected_by_pyproject(project):
     (project / "own.yaml").write_text(SHOP.read_text())
     (project / "pyproject.toml").write_text(TABLE)
 
-    assert sorted(set(sold())) == ["heliograph.catalog.violation", "shop.order.placed"]
+    assert sorted(set(exported_event_names())) == [
+        "heliograph.catalog.violation",
+        "shop.order.placed",
+    ]
 
 
 @pytest.mark.medium
@@ -79,32 +82,35 @@ def test_project_catalog_is_found_from_any_working_directory(project, tmp_path_f
 
 
 @pytest.mark.medium
-def test_a_variable_names_it(project, monkeypatch):
+def test_catalog_is_selected_by_the_environment(project, monkeypatch):
     monkeypatch.setenv("HELIOGRAPH_CATALOGS", f"{SHOP}, ")
 
-    assert sorted(set(sold())) == ["heliograph.catalog.violation", "shop.order.placed"]
+    assert sorted(set(exported_event_names())) == [
+        "heliograph.catalog.violation",
+        "shop.order.placed",
+    ]
 
 
 @pytest.mark.medium
-def test_events_that_no_catalog_declares_are_named_once(project, caplog):
-    assert set(sold()) == {"heliograph.catalog.violation"}
+def test_undeclared_events_are_logged_once(project, caplog):
+    assert set(exported_event_names()) == {"heliograph.catalog.violation"}
 
     (line,) = [each for each in caplog.messages if "No catalog declares" in each]
     assert "not exported: mail.sent, shop.order.placed." in line
 
 
 @pytest.mark.medium
-def test_a_table_at_fault_does_not_keep_the_program_from_starting(project, caplog):
+def test_missing_project_catalog_does_not_prevent_startup(project, caplog):
     (project / "pyproject.toml").write_text(TABLE)
 
-    assert set(sold()) == {"heliograph.catalog.violation"}
+    assert set(exported_event_names()) == {"heliograph.catalog.violation"}
     assert "Ignoring a catalog of the project" in caplog.text
     assert "own.yaml" in caplog.text
 
 
 @pytest.mark.medium
 def test_explicit_catalogs_exclude_all_others(project, caplog):
-    assert set(sold(catalogs=SHOP)) == {"shop.order.placed"}
+    assert set(exported_event_names(catalogs=SHOP)) == {"shop.order.placed"}
     (line,) = [each for each in caplog.messages if "No catalog declares" in each]
     assert "not exported: mail.sent. Declare them" in line  # heliograph.catalog is left out
 
@@ -129,7 +135,7 @@ def test_undeclared_event_is_logged_on_first_occurrence(project, caplog):
 
 
 @pytest.mark.medium
-def test_names_that_a_program_makes_up_are_noticed_up_to_a_limit(project, caplog):
+def test_dynamic_event_names_are_tracked_up_to_a_limit(project, caplog):
     telemetry = Telemetry()
     with configure("none", telemetry=telemetry):
         for number in range(1100):
@@ -139,7 +145,7 @@ def test_names_that_a_program_makes_up_are_noticed_up_to_a_limit(project, caplog
     assert sum(each.count("mail.sent.") for each in named) >= 990
 
 
-def test_misspelt_names_of_named_catalogs_are_in_the_log(caplog):
+def test_misspelled_events_and_fields_are_logged(caplog):
     telemetry = Telemetry()
     with configure("none", telemetry=telemetry, catalogs=SHOP):
         for _ in range(3):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""OpenTelemetry's configuration file says what its variables would."""
+"""The declarative configuration file is translated to the equivalent settings."""
 
 from __future__ import annotations
 
@@ -57,8 +57,10 @@ instrumentation: {general: {stability_opt_in_list: "${OTEL_SEMCONV_STABILITY_OPT
 """
 
 
-def settled(folder: Path, text: str, options: Options | None = None, **variables: str) -> Settings:
-    file = folder / "otel.yaml"
+def resolve_file(
+    directory: Path, text: str, options: Options | None = None, **variables: str
+) -> Settings:
+    file = directory / "otel.yaml"
     file.write_text(text, "utf-8")
     return resolve_settings(options or Options(), {"OTEL_CONFIG_FILE": str(file), **variables})
 
@@ -67,7 +69,7 @@ def test_supported_settings_are_read_from_the_file(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     variables = {"KEY": "a,b=$$", "ROOM": "12", "TEAM": "stock", "SERVICE": ""}
-    settings = settled(tmp_path, FILE, OTEL_TRACES_SAMPLER="always_off", **variables)
+    settings = resolve_file(tmp_path, FILE, OTEL_TRACES_SAMPLER="always_off", **variables)
 
     assert set(settings.destinations) == {"traces", "metrics"}
     traces, metrics = settings.destinations["traces"], settings.destinations["metrics"]
@@ -101,12 +103,12 @@ def test_supported_settings_are_read_from_the_file(
     )
 
 
-def test_arguments_win(tmp_path: Path) -> None:
+def test_arguments_override_the_file(tmp_path: Path) -> None:
     options = Options(
         endpoint="http://127.0.0.1:9", service_name="till", sampler="always_on", headers={"a": "b"}
     )
 
-    settings = settled(tmp_path, FILE, options, KEY="k")
+    settings = resolve_file(tmp_path, FILE, options, KEY="k")
 
     assert settings.destinations["traces"].endpoint == "http://127.0.0.1:9/v1/traces"
     assert settings.destinations["traces"].headers["a"] == "b"
@@ -124,10 +126,10 @@ def test_arguments_win(tmp_path: Path) -> None:
         ("{parent_based: }", "ParentBased{root:AlwaysOnSampler,"),
     ],
 )
-def test_samplers(tmp_path: Path, sampler: str, found: str) -> None:
+def test_sampler_is_read_from_the_file(tmp_path: Path, sampler: str, found: str) -> None:
     text = f'file_format: "1.0"\ntracer_provider: {{processors: [], sampler: {sampler}}}\n'
 
-    assert settled(tmp_path, text).sampler.get_description().startswith(found)
+    assert resolve_file(tmp_path, text).sampler.get_description().startswith(found)
 
 
 @pytest.mark.parametrize(
@@ -155,17 +157,15 @@ def test_samplers(tmp_path: Path, sampler: str, found: str) -> None:
         ),
     ],
 )
-def test_a_fault_names_its_place(tmp_path: Path, before: str, after: str, message: str) -> None:
+def test_error_names_its_location(tmp_path: Path, before: str, after: str, message: str) -> None:
     text = FILE.replace(before, after)
 
     with pytest.raises(ConfigurationError, match=message):
-        settled(tmp_path, text, KEY="k", HELIOGRAPH_STRICT_VARIABLES="true")
+        resolve_file(tmp_path, text, KEY="k", HELIOGRAPH_STRICT_VARIABLES="true")
 
 
 @pytest.mark.medium
-def test_the_propagators_become_opentelemetrys_own(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_propagators_are_set_globally(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = tmp_path / "otel.yaml"
     file.write_text('file_format: "1.0"\npropagator: {composite_list: baggage}\n', "utf-8")
     monkeypatch.setenv("OTEL_CONFIG_FILE", str(file))
@@ -176,3 +176,19 @@ def test_the_propagators_become_opentelemetrys_own(
             assert found.fields == {"baggage"}
     finally:
         propagate.set_global_textmap(before)
+
+
+@pytest.mark.parametrize("composite", ["[tracecontext, baggage]", "{tracecontext: , baggage: }"])
+def test_propagators_may_be_listed_by_name(tmp_path: Path, composite: str) -> None:
+    settings = resolve_file(tmp_path, f'file_format: "1.0"\npropagator: {{composite: {composite}}}')
+
+    assert settings.propagators == ("tracecontext", "baggage")
+
+
+def test_exporter_without_settings_is_not_reported_as_unsupported(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    text = 'file_format: "1.0"\ntracer_provider: {processors: [batch: {exporter: {otlp_http: }}]}'
+
+    assert list(resolve_file(tmp_path, text).destinations) == ["traces"]
+    assert not caplog.records

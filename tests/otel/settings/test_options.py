@@ -5,12 +5,22 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import math
 
 import pytest
 
 from heliograph._util.aliases import Alias
-from heliograph.otel import configure, instrument, setup
+from heliograph.otel import (
+    AttributeLimits,
+    Backoff,
+    ConfigurationError,
+    OpenSpanLimits,
+    configure,
+    instrument,
+    setup,
+)
 from heliograph.otel.settings.configuration import InstrumentOptions, Options
+from tests.support.bakery import bakery_catalog
 
 
 def parameter_defaults(function):
@@ -41,3 +51,93 @@ def test_every_argument_reaches_the_options(function, recipient, monkeypatch):
 )
 def test_options_have_the_defaults_of_their_function(function, options):
     assert dataclasses.asdict(options) == parameter_defaults(function)
+
+
+@pytest.mark.parametrize("function", [configure, instrument])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("open_span_limits", 500),
+        ("open_span_limits", OpenSpanLimits(size=None)),
+        ("attribute_limits", 100),
+        ("attribute_limits", AttributeLimits(text=None)),
+        ("baggage", 1),
+    ],
+)
+def test_common_argument_of_the_wrong_type_is_rejected(function, name, value):
+    with pytest.raises(ConfigurationError, match=name):
+        function(**{"signals": [], name: value})
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("backoff", 3),
+        ("tail_sampling", 0.1),
+        ("sampler", 0.1),
+        ("id_generator", "random"),
+        ("endpoint", 4318),
+        ("headers", "api-key=secret"),
+        ("resource_attributes", "team=blue"),
+        ("certificate_file", False),
+        ("disk_buffer", True),
+        ("signals", iter(["logs"])),
+        ("health_checks", iter(["/healthz"])),
+    ],
+)
+def test_pipeline_argument_of_the_wrong_type_is_rejected(name, value):
+    with pytest.raises(ConfigurationError, match=name) as error:
+        configure(**{"endpoint": "none", name: value})
+
+    assert "secret" not in str(error.value)
+
+
+def test_instrument_rejects_none_as_signals():
+    with pytest.raises(ConfigurationError, match="signals"):
+        instrument(signals=None)
+
+
+def test_durations_beyond_the_platform_limit_still_export(telemetry, receiver, monkeypatch):
+    monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", str(2**63 - 1))
+    with configure(
+        receiver.endpoint(),
+        catalogs=bakery_catalog(),
+        telemetry=telemetry,
+        timeout=1e12,
+        metric_interval=1e12,
+        exit_timeout=math.inf,
+    ) as bridge:
+        assert bridge.flush(math.inf)
+        with telemetry.span("bakery.bake", {"oven": "stone"}):
+            pass
+
+    assert len(receiver.accepted("traces")) == 1
+
+
+def test_open_span_age_of_the_wrong_type_is_reported(caplog):
+    with configure("none", signals=[], open_span_limits=OpenSpanLimits(age=None)):
+        assert "open_span_limits" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("attribute_limits", AttributeLimits(text=1e4)),
+        ("attribute_limits", AttributeLimits(items=None)),
+        ("attribute_limits", AttributeLimits(stacktrace=-1)),
+        ("backoff", Backoff(0)),
+        ("backoff", Backoff("1")),
+        ("backoff", Backoff(math.nan)),
+        ("backoff", Backoff(max_delay=None)),
+    ],
+)
+def test_limit_or_delay_that_works_only_in_part_is_reported(caplog, name, value):
+    with configure("none", signals=[], **{name: value}):
+        assert name in caplog.text
+
+
+def test_valid_limits_and_delays_are_not_reported(caplog):
+    limits = AttributeLimits(text=0)
+    with configure("none", signals=[], attribute_limits=limits, backoff=Backoff(1, math.inf)):
+        assert "attribute_limits" not in caplog.text
+        assert "backoff" not in caplog.text

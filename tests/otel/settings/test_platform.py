@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A service starts whatever its platform has set for all programs."""
+"""A service starts even if its platform sets invalid environment variables."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ with otel.configure(auto_instrument=True, exit_timeout=60), heliograph.span("mod
     heliograph.propagator().inject(headers)
 print("it runs, and sends", *headers)
 """
-FAULTY = {
+INVALID_VARIABLES = {
     "OTEL_PROPAGATORS": "tracecontext,b3",
     "OTEL_EXPORTER_OTLP_TIMEOUT": "10",
     "OTEL_METRICS_EXEMPLAR_FILTER": "sometimes",
@@ -30,18 +30,20 @@ PROVIDERS = {f"OTEL_PYTHON_{kind}_PROVIDER": "none" for kind in ("TRACER", "METE
 
 
 @pytest.mark.thorough
-def test_faulty_variables_are_named_in_the_log_and_all_is_exported(
+def test_invalid_variables_are_logged_and_the_export_continues(
     receiver: ScriptedCollector,
 ) -> None:
-    service = run_script(SERVICE, export_to=receiver, **FAULTY, **PROVIDERS)
+    service = run_script(SERVICE, export_to=receiver, **INVALID_VARIABLES, **PROVIDERS)
 
     assert service.stdout == "it runs, and sends traceparent\n", service.stderr
     assert [span.name for span in receiver.accepted("traces")] == ["modboss.read"]
-    assert {name for name in FAULTY if f"{name} " in service.stderr} == set(FAULTY)
+    assert {name for name in INVALID_VARIABLES if f"{name} " in service.stderr} == set(
+        INVALID_VARIABLES
+    )
 
 
 @pytest.mark.thorough
-def test_a_provider_that_is_not_there_gets_nothing() -> None:
+def test_missing_provider_disables_its_signal() -> None:
     code = "from heliograph import otel; print(otel.instrument().catalog.documents != ())"
     service = run_script(code, **PROVIDERS)
 
@@ -51,7 +53,7 @@ def test_a_provider_that_is_not_there_gets_nothing() -> None:
         assert f"Until then, no {signal} are exported" in service.stderr
 
 
-ENDING = """
+CONFIGURE_AT_EXIT = """
 import atexit
 from opentelemetry.sdk.trace import TracerProvider
 from heliograph import otel
@@ -65,8 +67,8 @@ def end():
 
 
 @pytest.mark.thorough
-def test_an_exit_handler_can_use_and_turn_on_a_bridge() -> None:
-    program = run_script(ENDING)
+def test_exit_handler_can_flush_and_configure() -> None:
+    program = run_script(CONFIGURE_AT_EXIT)
 
     assert program.stdout == "ok 0 ok\n"
     assert "Traceback" not in program.stderr
@@ -74,13 +76,13 @@ def test_an_exit_handler_can_use_and_turn_on_a_bridge() -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", ["OTEL_PROPAGATORS", "HELIOGRAPH_CATALOGS"])
-def test_tests_can_make_them_an_error(name: str) -> None:
+def test_strict_mode_raises_for_invalid_variables(name: str) -> None:
     service = run_script(
         SERVICE,
         export_to="none",
         exit_code=1,
         HELIOGRAPH_STRICT_VARIABLES="true",
-        **{name: FAULTY[name]},
+        **{name: INVALID_VARIABLES[name]},
     )
 
     error = service.stderr.splitlines()[-1]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Trace context crosses a component's wire through the core's propagator."""
+"""`OtelPropagator` carries the trace context over components' own protocols."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.otel.bridge_harness import BridgeHarness
 PARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 
-def test_spans_link_across_a_wire(harness: BridgeHarness) -> None:
+def test_extracted_context_becomes_the_remote_parent(harness: BridgeHarness) -> None:
     propagator = OtelPropagator()
     carrier: dict[str, str] = {}
     with harness.telemetry.span("bakery.bake"):
@@ -38,7 +38,7 @@ def test_spans_link_across_a_wire(harness: BridgeHarness) -> None:
     assert (parent.trace_id, parent.span_id) == (sender.trace_id, sender.span_id)
 
 
-def test_a_batch_links_to_the_traces_of_its_messages(harness: BridgeHarness) -> None:
+def test_link_adds_a_link_for_each_valid_carrier(harness: BridgeHarness) -> None:
     propagator = OtelPropagator()
     with harness.telemetry.span("bakery.bake"):
         for headers in ({"traceparent": PARENT}, [(b"traceparent", PARENT.encode())], {}, None, 7):
@@ -49,7 +49,7 @@ def test_a_batch_links_to_the_traces_of_its_messages(harness: BridgeHarness) -> 
     assert [each.context.span_id for each in links] == [0xB7AD6B7169203331] * 2
 
 
-def test_baggage_travels_along() -> None:
+def test_baggage_is_propagated() -> None:
     def send() -> dict[str, str]:
         attach(baggage.set_baggage("tenant", "7"))
         carrier: dict[str, str] = {}
@@ -63,7 +63,7 @@ def test_baggage_travels_along() -> None:
     assert baggage.get_baggage("tenant") is None
 
 
-def test_a_format_of_ones_own_may_be_chosen() -> None:
+def test_explicit_textmap_is_used() -> None:
     with OtelPropagator(TraceContextTextMapPropagator()).extract({"traceparent": PARENT}):
         assert trace.get_current_span().get_span_context().span_id == 0xB7AD6B7169203331
 
@@ -92,13 +92,13 @@ class OnlyGet:
         OnlyGet(),
     ],
 )
-def test_headers_are_taken_as_message_queues_give_them(headers: Any) -> None:
+def test_message_queue_header_formats_are_accepted(headers: Any) -> None:
     with OtelPropagator().extract(headers):
         assert trace.get_current_span().get_span_context().span_id == 0xB7AD6B7169203331
 
 
 @pytest.mark.thorough
-def test_a_trace_goes_on_over_a_redis_stream(redis_url: str, harness: BridgeHarness) -> None:
+def test_trace_continues_over_a_redis_stream(redis_url: str, harness: BridgeHarness) -> None:
     client, propagator = Redis.from_url(redis_url), OtelPropagator()
     with harness.telemetry.span("bakery.bake"):
         headers: dict[str, str] = {}
@@ -127,7 +127,7 @@ def test_a_trace_goes_on_over_a_redis_stream(redis_url: str, harness: BridgeHarn
         {"traceparent": {}},
     ],
 )
-def test_a_broken_context_changes_nothing(carrier: Any) -> None:
+def test_invalid_carrier_leaves_the_span_unchanged(carrier: Any) -> None:
     before = trace.get_current_span()
     with OtelPropagator().extract(carrier):
         assert trace.get_current_span() is before
@@ -141,7 +141,7 @@ class Broken(TraceContextTextMapPropagator):
         raise RuntimeError("extract")
 
 
-def test_a_broken_propagator_is_logged_and_never_raised(caplog: pytest.LogCaptureFixture) -> None:
+def test_propagator_errors_are_logged_and_not_raised(caplog: pytest.LogCaptureFixture) -> None:
     before = get_current()
     propagator = OtelPropagator(Broken())
 
@@ -152,7 +152,7 @@ def test_a_broken_propagator_is_logged_and_never_raised(caplog: pytest.LogCaptur
     assert [record.levelname for record in caplog.records] == ["ERROR", "ERROR"]
 
 
-def test_a_context_changed_meanwhile_is_left_alone() -> None:
+def test_context_attached_inside_extract_is_preserved() -> None:
     def work() -> None:
         with OtelPropagator().extract({"traceparent": PARENT}):
             attach(other := baggage.set_baggage("a", "b"))
@@ -161,7 +161,7 @@ def test_a_context_changed_meanwhile_is_left_alone() -> None:
     contextvars.copy_context().run(work)
 
 
-def test_components_find_it_as_the_dispatchers_propagator() -> None:
+def test_set_propagator_installs_it_on_the_dispatcher() -> None:
     before = heliograph.set_propagator(OtelPropagator())
     try:
         assert isinstance(heliograph.propagator(), OtelPropagator)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A bridge that is turned on twice counts everything once."""
+"""Starting a bridge twice doesn't export anything twice."""
 
 from __future__ import annotations
 
@@ -13,10 +13,19 @@ from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from opentelemetry.sdk.trace.sampling import ParentBased, TraceIdRatioBased
 
-from heliograph.otel import Bridge, ConfigurationError, OpenSpanLimits, configure, instrument
+from heliograph.otel import (
+    Backoff,
+    Bridge,
+    ConfigurationError,
+    OpenSpanLimits,
+    configure,
+    instrument,
+)
 from heliograph.otel.process import bridge_registry
 from tests.support.bakery import bakery_catalog
+from tests.support.exporting import NEVER_S, run_script
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
@@ -39,7 +48,7 @@ def counted(receiver):
     return len(receiver.accepted("traces")), len(receiver.accepted("logs"))
 
 
-def test_the_same_settings_give_the_same_bridge(telemetry, receiver):
+def test_same_settings_return_the_same_bridge(telemetry, receiver):
     url = receiver.endpoint()
     bridges = [configure(url, catalogs=bakery_catalog(), telemetry=telemetry) for _ in range(3)]
     bake(telemetry)
@@ -58,7 +67,7 @@ def test_former_and_current_argument_names_return_the_same_bridge(start, telemet
 
 
 @pytest.mark.parametrize("more", [{"service_name": "b"}, {"delay": 7}, {"headers": {"a": "b"}}])
-def test_other_settings_replace_it_and_nothing_is_lost(telemetry, more, receiver):
+def test_different_settings_replace_the_bridge_without_loss(telemetry, more, receiver):
     url = receiver.endpoint()
     first = configure(url, catalogs=bakery_catalog(), telemetry=telemetry, exit_timeout=120)
     bake(telemetry)
@@ -71,7 +80,7 @@ def test_other_settings_replace_it_and_nothing_is_lost(telemetry, more, receiver
     assert counted(receiver) == (2, 2)
 
 
-def test_a_variable_that_changed_is_another_setting(telemetry, monkeypatch, receiver):
+def test_changed_otel_variable_replaces_the_bridge(telemetry, monkeypatch, receiver):
     url = receiver.endpoint()
     first = configure(url, catalogs=bakery_catalog(), telemetry=telemetry)
     monkeypatch.setenv("OTEL_SERVICE_NAME", "other")
@@ -91,7 +100,7 @@ def test_setup_that_would_lose_data_is_rejected_with_the_reason(telemetry, recei
     assert counted(receiver) == (1, 1)
 
 
-def test_bridges_for_different_data_stand_side_by_side(telemetry, receiver):
+def test_bridges_for_disjoint_data_coexist(telemetry, receiver):
     url = receiver.endpoint()
     one = configure(url, catalogs=bakery_catalog(), telemetry=telemetry, signals=["traces"])
     two = configure(url, catalogs=bakery_catalog(), telemetry=telemetry, signals=["logs"])
@@ -114,7 +123,7 @@ def test_blocks_may_be_nested(telemetry, receiver):
     assert counted(receiver) == (2, 2)
 
 
-def test_a_cell_that_makes_a_new_provider_each_time(telemetry):
+def test_new_provider_replaces_the_previous_bridge(telemetry):
     exporter = InMemorySpanExporter()
     for _ in range(2):
         provider = TracerProvider()
@@ -127,7 +136,7 @@ def test_a_cell_that_makes_a_new_provider_each_time(telemetry):
     assert len(exporter.get_finished_spans()) == 1
 
 
-def test_configure_replaces_what_a_launcher_turned_on(telemetry, receiver):
+def test_configure_replaces_a_bridge_on_global_providers(telemetry, receiver):
     launched = instrument(bakery_catalog(), telemetry=telemetry)
     url = receiver.endpoint()
     with configure(url, catalogs=bakery_catalog(), telemetry=telemetry, exit_timeout=120):
@@ -136,7 +145,7 @@ def test_configure_replaces_what_a_launcher_turned_on(telemetry, receiver):
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("signals", [None, ["traces"]])
-def test_code_replaces_all_that_a_launcher_turned_on(telemetry, signals, receiver):
+def test_configure_replaces_the_launched_bridge_for_any_signals(telemetry, signals, receiver):
     launched = instrument(telemetry=telemetry)
     launched.launched = True
     options = {"catalogs": bakery_catalog(), "telemetry": telemetry, "signals": signals}
@@ -147,7 +156,7 @@ def test_code_replaces_all_that_a_launcher_turned_on(telemetry, signals, receive
     assert counted(receiver)[0] == 1
 
 
-def test_a_provider_of_the_applications_own_stands_beside(telemetry, receiver):
+def test_explicit_provider_coexists_with_configure(telemetry, receiver):
     exporter = InMemorySpanExporter()
     provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -189,3 +198,141 @@ def test_providers_of_any_class_work(telemetry, wrapper):
             with telemetry.span("modboss.read", {"schema": "pump", "names": ["a"]}):
                 pass
             assert "modboss.read.duration" in reader.get_metrics_data().to_json()
+
+
+def test_mutated_headers_take_effect(telemetry, receiver):
+    headers = {"api-key": "old"}
+    options = {"catalogs": bakery_catalog(), "telemetry": telemetry, "headers": headers}
+    first = configure(receiver.endpoint(), **options)
+    headers["api-key"] = "new"
+
+    assert configure(receiver.endpoint(), **options) is not first
+
+
+@pytest.mark.parametrize("start", [partial(configure, "none"), instrument])
+def test_mutated_baggage_names_take_effect(start, telemetry):
+    names = ["tenant"]
+    first = start(catalogs=bakery_catalog(), telemetry=telemetry, baggage=names)
+    names.append("region")
+
+    assert start(catalogs=bakery_catalog(), telemetry=telemetry, baggage=names) is not first
+
+
+@pytest.mark.parametrize("start", [partial(configure, "none"), instrument])
+def test_changed_heliograph_variable_takes_effect(start, telemetry, monkeypatch):
+    first = start(catalogs=bakery_catalog(), telemetry=telemetry)
+    monkeypatch.setenv("HELIOGRAPH_UNDECLARED", "export")
+
+    assert start(catalogs=bakery_catalog(), telemetry=telemetry) is not first
+
+
+def test_edited_configuration_file_takes_effect(telemetry, monkeypatch, tmp_path):
+    file = tmp_path / "otel.yaml"
+    monkeypatch.setenv("OTEL_CONFIG_FILE", str(file))
+    bridges = []
+    for limit in (5, 5, 6):
+        file.write_text(f'file_format: "1.0"\nattribute_limits: {{attribute_count_limit: {limit}}}')
+        bridges.append(configure("none", catalogs=bakery_catalog(), telemetry=telemetry))
+
+    assert bridges[0] is bridges[1] is not bridges[2]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "variables"),
+    [
+        ({"timeout": 10, "backoff": Backoff(), "undeclared": "drop", "baggage": []}, {}),
+        ({"service_name": "shop"}, {"OTEL_SERVICE_NAME": "shop"}),
+        (
+            {"sampler": TraceIdRatioBased(0.5)},
+            {"OTEL_TRACES_SAMPLER": "traceidratio", "OTEL_TRACES_SAMPLER_ARG": "0.5"},
+        ),
+        ({}, {"OTEL_UNRELATED": "1"}),
+    ],
+)
+def test_settings_with_the_same_effect_return_the_same_bridge(
+    arguments, variables, telemetry, monkeypatch
+):
+    first = configure("none", catalogs=bakery_catalog(), telemetry=telemetry, **arguments)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+
+    assert configure("none", catalogs=bakery_catalog(), telemetry=telemetry) is first
+
+
+def test_endpoint_argument_may_end_with_a_newline(telemetry, receiver):
+    start = partial(configure, catalogs=bakery_catalog(), telemetry=telemetry)
+    assert start(f"{receiver.endpoint()}\n") is start(receiver.endpoint())
+
+
+def test_only_builtin_samplers_are_compared_by_their_settings(telemetry):
+    class CustomSampler(TraceIdRatioBased):
+        pass
+
+    def start(root):
+        sampler = ParentBased(root)
+        return configure("none", catalogs=bakery_catalog(), telemetry=telemetry, sampler=sampler)
+
+    assert start(TraceIdRatioBased(0.1)) is start(TraceIdRatioBased(0.1))
+    assert start(TraceIdRatioBased(0.1)) is not start(TraceIdRatioBased(0.2))
+    assert start(CustomSampler(0.1)) is not start(CustomSampler(0.1))
+
+
+@pytest.mark.parametrize("catalog_first", [False, True])
+def test_events_of_another_bridges_catalog_are_not_exported_as_undeclared(
+    catalog_first, telemetry, collector
+):
+    start = partial(configure, collector.endpoint(), telemetry=telemetry, delay=NEVER_S)
+    setups = [{"catalogs": "modboss", "undeclared": "export"}, {"catalogs": bakery_catalog()}]
+    bridges = []
+    for options in reversed(setups) if catalog_first else setups:
+        bridges.append(start(**options))
+        bake(telemetry)
+    with telemetry.span("mill.grind"):
+        pass
+    for bridge in bridges:
+        assert bridge.flush(WAIT_TIMEOUT_S)
+
+    assert len(collector.spans) == 3
+    assert len(collector.logs) == 2
+
+
+def test_undeclared_export_resumes_when_the_other_bridge_shuts_down(telemetry, collector):
+    start = partial(configure, collector.endpoint(), telemetry=telemetry)
+    bridge = start(catalogs="modboss", undeclared="export")
+    start(catalogs=bakery_catalog()).shutdown(WAIT_TIMEOUT_S)
+    bake(telemetry)
+    assert bridge.flush(WAIT_TIMEOUT_S)
+
+    assert len(collector.spans) == 1
+
+
+def test_bridge_to_another_collector_still_exports_undeclared_events(telemetry, collector):
+    bridge = configure(
+        collector.endpoint(), catalogs="modboss", undeclared="export", telemetry=telemetry
+    )
+    configure("none", catalogs=bakery_catalog(), telemetry=telemetry)
+    bake(telemetry)
+    assert bridge.flush(WAIT_TIMEOUT_S)
+
+    assert len(collector.spans) == 1
+
+
+def test_second_export_of_undeclared_events_is_rejected(telemetry):
+    configure("none", catalogs="modboss", undeclared="export", telemetry=telemetry)
+
+    with pytest.raises(ConfigurationError, match="outside the catalogs"):
+        configure("none", catalogs=bakery_catalog(), undeclared="export", telemetry=telemetry)
+
+
+@pytest.mark.thorough
+def test_instrument_reports_the_arguments_that_the_distro_overrides(receiver):
+    script = """
+from opentelemetry.sdk.trace import TracerProvider
+from heliograph import otel
+
+otel.configure(auto_instrument=True, disabled_hooks=["instrumentations"]).launched = True
+otel.instrument(tracer_provider=TracerProvider(), signals=["traces", "logs"])
+"""
+    completed = run_script(script, export_to=receiver)
+
+    assert "ignores tracer_provider, signals" in completed.stderr

@@ -23,6 +23,7 @@ from opentelemetry.test import test_base
 
 from heliograph.metrics import Aggregate
 from heliograph.otel.delivery.protobuf import REQUESTS, encode_spans
+from heliograph.otel.libraries import shared_instruments
 from heliograph.otel.libraries.providers import LibraryMetrics, _Ids, _Tracers
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import sampled_span, to_metrics_data
@@ -126,3 +127,6 @@ def pytest_configure(config: Any) -> None:
             module.TracerProvider = SubstituteTracerProvider
         for module in (sdk_metrics, test_base):
             module.MeterProvider = SubstituteMeterProvider
+        # The suites expect the host labels that heliograph deliberately drops from server metrics.
+        # test_shared_instruments.py covers their removal.
+        shared_instruments._HOST_LABELS = frozenset()

@@ -39,7 +39,7 @@ _ACQUIRE_TIMEOUT_S: Final = 3.0
 _locks: Final[dict[LockLevel, Callable[[], Iterable[Any]]]] = {}
 _child_callbacks: Final[list[Callable[[], object]]] = []
 # Serializes forks, which share the two lists below.
-_fork_lock: Final = RLock()
+_fork_lock: Final[Any] = RLock()
 _acquired: Final[list[Any]] = []
 _timed_out: Final[list[Any]] = []
 
@@ -75,7 +75,15 @@ def _iter_locks() -> Iterable[Any]:
             yield from _locks[level]()
 
 
+def acquire_before_other_hooks() -> None:
+    """Make a fork acquire our locks before it runs the hooks that are registered so far."""
+    if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows only
+        os.register_at_fork(before=_acquire_all)
+
+
 def _acquire_all() -> None:
+    if _fork_lock._is_owned():  # this function is registered more than once
+        return
     _fork_lock.acquire()
     deadline = monotonic() + _ACQUIRE_TIMEOUT_S
     for lock in _iter_locks():

@@ -7,7 +7,7 @@ import math
 import textwrap
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.catalog.outputs import visible
+from heliograph.catalog.outputs import standalone_runtime, visible
 from heliograph.catalog.outputs.python_layout import literal
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class _Container(NamedTuple):
 
 
 def format_value(before: str, value: object, after: str = "") -> list[str]:
-    """Format nested dicts, lists and named tuples as an expression between two strings."""
+    """Format nested dicts, lists and plan records as an expression between two strings."""
     line = f"{before}{_format_inline(value)}{after}"
     container = _split_container(value)
     if container is None or len(line) <= _LINE_WIDTH:
@@ -55,14 +55,14 @@ def format_value(before: str, value: object, after: str = "") -> list[str]:
 
 
 def _is_record(value: object) -> bool:
-    return hasattr(value, "_field_defaults")
+    return type(value).__module__ == standalone_runtime.__name__
 
 
 def _split_container(value: Any) -> _Container | None:
     if _is_record(value):
         items = [
             _Item(f"{name}=", item)
-            for name, item in value._asdict().items()
+            for name, item in _fields_of(value).items()
             if not _is_default(value, name)
         ]
         return _Container(f"{type(value).__name__}(", items, ")")
@@ -74,11 +74,15 @@ def _split_container(value: Any) -> _Container | None:
     return None
 
 
+def _fields_of(record: Any) -> dict[str, Any]:
+    return {name: getattr(record, name) for name in type(record).__annotations__}
+
+
 def _is_default(record: Any, name: str) -> bool:
     value = getattr(record, name)
     if isinstance(value, list):
         value = tuple(value)
-    return name in record._field_defaults and value == record._field_defaults[name]
+    return hasattr(type(record), name) and value == getattr(type(record), name)
 
 
 def _format_inline(value: Any) -> str:

@@ -9,7 +9,9 @@ import os
 import struct
 import sys
 import threading
+import time
 import uuid
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +32,7 @@ EXPORT_TURN_LOCK: Final = EXPORTER_LOCK + 2
 _SERVICE_FILE_LOCK: Final = EXPORTER_LOCK + 1
 _UNKNOWN_SERVICE: Final = "unknown_service"
 """The prefix of OpenTelemetry's default service name."""
+_TOUCH_INTERVAL_S: Final = 3600
 _DISK_FULL_ERRNOS: Final = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 # The layout of `struct flock`, which F_GETLK reads and fills in. It differs between Linux and BSD.
 _LINUX_FLOCK_FIELDS: Final = ("type", "whence", "start", "length", "process")
@@ -73,6 +76,18 @@ class SharedDirectory:
         except OSError:  # for example, revoked permissions; the open files still work
             return True
 
+    def keep_fresh(self) -> None:
+        """Update the files' timestamps, so that a cleaner such as systemd-tmpfiles keeps them.
+
+        A cleaner would delete `locks` first, because nothing reads or writes it. The workers would
+        then consider the directory lost, and add their totals to the remaining files again.
+        """
+        with suppress(OSError):  # the next collection reports an unusable directory
+            if time.time() - os.fstat(self._file).st_mtime > _TOUCH_INTERVAL_S:
+                for pattern in ("*.cells", "*.series", "service.json", "locks"):
+                    for file in self.path.glob(pattern):
+                        os.utime(file)
+
     def take(self, slot: int) -> bool:
         """Lock a slot; return whether it was free."""
         if self._process != os.getpid():  # pragma: no cover - a child reports no coverage
@@ -97,8 +112,8 @@ class SharedDirectory:
             return self._process
         query = {"type": fcntl.F_WRLCK, "start": slot, "length": 1}
         packed = struct.pack(_FLOCK_FORMAT, *(query.get(name, 0) for name in _FLOCK_FIELDS))
-        found = struct.unpack(_FLOCK_FORMAT, fcntl.fcntl(self._file, fcntl.F_GETLK, packed))
-        lock = dict(zip(_FLOCK_FIELDS, found, strict=True))
+        fields = struct.unpack(_FLOCK_FORMAT, fcntl.fcntl(self._file, fcntl.F_GETLK, packed))
+        lock = dict(zip(_FLOCK_FIELDS, fields, strict=True))
         return None if lock["type"] == fcntl.F_UNLCK else max(0, lock["process"])
 
     def take_export(self) -> bool:
@@ -157,10 +172,10 @@ def check_directory(path: Path) -> None:
     """Verify that workers can share the directory, and that other users can't write to it."""
     if sys.platform == "win32":
         return  # POSIX ownership and permissions don't apply
-    found = path.stat()
-    if found.st_uid != os.geteuid():
-        raise DirectoryError(_describe_wrong_owner(path, found.st_uid, os.geteuid()))
-    if found.st_mode & 0o002:
+    status = path.stat()
+    if status.st_uid != os.geteuid():
+        raise DirectoryError(_describe_wrong_owner(path, status.st_uid, os.geteuid()))
+    if status.st_mode & 0o002:
         raise DirectoryError(f"every user can write to {path}; use a subdirectory of it")
     kind = filesystem(path)
     if REMOTE.fullmatch(kind):
@@ -170,32 +185,32 @@ def check_directory(path: Path) -> None:
         )
 
 
-def _describe_wrong_owner(path: Path, owner: int, own: int) -> str:
+def _describe_wrong_owner(path: Path, owner: int, user: int) -> str:
     """Describe the problem with another user's directory, and how to fix it."""
     fix = "use a directory that this user owns"
     if owner == 0:  # the server started as root, and recorded a metric before forking its workers
-        fix = f"stop the service, delete it and run: install -d -m 700 -o {own} {path}"
-    return f"{path} belongs to user {owner}, but this process runs as user {own}; {fix}"
+        fix = f"stop the service, delete it and run: install -d -m 700 -o {user} {path}"
+    return f"{path} belongs to user {owner}, but this process runs as user {user}; {fix}"
 
 
 def _open(path: Path, service: str) -> SharedDirectory:
     locks = path / "locks"
-    known = _directories.get(_get_file_identity(locks)) if locks.exists() else None
-    if known is None:
+    directory = _directories.get(_get_file_identity(locks)) if locks.exists() else None
+    if directory is None:
         file = os.open(locks, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        known = SharedDirectory(path, file, "")
-        _directories[_get_file_identity(locks)] = known
-    fcntl.lockf(known._file, fcntl.LOCK_EX, 1, _SERVICE_FILE_LOCK)
+        directory = SharedDirectory(path, file, "")
+        _directories[_get_file_identity(locks)] = directory
+    fcntl.lockf(directory._file, fcntl.LOCK_EX, 1, _SERVICE_FILE_LOCK)
     try:
-        known.instance = _load_instance_id(path / "service.json", service)
+        directory.instance = _load_instance_id(path / "service.json", service)
     finally:
-        fcntl.lockf(known._file, fcntl.LOCK_UN, 1, _SERVICE_FILE_LOCK)
-    return known
+        fcntl.lockf(directory._file, fcntl.LOCK_UN, 1, _SERVICE_FILE_LOCK)
+    return directory
 
 
 def _get_file_identity(file: Path) -> tuple[int, int]:
-    found = file.stat()
-    return found.st_dev, found.st_ino
+    status = file.stat()
+    return status.st_dev, status.st_ino
 
 
 def _load_instance_id(file: Path, service: str) -> str:
@@ -208,8 +223,10 @@ def _load_instance_id(file: Path, service: str) -> str:
         write_bytes(file, json.dumps(contents).encode())
         return instance
     try:
-        found = json.loads(written)
-        version, owner, instance = found["format"], found["service"], str(found["instance"])
+        stored = json.loads(written)
+        version = stored["format"]
+        owner = stored["service"]
+        instance = str(stored["instance"])
     except (ValueError, KeyError, TypeError) as failure:
         raise DirectoryError(
             f"{file} is corrupt; stop the service, delete {file.parent} and start it again"
@@ -221,10 +238,12 @@ def _load_instance_id(file: Path, service: str) -> str:
         )
     if owner.startswith(_UNKNOWN_SERVICE) and not service.startswith(_UNKNOWN_SERVICE):
         # `opentelemetry-instrument` may open the directory before the application sets its name.
-        write_bytes(file, json.dumps({**found, "service": service}).encode())
+        write_bytes(file, json.dumps({**stored, "service": service}).encode())
     elif owner != service:
+        fix = "use a separate directory for each service"
+        if service.startswith(_UNKNOWN_SERVICE):
+            fix = "set OTEL_SERVICE_NAME, which also applies before the application calls configure"
         raise DirectoryError(
-            f"{file.parent} belongs to the service {owner!r}, not {service!r}; use a separate "
-            "directory for each service"
+            f"{file.parent} belongs to the service {owner!r}, not {service!r}; {fix}"
         )
     return instance

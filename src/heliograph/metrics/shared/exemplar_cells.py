@@ -35,7 +35,9 @@ def write_exemplar(
 ) -> None:
     """Write an exemplar with one value per metric to a row's cells, starting at offset `at`."""
     trace, span_id = span
-    high, low, now = trace >> 64, trace & _LOW_64_BITS, float(time)
+    high = trace >> 64
+    low = trace & _LOW_64_BITS
+    now = float(time)
     checksum = high ^ low ^ span_id ^ int(now)
     _build_struct(len(values)).pack_into(cells, at * 8, now, high, low, span_id, *values, checksum)
 

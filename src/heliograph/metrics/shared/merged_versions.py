@@ -3,13 +3,15 @@
 
 During a rolling restart, old and new code record concurrently, and the old totals persist
 afterward. The latest declaration wins. Counts and sums stay exact. If a histogram's bounds have
-changed, the values in an old bucket are counted at that bucket's upper bound.
+changed, the values in an old bucket are counted at that bucket's upper bound. A summary is a
+histogram with one bucket, whose upper bound is the maximum.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from dataclasses import replace
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from heliograph.metrics.exponential_buckets import ExponentialBuckets
@@ -34,40 +36,50 @@ def merge_key(definition: Definition) -> tuple[str, str, str, str]:
 
 
 def merge_versions(metrics: Sequence[MetricPoints]) -> MetricPoints:
-    """Merge compatible metrics. The latest declaration must come first."""
+    """Add up compatible totals. The latest declaration must come first."""
     latest = metrics[0]
-    found: dict[Any, Point] = {}
+    merged: dict[Any, Point] = {}
     for metric in metrics:
         for point in metric.points:
             key = frozenset((name, repr(value)) for name, value in point.attributes.items())
-            if key not in found:
-                found[key] = _rebucket(point, latest.definition)
-            elif latest.instrument != "last_value":
-                found[key] = add_points(found[key], _rebucket(point, latest.definition))
-    return replace(latest, points=tuple(found.values()))
+            if key not in merged:
+                merged[key] = _rebucket(point, latest.definition)
+            else:
+                merged[key] = add_points(merged[key], _rebucket(point, latest.definition))
+    return replace(latest, points=tuple(merged.values()))
 
 
-def add_points(one: Point, other: Point) -> Point:
+def add_points(first: Point, second: Point) -> Point:
     """Return the sum of two points. Explicit histograms must have the same bounds."""
-    start = min(one.start_time or 0, other.start_time or 0)
-    if isinstance(one, NumberPoint) or isinstance(other, NumberPoint):
-        value = getattr(one, "value", 0) + getattr(other, "value", 0)
-        return NumberPoint(one.attributes, start, one.time, value, one.exemplars)
+    start = min(first.start_time or 0, second.start_time or 0)
+    if isinstance(first, NumberPoint) or isinstance(second, NumberPoint):
+        value = getattr(first, "value", 0) + getattr(second, "value", 0)
+        return NumberPoint(first.attributes, start, first.time, value, first.exemplars)
     common: dict[str, Any] = {
         "start_time": start,
-        "count": one.count + other.count,
-        "sum": one.sum + other.sum,
-        "min": min(one.min, other.min),
-        "max": max(one.max, other.max),
+        "count": first.count + second.count,
+        "sum": first.sum + second.sum,
+        "min": min(first.min, second.min),
+        "max": max(first.max, second.max),
     }
-    if isinstance(one, HistogramPoint):
-        counts = tuple(map(sum, zip(one.counts, other.counts, strict=True)))
-        return replace(one, counts=counts, **common)
-    return replace(
-        one,
-        **_build_exponential_buckets([*_list_bucket_counts(one), *_list_bucket_counts(other)]),
-        **common,
-    )
+    if isinstance(first, HistogramPoint):
+        counts = tuple(map(sum, zip(first.counts, second.counts, strict=True)))
+        return replace(first, counts=counts, **common)
+    assert isinstance(second, ExponentialPoint), "both points belong to one metric"
+    buckets = _restore_buckets(first)
+    buckets.merge(_restore_buckets(second))
+    return replace(first, **_describe_buckets(buckets), **common)
+
+
+def _restore_buckets(point: ExponentialPoint) -> ExponentialBuckets:
+    buckets = ExponentialBuckets()
+    buckets.zeros = point.zero_count
+    if point.counts:
+        buckets.scale = point.scale
+        buckets.counts = dict(enumerate(point.counts, start=point.offset))
+        buckets.low = point.offset
+        buckets.high = point.offset + len(point.counts) - 1
+    return buckets
 
 
 def _rebucket(point: Point, definition: Definition) -> Point:
@@ -97,7 +109,9 @@ def _rebucket(point: Point, definition: Definition) -> Point:
 def _list_bucket_counts(point: HistogramPoint | ExponentialPoint) -> Sequence[tuple[float, int]]:
     """Return the upper bound and the count of each non-empty bucket."""
     if isinstance(point, HistogramPoint):
-        bounds: Sequence[float] = (*point.bounds, max(point.max, *point.bounds[-1:]))
+        # A summary has no bounds, and prometheus_client's totals have no maximum.
+        is_max_known = point.max > max(point.bounds, default=-inf)
+        bounds = (*point.bounds, point.max if is_max_known else inf)
         return [(bound, count) for bound, count in zip(bounds, point.counts, strict=True) if count]
     indexes = enumerate(point.counts, start=point.offset + 1)
     # The upper bound of the highest possible bucket would overflow a float.
@@ -110,10 +124,16 @@ def _list_bucket_counts(point: HistogramPoint | ExponentialPoint) -> Sequence[tu
 def _build_exponential_buckets(values: Iterable[tuple[float, int]]) -> dict[str, Any]:
     buckets = ExponentialBuckets()
     for value, count in values:
-        one = ExponentialBuckets()
-        one.add(value)
-        one.zeros, one.counts = one.zeros * count, dict.fromkeys(one.counts, count)
-        buckets.merge(one)
+        single = ExponentialBuckets()
+        single.add(value)
+        single.zeros = single.zeros * count
+        single.counts = dict.fromkeys(single.counts, count)
+        buckets.merge(single)
+    return _describe_buckets(buckets)
+
+
+def _describe_buckets(buckets: ExponentialBuckets) -> dict[str, Any]:
+    """Return the fields of an `ExponentialPoint` that hold its buckets."""
     offset, counts = buckets.dense()
     return {
         "scale": buckets.scale if counts else 0,

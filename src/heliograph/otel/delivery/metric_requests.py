@@ -40,7 +40,8 @@ def metrics_request(batch: MetricBatch) -> ExportMetricsServiceRequest:
         group = groups.get(scope)
         if group is None:
             group = groups[scope] = parent.scope_metrics.add(schema_url=_text(scope.schema_url))
-            group.scope.name, group.scope.version = _text(scope.name), _text(scope.version)
+            group.scope.name = _text(scope.name)
+            group.scope.version = _text(scope.version)
         _fill_metric(group.metrics.add(), metric)
     return request
 
@@ -50,7 +51,8 @@ def _text(text: str | None) -> str:
 
 
 def _fill_metric(message: metrics_pb2.Metric, metric: MetricPoints) -> None:
-    message.name, message.unit = _text(metric.name), _text(metric.unit)
+    message.name = _text(metric.name)
+    message.unit = _text(metric.unit)
     message.description = _text(metric.description)
     data: Any
     if metric.instrument == "last_value":

@@ -9,9 +9,6 @@ from typing import Any
 from opentelemetry.exporter.otlp.proto.common.metrics_encoder import encode_metrics
 
 from heliograph.otel.recording.encodable import Encodable, is_encodable
-from heliograph.otel.recording.sdk_metrics import scoped_metrics_data
-
-__all__ = ["encode_sdk_metrics", "scoped_metrics_data"]
 
 
 def encode_sdk_metrics(batch: Any) -> bytes:

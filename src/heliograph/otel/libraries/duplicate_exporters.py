@@ -9,6 +9,8 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.otel.settings.variable_parsing import without_password
+
 if TYPE_CHECKING:
     from heliograph.otel.settings.configuration import Signal
 
@@ -18,7 +20,7 @@ ENDPOINTS: Final[dict[Signal, str]] = {}
 """The endpoint to which the bridge exports each signal of the global providers."""
 
 
-def is_second(component: object, signal: Signal) -> bool:
+def is_duplicate_exporter(component: object, signal: Signal) -> bool:
     """Return whether a processor or reader exports to the bridge's endpoint, and warn if so."""
     endpoint = ENDPOINTS.get(signal)
     if endpoint is None or getattr(_exporter(component), "_endpoint", None) != endpoint:
@@ -27,7 +29,7 @@ def is_second(component: object, signal: Signal) -> bool:
         "Ignoring a second exporter for %s to %s, which would send duplicates. If FastAPI adds "
         "it, unset FASTAPI_OTEL_AUTO_CONFIGURE",
         signal,
-        endpoint,
+        without_password(endpoint),
     )
     return True
 
@@ -36,6 +38,6 @@ def _exporter(component: Any) -> object:
     """Return the exporter of an SDK processor or reader, which is a private attribute."""
     for holder in (component, getattr(component, "_batch_processor", None)):
         for name in ("span_exporter", "_exporter"):
-            if (found := getattr(holder, name, None)) is not None:
-                return found
+            if (exporter := getattr(holder, name, None)) is not None:
+                return exporter
     return None

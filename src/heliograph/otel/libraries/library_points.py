@@ -14,6 +14,7 @@ from heliograph.metrics.points import (
     HistogramPoint,
     MetricPoints,
     NumberPoint,
+    omit_on_error,
 )
 from heliograph.metrics.series.values_without_events import as_number, scalars
 from heliograph.otel.libraries.providers import library_metrics
@@ -31,15 +32,18 @@ _SCOPE_PROPERTIES: Final = ("name", "version", "schema_url")
 
 
 def library_points() -> Iterable[MetricPoints]:
-    """Yield the current totals of library metrics, except those aggregated across workers."""
+    """Return the current totals of library metrics, except those aggregated across workers."""
+    converted = []
     for scope, metric in library_metrics():
-        common = {
-            f"otel.scope.{name}": value
-            for name, value in (scope.attributes or {}).items()
-            if name not in _SCOPE_PROPERTIES  # reserved for the scope's own properties
-        }
-        points = tuple([_point(point, common) for point in metric.data.data_points])
-        yield MetricPoints(_definition(scope, metric), "cumulative", points)
+        with omit_on_error(metric.name):
+            common = {
+                f"otel.scope.{name}": value
+                for name, value in (scope.attributes or {}).items()
+                if name not in _SCOPE_PROPERTIES  # reserved for the scope's own properties
+            }
+            points = tuple([_point(point, common) for point in metric.data.data_points])
+            converted.append(MetricPoints(_definition(scope, metric), "cumulative", points))
+    return converted
 
 
 def _definition(scope: InstrumentationScope, metric: Metric) -> Definition:
@@ -72,14 +76,14 @@ def _point(point: Any, scope: Mapping[str, Any]) -> Point:
         "time": point.time_unix_nano,
         "exemplars": tuple(
             Exemplar(
-                each.value,
-                each.time_unix_nano,
-                each.trace_id,
-                each.span_id,
-                _labels(each.filtered_attributes or {}),
+                exemplar.value,
+                exemplar.time_unix_nano,
+                exemplar.trace_id,
+                exemplar.span_id,
+                _labels(exemplar.filtered_attributes or {}),
             )
-            for each in point.exemplars
-            if each.trace_id and each.span_id
+            for exemplar in point.exemplars
+            if exemplar.trace_id and exemplar.span_id
         ),
     }
     if hasattr(point, "value"):

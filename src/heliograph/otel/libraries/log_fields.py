@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import logging
 import os
+from functools import cache
 from typing import Any, Final
 
 from opentelemetry.trace import get_current_span
@@ -43,9 +44,11 @@ _format_message: Final = logging.Formatter.formatMessage
 def correlate(service_name: str) -> None:
     """Start adding trace and span IDs to the records of all loggers."""
     _DEFAULT_FIELDS["otelServiceName"] = service_name
-    if _patched:
-        return
-    _patched.append(True)
+    _patch_logger()
+
+
+@cache  # patches only once
+def _patch_logger() -> None:
     call_handlers = logging.Logger.callHandlers  # another tool may have wrapped it
 
     def call_with_fields(self: logging.Logger, record: logging.LogRecord) -> None:
@@ -53,9 +56,6 @@ def correlate(service_name: str) -> None:
         call_handlers(self, record)
 
     logging.Logger.callHandlers = call_with_fields  # type: ignore[method-assign] # there is no hook
-
-
-_patched: Final[list[bool]] = []
 
 
 def _add_fields(record: logging.LogRecord) -> None:

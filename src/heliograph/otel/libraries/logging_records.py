@@ -17,9 +17,9 @@ import logging
 import sys
 import threading
 from contextlib import suppress
-from functools import lru_cache
+from functools import cache, lru_cache
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.context import get_current
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
@@ -76,24 +76,29 @@ _EXPORTER_THREAD_PREFIX: Final = "heliograph-otel"
 
 
 class LoggingRecords:
-    """Exports the records of all loggers.
+    """Exports the records of all loggers that have at least the given `level`.
 
     `events` are already exported, so the records that `LogLine` writes for them are skipped.
     """
 
     def __init__(
         self,
-        own: OwnLogging,
+        exporter: OwnLogging,
         limits: AttributeLimits,
-        longest: int,
+        max_body_length: int,
         events: Container[str],
         counts: Counter[str],
         bound: BoundFields,
+        *,
+        level: int = logging.NOTSET,
+        code_attributes: bool = True,
     ) -> None:
+        self._level = level
+        self._code_attributes = code_attributes
         self._bound = bound
-        self._own = own
+        self._exporter = exporter
         self._limits = limits
-        self._max_body_length = longest
+        self._max_body_length = max_body_length
         self._events = events
         self._counts = counts
 
@@ -113,6 +118,8 @@ class LoggingRecords:
             self._counts["unreadable"] += 1
 
     def _export(self, record: logging.LogRecord) -> None:
+        if record.levelno < self._level:
+            return
         if (record.threadName or "").startswith(_EXPORTER_THREAD_PREFIX):
             return
         extra = vars(record)
@@ -130,7 +137,7 @@ class LoggingRecords:
             body=text[: self._max_body_length],
             attributes=self._attributes(record, fields, raised),
         )
-        self._own.emit(log_record, _scope(record.name))
+        self._exporter.emit(log_record, _scope(record.name))
 
     def _attributes(
         self,
@@ -139,11 +146,11 @@ class LoggingRecords:
         raised: BaseException | None,
     ) -> Attributes:
         limits = self._limits
-        found: Attributes = {
-            "code.file.path": encodable(record.pathname),
-            "code.function.name": record.funcName or "",
-            "code.line.number": record.lineno,
-        }
+        attributes: Attributes = {}
+        if self._code_attributes:
+            attributes["code.file.path"] = encodable(record.pathname)
+            attributes["code.function.name"] = record.funcName or ""
+            attributes["code.line.number"] = record.lineno
         # Bound fields were also copied to the record, for the application's formatters.
         fields = bound() if ever_bound else EMPTY
         extra = {
@@ -156,14 +163,19 @@ class LoggingRecords:
             name = encodable(str(key))
             if value is not None and name not in sensitive and not is_secret(name):
                 converted = free_value(value, limits)
-                found[name] = redact_text(converted) if isinstance(converted, str) else converted
+                attributes[name] = (
+                    redact_text(converted) if isinstance(converted, str) else converted
+                )
         if record.stack_info:
-            add_text(found, "code.stacktrace", encodable(record.stack_info), limits.stacktrace)
+            add_text(attributes, "code.stacktrace", encodable(record.stack_info), limits.stacktrace)
         if raised is not None:
-            found[EXCEPTION_TYPE] = class_name(raised)
-            add_text(found, EXCEPTION_MESSAGE, message_of(raised), limits.text)
-            add_text(found, EXCEPTION_STACKTRACE, stacktrace_of(raised), limits.stacktrace)
-        return self._bound.add(found, extra) if fields else found
+            attributes[EXCEPTION_TYPE] = class_name(raised)
+            add_text(attributes, EXCEPTION_MESSAGE, message_of(raised), limits.text)
+            add_text(attributes, EXCEPTION_STACKTRACE, stacktrace_of(raised), limits.stacktrace)
+        elif record.exc_text and not record.exc_info:  # `SocketHandler` only sends the text
+            stacktrace = encodable(record.exc_text)
+            add_text(attributes, EXCEPTION_STACKTRACE, stacktrace, limits.stacktrace)
+        return self._bound.add(attributes, extra) if fields else attributes
 
 
 def _parse_record(
@@ -178,10 +190,11 @@ def _parse_record(
     text = next((fields.pop(key) for key in _MESSAGE_KEYS if key in fields), logged)
     if text is logged:  # without a message, the fields themselves become the body
         sensitive = sensitive_log_fields()
-        text = {
+        masked = {
             key: REDACTED if key in sensitive or is_secret(str(key)) else value
             for key, value in logged.items()
         }
+        text = redact_text(_safe_str(masked))  # for nested fields and URLs
     exc_info = fields.pop("exc_info", None)  # structlog accepts True, a tuple or an exception
     if exc_info is True:
         exc_info = sys.exc_info()
@@ -246,7 +259,6 @@ class _DispatchState(threading.local):
 
 _dispatch: Final = _DispatchState()
 _listeners: Final[list[Callable[[logging.LogRecord], None]]] = []
-_patched: Final[list[Any]] = []
 
 
 def is_in_handlers() -> bool:
@@ -254,12 +266,11 @@ def is_in_handlers() -> bool:
     return bool(_listeners) and _dispatch.in_handlers
 
 
+@cache  # patches only once
 def _patch_logging() -> None:
     # The patches are never removed, because another tool may have wrapped them in turn.
-    if _patched:
-        return
-    call_handlers, handle = logging.Logger.callHandlers, logging.Handler.handle
-    _patched.append(call_handlers)
+    call_handlers = logging.Logger.callHandlers
+    handle = logging.Handler.handle
 
     def call_and_export(self: logging.Logger, record: logging.LogRecord) -> None:
         before = _dispatch.in_handlers, _dispatch.accepted
@@ -285,14 +296,15 @@ def _patch_logging() -> None:
 
 def _is_rejected(logger: logging.Logger, record: logging.LogRecord) -> bool:
     """For a record that no handler reported accepting, return whether handlers rejected it."""
-    found, current = False, cast("logging.Logger | None", logger)
+    has_handlers = False
+    current: logging.Logger | None = logger
     while current is not None:
         for handler in current.handlers:
             if isinstance(handler, logging.NullHandler):
                 continue  # libraries add this handler to leave the decision to the application
-            found = True
+            has_handlers = True
             overrides_handle = type(handler).handle is not logging.Handler.handle
             if record.levelno >= handler.level and overrides_handle:
                 return False
         current = current.parent if current.propagate else None
-    return found
+    return has_handlers

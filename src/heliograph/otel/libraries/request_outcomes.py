@@ -6,6 +6,8 @@
 *   A gRPC handler that raises has failed, but its span reports the OK status code.
 *   A client that closes a streamed response is not a server error, but FastAPI's built-in
     telemetry reports one, in both the span and the duration metric.
+*   FastAPI's built-in telemetry reports an unhandled exception only as a log record, so the span
+    would lack it if logs are not exported.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ import sys
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from opentelemetry.trace import Status, StatusCode
+from opentelemetry.trace import SpanKind, Status, StatusCode
 
 from heliograph.catalog.exported import EXCEPTION_MESSAGE, EXCEPTION_TYPE
 from heliograph.catalog.model import ERROR_TYPE
@@ -32,6 +34,8 @@ _DISCONNECT_ERRORS: Final = frozenset({"CancelledError", "ClientDisconnect"})
 
 def correct_outcome(span: Any) -> None:
     """Correct the status of a request's span before it ends."""
+    if span.kind is SpanKind.CLIENT:
+        return  # an outgoing call with a remote parent, for which a 4xx response is an error
     status, attributes = span.status, span.attributes
     if status.status_code is StatusCode.ERROR and _is_fastapi_disconnect(span):
         with guarded("Clearing the error status of closed streams"):
@@ -40,13 +44,15 @@ def correct_outcome(span: Any) -> None:
     elif status.status_code is StatusCode.ERROR:
         code = attributes.get("http.response.status_code") or attributes.get("http.status_code")
         raised = _last_exception(span)
+        if raised is None and span.instrumentation_scope.name == "fastapi":
+            _record_current_exception(span)
         # Any other description was set by the application, whose decision is respected.
         if isinstance(code, int) and 400 <= code < 500 and raised is not None:
             name = str(raised.get(EXCEPTION_TYPE)).rpartition(".")[2]
             if str(status.description).startswith(f"{name}:"):
                 with guarded("Clearing the error status of 4xx responses"):
                     span._status = Status()
-    elif attributes.get(_GRPC_STATUS) == 0 and (raised := _last_exception(span)) is not None:
+    elif attributes.get(_GRPC_STATUS) == 0 and (raised := _escaped_exception(span)) is not None:
         text = f"{raised.get(EXCEPTION_TYPE)}: {raised.get(EXCEPTION_MESSAGE)}"
         span.set_status(Status(StatusCode.ERROR, text))
         span.set_attribute(_GRPC_STATUS, _GRPC_UNKNOWN)
@@ -61,6 +67,14 @@ def without_disconnect_errors(record: Record) -> Record:
         record(amount, attributes, context)
 
     return record_request
+
+
+def _record_current_exception(span: Any) -> None:
+    """Record the exception that is being handled, if it is the one that failed the request."""
+    exception = sys.exception()
+    error_name = str(span.attributes.get(ERROR_TYPE)).rpartition(".")[2]
+    if isinstance(exception, Exception) and type(exception).__name__ == error_name:
+        span.record_exception(exception)
 
 
 def _is_fastapi_disconnect(span: Any) -> bool:
@@ -80,7 +94,12 @@ def _is_closed_stream(attributes: Mapping[str, Any]) -> bool:
     return error_type.rpartition(".")[2] in _DISCONNECT_ERRORS
 
 
+def _escaped_exception(span: Any) -> Mapping[str, Any] | None:
+    """Return the last exception event's attributes, unless the handler has recovered from it."""
+    return _last_exception(span) if isinstance(sys.exception(), Exception) else None
+
+
 def _last_exception(span: Any) -> Mapping[str, Any] | None:
     """Return the attributes of the span's last exception event, or None."""
-    events = (each for each in reversed(span.events) if each.name == "exception")
-    return next((each.attributes for each in events), None)
+    events = (event for event in reversed(span.events) if event.name == "exception")
+    return next((event.attributes for event in events), None)

@@ -45,8 +45,9 @@ from heliograph.catalog.metric_defaults import DEFAULT_BUCKETS
 from heliograph.catalog.units import same_family
 from heliograph.metrics.aggregate import instrument_of
 from heliograph.metrics.definitions import Definition, DefinitionError, Scope
+from heliograph.metrics.points import omit_on_error
 from heliograph.metrics.series.values_without_events import VALUE, as_number, scalars
-from heliograph.otel.libraries.duplicate_exporters import is_second
+from heliograph.otel.libraries.duplicate_exporters import is_duplicate_exporter
 from heliograph.otel.libraries.own_pages import HTTP_SERVER_METRIC_PREFIX, without_own_pages
 from heliograph.otel.libraries.request_outcomes import without_disconnect_errors
 from heliograph.otel.process.hooks import guarded
@@ -66,6 +67,9 @@ SHUTDOWN_FLUSH_TIMEOUT_S: Final = 10.0
 """How long a provider's `shutdown` waits for an unresponsive collector."""
 _HOST_NAMESPACES: Final = ("system.", "container.", "k8s.", "hw.")
 """Semantic convention namespaces that describe more than one process."""
+_HOST_LABELS: Final = frozenset({"http.host", "http.server_name", "net.host.name", "net.host.port"})
+"""The labels that the old HTTP conventions derive from the `Host` header. Clients choose their
+values, so they can exhaust a server metric's cardinality limit."""
 _OBSERVABLE_COUNTERS: Final = (ObservableCounter, ObservableUpDownCounter)
 _OBSERVABLES: Final = (*_OBSERVABLE_COUNTERS, ObservableGauge)
 
@@ -83,11 +87,11 @@ class Meters(MeterProvider):
 
     def __init__(self, resource: Any) -> None:
         self.instruments = SharedInstruments()
-        given: dict[str, Any] = {"resource": resource, "shutdown_on_exit": False}
+        options: dict[str, Any] = {"resource": resource, "shutdown_on_exit": False}
         try:
-            super().__init__(**given)
+            super().__init__(**options)
         except ValueError:  # invalid OTEL_METRICS_EXEMPLAR_FILTER, which was already logged
-            super().__init__(exemplar_filter=TraceBasedExemplarFilter(), **given)
+            super().__init__(exemplar_filter=TraceBasedExemplarFilter(), **options)
         self.renew_lock()
         # Skip our `shutdown` at exit, whose flush would add delay. The bridge flushes then anyway.
         self._atexit_handler: Any = atexit.register(super().shutdown)
@@ -125,7 +129,7 @@ class Meters(MeterProvider):
 
     def add_metric_reader(self, metric_reader: Any) -> None:
         """Add a reader, unless it duplicates the bridge's export."""
-        if is_second(metric_reader, "metrics"):
+        if is_duplicate_exporter(metric_reader, "metrics"):
             # An unregistered reader would log a warning on every export.
             with guarded("Silencing a duplicate metric reader"):
                 metric_reader._set_collect_callback(lambda *_, **__: None)
@@ -157,8 +161,9 @@ class Meters(MeterProvider):
             meter._instrument_registration_lock = threading.Lock()
             meter._instrument_ids_lock = threading.Lock()
             # Forget half-registered instruments, which the SDK would otherwise never create.
-            for each in meter._instrument_ids.keys() - meter._instrument_id_instrument.keys():
-                del meter._instrument_ids[each]
+            incomplete = meter._instrument_ids.keys() - meter._instrument_id_instrument.keys()
+            for instrument_id in incomplete:
+                del meter._instrument_ids[instrument_id]
 
 
 def _registering(name: str) -> Any:
@@ -168,12 +173,8 @@ def _registering(name: str) -> Any:
     @wraps(create)
     def create_and_register(self: Any, *args: Any, **options: Any) -> Any:
         instrument = create(self, *args, **options)
-        bounds = _usable_bounds(options.get("explicit_bucket_boundaries_advisory"))
-        if isinstance(instrument, _OBSERVABLES):
-            with guarded("Validating the values of observable instruments"):
-                callbacks = instrument._callbacks
-                callbacks[:] = [_numeric_only(instrument.name, each) for each in callbacks]
-        return self.register_instrument(instrument, bounds)
+        advised_bounds = options.get("explicit_bucket_boundaries_advisory")
+        return self.register_instrument(instrument, advised_bounds)
 
     return create_and_register
 
@@ -193,23 +194,39 @@ def _series_attributes(attributes: Any) -> Mapping[str, Any]:
     return scalars({coerce_name(name): value for name, value in attributes.items()})
 
 
+def _tagging_of(instrument: Any) -> Callable[[Any], Mapping[str, Any]]:
+    """Return a function that selects the attributes which the instrument's advisory allows."""
+    allowed = getattr(getattr(instrument, "_advisory", None), "attributes", None)  # since SDK 1.46
+    if allowed is None:
+        return _series_attributes
+    return lambda attributes: {
+        name: value for name, value in _series_attributes(attributes).items() if name in allowed
+    }
+
+
+@guarded("Validating the values of observable instruments")
+def _validate_observations(instrument: Any) -> None:
+    callbacks = instrument._callbacks
+    callbacks[:] = [_numeric_only(instrument.name, callback) for callback in callbacks]
+
+
 def _numeric_only(name: str, callback: Any) -> Any:
     """Wrap a callback to yield only ints and floats. Prometheus rejects a scrape with `True`."""
 
     def observe(options: CallbackOptions) -> Iterable[Any]:
-        for each in callback(options):
-            value = as_number(each.value)
+        for observation in callback(options):
+            value = as_number(observation.value)
             if value is None:
-                _warn_not_numeric(name, type(each.value).__name__)
+                _warn_not_numeric(name, type(observation.value).__name__)
             else:
-                attributes = each.attributes
+                attributes = observation.attributes
                 if isinstance(attributes, dict):
                     # Older SDKs hash the values, so a list would fail the whole collection.
                     attributes = {
                         key: tuple(item) if isinstance(item, list) else item
                         for key, item in attributes.items()
                     }
-                yield Observation(value, attributes, each.context)
+                yield Observation(value, attributes, observation.context)
 
     return observe
 
@@ -257,10 +274,13 @@ class SharedInstruments:
         self._records: dict[tuple[str, ...], tuple[Definition, Record]] = {}
         self._pollers: list[_ObservablePoller] = []
 
-    def add(self, instrument: Any, bounds: Sequence[float] | None = None) -> Any:
+    def add(self, instrument: Any, advised_bounds: Sequence[float] | None) -> Any:
         """Register an instrument if it is new, and return it."""
         with self._lock:
             if id(instrument) not in self._instruments:
+                if isinstance(instrument, _OBSERVABLES):
+                    _validate_observations(instrument)
+                bounds = _usable_bounds(advised_bounds)
                 self._instruments[id(instrument)] = instrument, bounds
                 self._connect(instrument, bounds)
         return instrument
@@ -282,19 +302,21 @@ class SharedInstruments:
 
     def is_duplicate(self, scope: str, metric: Any) -> bool:
         """Return whether a metric from the SDK is also stored in the aggregate."""
-        known = scope, metric.name, metric.unit
+        identity = scope, metric.name, metric.unit
         # Iterate over a copy, because other threads may be creating instruments.
-        return self._forwards_to_sdk and any(each[:3] == known for each in [*self._records])
+        return self._forwards_to_sdk and any(key[:3] == identity for key in [*self._records])
 
     def observe(self) -> None:
         """Run the callbacks and record their observations."""
-        for each in list(self._pollers):
-            each.observe()
+        for poller in list(self._pollers):
+            with omit_on_error(poller.name):
+                poller.observe()
 
     def before_fork(self) -> None:
         """Record the totals that a forked child will inherit."""
-        for each in list(self._pollers):
-            each.before_fork()
+        for poller in list(self._pollers):
+            with omit_on_error(poller.name):
+                poller.before_fork()
 
     def _connect(self, instrument: Any, bounds: Sequence[float] | None) -> None:
         method = _recording_method(instrument)
@@ -321,7 +343,7 @@ class SharedInstruments:
             sdk = getattr(instrument, method)
             record = _record_to_both(record, sdk) if self._forwards_to_sdk else record
             if definition.name.startswith(HTTP_SERVER_METRIC_PREFIX):
-                record = without_own_pages(definition.name, record)
+                record = without_own_pages(definition.name, _without_host_labels(record))
                 if definition.scope.name == "opentelemetry.instrumentation.django":
                     record = _without_raw_target(record)
                 elif definition.scope.name == "fastapi":
@@ -336,6 +358,7 @@ class _ObservablePoller:
     def __init__(
         self, instrument: Any, aggregate: Aggregate, definition: Definition, record: Record
     ) -> None:
+        self.name: str = definition.name
         self._call = instrument.callback
         self._aggregate = aggregate
         self._definition = definition
@@ -363,30 +386,31 @@ class _ObservablePoller:
         with self._lock:
             previous, self._previous = self._previous, self._read()
             for key, (attributes, value) in self._previous.items():
-                _, known = previous.pop(key, (None, 0))
-                # A monotonic total that decreased was reset.
-                is_delta = self._is_counter and not (self._definition.monotonic and value < known)
-                self._record(value - known if is_delta else value, attributes)
-            for key, (attributes, known) in previous.items():  # series that are no longer observed
+                _, previous_value = previous.pop(key, (None, 0))
+                was_reset = self._definition.monotonic and value < previous_value
+                is_delta = self._is_counter and not was_reset
+                self._record(value - previous_value if is_delta else value, attributes)
+            # The remaining series are no longer observed.
+            for key, (attributes, previous_value) in previous.items():
                 if not self._is_counter:
                     self._aggregate.end(self._definition, attributes)
                 elif not self._definition.monotonic:
-                    self._record(-known, attributes)
+                    self._record(-previous_value, attributes)
                 elif len(self._previous) < self._definition.cardinality_limit:
                     # Keep the baseline in case the callback only failed once, to avoid recounting.
-                    self._previous[key] = attributes, known
+                    self._previous[key] = attributes, previous_value
 
     def _read(self) -> _Values:
         """Run the callbacks. Duplicate observations are summed, except for gauges."""
-        found: _Values = {}
-        for each in self._call(CallbackOptions()):
-            if isinstance(each.value, float) and not isfinite(each.value):
+        values: _Values = {}
+        for observation in self._call(CallbackOptions()):
+            if isinstance(observation.value, float) and not isfinite(observation.value):
                 continue  # older SDKs pass NaN on, which would permanently corrupt the total
-            attributes = scalars(each.attributes or {})
+            attributes = scalars(observation.attributes or {})
             key = frozenset((name, type(value), value) for name, value in attributes.items())
-            _, more = found.get(key, (None, 0)) if self._is_counter else (None, 0)
-            found[key] = attributes, each.value + more
-        return found
+            _, subtotal = values.get(key, (None, 0)) if self._is_counter else (None, 0)
+            values[key] = attributes, observation.value + subtotal
+        return values
 
 
 def _before_fork() -> None:
@@ -415,6 +439,19 @@ def _is_for_sdk(instrument: Any, workers: bool) -> bool:
             _HOST_NAMESPACES
         )
     return isinstance(instrument, _OBSERVABLES) or bool(instrument.instrumentation_scope.attributes)
+
+
+def _without_host_labels(record: Record) -> Record:
+    """Drop the host labels from an HTTP server metric, as the stable conventions do."""
+
+    def record_request(amount: float, attributes: Any = None, context: Any = None) -> None:
+        if isinstance(attributes, Mapping) and not _HOST_LABELS.isdisjoint(attributes):
+            attributes = {
+                name: value for name, value in attributes.items() if name not in _HOST_LABELS
+            }
+        record(amount, attributes, context)
+
+    return record_request
 
 
 def _without_raw_target(record: Record) -> Record:
@@ -458,9 +495,12 @@ def _definition(
         "measurement": VALUE,
         "unit": instrument.unit,
         "description": instrument.description,
-        "tagging": _series_attributes,
+        "tagging": _tagging_of(instrument),
         "scope": Scope(scope.name, scope.version, scope.schema_url),
     }
+    is_observable = isinstance(instrument, _OBSERVABLES)
+    if instrument.name.startswith(HTTP_SERVER_METRIC_PREFIX) and not is_observable:
+        common["removed_tags"] = _HOST_LABELS
     if isinstance(instrument, Histogram):
         return Definition(
             instrument.name,

@@ -38,7 +38,9 @@ class _Body:
     """Whether the instrumentation is done with the span, and has left ending it to this object."""
 
     def __init__(self, span: Any, chunks: Any, close: Callable[[], object]) -> None:
-        self._span, self._chunks, self._close = span, chunks, close
+        self._span = span
+        self._chunks = chunks
+        self._close = close
         self._context = set_span_in_context(span)
         self._bindings = SavedBindings()
         span.end = self._defer_end

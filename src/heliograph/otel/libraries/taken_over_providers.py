@@ -3,18 +3,27 @@
 
 A global provider can only be set once, and the launcher's instrumentations keep the tracers and
 loggers that they got from it. The existing objects are therefore converted in place, by replacing
-their class and state. The launcher's export pipeline is shut down.
+their class and state. The launcher's processors and readers are shut down, whereas those that the
+application has added since keep running.
 """
 
 from __future__ import annotations
 
+import atexit
 import threading
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from opentelemetry.sdk.metrics import Histogram, UpDownCounter
+from opentelemetry.sdk.metrics.export import Sum
+
+from heliograph._util.launcher import is_launcher_component
 from heliograph.otel.metrics import forget
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from opentelemetry.sdk.metrics.export import MetricsData
 
     from heliograph.otel.settings.configuration import Signal
 
@@ -22,70 +31,139 @@ _SHUTDOWN_TIMEOUT_S: Final = 2.0
 """How long startup waits for the launcher's exporters to flush."""
 
 
-def take_over(signal: Signal, existing: Any, replacement: Any) -> bool:
-    """Convert the SDK provider `existing` into `replacement`, and return whether it worked.
+def take_over(signal: Signal, existing: Any, replacement: Any) -> Callable[[], None] | None:
+    """Convert the SDK provider `existing` into `replacement`.
 
     The SDK's private attributes are all read before anything is changed, so that the provider
-    keeps working if one of them was renamed. The caller then logs a warning.
+    keeps working if one of them was renamed.
+
+    Returns:
+        A function that shuts down the launcher's export, to be called once the bridge is connected
+        to the provider. None if the provider can't be converted.
     """
+    convert = {
+        "traces": _take_over_tracers,
+        "logs": _take_over_loggers,
+        "metrics": _take_over_meters,
+    }[signal]
     try:
-        if signal == "metrics":
-            _take_over_meters(existing, replacement)
-        elif signal == "traces":
-            _take_over_tracers(existing, replacement)
-        else:
-            _take_over_loggers(existing, replacement)
+        return partial(_run_with_timeout, convert(existing, replacement))
     except (AttributeError, TypeError):  # not an SDK provider, or one with different internals
-        return False
-    return True
+        return None
 
 
-def _take_over_tracers(existing: Any, replacement: Any) -> None:
-    shut_down = existing._active_span_processor.shutdown
-    tracers = [(each, _scope_arguments(scope)) for scope, each in existing._tracers.copy().items()]
+def _take_over_tracers(existing: Any, replacement: Any) -> Callable[[], None]:
+    multi_processor = existing._active_span_processor
+    processors = multi_processor._span_processors
+    exit_handler = existing._atexit_handler
+    tracers = [
+        (tracer, _scope_arguments(scope)) for scope, tracer in existing._tracers.copy().items()
+    ]
     for tracer, scope in tracers:
         _replace_in_place(tracer, replacement.get_tracer(*scope))
-        replacement.given.add(tracer)
+        replacement.issued_tracers.add(tracer)
     _replace_in_place(existing, replacement)
-    _run_with_timeout(shut_down)
+    atexit.unregister(exit_handler)  # the replacement has registered one too
+    # Open spans hold a reference to the old processor, so it forwards them when they end.
+    multi_processor._span_processors = (replacement.spans,)
+    return _move_processors(processors, existing.add_span_processor)
 
 
-def _take_over_loggers(existing: Any, replacement: Any) -> None:
-    shut_down = existing._multi_log_record_processor.shutdown
+def _take_over_loggers(existing: Any, replacement: Any) -> Callable[[], None]:
+    processors = existing._multi_log_record_processor._log_record_processors
+    exit_handler = existing._at_exit_handler
     loggers = [
-        (each, _scope_arguments(each._instrumentation_scope))
-        for each in list(existing._active_loggers)
+        (logger, _scope_arguments(logger._instrumentation_scope))
+        for logger in list(existing._active_loggers)
     ]
     for logger, scope in loggers:
         _replace_in_place(logger, replacement.get_logger(*scope))
     _replace_in_place(existing, replacement)
-    _run_with_timeout(shut_down)
+    atexit.unregister(exit_handler)  # as for spans
+    return _move_processors(processors, existing.add_log_record_processor)
 
 
-def _take_over_meters(existing: Any, replacement: Any) -> None:
+def _move_processors(processors: Iterable[Any], add: Callable[[Any], None]) -> Callable[[], None]:
+    """Add the application's processors, and return a function that shuts down the launcher's."""
+    launched = []
+    for processor in processors:
+        if is_launcher_component(processor):
+            launched.append(processor)
+        else:
+            add(processor)
+
+    def shut_down() -> None:
+        for processor in launched:
+            processor.shutdown()
+
+    return shut_down
+
+
+def _take_over_meters(existing: Any, replacement: Any) -> Callable[[], None]:
     """Attach existing instruments to our reader, because they keep their measurement consumer."""
-    readers = existing._metric_readers
-    remove_reader = existing._measurement_consumer.remove_metric_reader
+    consumer = existing._measurement_consumer
+    remove_reader = consumer.remove_metric_reader
+    readers = list(consumer._reader_storages)
+    launched = [reader for reader in readers if is_launcher_component(reader)]
+    remaining = [reader for reader in existing._metric_readers if not is_launcher_component(reader)]
     meters = [
-        (_scope_arguments(scope), list(meter._instrument_id_instrument.values()))
+        (_scope_arguments(scope), _instruments_with_bounds(meter))
         for scope, meter in existing._meters.copy().items()
     ]
     existing.__class__ = type(replacement)
     existing.renew_lock()  # the SDK's non-reentrant lock would deadlock the bridge's shutdown
     existing.instruments = replacement.instruments
-    existing._metric_readers = ()
+    existing._metric_readers = remaining
+    up_down_counters = {}
     for scope, instruments in meters:
         existing.get_meter(*scope)
-        for instrument in instruments:
-            existing.instruments.add(instrument)
+        for instrument, bounds in instruments:
+            existing.instruments.add(instrument, bounds)
+            if isinstance(instrument, UpDownCounter):
+                up_down_counters[instrument.instrumentation_scope, instrument.name] = instrument
+    forget(existing)  # otherwise, event metrics recorded there would be exported twice
 
     def shut_down() -> None:
-        for each in readers:
-            each.shutdown()  # must come first, because it collects one last time
-            remove_reader(each)
+        # Collect before exporting, because an unreachable collector would delay everything else.
+        collected = [consumer.collect(reader) for reader in launched]
+        for reader, data in zip(launched, collected, strict=True):
+            reader._set_collect_callback(_collect_once(data))
+            remove_reader(reader)
+        if collected and collected[0] is not None:
+            _restore_totals(collected[0], up_down_counters)
+        if len(launched) < len(readers):
+            existing.instruments.forward_to_sdk()
+        for reader in launched:
+            reader.shutdown()
 
-    _run_with_timeout(shut_down)
-    forget(existing)  # otherwise, event metrics recorded there would be exported twice
+    return shut_down
+
+
+def _instruments_with_bounds(meter: Any) -> list[tuple[Any, Sequence[float] | None]]:
+    """Return a meter's instruments, each with the bucket bounds that its library advises."""
+    instruments = []
+    for instrument in list(meter._instrument_id_instrument.values()):
+        is_histogram = isinstance(instrument, Histogram)
+        bounds = instrument._advisory.explicit_bucket_boundaries if is_histogram else None
+        instruments.append((instrument, bounds))
+    return instruments
+
+
+def _collect_once(data: MetricsData | None) -> Callable[..., MetricsData | None]:
+    """Return a reader's collect callback that returns `data` the first time, and then nothing."""
+    pending = iter([data])
+    return lambda *_, **__: next(pending, None)
+
+
+def _restore_totals(data: MetricsData, counters: Mapping[Any, Any]) -> None:
+    """Carry over the values of up-down counters, which can't restart at zero as counters can."""
+    for resource_metrics in data.resource_metrics:
+        for scope_metrics in resource_metrics.scope_metrics:
+            for metric in scope_metrics.metrics:
+                counter = counters.get((scope_metrics.scope, metric.name))
+                if counter is not None and isinstance(metric.data, Sum):
+                    for point in metric.data.data_points:
+                        counter.add(point.value, point.attributes)
 
 
 def _scope_arguments(scope: Any) -> tuple[Any, ...]:

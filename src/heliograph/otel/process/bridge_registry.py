@@ -45,19 +45,19 @@ class ShutdownTarget(Protocol):
 
 # Interval between flushes in a process that is about to be killed.
 _FLUSH_INTERVAL_S: Final = 1.0
-_flush_thread_started: Final[list[None]] = []
+_flush_thread_started: Final = threading.Event()
 _registered: Final[dict[int, ShutdownTarget]] = {}
 
 
-def register_for_shutdown(ending: ShutdownTarget) -> None:
+def register_for_shutdown(target: ShutdownTarget) -> None:
     """Register a component to be shut down at process exit."""
-    _registered[id(ending)] = ending
+    _registered[id(target)] = target
     install_exit_hooks(_shut_down_all, _deadline)
 
 
-def unregister_for_shutdown(ending: ShutdownTarget) -> None:
+def unregister_for_shutdown(target: ShutdownTarget) -> None:
     """Unregister a component that has already shut down."""
-    _registered.pop(id(ending), None)
+    _registered.pop(id(target), None)
 
 
 def running_bridges() -> list[ShutdownTarget]:
@@ -67,8 +67,8 @@ def running_bridges() -> list[ShutdownTarget]:
 
 def _shut_down_all(when: ShutdownPhase) -> None:
     if when == "killed soon":
-        if not _flush_thread_started:
-            _flush_thread_started.append(None)
+        if not _flush_thread_started.is_set():
+            _flush_thread_started.set()
             threading.Thread(
                 target=_flush_until_killed, name="heliograph-otel-end", daemon=True
             ).start()
@@ -77,25 +77,26 @@ def _shut_down_all(when: ShutdownPhase) -> None:
     # their own `atexit` handlers, so the bridges that use them have to shut down first.
     started_at = time.monotonic()
     waits = [
-        each.begin_ending(started_at + each.exit_timeout, flush_given=when == "now")
-        for each in running_bridges()
-        if when != "first" or each.uses_others
+        target.begin_ending(started_at + target.exit_timeout, flush_given=when == "now")
+        for target in running_bridges()
+        if when != "first" or target.uses_others
     ]
     for wait in waits:
         wait()
 
 
 def _deadline() -> Callable[[], float]:
-    started_at, ending = time.monotonic(), running_bridges()
-    latest = max((each.exit_timeout for each in ending), default=0.0) + started_at
-    return lambda: max([latest, *(each.ends_by for each in ending)])
+    started_at = time.monotonic()
+    targets = running_bridges()
+    latest = max((target.exit_timeout for target in targets), default=0.0) + started_at
+    return lambda: max([latest, *(target.ends_by for target in targets)])
 
 
 def _flush_until_killed() -> None:
     while running_bridges():
         time.sleep(_FLUSH_INTERVAL_S)  # sleep first, because most processes exit within this time
-        for each in running_bridges():
-            each.flush(_FLUSH_INTERVAL_S)
+        for target in running_bridges():
+            target.flush(_FLUSH_INTERVAL_S)
 
 
 lifecycle_lock: Final = threading.RLock()

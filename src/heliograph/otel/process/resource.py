@@ -140,10 +140,14 @@ class ServiceResource(ProcessResource):
     def attributes(self) -> Mapping[str, Any]:
         """The attributes that all workers share, or this worker's own if sharing is inactive."""
         instance = self._workers.instance
-        own = self.process.attributes
+        process_attributes = self.process.attributes
         if instance is None:
-            return own
-        common = {key: value for key, value in own.items() if not key.startswith("process.")}
+            return process_attributes
+        common = {
+            key: value
+            for key, value in process_attributes.items()
+            if not key.startswith("process.")
+        }
         common[SERVICE_INSTANCE_ID] = self.process.configured_instance_id or instance
         return common
 

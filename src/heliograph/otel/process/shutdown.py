@@ -15,6 +15,8 @@ from contextlib import suppress
 from queue import SimpleQueue
 from typing import Final, Literal, TypeAlias
 
+from heliograph.otel.process.gevent_support import BackgroundThread
+
 _log: Final = logging.getLogger("heliograph.otel")
 
 ShutdownPhase: TypeAlias = Literal["now", "first", "last", "killed soon"]
@@ -37,13 +39,13 @@ class Shutdown:
         self.done: threading.Event = threading.Event()
         self._deadlines: list[Callable[[], float]] = [create() for create in deadline_factories]
         # Shutdowns run one after another, so this one also has to wait for an unfinished one.
-        for previous in _latest_shutdown:
-            if not previous.done.is_set():
-                self._deadlines += previous._deadlines
-        _latest_shutdown[:] = [self]
+        previous = _state.latest
+        if previous is not None and not previous.done.is_set():
+            self._deadlines += previous._deadlines
+        _state.latest = self
         # Python can't start threads at interpreter shutdown, so this one was started in advance.
-        if _shutdown_thread and _shutdown_thread[0][0].is_alive():
-            _shutdown_thread[0][1].put(self)
+        if _state.thread is not None and _state.thread.is_alive():
+            _state.requests.put(self)
         else:
             self.run()
 
@@ -66,27 +68,35 @@ class Shutdown:
                     return
 
     def _remaining(self) -> float:
-        return max(each() for each in self._deadlines) + _CLEANUP_GRACE_S - time.monotonic()
+        return max(deadline() for deadline in self._deadlines) + _CLEANUP_GRACE_S - time.monotonic()
 
 
-_latest_shutdown: Final[list[Shutdown]] = []
-_shutdown_thread: Final[list[tuple[threading.Thread, SimpleQueue[Shutdown | None]]]] = []
-"""The shutdown thread and the queue that wakes it."""
+class _ShutdownState:
+    """The shutdown thread, the queue that wakes it, and the most recent shutdown."""
+
+    def __init__(self) -> None:
+        self.thread: threading.Thread | None = None
+        self.requests: SimpleQueue[Shutdown | None] = SimpleQueue()
+        self.latest: Shutdown | None = None
+
+
+_state: Final = _ShutdownState()
 
 
 def start_thread() -> None:
     """Start the shutdown thread. It keeps running after the bridges have been shut down."""
-    _latest_shutdown.clear()  # in a forked child, the parent's shutdown never finishes
+    _state.latest = None  # in a forked child, the parent's shutdown never finishes
     requests: SimpleQueue[Shutdown | None] = SimpleQueue()
-    thread = threading.Thread(target=_run, args=(requests,), name="heliograph-end", daemon=True)
+    thread = BackgroundThread(target=_run, args=(requests,), name="heliograph-end", daemon=True)
     with suppress(RuntimeError):  # without a thread, shutdown runs in the calling thread
         thread.start()
-        _shutdown_thread[:] = [(thread, requests)]
+        _state.requests = requests
+        _state.thread = thread
 
 
 def _run(requests: SimpleQueue[Shutdown | None]) -> None:
-    while (end := requests.get()) is not None:
-        end.run()
+    while (shutdown := requests.get()) is not None:
+        shutdown.run()
 
 
 def shut_down_and_wait(when: ShutdownPhase = "now") -> None:
@@ -96,5 +106,4 @@ def shut_down_and_wait(when: ShutdownPhase = "now") -> None:
 
 def stop_thread() -> None:
     """Stop the thread that `start_thread` started."""
-    for _, requests in _shutdown_thread:
-        requests.put(None)
+    _state.requests.put(None)

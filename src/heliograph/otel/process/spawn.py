@@ -103,5 +103,5 @@ def stop_passing_settings(number: int) -> None:
 
 def _inherited_config() -> dict[str, Any]:
     # If a future Python lacks this private attribute, children have to call `configure` themselves.
-    found: dict[str, Any] = getattr(process.current_process(), "_config", {})
-    return found
+    config: dict[str, Any] = getattr(process.current_process(), "_config", {})
+    return config

@@ -47,14 +47,14 @@ def to_metrics_data(metrics: Iterable[MetricPoints], resource: Resource) -> Metr
     """Convert an aggregate's collected metrics to the format of the SDK's exporters."""
     scopes: dict[Scope, InstrumentationScope] = {}
     scoped = []
-    for each in metrics:
-        scope = scopes.get(each.scope)
+    for metric in metrics:
+        scope = scopes.get(metric.scope)
         if scope is None:
-            name, version, url = each.scope.name, each.scope.version, each.scope.schema_url
-            scope = scopes[each.scope] = InstrumentationScope(name, version, url or "")
-        data = _convert_metric(each)
-        metric = Metric(name=each.name, description=each.description, unit=each.unit, data=data)
-        scoped.append((scope, metric))
+            source = metric.scope
+            scope = InstrumentationScope(source.name, source.version, source.schema_url or "")
+            scopes[source] = scope
+        data = _convert_metric(metric)
+        scoped.append((scope, Metric(metric.name, metric.description, metric.unit, data)))
     return _by_scope(scoped, resource)
 
 
@@ -74,13 +74,15 @@ def _by_scope(
     scopes: dict[InstrumentationScope, list[Metric]] = {}
     for scope, metric in metrics:
         scopes.setdefault(scope, []).append(metric)
-    found = [
+    scope_metrics = [
         ScopeMetrics(scope=scope, metrics=of_scope, schema_url=scope.schema_url or "")
         for scope, of_scope in scopes.items()
     ]
     return MetricsData(
         resource_metrics=[
-            ResourceMetrics(resource=resource, scope_metrics=found, schema_url=resource.schema_url)
+            ResourceMetrics(
+                resource=resource, scope_metrics=scope_metrics, schema_url=resource.schema_url
+            )
         ]
     )
 
@@ -104,7 +106,9 @@ def _convert_point(
         "attributes": point.attributes,
         "start_time_unix_nano": point.start_time,
         "time_unix_nano": point.time,
-        "exemplars": [_convert_exemplar(each, point.attributes) for each in point.exemplars],
+        "exemplars": [
+            _convert_exemplar(exemplar, point.attributes) for exemplar in point.exemplars
+        ],
     }
     if isinstance(point, NumberPoint):
         return NumberDataPoint(value=point.value, **common)

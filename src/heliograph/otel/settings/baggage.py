@@ -7,18 +7,22 @@ propagator sends it with any client, provided that `OTEL_PROPAGATORS` includes `
 default).
 
 This module parses and formats the header itself, because OpenTelemetry's Python propagator encodes
-spaces as plus signs, which services in other languages don't decode.
+spaces as plus signs, which services in other languages don't decode. Any other propagator that uses
+the header, such as a vendor's or one that filters entries, keeps control of it.
 """
 
 from __future__ import annotations
 
 import logging
 import re
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, unquote
 
 from opentelemetry.baggage import get_all, set_baggage
+from opentelemetry.baggage.propagation import W3CBaggagePropagator
 from opentelemetry.context import create_key, get_current, get_value, set_value
+from opentelemetry.propagators.composite import CompositePropagator
 from opentelemetry.propagators.textmap import (
     Getter,
     Setter,
@@ -32,6 +36,7 @@ from heliograph.catalog.exported import sensitive_keys
 from heliograph.catalog.sensitive_names import sensitive_bindings
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap
+from heliograph.plain import unwrapped
 from heliograph.spans import EMPTY
 
 if TYPE_CHECKING:
@@ -68,10 +73,14 @@ class Baggage:
             for field in document.fields.values()
             if field.context == "baggage"
         }
-        self._accepted = dict.fromkeys(
-            [extra_accepted] if isinstance(extra_accepted, str) else extra_accepted, "string"
-        )
-        self._accepted |= self.declared
+        context_types = {
+            field.key: field.type
+            for document in catalog.documents
+            for field in document.fields.values()
+            if field.context
+        }
+        names = [extra_accepted] if isinstance(extra_accepted, str) else extra_accepted
+        self._accepted = {name: context_types.get(name, "string") for name in names} | self.declared
 
     def attach(self) -> None:
         _attached.append(self)
@@ -92,12 +101,12 @@ class Baggage:
         current = get_all()
         if not current:
             return EMPTY
-        found = {
+        converted = {
             name: _convert(current[name], kind)
             for name, kind in self._accepted.items()
             if name in current
         }
-        return {name: value for name, value in found.items() if value is not None}
+        return {name: value for name, value in converted.items() if value is not None}
 
 
 def _convert(value: object, kind: str) -> object:
@@ -120,6 +129,10 @@ class _BoundFieldsPropagator(TextMapPropagator):
     def __init__(self, inner: TextMapPropagator) -> None:
         self._inner = inner
 
+    @cached_property
+    def _replaces_header(self) -> bool:
+        return _find_header_users(self._inner) == {W3CBaggagePropagator}
+
     def inject(
         self, carrier: Any, context: Context | None = None, setter: Any = default_setter
     ) -> None:
@@ -130,23 +143,34 @@ class _BoundFieldsPropagator(TextMapPropagator):
         for name, value in fields.items():
             if name not in sensitive and (text := _to_baggage_value(name, value)) is not None:
                 context = set_baggage(name, text, get_current() if context is None else context)
+        if not self._replaces_header:
+            self._inner.inject(carrier, context, setter)
+            return
         self._inner.inject(carrier, context, _SetterWithoutBaggage(setter))
-        if _HEADER in self.fields and (header := _format_header(context)):
+        if header := _format_header(context):
             setter.set(carrier, _HEADER, header)
 
     def extract(
         self, carrier: Any, context: Context | None = None, getter: Any = default_getter
     ) -> Context:
+        if not self._replaces_header:
+            return self._inner.extract(carrier, context, getter)
         context = self._inner.extract(carrier, context, _GetterWithoutBaggage(getter))
-        return (
-            _parse_headers(getter.get(carrier, _HEADER), context)
-            if _HEADER in self.fields
-            else context
-        )
+        return _parse_headers(getter.get(carrier, _HEADER), context)
 
     @property
     def fields(self) -> set[str]:
         return self._inner.fields
+
+
+def _find_header_users(propagator: TextMapPropagator) -> set[type]:
+    """Return the classes of the propagators that use the baggage header, even in composites."""
+    if isinstance(propagator, CompositePropagator):
+        members = getattr(propagator, "_propagators", None)  # there is no public accessor
+        if members is not None:
+            return {user for member in members for user in _find_header_users(member)}
+        _log.warning("can't inspect the global propagator, so the SDK encodes the baggage header")
+    return {type(propagator)} if _HEADER in propagator.fields else set()
 
 
 class _SetterWithoutBaggage(Setter[Any]):
@@ -190,9 +214,12 @@ def _format_header(context: Context | None) -> str:
 def _parse_headers(headers: Iterable[str] | None, context: Context) -> Context:
     """Parse W3C Baggage headers, and return `context` with their entries added."""
     properties: dict[str, tuple[str, str]] = {}
-    for member in ",".join(headers or ())[:_MAX_HEADER_BYTES].split(",")[:_MAX_ENTRIES]:
+    header = ",".join(headers or ())
+    if len(header) > _MAX_HEADER_BYTES:  # drop the entry that crosses the limit, too
+        header = header[: _MAX_HEADER_BYTES + 1].rpartition(",")[0]
+    for member in header.split(",")[:_MAX_ENTRIES]:
         pair, semicolon, suffix = member.partition(";")
-        name, equals, value = (each.strip(" \t") for each in pair.partition("="))
+        name, equals, value = (part.strip(" \t") for part in pair.partition("="))
         if equals and _VALID_NAME.fullmatch(name):
             context = set_baggage(name, unquote(value), context)
             # Properties are forwarded verbatim in an HTTP header, so they must not contain
@@ -204,6 +231,7 @@ def _parse_headers(headers: Iterable[str] | None, context: Context) -> Context:
 
 def _to_baggage_value(name: str, value: object) -> str | None:
     """Convert a value to a baggage string. If that is impossible, warn once and return None."""
+    value = unwrapped(value)
     if isinstance(value, (str, int, float)) and _VALID_NAME.fullmatch(name):
         text = encodable(str(value).lower() if isinstance(value, bool) else str(value))
         if len(name) + 1 + len(quote(text, safe="")) <= _MAX_ENTRY_BYTES:

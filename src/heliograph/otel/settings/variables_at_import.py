@@ -36,5 +36,5 @@ def import_with_fallback(variable: str, module: str, fallback: Callable[[], str]
     return False
 
 
-# The module raises unless this is a number. `settle` reads the variable again and logs the problem.
+# The module raises unless this is a number. `resolve_settings` logs the problem later.
 import_with_fallback("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "opentelemetry.sdk.trace", str)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A program that exports nothing, since its live page is enough."""
+"""With `endpoint="none"`, nothing is exported or buffered."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ def test_endpoint_none_sends_and_logs_nothing(caplog: pytest.LogCaptureFixture) 
     assert caplog.text == ""
 
 
-def test_the_variable_says_it_as_well(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_endpoint_none_can_be_set_in_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "none")
     with otel.configure(catalogs="heliograph", telemetry=Telemetry()) as bridge:
         assert bridge.flush().status == "ok"
 
 
-def test_a_folder_for_data_gets_no_readings(tmp_path: Path) -> None:
+def test_endpoint_none_writes_no_readings_to_the_disk_buffer(tmp_path: Path) -> None:
     text = """{catalog: plant, version: 1.0.0, brief: A plant,
         fields: {level: {type: float, unit: m, brief: Level}},
         events: {plant.read: {brief: A level was read, measurements: [level]}},
@@ -44,4 +44,4 @@ def test_a_folder_for_data_gets_no_readings(tmp_path: Path) -> None:
         for _ in range(100):
             telemetry.execute("plant.read", {"level": 1.5}, {})
         assert bridge.flush().status == "ok"
-    assert not [each for each in inspect_buffer(tmp_path) if each.waiting["metrics"].items]
+    assert not [buffer for buffer in inspect_buffer(tmp_path) if buffer.waiting["metrics"].items]

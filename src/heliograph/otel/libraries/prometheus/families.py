@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Read prometheus_client's global registry, and convert its metric families to text or points.
+"""Convert between prometheus_client's metric families, exposition text and data points.
 
 A metric family is a metric with all its series. The text is produced by prometheus_client's own
 encoder, so `/metrics` keeps the names, types, labels and exemplars that a service had before.
@@ -7,36 +7,41 @@ encoder, so `/metrics` keeps the names, types, labels and exemplars that a servi
 
 from __future__ import annotations
 
-import logging
 import os
-import sys
-import threading
-from collections import deque
-from functools import lru_cache
+from copy import copy
 from importlib import import_module
 from math import inf, isfinite, nan
-from traceback import format_exception_only
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.catalog.prometheus_names import metric_name
-from heliograph.metrics.definitions import Definition, Scope
-from heliograph.metrics.points import WORKER, Exemplar, HistogramPoint, MetricPoints, NumberPoint
+from heliograph.metrics.definitions import Definition
+from heliograph.metrics.points import (
+    WORKER,
+    WORKER_SLOT,
+    Exemplar,
+    HistogramPoint,
+    MetricPoints,
+    NumberPoint,
+)
 from heliograph.metrics.series.values_without_events import VALUE, as_number, scalars
-from heliograph.otel.process.hooks import guarded
+from heliograph.otel.libraries.prometheus.collectors import report
+from heliograph.otel.libraries.prometheus.scope import PROMETHEUS_CLIENT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
+    from heliograph.catalog.model import Instrument
     from heliograph.metrics.points import Point
 
-_log: Final = logging.getLogger("heliograph.otel")
-PROMETHEUS_CLIENT: Final = Scope("prometheus_client")
-_EXCLUDED_MODULE_PREFIXES: Final = ("heliograph.", "opentelemetry.")
-_COLLECT_TIMEOUT_S: Final = 3.0
-"""The time limit per collector. Prometheus's default scrape timeout is 10 seconds."""
 _MAX_SERIES: Final = 100_000
 """The cardinality limit for multiprocess metrics. prometheus_client itself has none."""
+_INSTRUMENTS: Final[Mapping[str, Instrument]] = {
+    "counter": "sum",
+    "histogram": "histogram",
+    "summary": "summary",
+}
+"""The instrument for each cumulative metric type."""
 _SAMPLE_SUFFIXES: Final = {"counter": "_total", "info": "_info"}
 """The suffix that a sample's name adds to the family name, by metric type."""
 _UCUM_UNITS: Final = (
@@ -53,119 +58,6 @@ _UCUM_UNITS: Final = (
     | {"kilobytes": "kBy"}
 )
 """The OTLP unit for each Prometheus unit. Other units are exported unchanged."""
-
-
-def registry() -> Any:
-    """Return prometheus_client's global registry, or None if the library is not imported."""
-    return getattr(sys.modules.get("prometheus_client"), "REGISTRY", None)
-
-
-def collectors() -> list[Any]:
-    """Return the collectors of the global registry, including those of nested registries."""
-    known = registry()
-    found = []
-    with guarded("Exporting prometheus_client's metrics"):
-        # Skip collectors that expose our own or OpenTelemetry's metrics, which would create a loop.
-        found += [
-            each
-            for each in (() if known is None else _collectors_in(known))
-            if not type(each).__module__.startswith(_EXCLUDED_MODULE_PREFIXES)
-        ]
-    return found
-
-
-def _collectors_in(known: Any) -> Iterable[Any]:
-    for each in list(known._collector_to_names):
-        yield from _collectors_in(each) if is_registry(each) else (each,)
-
-
-def is_registry(collector: object) -> bool:
-    """Return whether a collector is itself a registry."""
-    return hasattr(collector, "_collector_to_names")
-
-
-# -- Reading ---------------------------------------------------------------------------------------
-
-
-class CollectorReader:
-    """Runs collectors in a separate thread, so that one that hangs or raises affects no others.
-
-    The result of a collector that timed out is included in a later read.
-    """
-
-    def __init__(self) -> None:
-        self._timed_out: dict[int, _CollectorThread] = {}
-
-    def families(self, chosen: Iterable[Any]) -> list[Any]:
-        """Collect and return the metric families of the given collectors."""
-        found: list[Any] = []
-        still_running = set(self._timed_out)
-        for key, late in self._timed_out.copy().items():
-            if not late.is_alive():
-                found += late.found
-                self._timed_out.pop(key, None)
-        pending = deque(each for each in chosen if id(each) not in still_running)
-        while pending:
-            reading = _CollectorThread(pending)
-            found += reading.read()
-            if reading.timed_out:
-                self._timed_out[id(reading.collector)] = reading
-        return found
-
-
-class _CollectorThread(threading.Thread):
-    """Runs collectors one after another, until one of them times out."""
-
-    def __init__(self, pending: deque[Any]) -> None:
-        super().__init__(name="heliograph-prometheus-reader", daemon=True)
-        self.found: list[Any] = []
-        self.collector: Any = None
-        self.timed_out: bool = False
-        self._pending = pending
-        self._completed = 0
-
-    def read(self) -> list[Any]:
-        try:
-            self.start()
-        except RuntimeError:  # threads can't be started during interpreter shutdown
-            self.run()
-            return self.found
-        before = -1
-        while self.is_alive() and self._completed != before:
-            before = self._completed
-            self.join(_COLLECT_TIMEOUT_S)
-        self.timed_out = self.is_alive()
-        if self.timed_out:
-            report(_name(self.collector), f"timed out after {_COLLECT_TIMEOUT_S:g} s")
-        found, self.found = self.found, []
-        return found
-
-    def run(self) -> None:
-        while self._pending and not self.timed_out:
-            self.collector = self._pending.popleft()
-            try:
-                collected = list(self.collector.collect())
-                self.found.extend(collected)
-            except Exception as failure:  # noqa: BLE001 - collectors are application code
-                report(_name(self.collector), failure)
-            self._completed += 1
-
-
-def _name(collector: object) -> str:
-    return f"{type(collector).__module__}.{type(collector).__qualname__}"
-
-
-def report(name: str, problem: str | Exception) -> None:
-    """Log why a prometheus_client metric or collector is skipped."""
-    if isinstance(problem, Exception):
-        # `repr` would raise for an exception that holds an object whose `repr` raises.
-        problem = "".join(format_exception_only(problem)).strip()
-    _report_once(name, problem)
-
-
-@lru_cache(maxsize=1024)  # log once instead of on every scrape
-def _report_once(name: str, problem: str) -> None:
-    _log.warning("Skipping prometheus_client's %s: %s", name, problem)
 
 
 # -- Text ------------------------------------------------------------------------------------------
@@ -200,9 +92,12 @@ def family_of(metric: MetricPoints, process_of: Callable[[Any], object]) -> Any:
     for point in metric.points:
         labels: dict[str, Any] = dict(point.attributes)
         if by_process:
-            # A worker that can't use the shared directory only has its own points, without a slot.
-            slot = labels.pop(WORKER, None)
-            labels["pid"] = os.getpid() if slot is None else process_of(slot)
+            if metric.lasting:
+                labels["pid"] = process_of(
+                    labels.pop(WORKER_SLOT if WORKER_SLOT in labels else WORKER)
+                )
+            else:  # a worker that can't use the shared directory reports its points without a slot
+                labels["pid"] = os.getpid()
         labels = {name: str(value) for name, value in labels.items()}
         for name, extra_labels, value in _samples(metric, point):
             family.add_sample(f"{metric.name}{name}", {**labels, **extra_labels}, value)
@@ -230,10 +125,11 @@ def definition_of(
     name: str, family: Any, bounds: tuple[float, ...] = (), workers: Any = "each"
 ) -> Definition:
     """Return the definition of a counter, gauge, histogram or summary."""
-    kind, unit = family.type, getattr(family, "unit", "")
+    kind = family.type
+    unit = getattr(family, "unit", "")
     return Definition(
         name,
-        {"counter": "sum", "histogram": "histogram", "summary": "summary"}.get(kind, "last_value"),  # type: ignore[arg-type] # the four instruments
+        _INSTRUMENTS.get(kind, "last_value"),
         (),
         VALUE,
         unit=_UCUM_UNITS.get(unit, unit),
@@ -248,6 +144,22 @@ def definition_of(
     )
 
 
+def with_standard_names(family: Any) -> Any:
+    """Return a family in which a counter's samples, but not the counter, end in `_total`.
+
+    A collector that builds a `Metric` by hand may give the counter and its samples the same name.
+    """
+    if family.type != "counter" or all(sample.name != family.name for sample in family.samples):
+        return family
+    renamed = copy(family)
+    renamed.name = family.name.removesuffix("_total")
+    renamed.samples = [
+        sample._replace(name=f"{renamed.name}_total") if sample.name == family.name else sample
+        for sample in family.samples
+    ]
+    return renamed
+
+
 def points_of(family: Any, start: int, now: int, *, since_start: bool) -> MetricPoints | None:
     """Convert a family to data points. Return None if it is empty or OTLP lacks its type.
 
@@ -255,9 +167,9 @@ def points_of(family: Any, start: int, now: int, *, since_start: bool) -> Metric
     what was recorded before `start` has been subtracted, so that no series starts earlier.
     """
     created = {
-        series_of(family, each): int(seconds * 1e9)
-        for each in family.samples
-        if each.name == f"{family.name}_created" and 0 < (seconds := value_of(each.value)) < inf
+        series_of(family, sample): int(seconds * 1e9)
+        for sample in family.samples
+        if sample.name == f"{family.name}_created" and 0 < (seconds := value_of(sample.value)) < inf
     }
 
     def interval(sample: Any) -> tuple[int, int]:
@@ -269,18 +181,22 @@ def points_of(family: Any, start: int, now: int, *, since_start: bool) -> Metric
     name: str = family.name
     bounds: tuple[float, ...] = ()
     if family.type in {"histogram", "summary"}:
-        found = _distributions(family, interval, now)
-        points, bounds = [*found], found[0].bounds if found else ()
+        distributions = _distributions(family, interval, now)
+        points = list(distributions)
+        if distributions:
+            bounds = distributions[0].bounds
     elif family.type == "gaugehistogram":
         report(f"metric {name}", "OpenTelemetry has no gauge histograms")
         return None
     else:
         sample_name = name + _SAMPLE_SUFFIXES.get(family.type, "")
+        for other in {sample.name for sample in family.samples} - {sample_name, f"{name}_created"}:
+            report(f"sample {other}", f"the samples of this metric must be named {sample_name}")
         name = name if family.type == "counter" else sample_name
         points = [
-            NumberPoint(dict(each.labels), *interval(each), value, _exemplars([each], now))
-            for each in family.samples
-            if each.name == sample_name and isfinite(value := value_of(each.value))
+            NumberPoint(dict(sample.labels), *interval(sample), value, _exemplars([sample], now))
+            for sample in family.samples
+            if sample.name == sample_name and isfinite(value := value_of(sample.value))
         ]
         if family.type != "counter":
             for point in points:
@@ -290,33 +206,38 @@ def points_of(family: Any, start: int, now: int, *, since_start: bool) -> Metric
 
 
 def _time_of(sample: Any, now: int) -> int:
-    """Return a sample's or exemplar's timestamp in nanoseconds, or `now` if it has no valid one."""
+    """Return a sample's or exemplar's timestamp in nanoseconds, or `now` if it has no valid one.
+
+    A timestamp in the future is invalid, because Prometheus would reject all of the process's
+    metrics as out of order until then.
+    """
     nanoseconds = nan if sample.timestamp is None else float(sample.timestamp) * 1e9
-    return int(nanoseconds) if 0 < nanoseconds < 2**63 else now
+    return int(nanoseconds) if 0 < nanoseconds < now else now
 
 
 def _distributions(
     family: Any, interval: Callable[[Any], tuple[int, int]], now: int
 ) -> list[HistogramPoint]:
-    series: dict[object, list[Any]] = {}
-    for each in family.samples:
-        if each.name == family.name:
+    series: dict[tuple[tuple[str, Any], ...], list[Any]] = {}
+    for sample in family.samples:
+        if sample.name == family.name:
             report(f"quantiles of {family.name}", "only counts and sums can be aggregated")
         else:
-            labels = series_of(family, each)
-            series.setdefault(labels, [dict(labels)]).append(each)
-    found = []
-    for labels, *samples in series.values():
-        collected = {each.name.removeprefix(family.name): value_of(each.value) for each in samples}
-        buckets = [each for each in samples if each.name == f"{family.name}_bucket"]
+            series.setdefault(series_of(family, sample), []).append(sample)
+    points = []
+    for labels, samples in series.items():
+        collected = {
+            sample.name.removeprefix(family.name): value_of(sample.value) for sample in samples
+        }
+        buckets = [sample for sample in samples if sample.name == f"{family.name}_bucket"]
         cumulative = sorted(
-            [(float(each.labels["le"]), int(value_of(each.value))) for each in buckets]
+            [(float(sample.labels["le"]), int(value_of(sample.value))) for sample in buckets]
         )
         totals = [total for _, total in cumulative] or [int(collected.get("_count", 0))]
         counts = [total - before for total, before in zip(totals, [0, *totals], strict=False)]
-        found.append(
+        points.append(
             HistogramPoint(
-                labels,
+                dict(labels),
                 *interval(samples[0]),
                 totals[-1],
                 collected.get("_sum", 0.0),
@@ -327,13 +248,13 @@ def _distributions(
                 _exemplars(buckets, now),
             )
         )
-    return found
+    return points
 
 
 def series_of(family: Any, sample: Any) -> tuple[tuple[str, Any], ...]:
     """Return the labels that identify a sample's series, which excludes a bucket's `le`."""
     bound = "le" if family.type == "histogram" else None
-    return tuple(sorted([each for each in sample.labels.items() if each[0] != bound]))
+    return tuple(sorted([(name, value) for name, value in sample.labels.items() if name != bound]))
 
 
 def value_of(value: Any) -> float:
@@ -344,14 +265,17 @@ def value_of(value: Any) -> float:
 
 def _exemplars(samples: Iterable[Any], now: int) -> tuple[Exemplar, ...]:
     """Return the exemplars that refer to a span."""
-    found = []
-    for exemplar in [each.exemplar for each in samples if each.exemplar]:
+    exemplars = []
+    for exemplar in [sample.exemplar for sample in samples if sample.exemplar]:
         labels: Mapping[str, str] = exemplar.labels
         try:
-            ids = [int(labels[name], 16) for name in ("trace_id", "span_id")]
-        except (KeyError, ValueError):
+            trace_id = int(labels["trace_id"], 16)
+            span_id = int(labels["span_id"], 16)
+        except (KeyError, TypeError, ValueError):
             continue
-        time = _time_of(exemplar, now)
+        if not (0 < trace_id < 2**128 and 0 < span_id < 2**64):  # for example, decimal IDs
+            continue
+        recorded_at = _time_of(exemplar, now)
         rest = {name: text for name, text in labels.items() if name not in {"trace_id", "span_id"}}
-        found.append(Exemplar(exemplar.value, time, ids[0], ids[1], rest))
-    return tuple(found)
+        exemplars.append(Exemplar(exemplar.value, recorded_at, trace_id, span_id, rest))
+    return tuple(exemplars)

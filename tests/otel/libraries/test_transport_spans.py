@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What `auto_instrument=True` exports of a service: what its requests did, and little else."""
+"""Auto-instrumentation omits low-level spans, and ignores duplicate exporters."""
 
 from __future__ import annotations
 
@@ -67,24 +67,48 @@ def run_service(collector, **variables):
 
 
 @pytest.mark.thorough
-def test_requests_and_statements_arrive_and_no_transport(collector):
-    found, _ = run_service(collector, HELIOGRAPH_HEALTH_CHECKS="/healthz, /readyz")
+def test_transport_spans_are_omitted_by_default(collector):
+    names, _ = run_service(collector, HELIOGRAPH_HEALTH_CHECKS="/healthz, /readyz")
 
-    assert found == ["GET /healthz", "GET /order", "select", "select"]
+    assert names == ["GET /healthz", "GET /order", "select", "select"]
 
 
 @pytest.mark.slow
-def test_a_variable_brings_all_spans_back(collector):
-    found, _ = run_service(collector, HELIOGRAPH_TRANSPORT_SPANS="true")
+def test_environment_variable_restores_transport_spans(collector):
+    names, _ = run_service(collector, HELIOGRAPH_TRANSPORT_SPANS="true")
 
-    assert found.count("connect") == 3
-    assert any(name.startswith("GET /telemetry") for name in found), json.dumps(found)
-    assert any(name.endswith("http send") for name in found)
+    assert names.count("connect") == 3
+    assert any(name.startswith("GET /telemetry") for name in names), json.dumps(names)
+    assert any(name.endswith("http send") for name in names)
 
 
 @pytest.mark.thorough
-def test_an_exporter_that_fastapi_adds_sends_nothing_twice(collector):
-    found, said = run_service(collector, FASTAPI_OTEL_AUTO_CONFIGURE="true")
+def test_duplicate_exporter_added_by_fastapi_is_ignored(collector):
+    names, stderr = run_service(collector, FASTAPI_OTEL_AUTO_CONFIGURE="true")
 
-    assert found.count("GET /order") == 1
-    assert "unset FASTAPI_OTEL_AUTO_CONFIGURE" in said
+    assert names.count("GET /order") == 1
+    assert "unset FASTAPI_OTEL_AUTO_CONFIGURE" in stderr
+
+
+METRICS_HANDED_OVER = """
+import os
+from opentelemetry import metrics
+from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
+from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
+from heliograph import otel
+
+otel.configure(service_name="till", auto_instrument=True).shutdown(60)
+otel.configure(service_name="till", auto_instrument=True, signals=["traces"])
+exporter = OTLPMetricExporter(os.environ["OTEL_EXPORTER_OTLP_ENDPOINT"] + "/v1/metrics")
+reader = PeriodicExportingMetricReader(exporter)
+metrics.get_meter_provider().add_metric_reader(reader)
+metrics.get_meter("till").create_counter("orders").add(1)
+reader.force_flush()
+"""
+
+
+@pytest.mark.thorough
+def test_exporter_is_no_duplicate_once_the_bridge_has_stopped(collector):
+    run_script(METRICS_HANDED_OVER, export_to=collector)
+
+    assert "orders" in {metric.name for metric in collector.metrics}

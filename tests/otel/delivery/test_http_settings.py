@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The export where the machine has a proxy and a .netrc."""
+"""The export honors the environment's proxy, `.netrc` and CA certificates."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def export(start_export: Callable[..., Bridge]) -> Callable[..., FlushResult]:
 
 @pytest.mark.medium
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
-def test_a_collector_on_this_machine_needs_no_proxy(
+def test_loopback_endpoint_bypasses_the_proxy(
     protocol: str, export: Callable[..., FlushResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
@@ -59,7 +59,7 @@ def test_a_collector_on_this_machine_needs_no_proxy(
 
 
 @pytest.mark.medium
-def test_a_failure_names_the_proxy(
+def test_error_names_the_proxy(
     receiver: ScriptedCollector, export: Callable[..., FlushResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("http_proxy", f"http://me:secret@127.0.0.1:{receiver.port}")
@@ -112,6 +112,37 @@ def test_proxy_gets_its_credentials(receiver, export, monkeypatch):
     export("http://collector.example:4318")
 
     assert receiver.received[0].headers["proxy-authorization"] == "Basic bWU6c2VjcmV0"
+
+
+def test_proxy_without_a_scheme_gets_its_credentials(receiver, export, monkeypatch):
+    monkeypatch.setenv("http_proxy", f"me:secret@127.0.0.1:{receiver.port}")
+    monkeypatch.setenv("no_proxy", "other.example")
+
+    assert export("http://collector.example:4318")
+    assert receiver.received[0].headers["proxy-authorization"] == "Basic bWU6c2VjcmV0"
+
+
+@pytest.mark.parametrize(
+    "proxy",
+    [
+        "me:secret@127.0.0.1:1",
+        "me:secret@127.0.0.1:port",
+        "me:secret@",
+        "gopher://me:secret@127.0.0.1:1",
+        "http://me:secret/1@127.0.0.1:1",
+        "http://me:secret#1@127.0.0.1:1",
+        "http://me:[secret]@127.0.0.1:1",
+        "http://localhost:1/secret@127.0.0.1:1",
+    ],
+)
+def test_proxy_password_is_never_reported(proxy, export, monkeypatch, caplog):
+    monkeypatch.setenv("http_proxy", proxy)
+    monkeypatch.setenv("no_proxy", "other.example")
+
+    error = export("http://collector.example:4318").errors["traces"]
+
+    assert "proxy" in error.lower()
+    assert "secret" not in error + caplog.text
 
 
 def test_no_proxy_accepts_address_ranges(monkeypatch):
@@ -170,3 +201,17 @@ def test_mutual_tls_through_a_proxy(variable, export, monkeypatch, tmp_path):
 
         relay.join(WAIT_TIMEOUT_S)
     assert targets == [b"collector.example:4318"]
+
+
+@pytest.mark.medium
+def test_trusted_certificates_may_be_a_directory(export, monkeypatch, tmp_path):
+    authority = trustme.CA(organization_name="shop", organization_unit_name="ca")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+    # OpenSSL looks a certificate up by the hash of its subject.
+    authority.cert_pem.write_to_path(str(tmp_path / "3ce21032.0"))
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", str(tmp_path))
+
+    with serve_otlp_http(tls=context) as receiver:
+        assert export(f"https://127.0.0.1:{receiver.port}")
+        assert len(receiver.accepted("traces")) == 1

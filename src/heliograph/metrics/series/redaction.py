@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The fields of an event that a table's metrics must not reveal, according to the known catalogs.
+
+A catalog's own metrics never use its sensitive fields, but other metrics may. If an event may
+belong to an unreadable catalog, metrics that are defined in code treat all its fields as sensitive.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from heliograph.catalog.model import STANDARD_MEASUREMENTS
+from heliograph.metrics.definitions import NO_SCOPE
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from heliograph._core.policy import Policy
+    from heliograph.metrics.definitions import Definition
+
+
+class Redaction(NamedTuple):
+    """The keys of the sensitive fields that some metrics would reveal."""
+
+    tags: frozenset[str] = frozenset()
+    """These tags are omitted."""
+    measurements: frozenset[str] = frozenset()
+    """Only counters record these measurements."""
+    errors: frozenset[str] = frozenset()
+    """These results contribute only a class name to `error.type`."""
+
+    def hides_value_of(self, definition: Definition) -> bool:
+        """Return whether a metric must skip its measurement."""
+        key = definition.measurement
+        return isinstance(key, str) and key in self.measurements and _reveals_value(definition)
+
+
+NO_REDACTION: Final = Redaction()
+
+
+def find_redaction(event: str, definitions: Sequence[Definition], policy: Policy) -> Redaction:
+    """Return what these metrics must not reveal about an event."""
+    hidden_metadata = set(policy.hidden_metadata(event))
+    hidden_measurements = set(policy.hidden_measurements(event))
+    if policy.withholds(event):
+        for definition in definitions:
+            if definition.scope != NO_SCOPE:
+                continue  # its catalog is readable, and declares the event
+            hidden_metadata.update(tag.key for tag in definition.tags)
+            hidden_metadata.update(key for key, _ in definition.errors.get(event, ()))
+            measurement = definition.measurement
+            if isinstance(measurement, str) and measurement not in STANDARD_MEASUREMENTS:
+                hidden_measurements.add(measurement)
+    return Redaction(
+        tags=frozenset(
+            tag.key
+            for definition in definitions
+            for tag in definition.tags
+            if tag.key in hidden_metadata
+            or tag.attribute in policy.sensitive_attributes
+            or (tag.key in definition.bound and tag.key in policy.sensitive_context)
+        ),
+        measurements=frozenset(
+            key
+            for key in hidden_measurements
+            for definition in definitions
+            if definition.measurement == key and _reveals_value(definition)
+        ),
+        errors=frozenset(
+            key
+            for definition in definitions
+            for key, is_sensitive in definition.errors.get(event, ())
+            if key in hidden_metadata and not is_sensitive
+        ),
+    )
+
+
+def _reveals_value(definition: Definition) -> bool:
+    return definition.instrument != "counter"

@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Support for imports that are deferred to a background thread, such as those of the first export.
+
+The HTTP client and protobuf are slow to import, so `configure` only checks that they are installed.
+This also lets a server such as gunicorn apply gevent's patches before urllib3 is imported.
+"""
+
+from __future__ import annotations
+
+import logging  # noqa: F401 - registers its fork hook
+from importlib.util import find_spec
+from threading import RLock
+from typing import Final
+
+from heliograph._util.forks.locks import acquire_before_other_hooks, hold_during_fork
+from heliograph._util.import_errors import Extra
+
+import_lock: Final = RLock()
+"""Held around a lazy import, so that a fork waits for it.
+
+Otherwise, the child would inherit the module's lock in the locked state, and could never import it.
+"""
+hold_during_fork("imports", lambda: [import_lock])
+# The fork hook of `logging` acquires a lock that `getLogger` needs. If that hook ran first, an
+# import that creates a logger could not finish while the fork waits for it.
+acquire_before_other_hooks()
+
+
+def is_importing() -> bool:
+    """Return whether another thread is in a lazy import."""
+    if not import_lock.acquire(blocking=False):
+        return True
+    import_lock.release()
+    return False
+
+
+def require_installed(*modules: str) -> None:
+    """Check that modules of the `otel` extra are installed, without importing them.
+
+    Raises:
+        ModuleNotFoundError: One of the modules is missing.
+    """
+    with Extra("otel", "heliograph.otel"):
+        for module in modules:
+            if find_spec(module) is None:
+                raise ModuleNotFoundError(name=module)

@@ -1,0 +1,123 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Export over HTTPS from a gunicorn worker that gevent patches after `configure`."""
+
+from __future__ import annotations
+
+import ssl
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import TYPE_CHECKING, NamedTuple
+
+import pytest
+import trustme
+
+from tests.support.exporting import running_app
+from tests.support.waiting import wait_until
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+SHOP = """
+import os
+import heliograph
+from heliograph import otel
+
+bridge = otel.configure(delay=0.1, exit_timeout=20)
+if os.environ["MASTER_EXPORTS"] == "True":
+    with heliograph.span("shop.preload"):
+        pass
+    assert bridge.flush(20)
+
+def app(environ, start_response):
+    with heliograph.span("shop.order"):
+        start_response("200 OK", [])
+        return [b"sold"]
+"""
+
+
+class HttpsCollector(NamedTuple):
+    url: str
+    ca_file: Path
+    bodies: list[bytes]
+
+
+@pytest.fixture
+def https_collector(tmp_path: Path) -> Iterator[HttpsCollector]:
+    bodies: list[bytes] = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            body = self.rfile.read(int(self.headers["Content-Length"]))
+            if self.path == "/v1/traces":
+                bodies.append(body)
+            self.send_response(200)
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+    authority = trustme.CA()
+    ca_file = tmp_path / "ca.pem"
+    authority.cert_pem.write_to_path(ca_file)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        yield HttpsCollector(f"https://127.0.0.1:{server.server_port}", ca_file, bodies)
+        server.shutdown()
+        thread.join()
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("master_exports", [False, True])
+def test_preloaded_gevent_worker_exports_over_https_and_exits_cleanly(
+    https_collector: HttpsCollector, tmp_path: Path, master_exports: bool
+) -> None:
+    (tmp_path / "shop.py").write_text(SHOP, encoding="utf-8")
+
+    with running_app(
+        "gunicorn shop:app -b 127.0.0.1:{port} -k gevent --preload",
+        cwd=tmp_path,
+        export_to=https_collector.url,
+        OTEL_EXPORTER_OTLP_CERTIFICATE=str(https_collector.ca_file),
+        MASTER_EXPORTS=str(master_exports),
+    ) as app:
+        app.request("/")
+        wait_until(lambda: b"shop.order" in b"".join(https_collector.bodies))
+        app.request("/")
+        assert app.stop() == 0
+        output = app.output()
+
+    assert b"".join(https_collector.bodies).count(b"shop.order") == 2
+    assert "Traceback" not in output
+    assert "dropped" not in output
+
+
+PROMETHEUS_SHOP = """
+import threading
+import prometheus_client
+from heliograph import otel, web
+
+class ThreadCollector:
+    def collect(self):
+        name = threading.current_thread().name
+        yield prometheus_client.metrics_core.InfoMetricFamily("thread", "", {"name": name})
+
+otel.configure("none", auto_instrument=True)
+prometheus_client.REGISTRY.register(ThreadCollector())
+app = web.wsgi()
+"""
+
+
+@pytest.mark.thorough
+def test_preloaded_gevent_worker_runs_collectors_in_the_calling_thread(tmp_path: Path) -> None:
+    (tmp_path / "shop.py").write_text(PROMETHEUS_SHOP, encoding="utf-8")
+
+    with running_app(
+        "gunicorn shop:app -b 127.0.0.1:{port} -k gevent --preload", cwd=tmp_path
+    ) as app:
+        page = str(app.request("/metrics"))
+
+    assert "thread_info" in page
+    assert "heliograph-prometheus-reader" not in page

@@ -1,0 +1,176 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The HTTP client and protobuf are imported at the first export, whenever that happens."""
+
+from __future__ import annotations
+
+import signal
+import sys
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.support.exporting import run_script
+
+if TYPE_CHECKING:
+    from tests.support.collectors import FakeCollector
+
+pytestmark = pytest.mark.thorough
+posix_only = pytest.mark.skipif(sys.platform == "win32", reason="needs fork and signals")
+each_dependency = pytest.mark.parametrize("module", ["urllib3", "google.protobuf"])
+
+CONFIGURE = """
+import _imp, os, signal, sys, threading
+import heliograph
+from heliograph import otel
+
+bridge = otel.configure(delay=600, metric_interval=600, exit_timeout=60)
+
+def emit(name):
+    with heliograph.span(name):
+        pass
+"""
+# Starts an export, and continues once the sender is blocked in the import of `sys.argv[1]`.
+PAUSE_IN_IMPORT = """
+importing, resume = threading.Event(), threading.Event()
+
+class PausingFinder:
+    def find_spec(self, name, path, target=None):
+        if name.startswith(sys.argv[1] + ".") and not importing.is_set():
+            importing.set()
+            # Python holds its global import lock around finders, and a fork would wait for that.
+            _imp.release_lock()
+            resume.wait()
+            _imp.acquire_lock()
+
+sys.meta_path.insert(0, PausingFinder())
+emit("job.before")
+threading.Thread(target=bridge.flush, args=(20,), daemon=True).start()
+assert importing.wait(20)
+"""
+
+
+def span_names(collector: FakeCollector) -> list[str]:
+    return sorted(span.name for span in collector.spans)
+
+
+@pytest.mark.parametrize("auto_instrument", ["false", "true"])
+def test_configure_imports_neither_the_http_client_nor_protobuf(
+    collector: FakeCollector, auto_instrument: str
+) -> None:
+    script = """
+emit("job.run")
+loaded = {"urllib3", "google.protobuf"} & sys.modules.keys()
+assert not loaded, loaded
+"""
+    run_script(
+        CONFIGURE + script,
+        export_to=collector,
+        HELIOGRAPH_AUTO_INSTRUMENT=auto_instrument,
+        OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="*",
+    )
+
+    assert span_names(collector) == ["job.run"]
+
+
+def test_first_export_succeeds_during_interpreter_shutdown(collector: FakeCollector) -> None:
+    script = """
+import atexit
+
+@atexit.register
+def emit_at_exit():
+    assert "urllib3" not in sys.modules
+    emit("job.cleanup")
+"""
+    # This handler is registered after heliograph's first one, so it runs before any export.
+    completed = run_script(CONFIGURE + script, export_to=collector)
+
+    assert span_names(collector) == ["job.cleanup"]
+    assert "Traceback" not in completed.stderr
+
+
+@posix_only
+@each_dependency
+def test_child_forked_during_the_import_can_export(collector: FakeCollector, module: str) -> None:
+    script = """
+from heliograph._util.forks import locks
+locks._ACQUIRE_TIMEOUT_S = 20  # the import may take long on a busy machine
+os.register_at_fork(before=resume.set)  # runs before heliograph's hooks
+if os.fork() == 0:
+    emit("job.child")
+    os._exit(0 if bridge.flush(20) else 1)
+assert os.wait()[1] == 0
+"""
+    run_script(CONFIGURE + PAUSE_IN_IMPORT + script, module, export_to=collector)
+
+    assert span_names(collector) == ["job.before", "job.child"]
+
+
+@each_dependency
+def test_slow_import_extends_the_exit_deadline(collector: FakeCollector, module: str) -> None:
+    script = """
+bridge.exit_timeout = 3
+slow_import = threading.Timer(4, resume.set)
+slow_import.daemon = True
+slow_import.start()
+"""
+    run_script(CONFIGURE + PAUSE_IN_IMPORT + script, module, export_to=collector)
+
+    assert span_names(collector) == ["job.before"]
+
+
+@posix_only
+@each_dependency
+def test_sigterm_during_the_import_still_flushes(collector: FakeCollector, module: str) -> None:
+    script = """
+emit("job.during")
+signal.raise_signal(signal.SIGTERM)
+resume.set()
+threading.Event().wait()
+"""
+    run_script(
+        CONFIGURE + PAUSE_IN_IMPORT + script, module, export_to=collector, exit_code=-signal.SIGTERM
+    )
+
+    assert span_names(collector) == ["job.before", "job.during"]
+
+
+@each_dependency
+def test_failed_import_is_logged_and_retried(collector: FakeCollector, module: str) -> None:
+    script = """
+sys.modules[sys.argv[1]] = None
+emit("job.run")
+assert not bridge.flush(20)
+del sys.modules[sys.argv[1]]
+assert bridge.flush(20)
+"""
+    completed = run_script(CONFIGURE + script, module, export_to=collector)
+
+    assert span_names(collector) == ["job.run"]
+    assert "can't be imported" in completed.stderr
+
+
+@pytest.mark.parametrize(
+    "module", ["urllib3", "google.protobuf", "google.rpc", "opentelemetry.proto"]
+)
+def test_configure_reports_a_missing_package(collector: FakeCollector, module: str) -> None:
+    hide = "import sys; sys.modules[sys.argv[1]] = None"
+
+    completed = run_script(hide + CONFIGURE, module, export_to=collector, exit_code=1)
+
+    assert f"No module named {module!r}" in completed.stderr
+    assert "heliograph[otel]" in completed.stderr
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("endpoint", "ftp://127.0.0.1"), ("compression", "zip"), ("certificate_file", "missing.pem")],
+)
+def test_configure_reports_an_invalid_setting(name: str, value: str) -> None:
+    script = f"""
+from heliograph import otel
+otel.configure(**{{"endpoint": "https://127.0.0.1:1", {name!r}: {value!r}}})
+"""
+    completed = run_script(script, exit_code=1)
+
+    assert "ConfigurationError" in completed.stderr
+    assert value in completed.stderr
