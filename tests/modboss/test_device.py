@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices by name: one suite for those of asyncio and those without."""
+"""One suite for both `Device` and `AsyncDevice`."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ from heliograph.modboss import (
     AsyncDevice,
     Device,
     DeviceBusyError,
+    Ignore,
     IllegalDataAddressError,
     IllegalDataValueError,
     IllegalFunctionError,
+    ImpossibleValueError,
     Link,
     LinkClosedError,
     NotReadableError,
@@ -42,14 +44,15 @@ from tests.modboss.support import FakeClient
 from tests.support.modbus import FakeModbusServer, scripted_server
 from tests.support.processes import run_python
 from tests.support.threads import run_concurrently
+from tests.support.virtual_time import virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
-NOW = RetryPolicy(attempts=3, initial_delay=0, retry_on=is_transient)
+IMMEDIATE_RETRY = RetryPolicy(attempts=3, initial_delay=0, retry_on=is_transient)
 
 
 class Thermostat(Schema):
-    """What the virtual device holds."""
+    """The schema of the virtual device."""
 
     outdoor_temp = input_register(0, "signed_int")
     setpoint = holding_register(10, "unsigned_int", mode="rw")
@@ -73,50 +76,50 @@ def server(virtual: VirtualDevice) -> Iterator[VirtualServer]:
         yield serving
 
 
-Make = Callable[..., Any]
+DeviceFactory = Callable[..., Any]
 
 
-class Called:
-    """A device of asyncio, called as one without."""
+class SyncAdapter:
+    """Gives an `AsyncDevice` the interface of a `Device`."""
 
     def __init__(self, device: AsyncDevice[Any], runner: asyncio.Runner) -> None:
         self.device = device
         self._runner = runner
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self.device, name)
+        attribute = getattr(self.device, name)
         if name not in {"read", "record", "write", "change_bits", "close"}:
-            return found
+            return attribute
 
         async def call(*args: Any, **kwargs: Any) -> Any:
-            return await found(*args, **kwargs)
+            return await attribute(*args, **kwargs)
 
         return lambda *args, **kwargs: self._runner.run(call(*args, **kwargs))
 
 
 @pytest.fixture(params=["AsyncDevice", "Device"])
-def make(request: pytest.FixtureRequest, server: VirtualServer) -> Iterator[Make]:
-    """Makes a device that leads to the server."""
-    made: list[Any] = []
+def create_device(request: pytest.FixtureRequest, server: VirtualServer) -> Iterator[DeviceFactory]:
+    """Yield a factory of devices that connect to the server."""
+    devices: list[Any] = []
     with asyncio.Runner() as runner:
 
-        def make(where: Any = None, **options: Any) -> Any:
+        def create_device(where: Any = None, **options: Any) -> Any:
             where = server.transport if where is None else where
             device: Any
             if request.param == "Device":
                 device = Device(Thermostat, where, **options)
             else:
-                device = Called(AsyncDevice(Thermostat, where, **options), runner)
-            made.append(device)
+                device = SyncAdapter(AsyncDevice(Thermostat, where, **options), runner)
+            devices.append(device)
             return device
 
-        yield make
-        for device in made:
+        yield create_device
+        for device in devices:
             device.close()
 
 
-def test_read_returns_value_for_one_name_and_dict_for_several(make: Make) -> None:
-    device = make()
+def test_read_returns_value_for_one_name_and_dict_for_several(create_device: DeviceFactory) -> None:
+    device = create_device()
 
     assert device.read("outdoor_temp") == -7
     assert device.read(["serial", "setpoint"]) == {"serial": "A17", "setpoint": 21}
@@ -130,8 +133,8 @@ def test_device_rejects_invalid_schema(schema: Any) -> None:
         Device(schema, Tcp("127.0.0.1"))
 
 
-def test_fields_stand_for_their_names(make: Make, virtual: VirtualDevice) -> None:
-    device = make()
+def test_fields_are_accepted_as_names(create_device: DeviceFactory, virtual: VirtualDevice) -> None:
+    device = create_device()
 
     assert device.read(Thermostat.setpoint) == 21
     assert device.read([Thermostat.setpoint, "serial"]) == {"setpoint": 21, "serial": "A17"}
@@ -141,8 +144,8 @@ def test_fields_stand_for_their_names(make: Make, virtual: VirtualDevice) -> Non
     assert (virtual["setpoint"], virtual["status"]) == (22, 0b1011)
 
 
-def test_a_record_has_typed_attributes(make: Make) -> None:
-    device = make()
+def test_record_has_typed_attributes(create_device: DeviceFactory) -> None:
+    device = create_device()
 
     record = device.record()
 
@@ -151,15 +154,17 @@ def test_a_record_has_typed_attributes(make: Make) -> None:
     assert device.record("setpoint").setpoint == 21
 
 
-def test_events_say_which_device_it_was_and_over_what(make: Make, server: VirtualServer) -> None:
+def test_events_identify_the_device_and_transport(
+    create_device: DeviceFactory, server: VirtualServer
+) -> None:
     with capture(
         "modboss.read.**", "modboss.write_callback.stop", "modboss.read_callback.stop"
     ) as events:
-        device = make()
+        device = create_device()
         device.read("setpoint", context={"job": 7})
         device.write({"setpoint": 20, "hysteresis": 3})
 
-    about = {
+    identity = {
         "server_address": "127.0.0.1",
         "server_port": server.port,
         "network_transport": "tcp",
@@ -167,11 +172,11 @@ def test_events_say_which_device_it_was_and_over_what(make: Make, server: Virtua
         "unit_id": 1,
     }
     start = events.one("modboss.read.start").metadata
-    assert start.keys() - {"telemetry_span_context"} == {"schema", "names", "context", *about}
-    assert about.items() <= start.items()
+    assert start.keys() - {"telemetry_span_context"} == {"schema", "names", "context", *identity}
+    assert identity.items() <= start.items()
     assert start["context"] == {"job": 7}
     request = events.one("modboss.read_callback.stop").metadata
-    assert {**about, "function_code": 3, "function_name": "read_holding_registers"}.items() <= (
+    assert {**identity, "function_code": 3, "function_name": "read_holding_registers"}.items() <= (
         request.items()
     )
     assert request["result"] == Ok([21])
@@ -179,15 +184,15 @@ def test_events_say_which_device_it_was_and_over_what(make: Make, server: Virtua
     assert (written["function_code"], written["function_name"]) == (16, "write_registers")
 
 
-def test_a_refusal_tells_its_code_in_the_event_of_the_request(
-    make: Make, virtual: VirtualDevice
+def test_callback_event_includes_the_exception_code(
+    create_device: DeviceFactory, virtual: VirtualDevice
 ) -> None:
     virtual.inject(Refuse(2))
     with (
         capture("modboss.read_callback.stop", "modboss.read.stop") as events,
         pytest.raises(IllegalDataAddressError) as raised,
     ):
-        make().read("setpoint")
+        create_device().read("setpoint")
 
     assert raised.value.code == 2
     request, read = events
@@ -198,19 +203,19 @@ def test_a_refusal_tells_its_code_in_the_event_of_the_request(
 
 
 def test_transient_errors_are_retried_but_rejections_are_not(
-    make: Make, virtual: VirtualDevice
+    create_device: DeviceFactory, virtual: VirtualDevice
 ) -> None:
-    device = make(retry=NOW)
+    device = create_device(retry=IMMEDIATE_RETRY)
     virtual.inject(Refuse(6), calls=1)
     virtual.inject(Reset(), calls=2)
     with capture("modboss.read_callback.stop") as events:
         assert device.read("setpoint") == 21
-    assert [each.metadata["result"] for each in events] == [
+    assert [event.metadata["result"] for event in events] == [
         Error("device_busy"),
         Error("lost"),
         Ok([21]),
     ]
-    assert [each.metadata["attempt"] for each in events] == [1, 2, 3]
+    assert [event.metadata["attempt"] for event in events] == [1, 2, 3]
 
     virtual.inject(Refuse(1), times=1)
     with pytest.raises(IllegalFunctionError):
@@ -221,8 +226,8 @@ def test_transient_errors_are_retried_but_rejections_are_not(
         capture("modboss.read_callback.stop") as events,
         pytest.raises(ReplyTimeoutError),
     ):
-        make(silent.transport, retry=NOW, timeout=0.02).read("setpoint")
-    assert [each.metadata["result"] for each in events] == [Error("timeout")] * 3
+        create_device(silent.transport, retry=IMMEDIATE_RETRY, timeout=0.02).read("setpoint")
+    assert [event.metadata["result"] for event in events] == [Error("timeout")] * 3
     virtual.inject(Refuse(6), times=1)
     with pytest.raises(DeviceBusyError):
         device.read("setpoint", retry=None)
@@ -230,8 +235,10 @@ def test_transient_errors_are_retried_but_rejections_are_not(
     assert device.read("setpoint", max_attempts=2) == 21
 
 
-def test_a_write_can_be_verified(make: Make, virtual: VirtualDevice) -> None:
-    device = make()
+def test_verified_write_reads_the_values_back(
+    create_device: DeviceFactory, virtual: VirtualDevice
+) -> None:
+    device = create_device()
 
     device.write({"setpoint": 23, "hysteresis": 1}, verify=True)
     device.write([("setpoint", 24)], verify=True)
@@ -240,10 +247,10 @@ def test_a_write_can_be_verified(make: Make, virtual: VirtualDevice) -> None:
     assert [request.function for request in virtual.requests] == [16, 3, 6, 3]
 
 
-def test_a_device_that_keeps_something_else_is_found_out(
-    make: Make, virtual: VirtualDevice
+def test_differing_read_back_raises_verify_error(
+    create_device: DeviceFactory, virtual: VirtualDevice
 ) -> None:
-    device = make(max_gap=2)
+    device = create_device(max_gap=2)
 
     def keep(*_: object) -> None:
         virtual["setpoint"] = 30
@@ -265,9 +272,9 @@ def test_a_device_that_keeps_something_else_is_found_out(
 
 
 def test_verify_rejects_write_only_mapping_before_writing(
-    make: Make, virtual: VirtualDevice
+    create_device: DeviceFactory, virtual: VirtualDevice
 ) -> None:
-    device = make()
+    device = create_device()
 
     with pytest.raises(NotReadableError, match="verify"):
         device.write({"reset": 1, "setpoint": 5}, verify=True)
@@ -277,8 +284,10 @@ def test_verify_rejects_write_only_mapping_before_writing(
     assert len(virtual.requests) == 1
 
 
-def test_bits_are_changed(make: Make, virtual: VirtualDevice) -> None:
-    make().change_bits("status", set_bits=0b100, clear_bits=0b10)
+def test_change_bits_sets_and_clears_bits(
+    create_device: DeviceFactory, virtual: VirtualDevice
+) -> None:
+    create_device().change_bits("status", set_bits=0b100, clear_bits=0b10)
 
     assert virtual["status"] == 0b1100
 
@@ -291,12 +300,14 @@ def test_bits_are_changed(make: Make, virtual: VirtualDevice) -> None:
         ("serial", OptionError),
     ],
 )
-def test_bits_of_other_things_are_not(make: Make, name: str, error: type[Exception]) -> None:
+def test_change_bits_requires_a_single_holding_register(
+    create_device: DeviceFactory, name: str, error: type[Exception]
+) -> None:
     with pytest.raises(error, match=name):
-        make().change_bits(name, set_bits=1)
+        create_device().change_bits(name, set_bits=1)
 
 
-def test_bits_of_what_is_only_read_are_not() -> None:
+def test_change_bits_rejects_a_read_only_mapping() -> None:
     class Fixed(Schema):
         version = holding_register(0, "unsigned_int")
 
@@ -304,25 +315,29 @@ def test_bits_of_what_is_only_read_are_not() -> None:
         Device(Fixed, Tcp("127.0.0.1")).change_bits("version", set_bits=1)
 
 
-def test_rejected_mapping_does_not_fail_its_neighbors(make: Make, virtual: VirtualDevice) -> None:
-    device = make(on_refusal="split")
+def test_rejected_mapping_does_not_fail_its_neighbors(
+    create_device: DeviceFactory, virtual: VirtualDevice
+) -> None:
+    device = create_device(on_refusal="split")
     virtual.inject(Refuse(2), addresses=11)
 
     first = device.read(["setpoint", "hysteresis"])
-    asked = len(virtual.requests)
+    request_count = len(virtual.requests)
     second = device.read(["setpoint", "hysteresis"])
 
     assert first == second == {"setpoint": 21}
     assert first.refused == {"hysteresis": "illegal_data_address"}
-    assert len(virtual.requests) == asked + 1  # it has been learned
+    assert len(virtual.requests) == request_count + 1  # the refusal is remembered
     assert [refusal.starting_address for refusal in device.refusals] == [11]
     with pytest.raises(IllegalDataAddressError):
         device.read(["setpoint", "hysteresis"], on_refusal="raise")
-    assert make().read("setpoint", on_refusal="split") == 21
+    assert create_device().read("setpoint", on_refusal="split") == 21
 
 
-def test_too_large_a_block_is_divided(make: Make, virtual: VirtualDevice) -> None:
-    device = make(on_refusal="split", max_gap=10)
+def test_split_reads_small_blocks_but_never_divides_a_mapping(
+    create_device: DeviceFactory, virtual: VirtualDevice
+) -> None:
+    device = create_device(on_refusal="split", max_gap=10)
     virtual.inject(Refuse(3), count=range(3, 126))
 
     assert device.read(["setpoint", "hysteresis"]) == {"setpoint": 21, "hysteresis": 2}
@@ -330,7 +345,7 @@ def test_too_large_a_block_is_divided(make: Make, virtual: VirtualDevice) -> Non
         device.read("serial")
 
 
-def test_a_link_given_is_shared_and_not_closed(server: VirtualServer) -> None:
+def test_shared_link_stays_open_when_a_device_closes(server: VirtualServer) -> None:
     async def share() -> None:
         async with Link(server.transport) as link:
             async with AsyncDevice(Thermostat, link) as one, AsyncDevice(Thermostat, link) as two:
@@ -344,7 +359,7 @@ def test_a_link_given_is_shared_and_not_closed(server: VirtualServer) -> None:
     asyncio.run(share())
 
 
-def test_names_say_link_and_id_unless_one_is_given(server: VirtualServer) -> None:
+def test_name_defaults_to_link_and_unit_id(server: VirtualServer) -> None:
     device = Device(Thermostat, server.transport, 3)
 
     assert device.name == f"tcp://127.0.0.1:{server.port}/3"
@@ -352,10 +367,10 @@ def test_names_say_link_and_id_unless_one_is_given(server: VirtualServer) -> Non
     assert repr(device) == f"<Device {device.name}: Thermostat>"
 
 
-# -- Without asyncio -------------------------------------------------------------------------------
+# -- The synchronous device ------------------------------------------------------------------------
 
 
-def test_a_device_does_not_hold_up_a_loop_that_runs(server: VirtualServer) -> None:
+def test_sync_device_raises_inside_a_running_loop(server: VirtualServer) -> None:
     async def read(device: Device[Thermostat]) -> Any:
         with pytest.raises(RuntimeError, match="use an AsyncDevice"):
             device.read("setpoint")
@@ -365,15 +380,15 @@ def test_a_device_does_not_hold_up_a_loop_that_runs(server: VirtualServer) -> No
         assert asyncio.run(read(device)) == 21
 
 
-def test_several_threads_may_use_a_device(server: VirtualServer) -> None:
-    found: list[Any] = []
+def test_sync_device_is_thread_safe(server: VirtualServer) -> None:
+    readings: list[Any] = []
     with Device(Thermostat, server.transport) as device:
-        run_concurrently(*[lambda: found.append(device.read(["setpoint", "serial"]))] * 8)
+        run_concurrently(*[lambda: readings.append(device.read(["setpoint", "serial"]))] * 8)
 
-    assert found == [{"setpoint": 21, "serial": "A17"}] * 8
+    assert readings == [{"setpoint": 21, "serial": "A17"}] * 8
 
 
-def test_events_and_codecs_are_the_calling_threads(server: VirtualServer) -> None:
+def test_operation_events_are_emitted_in_the_calling_thread(server: VirtualServer) -> None:
     with capture("modboss.**") as events, Device(Thermostat, server.transport) as device:
         device.read("setpoint")
 
@@ -383,7 +398,7 @@ def test_events_and_codecs_are_the_calling_threads(server: VirtualServer) -> Non
     assert threads["modboss.link.connected"] != here
 
 
-def test_a_link_of_devices_is_none_of_asyncio(server: VirtualServer) -> None:
+def test_async_device_cannot_use_the_link_of_a_sync_device(server: VirtualServer) -> None:
     with Device(Thermostat, server.transport) as device:
         device.read("setpoint")
 
@@ -411,7 +426,7 @@ def test_interrupted_caller_leaves_link_usable(
             patch.setattr(Future, "result", interrupted)
             with pytest.raises(KeyboardInterrupt):
                 device.read("setpoint")
-        # The one that was given up is waited for, then this one has its turn.
+        # The next request waits for the abandoned one, so make that one fail.
         server.drop_connections()
         assert device.read("setpoint") == 21
 
@@ -439,24 +454,46 @@ device.close()
 
 
 @pytest.mark.medium
-def test_a_forked_process_has_devices_of_its_own(server: VirtualServer) -> None:
+def test_forked_child_must_create_new_devices(server: VirtualServer) -> None:
     output = run_python("-c", FORKING, server.url)
 
-    before, complaint, inside, after = output.splitlines()
+    before, error_message, inside, after = output.splitlines()
     assert (before, inside, after) == ("21", "21", "21")
-    assert "create a link for each loop and each process" in complaint
+    assert "create a link for each loop and each process" in error_message
 
 
-@pytest.mark.parametrize(("seconds", "right"), [(0, True), (3, True), (-1, False), (61, False)])
-def test_a_clock_may_have_gone_on_when_it_is_read_back(seconds: int, right: bool) -> None:
+@pytest.mark.parametrize(
+    ("seconds", "is_accepted"), [(0, True), (3, True), (-1, False), (61, False)]
+)
+def test_verification_allows_a_clock_to_advance_by_a_minute(
+    seconds: int, is_accepted: bool
+) -> None:
     class Clock(FakeClient):
         async def write_registers(self, address: int, values: Any, device_id: int) -> None:
-            moment = dt.datetime(*values) + dt.timedelta(seconds=seconds)  # noqa: DTZ001 - its own
+            moment = dt.datetime(*values) + dt.timedelta(seconds=seconds)  # noqa: DTZ001 - device clocks are naive
             self.registers = [*moment.timetuple()[:6]]
 
     class Inverter(Schema):
         clock = holding_register(0, "datetime", mode="rw")
 
-    moment = dt.datetime(2026, 12, 21, 14, 15, 30)  # noqa: DTZ001 - as the device has it
-    with nullcontext() if right else pytest.raises(VerifyError, match="clock holds"):
+    moment = dt.datetime(2026, 12, 21, 14, 15, 30)  # noqa: DTZ001 - device clocks are naive
+    with nullcontext() if is_accepted else pytest.raises(VerifyError, match="clock holds"):
         asyncio.run(AsyncDevice(Inverter, Clock()).write({"clock": moment}, verify=True))
+
+
+@virtual_time
+async def test_ignore_rule_accepts_a_field_as_its_name() -> None:
+    rules: Any = {Thermostat.setpoint: Ignore(above=-1)}
+    virtual = VirtualDevice(Thermostat)
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(Thermostat, server.transport, ignore=rules) as device,
+    ):
+        with pytest.raises(ImpossibleValueError):
+            await device.read("setpoint")
+
+
+def test_ignore_rule_for_an_unknown_name_logs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    AsyncDevice(Thermostat, Tcp("127.0.0.1"), ignore={"set_point": Ignore(above=90)})
+
+    assert "did you mean 'setpoint'" in caplog.text

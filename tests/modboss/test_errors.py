@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Errors: what they say, what they are, what they carry."""
+"""The messages, base classes and attributes of errors."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ ERRORS: list[tuple[Exception, type[Exception], str]] = [
 ]
 
 
-@pytest.mark.parametrize(("error", "builtin", "text"), ERRORS, ids=lambda each: repr(each)[:40])
+@pytest.mark.parametrize(("error", "builtin", "text"), ERRORS, ids=lambda case: repr(case)[:40])
 def test_error_states_the_problem_its_location_and_the_fix(
     error: Exception, builtin: type[Exception], text: str
 ) -> None:
@@ -109,14 +109,14 @@ def test_error_states_the_problem_its_location_and_the_fix(
     assert isinstance(error, builtin)
 
 
-@pytest.mark.parametrize("error", [each[0] for each in ERRORS], ids=lambda each: repr(each)[:40])
-def test_an_error_can_be_pickled(error: Exception) -> None:
+@pytest.mark.parametrize("error", [case[0] for case in ERRORS], ids=lambda case: repr(case)[:40])
+def test_errors_can_be_pickled(error: Exception) -> None:
     copy = pickle.loads(pickle.dumps(error))
 
     assert (type(copy), str(copy), copy.args) == (type(error), str(error), error.args)
 
 
-def test_a_codec_error_is_for_the_codecs_caller() -> None:
+def test_codec_error_has_details_and_is_not_a_modboss_error() -> None:
     error = CodecError("too hot", "out_of_range", limit=90)
 
     assert not isinstance(error, ModbossError)
@@ -124,15 +124,15 @@ def test_a_codec_error_is_for_the_codecs_caller() -> None:
     assert pickle.loads(pickle.dumps(error)).parameters == {"limit": 90}
 
 
-def test_many_faults_are_cut_in_the_text_alone() -> None:
-    error = SchemaError("Pump", [Fault("x", None, f"fault {at}") for at in range(150)])
+def test_schema_error_truncates_its_message_but_not_its_faults() -> None:
+    error = SchemaError("Pump", [Fault("x", None, f"fault {index}") for index in range(150)])
 
     assert len(error.faults) == 150
     assert str(error).startswith("schema Pump has 150 errors:\n  fault 0\n")
     assert str(error).endswith("\n  fault 99\n  and 50 more, in .faults")
 
 
-def test_a_fault_without_parameters_has_none() -> None:
+def test_fault_parameters_default_to_empty() -> None:
     assert Fault("x", None, "wrong").parameters == {}
 
 
@@ -143,7 +143,7 @@ def test_a_fault_without_parameters_has_none() -> None:
         ((), ("b",), "timeout; written before: nothing; not written: 'b'"),
     ],
 )
-def test_a_failed_write_says_what_was_written(
+def test_write_error_message_lists_written_mappings(
     written: tuple[str, ...], not_written: tuple[str, ...], text: str
 ) -> None:
     error = DeviceError("timeout")

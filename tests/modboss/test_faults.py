@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The errors of devices and links: one word each, and a sentence."""
+"""The reasons, messages and copying of device and link errors."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ LINK_ERRORS = [
     for cls in vars(faults).values()
     if isinstance(cls, type) and issubclass(cls, LinkError) and cls is not LinkError
 ]
-EVERY: list[DeviceError] = [
+ERRORS: list[DeviceError] = [
     *(exception_reply(code, "reading") for code in (1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 99)),
     *(cls("something happened") for cls in LINK_ERRORS),
 ]
-IDS = [type(error).__name__ for error in EVERY]
+IDS = [type(error).__name__ for error in ERRORS]
 
 
 def test_error_classes_have_distinct_reasons() -> None:
-    assert len({error.reason for error in EVERY}) == len(EVERY)
-    assert all(str(error.reason).isidentifier() for error in EVERY)
+    assert len({error.reason for error in ERRORS}) == len(ERRORS)
+    assert all(str(error.reason).isidentifier() for error in ERRORS)
 
 
-@pytest.mark.parametrize("error", EVERY, ids=IDS)
+@pytest.mark.parametrize("error", ERRORS, ids=IDS)
 def test_errors_survive_copying_and_pickling(error: DeviceError) -> None:
     for again in (copy.copy(error), pickle.loads(pickle.dumps(error))):
         assert type(again) is type(error)
@@ -39,7 +39,7 @@ def test_errors_survive_copying_and_pickling(error: DeviceError) -> None:
         )
 
 
-@pytest.mark.parametrize("error", EVERY, ids=IDS)
+@pytest.mark.parametrize("error", ERRORS, ids=IDS)
 def test_error_message_lists_written_mappings(error: DeviceError) -> None:
     again = copy.copy(error)
     again.written, again.not_written = ("setpoint",), ("mode",)
@@ -57,7 +57,7 @@ def test_codes_without_a_class_keep_their_number() -> None:
 
 
 @pytest.mark.parametrize("cls", LINK_ERRORS)
-def test_another_that_says_the_same_is_another(cls: type[LinkError]) -> None:
+def test_again_returns_an_equivalent_copy(cls: type[LinkError]) -> None:
     error = cls("the line is cut")
     again = error.again()
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Recorded scenarios pass, and would not if anything of them were otherwise."""
+"""The recorded ModBoss scenarios pass, and the comparison detects any deviation."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ FILE = Path(__file__).parents[1] / "data" / "modboss" / "golden.jsonl"
 SCENARIOS: list[dict[str, Any]] = [
     json.loads(line) for line in FILE.read_text(encoding="utf-8").splitlines()
 ]
-DEMANDED = [scenario for scenario in SCENARIOS if scenario["demand"] != "no"]
+REQUIRED = [scenario for scenario in SCENARIOS if scenario["demand"] != "no"]
 
 
 @pytest.mark.thorough
 def test_golden_scenarios_match_their_recordings() -> None:
     results = list(check_file(FILE))
 
-    assert {each.scenario: each.differences for each in results if each.differences} == {}
-    assert Counter(each.is_required for each in results) == {True: 327, False: 33}
+    assert {check.scenario: check.differences for check in results if check.differences} == {}
+    assert Counter(check.is_required for check in results) == {True: 327, False: 33}
 
 
-# -- What the recording says is changed -----------------------------------------------------------
+# -- Mutated recordings ----------------------------------------------------------------------------
 
-Change = Callable[[dict[str, Any]], bool]
-"""Changes something of a recording; False if it has nothing of the kind."""
+Mutation = Callable[[dict[str, Any]], bool]
+"""Mutates part of a recording, and returns False if the recording has no such part."""
 
 
 def result(recorded: dict[str, Any]) -> bool:
@@ -49,18 +49,18 @@ def result(recorded: dict[str, Any]) -> bool:
 
 
 def result_value(recorded: dict[str, Any]) -> bool:
-    about = recorded["result"]
-    if "ok" in about:
-        about["ok"] = [about["ok"]]
-    elif "error" in about:
-        about["error"] = {"is": about["error"]}
-    elif "message" in about["raise"]:
-        about["raise"]["message"] += "!"
-    elif "value" in about["raise"]:
-        about["raise"]["value"] = "another"
+    outcome = recorded["result"]
+    if "ok" in outcome:
+        outcome["ok"] = [outcome["ok"]]
+    elif "error" in outcome:
+        outcome["error"] = {"is": outcome["error"]}
+    elif "message" in outcome["raise"]:
+        outcome["raise"]["message"] += "!"
+    elif "value" in outcome["raise"]:
+        outcome["raise"]["value"] = "another"
     else:
-        about["raise"]["kind"] = "exit"
-        about["raise"]["value"] = 1
+        outcome["raise"]["kind"] = "exit"
+        outcome["raise"]["value"] = 1
     return True
 
 
@@ -133,10 +133,10 @@ def event_names(recorded: dict[str, Any]) -> bool:
 
 
 def event_result(recorded: dict[str, Any]) -> bool:
-    with_result = [each for each in recorded["events"] if "result" in each["metadata"]]
+    with_result = [event for event in recorded["events"] if "result" in event["metadata"]]
     for event in with_result[:1]:
         event["metadata"]["result"] = {"ok": "another"}
-    # The operation's own is replaced where the demand is to mend it.
+    # With the demand `fix`, the comparison replaces the operation's result.
     return bool(with_result) and not (recorded["demand"] == "fix" and len(with_result) == 1)
 
 
@@ -153,14 +153,14 @@ def event_span(recorded: dict[str, Any]) -> bool:
 
 
 def event_kind(recorded: dict[str, Any]) -> bool:
-    left = [each["metadata"] for each in recorded["events"] if "kind" in each["metadata"]]
+    left = [event["metadata"] for event in recorded["events"] if "kind" in event["metadata"]]
     for metadata in left[-1:]:
         metadata["kind"] = "cancelled"
     return bool(left)
 
 
 def event_reason(recorded: dict[str, Any]) -> bool:
-    left = [each["metadata"] for each in recorded["events"] if "kind" in each["metadata"]]
+    left = [event["metadata"] for event in recorded["events"] if "kind" in event["metadata"]]
     for metadata in left[-1:]:
         metadata["reason"] = {"$exception": {"type": "RuntimeError", "message": "another"}}
     return bool(left)
@@ -192,7 +192,7 @@ def _drop(recorded: dict[str, Any], what: str, letter: str) -> bool:
     return True
 
 
-CHANGES: list[Change] = [
+MUTATIONS: list[Mutation] = [
     result,
     result_value,
     callback_count,
@@ -218,14 +218,14 @@ CHANGES: list[Change] = [
 ]
 
 
-def changed(scenario: dict[str, Any], change: Change) -> dict[str, Any] | None:
-    """The scenario with the change made in all its outcomes; None if there is nothing to change."""
+def mutate_scenario(scenario: dict[str, Any], change: Mutation) -> dict[str, Any] | None:
+    """Return a copy with all its outcomes mutated, or None if the mutation doesn't apply."""
     other = copy.deepcopy(scenario)
     if "result_if_fixed" in other:
         other["result"] = other["result_if_fixed"]
-    alternatives = [{**other, **each} for each in other.get("alts", [])]
-    made = [change(each) for each in (other, *alternatives)]
-    if not all(made):
+    alternatives = [{**other, **outcome} for outcome in other.get("alts", [])]
+    applied = [change(outcome) for outcome in (other, *alternatives)]
+    if not all(applied):
         return None
     if "result_if_fixed" in other:
         other["result_if_fixed"] = other["result"]
@@ -236,18 +236,18 @@ def changed(scenario: dict[str, Any], change: Change) -> dict[str, Any] | None:
 
 @pytest.fixture(scope="module")
 def runs() -> list[tuple[dict[str, Any], RunRecord]]:
-    return [(scenario, run_scenario(scenario, "sync")) for scenario in DEMANDED]
+    return [(scenario, run_scenario(scenario, "sync")) for scenario in REQUIRED]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.__name__)
-def test_a_scenario_fails_when_its_recording_is_changed(
-    runs: list[tuple[dict[str, Any], RunRecord]], change: Change
+@pytest.mark.parametrize("change", MUTATIONS, ids=lambda change: change.__name__)
+def test_scenario_fails_if_its_recording_is_mutated(
+    runs: list[tuple[dict[str, Any], RunRecord]], change: Mutation
 ) -> None:
     passed = []
     tried = 0
     for scenario, record in runs:
-        other = changed(scenario, change)
+        other = mutate_scenario(scenario, change)
         if other is not None:
             tried += 1
             if not compare_run(other, record):
@@ -257,34 +257,34 @@ def test_a_scenario_fails_when_its_recording_is_changed(
     assert tried
 
 
-# -- What happens is changed ----------------------------------------------------------------------
+# -- Mutated runs ----------------------------------------------------------------------------------
 
 
-def otherwise(record: RunRecord) -> Iterator[tuple[str, RunRecord]]:
-    """Give a run with each of its parts left out, or come twice."""
+def mutated_runs(record: RunRecord) -> Iterator[tuple[str, RunRecord]]:
+    """Yield copies of a run in which one part is changed, omitted or duplicated."""
     yield "result", RunRecord(object(), record.trace, record.warnings)
     yield "warnings", RunRecord(record.result, record.trace, record.warnings + 1)
-    for at, each in enumerate(record.trace):
-        without = [*record.trace[:at], *record.trace[at + 1 :]]
-        yield f"without {each}", RunRecord(record.result, without, record.warnings)
-        twice = [*record.trace[: at + 1], *record.trace[at:]]
-        yield f"twice {each}", RunRecord(record.result, twice, record.warnings)
+    for index, entry in enumerate(record.trace):
+        without = [*record.trace[:index], *record.trace[index + 1 :]]
+        yield f"without {entry}", RunRecord(record.result, without, record.warnings)
+        twice = [*record.trace[: index + 1], *record.trace[index:]]
+        yield f"twice {entry}", RunRecord(record.result, twice, record.warnings)
 
 
 @pytest.mark.slow
-def test_a_scenario_fails_when_something_else_happens(
+def test_scenario_fails_if_its_run_is_mutated(
     runs: list[tuple[dict[str, Any], RunRecord]],
 ) -> None:
     for scenario, record in runs:
-        for what, other in otherwise(record):
+        for what, other in mutated_runs(record):
             assert compare_run(scenario, other), f"{scenario['id']}: {what}"
 
 
-def test_a_batch_of_one_type_may_not_come_in_another_order() -> None:
-    scenario = next(each for each in DEMANDED if each["id"] == "gap.four_types_zero")
+def test_reordered_batches_of_one_type_fail() -> None:
+    scenario = next(recorded for recorded in REQUIRED if recorded["id"] == "gap.four_types_zero")
     record = run_scenario(scenario, "sync")
-    calls = [at for at, each in enumerate(record.trace) if each.kind == "C"]
-    first, second = (slice(at - 1, at + 2) for at in calls[:2])
+    calls = [index for index, entry in enumerate(record.trace) if entry.kind == "C"]
+    first, second = (slice(index - 1, index + 2) for index in calls[:2])
     trace = list(record.trace)
     trace[first], trace[second] = record.trace[second], record.trace[first]
 
@@ -293,19 +293,19 @@ def test_a_batch_of_one_type_may_not_come_in_another_order() -> None:
 
 
 def test_invalid_scenario_counts_as_failure() -> None:
-    scenario = copy.deepcopy(DEMANDED[0])
+    scenario = copy.deepcopy(REQUIRED[0])
     scenario["schema"]["mappings"][0]["mode"] = "x"
     assert "cannot be run" in check_scenario(scenario).differences[0]
 
-    unknown = {**DEMANDED[0], "demand": "perhaps"}
+    unknown = {**REQUIRED[0], "demand": "perhaps"}
     assert "unknown" in check_scenario(unknown).differences[0]
 
 
-# -- The command ----------------------------------------------------------------------------------
+# -- The command -----------------------------------------------------------------------------------
 
 
 @pytest.fixture
-def written(tmp_path: Path) -> Callable[[str, list[dict[str, Any]]], str]:
+def write_scenarios(tmp_path: Path) -> Callable[[str, list[dict[str, Any]]], str]:
     def write(name: str, scenarios: list[dict[str, Any]]) -> str:
         file = tmp_path / name
         file.write_text("\n".join(map(json.dumps, scenarios)), encoding="utf-8")
@@ -314,21 +314,26 @@ def written(tmp_path: Path) -> Callable[[str, list[dict[str, Any]]], str]:
     return write
 
 
-def test_the_command_counts_scenarios(
-    written: Callable[[str, list[dict[str, Any]]], str], capsys: pytest.CaptureFixture[str]
+def test_command_counts_scenarios(
+    write_scenarios: Callable[[str, list[dict[str, Any]]], str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    few = [*DEMANDED[:7], *(each for each in SCENARIOS if each["demand"] == "no")]
+    few = [*REQUIRED[:7], *(scenario for scenario in SCENARIOS if scenario["demand"] == "no")]
 
-    assert main([written("few.jsonl", few), written("one.jsonl", DEMANDED[:1])]) == 0
+    assert (
+        main([write_scenarios("few.jsonl", few), write_scenarios("one.jsonl", REQUIRED[:1])]) == 0
+    )
     assert capsys.readouterr().out == "41 scenarios: 8 passed, 0 failed, 33 not demanded\n"
 
 
-def test_the_command_shows_the_first_differences(
-    written: Callable[[str, list[dict[str, Any]]], str], capsys: pytest.CaptureFixture[str]
+def test_command_shows_the_first_differences(
+    write_scenarios: Callable[[str, list[dict[str, Any]]], str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    broken = [{**each, "warnings": 7, "callbacks": []} for each in DEMANDED[:12]]
+    broken = [{**scenario, "warnings": 7, "callbacks": []} for scenario in REQUIRED[:12]]
 
-    assert main([written("broken.jsonl", broken), written("one.jsonl", DEMANDED[:1])]) == 1
+    assert (
+        main([write_scenarios("broken.jsonl", broken), write_scenarios("one.jsonl", REQUIRED[:1])])
+        == 1
+    )
     out = capsys.readouterr().out
     assert "FAILED read.single.holding_register\n    sync: timeline" in out
     assert "and 2 more failed" in out
@@ -336,7 +341,7 @@ def test_the_command_shows_the_first_differences(
 
 
 @pytest.mark.medium
-def test_the_command_runs_by_its_name_and_refuses_nothing_at_all(tmp_path: Path) -> None:
+def test_command_runs_as_a_module_and_fails_without_scenarios(tmp_path: Path) -> None:
     empty = tmp_path / "empty.jsonl"
     empty.touch()
     completed = subprocess.run(
@@ -353,7 +358,7 @@ def test_the_command_runs_by_its_name_and_refuses_nothing_at_all(tmp_path: Path)
     )
 
 
-# -- Values ---------------------------------------------------------------------------------------
+# -- Values ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -372,12 +377,12 @@ def test_the_command_runs_by_its_name_and_refuses_nothing_at_all(tmp_path: Path)
         ([1.5, True, None], [1.5, True, None]),
     ],
 )
-def test_tags_stand_for_values(recorded: Any, value: Any) -> None:
+def test_tagged_json_converts_to_python_values(recorded: Any, value: Any) -> None:
     assert from_json(recorded) == value
     assert find_differences(from_json(recorded), value) == []
 
 
-def test_an_unknown_tag_is_refused() -> None:
+def test_unknown_tag_is_rejected() -> None:
     with pytest.raises(ValueError, match="colour"):
         from_json({"$colour": "red"})
 
@@ -400,9 +405,9 @@ def test_an_unknown_tag_is_refused() -> None:
         (None, 0),
     ],
 )
-def test_values_that_are_not_the_same_differ(expected: Any, actual: Any) -> None:
+def test_comparison_detects_different_values_and_types(expected: Any, actual: Any) -> None:
     assert find_differences(expected, actual)
 
 
-def test_a_constant_may_be_a_string_here() -> None:
+def test_recorded_atom_matches_a_string() -> None:
     assert find_differences(Atom("coil"), "coil") == []

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reading, writing and encoding by name: what callers get, and what events say of it.
+"""Reading, writing and encoding by name: results, errors and events.
 
-What is recorded of ModBoss is tested by `test_golden`; here is what goes beyond it.
+`test_golden` covers the behavior recorded from ModBoss. These tests cover the rest.
 """
 
 from __future__ import annotations
@@ -70,18 +70,18 @@ async def aecho(object_type: ObjectType, start: int, count: int) -> list[int]:
     return echo(object_type, start, count)
 
 
-def fails(error: BaseException) -> Callable[..., Any]:
+def raising(error: BaseException) -> Callable[..., Any]:
     def fail(*_: Any) -> Any:
         raise error
 
     return fail
 
 
-def outcomes(captured: Captured) -> list[str]:
+def event_names(captured: Captured) -> list[str]:
     return [name.removeprefix("modboss.") for name in captured.names]
 
 
-# -- Names ----------------------------------------------------------------------------------------
+# -- Names -----------------------------------------------------------------------------------------
 
 
 def test_read_returns_bare_value_or_dict_in_request_order() -> None:
@@ -101,15 +101,15 @@ def test_read_all_returns_readable_mappings_in_definition_order() -> None:
     assert read_names == ["power", "target", "limit", "name", "pressure", "running"]
 
 
-def test_no_names_give_no_values() -> None:
+def test_empty_operations_emit_spans_without_callbacks() -> None:
     with capture() as captured:
-        assert read(Boiler, [], fails(AssertionError())) == {}
-        write(Boiler, {}, fails(AssertionError()))
+        assert read(Boiler, [], raising(AssertionError())) == {}
+        write(Boiler, {}, raising(AssertionError()))
 
-    assert outcomes(captured) == ["read.start", "read.stop", "write.start", "write.stop"]
+    assert event_names(captured) == ["read.start", "read.stop", "write.start", "write.stop"]
 
 
-def test_a_field_stands_for_its_name() -> None:
+def test_field_is_accepted_as_a_name() -> None:
     calls: list[tuple[Any, ...]] = []
 
     with capture() as captured:
@@ -120,7 +120,7 @@ def test_a_field_stands_for_its_name() -> None:
 
     assert encode(Boiler, [(Boiler.running, True)]) == {("coil", 0): 1}
     assert calls == [("holding_register", 1, 0xFFFF)]
-    asked = [each.metadata["names"] for each in captured.named("modboss.read.start")]
+    asked = [event.metadata["names"] for event in captured.named("modboss.read.start")]
     assert asked == [("target",), ("limit", "power"), ("limit", "power")]
     assert captured.one("modboss.write.start").metadata["names"] == ("target",)
     with pytest.raises(UnknownNamesError, match="strange"):
@@ -128,7 +128,7 @@ def test_a_field_stands_for_its_name() -> None:
 
 
 @pytest.mark.parametrize("names", [["power", "nope", 5, ["x"], "nope"], ("nope", 5, ["x"], "nope")])
-def test_unknown_names_are_refused_before_any_event(names: Any) -> None:
+def test_unknown_names_are_rejected_before_any_event(names: Any) -> None:
     with capture() as captured, pytest.raises(UnknownNamesError) as raised:
         read(Boiler, names, echo)
 
@@ -145,12 +145,12 @@ def test_invalid_names_are_rejected(names: Any) -> None:
     assert list(captured) == []
 
 
-def test_names_given_twice_are_refused_before_any_event() -> None:
+def test_duplicate_names_are_rejected_before_any_event() -> None:
     with capture() as captured:
         with pytest.raises(DuplicateNamesError) as reading:
             read(Boiler, ["power", "target", "power", "target", "limit", "power"], echo)
         with pytest.raises(DuplicateNamesError) as writing:
-            write(Boiler, [("power", 1), ("power", 2)], fails(AssertionError()))
+            write(Boiler, [("power", 1), ("power", 2)], raising(AssertionError()))
         with pytest.raises(DuplicateNamesError) as encoding:
             encode(Boiler, [("power", 1), ("power", 2)])
 
@@ -159,12 +159,12 @@ def test_names_given_twice_are_refused_before_any_event() -> None:
     assert list(captured) == []
 
 
-def test_modes_are_heeded_before_any_event() -> None:
+def test_modes_are_checked_before_any_event() -> None:
     with capture() as captured:
         with pytest.raises(NotReadableError) as unreadable:
             read(Boiler, ["power", "code"], echo)
         with pytest.raises(NotWritableError) as unwritable:
-            write(Boiler, {"power": 1, "pressure": 1}, fails(AssertionError()))
+            write(Boiler, {"power": 1, "pressure": 1}, raising(AssertionError()))
         with pytest.raises(UnknownNamesError):
             read(Boiler, ["code", "nope"], echo)
 
@@ -176,15 +176,15 @@ def test_modes_are_heeded_before_any_event() -> None:
 @pytest.mark.parametrize("values", [5, ["power"], [("power",)], "power"])
 def test_invalid_values_argument_is_rejected(values: Any) -> None:
     with pytest.raises(OptionError, match="values is"):
-        write(Boiler, values, fails(AssertionError()))
+        write(Boiler, values, raising(AssertionError()))
 
 
-def test_a_name_that_is_no_text_cannot_be_written() -> None:
+def test_write_rejects_an_unhashable_name() -> None:
     with pytest.raises(UnknownNamesError):
-        write(Boiler, [(["power"], 1)], fails(AssertionError()))  # type: ignore[list-item]  # on purpose
+        write(Boiler, [(["power"], 1)], raising(AssertionError()))  # type: ignore[list-item]  # on purpose
 
 
-# -- What a read function gives -------------------------------------------------------------------
+# -- Responses -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("reply", [[7], 7, (7,), array("H", [7]), range(7, 8)])
@@ -196,14 +196,14 @@ def test_single_value_may_be_bare_or_in_a_sequence(reply: Any) -> None:
     ("reply", "received"),
     [(None, 0), ([], 0), ([1], 1), ([1, 2, 3], 3), (5, 1), ("ab", 1), (b"abc", 1), ({1, 2}, 1)],
 )
-def test_another_number_of_values_raises_and_is_not_retried(reply: Any, received: int) -> None:
+def test_wrong_value_count_raises_and_is_not_retried(reply: Any, received: int) -> None:
     with capture() as captured, pytest.raises(WrongCountError) as raised:
         read(Boiler, ["power", "target"], lambda *_: reply, max_attempts=3)
 
     error = raised.value
     assert (error.object_type, error.address) == ("holding_register", 0)
     assert (error.expected, error.received, error.names) == (2, received, ("power", "target"))
-    assert outcomes(captured) == [
+    assert event_names(captured) == [
         "read.start",
         "read_callback.start",
         "read_callback.stop",
@@ -212,10 +212,10 @@ def test_another_number_of_values_raises_and_is_not_retried(reply: Any, received
     assert captured[2].metadata["result"] == Ok(reply)
 
 
-@pytest.mark.parametrize("listening", [False, True])
+@pytest.mark.parametrize("has_handlers", [False, True])
 @pytest.mark.parametrize("on_refusal", ["raise", "split"])
-def test_a_read_function_may_fill_the_same_list_again(
-    listening: bool, on_refusal: Literal["raise", "split"]
+def test_read_function_may_reuse_its_list(
+    has_handlers: bool, on_refusal: Literal["raise", "split"]
 ) -> None:
     buffer = [0]
 
@@ -223,7 +223,7 @@ def test_a_read_function_may_fill_the_same_list_again(
         buffer[0] = start
         return buffer
 
-    with capture() if listening else nullcontext():
+    with capture() if has_handlers else nullcontext():
         values = read(Boiler, ["limit", "power"], read_func, on_refusal=on_refusal)
     assert values == {"limit": 2, "power": 0}
 
@@ -242,7 +242,7 @@ def test_invalid_register_raises_bad_value_error() -> None:
     assert captured[-1].event == "modboss.read.exception"
 
 
-def test_decoding_can_be_left_out() -> None:
+def test_decode_false_returns_raw_values() -> None:
     values = read(Boiler, ["target", "name"], lambda _t, _s, n: [0x4142] * n, decode=False)
 
     assert values == {"target": 0x4142, "name": [0x4142, 0x4142]}
@@ -266,10 +266,10 @@ def test_debug_describes_values() -> None:
     assert "value" not in alone
 
 
-# -- Errors ---------------------------------------------------------------------------------------
+# -- Errors ----------------------------------------------------------------------------------------
 
 
-def test_the_caller_gets_the_last_error_itself_with_a_note_of_what_was_read() -> None:
+def test_last_error_is_raised_with_a_note_about_the_batch() -> None:
     errors = [DeviceError("first"), DeviceError({"code": 4})]
     replies = iter(errors)
 
@@ -288,16 +288,16 @@ def test_the_caller_gets_the_last_error_itself_with_a_note_of_what_was_read() ->
     assert raised.value.__context__ is None
 
 
-def test_an_error_that_is_raised_again_and_again_is_noted_once() -> None:
+def test_reused_error_is_annotated_once() -> None:
     error = DeviceError("down")
     for _ in range(3):
         with pytest.raises(DeviceError):
-            read(Boiler, "power", fails(error))
+            read(Boiler, "power", raising(error))
 
     assert len(error.__notes__) == 1
 
 
-def test_a_codec_error_is_a_result_and_anything_else_is_not() -> None:
+def test_codec_error_emits_stop_and_other_errors_emit_exception() -> None:
     class Broken:
         def decode(self, value: int) -> int:
             if value:
@@ -319,7 +319,7 @@ def test_a_codec_error_is_a_result_and_anything_else_is_not() -> None:
     assert ends[0].measurements["addresses_read"] == 1
 
 
-def test_a_device_error_out_of_a_codec_is_no_failed_request() -> None:
+def test_device_error_from_a_codec_is_not_retried() -> None:
     class Odd:
         def decode(self, _value: int) -> int:
             raise DeviceError("odd")
@@ -334,18 +334,18 @@ def test_a_device_error_out_of_a_codec_is_no_failed_request() -> None:
     assert captured[-1].event == "modboss.read.exception"
 
 
-def test_a_mapping_too_large_is_refused_inside_the_operation() -> None:
+def test_oversized_mapping_raises_inside_the_span() -> None:
     large = Schema.from_mappings(
         "L", [{"name": "x", "type": "holding_register", "address": range(124), "mode": "rw"}]
     )
-    for _ in range(2):  # it is not remembered
+    for _ in range(2):  # a failed plan is not cached
         with capture() as captured, pytest.raises(BatchTooLargeError):
-            write(large, {"x": [0] * 124}, fails(AssertionError()))
-        assert outcomes(captured) == ["write.start", "write.exception"]
+            write(large, {"x": [0] * 124}, raising(AssertionError()))
+        assert event_names(captured) == ["write.start", "write.exception"]
     assert len(read(large, "x", echo)) == 124
 
 
-def test_an_iterator_that_ends_in_a_read_function_is_an_error() -> None:
+def test_stop_iteration_in_a_read_function_raises_runtime_error() -> None:
     replies = iter([[1]])
 
     def read_func(*_: Any) -> Any:
@@ -356,7 +356,7 @@ def test_an_iterator_that_ends_in_a_read_function_is_an_error() -> None:
         read(Boiler, "power", read_func)
 
     assert isinstance(raised.value.__cause__, StopIteration)
-    assert outcomes(captured)[-2:] == ["read_callback.exception", "read.exception"]
+    assert event_names(captured)[-2:] == ["read_callback.exception", "read.exception"]
 
 
 @pytest.mark.parametrize("on_refusal", ["raise", "split"])
@@ -372,7 +372,7 @@ def test_exception_event_measures_earlier_batches(
         with pytest.raises(KeyboardInterrupt):
             read(Boiler, ["limit", "pressure"], call, on_refusal=on_refusal)
         with pytest.raises(KeyboardInterrupt):
-            write(Boiler, {"limit": 1}, fails(KeyboardInterrupt()), on_refusal=on_refusal)
+            write(Boiler, {"limit": 1}, raising(KeyboardInterrupt()), on_refusal=on_refusal)
         with pytest.raises(WrongCountError):  # two values instead of one
             read(Boiler, "power", lambda *_: [0, 0], on_refusal=on_refusal)
 
@@ -388,7 +388,7 @@ ENDED_BY_EXCEPTION = {"modboss.read.exception", "modboss.write.exception"}
 
 
 @pytest.mark.thorough
-def test_failed_operations_leave_nothing_for_the_collector() -> None:
+def test_failed_operations_create_no_reference_cycles() -> None:
     def fail(*_: Any) -> Any:
         raise DeviceError("down")
 
@@ -408,10 +408,10 @@ def test_failed_operations_leave_nothing_for_the_collector() -> None:
         gc.enable()
 
 
-# -- Writing --------------------------------------------------------------------------------------
+# -- Writing ---------------------------------------------------------------------------------------
 
 
-def test_neighbours_are_written_in_one_request() -> None:
+def test_adjacent_mappings_are_written_in_one_request() -> None:
     calls: list[tuple[Any, ...]] = []
 
     write(
@@ -429,7 +429,7 @@ def test_neighbours_are_written_in_one_request() -> None:
 
 def test_values_are_encoded_before_anything_is_written() -> None:
     with capture() as captured, pytest.raises(EncodeError) as raised:
-        write(Boiler, {"power": 1, "target": 40_000}, fails(AssertionError()))
+        write(Boiler, {"power": 1, "target": 40_000}, raising(AssertionError()))
 
     assert raised.value.name == "target"
     assert list(captured) == []
@@ -479,13 +479,13 @@ def test_write_function_return_value_is_ignored() -> None:
     with capture() as captured:
         write(Boiler, {"power": 1}, lambda *_: 17)
 
-    assert [each.metadata["result"] for each in captured if "result" in each.metadata] == [
+    assert [event.metadata["result"] for event in captured if "result" in event.metadata] == [
         Ok(None),
         Ok(None),
     ]
 
 
-def test_encoding_alone_gives_registers_by_their_place_and_no_events() -> None:
+def test_encode_returns_sorted_registers_without_events() -> None:
     with capture() as captured:
         encoded = encode(Boiler, {"running": True, "name": "Hi", "pressure": -1, "power": 9})
 
@@ -499,7 +499,7 @@ def test_encoding_alone_gives_registers_by_their_place_and_no_events() -> None:
     assert list(captured) == []
 
 
-def test_codecs_get_the_context() -> None:
+def test_codecs_receive_the_context() -> None:
     class Shifted:
         def encode(self, value: int, metadata: Any) -> int:
             return value + int(metadata.context["by"])
@@ -517,10 +517,10 @@ def test_codecs_get_the_context() -> None:
     assert all(event.metadata["context"] is context for event in captured)
 
 
-# -- Retrying -------------------------------------------------------------------------------------
+# -- Retrying --------------------------------------------------------------------------------------
 
 
-def failing(times: int, reason: str = "busy") -> Callable[..., Any]:
+def failing_read(times: int, reason: str = "busy") -> Callable[..., Any]:
     left = [times]
 
     def read_func(object_type: ObjectType, start: int, count: int) -> list[int]:
@@ -532,43 +532,43 @@ def failing(times: int, reason: str = "busy") -> Callable[..., Any]:
     return read_func
 
 
-def test_a_policy_pauses_between_attempts() -> None:
-    pauses: list[float] = []
-    policy = RetryPolicy(attempts=4, initial_delay=1, jitter=0, sleep=pauses.append)
+def test_retry_policy_sleeps_between_attempts() -> None:
+    delays: list[float] = []
+    policy = RetryPolicy(attempts=4, initial_delay=1, jitter=0, sleep=delays.append)
 
     with capture() as captured:
-        assert read(Boiler, "power", failing(3), retry=policy) == 0
+        assert read(Boiler, "power", failing_read(3), retry=policy) == 0
 
-    assert pauses == [1, 2, 4]
-    starts = [each for each in captured if each.event == "modboss.read_callback.start"]
-    assert [each.metadata["attempt"] for each in starts] == [1, 2, 3, 4]
-    assert {each.metadata["max_attempts"] for each in starts} == {4}
+    assert delays == [1, 2, 4]
+    starts = [event for event in captured if event.event == "modboss.read_callback.start"]
+    assert [event.metadata["attempt"] for event in starts] == [1, 2, 3, 4]
+    assert {event.metadata["max_attempts"] for event in starts} == {4}
     assert captured[-1].measurements["total_attempts"] == 4
     assert captured[-1].measurements["batches"] == 1
 
 
-def test_a_policy_says_after_which_errors() -> None:
+def test_retry_policy_selects_the_errors_to_retry() -> None:
     policy = RetryPolicy(initial_delay=0, retry_on=lambda error: error.reason == "busy")
 
-    assert read(Boiler, "power", failing(2), retry=policy) == 0
+    assert read(Boiler, "power", failing_read(2), retry=policy) == 0
     with capture() as captured, pytest.raises(DeviceError, match="broken"):
-        read(Boiler, "power", failing(2, "broken"), retry=policy)
+        read(Boiler, "power", failing_read(2, "broken"), retry=policy)
     assert captured[-1].measurements["total_attempts"] == 1
 
 
-def test_no_pause_is_no_sleep() -> None:
-    policy = RetryPolicy(initial_delay=0, sleep=fails(AssertionError()))
+def test_zero_delay_does_not_sleep() -> None:
+    policy = RetryPolicy(initial_delay=0, sleep=raising(AssertionError()))
 
-    assert read(Boiler, "power", failing(2), retry=policy) == 0
+    assert read(Boiler, "power", failing_read(2), retry=policy) == 0
 
 
-def test_an_operation_can_be_left_during_a_pause() -> None:
-    policy = RetryPolicy(sleep=fails(KeyboardInterrupt()))
+def test_interrupt_during_backoff_aborts_the_operation() -> None:
+    policy = RetryPolicy(sleep=raising(KeyboardInterrupt()))
 
     with capture() as captured, pytest.raises(KeyboardInterrupt):
-        read(Boiler, "power", failing(1), retry=policy)
+        read(Boiler, "power", failing_read(1), retry=policy)
 
-    assert outcomes(captured) == [
+    assert event_names(captured) == [
         "read.start",
         "read_callback.start",
         "read_callback.stop",
@@ -577,37 +577,37 @@ def test_an_operation_can_be_left_during_a_pause() -> None:
     assert captured[-1].metadata["kind"] == "exit"
 
 
-def test_pauses_are_real_by_default() -> None:
+def test_default_sleep_works_for_sync_and_async_reads() -> None:
     policy = RetryPolicy(initial_delay=0.001)
 
-    assert read(Boiler, "power", failing(2), retry=policy) == 0
+    assert read(Boiler, "power", failing_read(2), retry=policy) == 0
 
     async def read_func(*request: Any) -> Any:
         return read_later(*request)
 
-    read_later = failing(2)
+    read_later = failing_read(2)
     assert asyncio.run(aread(Boiler, "power", read_func, retry=policy)) == 0
 
 
-def test_a_pause_of_coroutines_is_awaited_if_it_can_be() -> None:
-    pauses: list[float] = []
+def test_aread_accepts_sync_and_async_sleep_functions() -> None:
+    delays: list[float] = []
 
     async def pause(seconds: float) -> None:
         await asyncio.sleep(0)
-        pauses.append(seconds)
+        delays.append(seconds)
 
     async def read_func(*request: Any) -> Any:
         return fail(*request)
 
-    for sleep in (pause, pauses.append):
-        fail = failing(1)
+    for sleep in (pause, delays.append):
+        fail = failing_read(1)
         policy = RetryPolicy(initial_delay=1, jitter=0, sleep=sleep)
         assert asyncio.run(aread(Boiler, "power", read_func, retry=policy)) == 0
 
-    assert pauses == [1, 1]
+    assert delays == [1, 1]
 
 
-# -- Coroutines -----------------------------------------------------------------------------------
+# -- Coroutines ------------------------------------------------------------------------------------
 
 
 def test_reads_and_writes_can_be_awaited() -> None:
@@ -625,8 +625,8 @@ def test_reads_and_writes_can_be_awaited() -> None:
     assert calls == [("holding_register", 0, 1), ("holding_register", 2, 2)]
 
 
-def test_reads_can_be_awaited_in_trio_too() -> None:
-    fail = failing(1)
+def test_aread_runs_on_trio() -> None:
+    fail = failing_read(1)
 
     async def read_func(*request: Any) -> Any:
         await trio.lowlevel.checkpoint()
@@ -649,12 +649,12 @@ def test_reads_can_be_awaited_in_trio_too() -> None:
 
 
 @pytest.mark.medium
-def test_a_coroutine_function_is_refused_where_a_plain_one_is_needed() -> None:
+def test_read_rejects_a_coroutine_function() -> None:
     with warnings.catch_warnings(action="error"):
         with capture() as captured, pytest.raises(TypeError, match="use aread and awrite"):
             read(Boiler, "power", aecho)
         gc.collect()  # an unawaited coroutine would warn now
-    assert outcomes(captured)[-2:] == ["read_callback.exception", "read.exception"]
+    assert event_names(captured)[-2:] == ["read_callback.exception", "read.exception"]
 
     class Lazy:
         def __await__(self) -> Any:
@@ -664,12 +664,12 @@ def test_a_coroutine_function_is_refused_where_a_plain_one_is_needed() -> None:
         read(Boiler, "power", lambda *_: Lazy())
 
 
-def test_a_plain_function_is_refused_where_a_coroutine_one_is_needed() -> None:
+def test_aread_rejects_a_plain_function() -> None:
     with pytest.raises(TypeError, match="returned no awaitable"):
         asyncio.run(aread(Boiler, "power", echo))  # type: ignore[arg-type]  # on purpose
 
 
-def test_cancelling_ends_all_spans() -> None:
+def test_cancellation_ends_all_spans() -> None:
     async def use() -> Captured:
         entered = asyncio.Event()
 
@@ -693,7 +693,7 @@ def test_cancelling_ends_all_spans() -> None:
 
     captured = asyncio.run(use())
 
-    assert outcomes(captured) == [
+    assert event_names(captured) == [
         "read.start",
         "read_callback.start",
         "read_callback.exception",
@@ -703,11 +703,11 @@ def test_cancelling_ends_all_spans() -> None:
         "write_callback.exception",
         "write.exception",
     ]
-    kinds = {each.metadata["kind"] for each in captured if "kind" in each.metadata}
+    kinds = {event.metadata["kind"] for event in captured if "kind" in event.metadata}
     assert kinds == {"cancelled"}
 
 
-def test_cancelling_a_write_says_what_was_written() -> None:
+def test_cancelled_write_notes_the_written_mappings() -> None:
     async def use() -> BaseException:
         hanging = asyncio.Event()
 
@@ -724,13 +724,13 @@ def test_cancelling_a_write_says_what_was_written() -> None:
         return raised.value
 
     error = asyncio.run(use())
-    while not hasattr(error, "__notes__"):  # what the task raises is a copy
+    while not hasattr(error, "__notes__"):  # the task raises a copy
         assert error.__context__ is not None
         error = error.__context__
     assert error.__notes__ == ["written before: 'power'; not written: 'limit'"]
 
 
-def test_a_coroutine_that_is_closed_ends_its_spans() -> None:
+def test_closed_coroutine_ends_its_spans() -> None:
     class Never:
         def __await__(self) -> Any:
             yield
@@ -740,17 +740,19 @@ def test_a_coroutine_that_is_closed_ends_its_spans() -> None:
         coroutine.send(None)
         coroutine.close()
 
-    assert outcomes(captured)[-2:] == ["read_callback.exception", "read.exception"]
+    assert event_names(captured)[-2:] == ["read_callback.exception", "read.exception"]
     assert captured[-1].metadata["kind"] == "exit"
 
 
-# -- Who listens ----------------------------------------------------------------------------------
+# -- Handlers --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("operation", ["read", "write"])
 @pytest.mark.parametrize("suffix", ["start", "stop", "exception"])
 @pytest.mark.parametrize("span", ["", "_callback"])
-def test_whoever_listens_to_one_event_gets_it_whole(operation: str, suffix: str, span: str) -> None:
+def test_handler_of_a_single_event_receives_all_its_fields(
+    operation: str, suffix: str, span: str
+) -> None:
     def fail(*_: Any) -> Any:
         raise KeyError("bug") if suffix == "exception" else DeviceError("down")
 
@@ -762,25 +764,25 @@ def test_whoever_listens_to_one_event_gets_it_whole(operation: str, suffix: str,
                 write(Boiler, {"power": 1, "running": True}, fail, max_attempts=2)
 
     name = f"modboss.{operation}{span}.{suffix}"
-    with capture() as all_of_them:
+    with capture() as all_events:
         use()
-    expected = [unlike_any_other(event) for event in all_of_them.named(name)]
-    heard: list[Snapshot] = []
-    heliograph.attach("one", name, lambda *event: heard.append(Snapshot.take(*event[:3])))
+    expected = [stable_fields(event) for event in all_events.named(name)]
+    received: list[Snapshot] = []
+    heliograph.attach("one", name, lambda *event: received.append(Snapshot.take(*event[:3])))
     try:
         use()
     finally:
         heliograph.detach("one")
 
-    assert [unlike_any_other(event) for event in heard] == expected
+    assert [stable_fields(event) for event in received] == expected
     assert len(expected) == (2 if span and suffix != "exception" else 1)
 
 
 @pytest.mark.parametrize("suffix", ["start", "stop", "exception"])
 def test_successful_operations_emit_to_handler_of_one_suffix(suffix: str) -> None:
-    heard: list[str] = []
+    received: list[str] = []
     names = [f"modboss.{span}.{suffix}" for span in ("read", "read_callback", "write_callback")]
-    heliograph.attach_many("some", names, lambda event, *_: heard.append(event))
+    heliograph.attach_many("some", names, lambda event, *_: received.append(event))
     try:
         assert read(Boiler, "power", echo) == 0
         write(Boiler, {"power": 1}, lambda *_: None)
@@ -788,11 +790,11 @@ def test_successful_operations_emit_to_handler_of_one_suffix(suffix: str) -> Non
         heliograph.detach("some")
 
     in_order = [names[0], names[1]] if suffix == "start" else [names[1], names[0]]
-    assert heard == ([] if suffix == "exception" else [*in_order, names[2]])
+    assert received == ([] if suffix == "exception" else [*in_order, names[2]])
 
 
-def unlike_any_other(event: Snapshot) -> tuple[dict[str, Any], dict[str, Any]]:
-    """What of an event is the same each time; of the rest the names."""
+def stable_fields(event: Snapshot) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return an event's fields, with the values that vary between runs replaced by their keys."""
     varying = {"duration", "monotonic_time", "system_time", "telemetry_span_context", "stacktrace"}
     return (
         {key: key if key in varying else value for key, value in event.measurements.items()},
@@ -800,7 +802,7 @@ def unlike_any_other(event: Snapshot) -> tuple[dict[str, Any], dict[str, Any]]:
     )
 
 
-# -- A device's own metadata ----------------------------------------------------------------------
+# -- Device metadata -------------------------------------------------------------------------------
 
 
 class Origin:
@@ -820,21 +822,21 @@ class Refused(DeviceError):
     details: Mapping[str, Any] = {"exception_code": 2}
 
 
-def test_a_device_adds_to_the_events() -> None:
+def test_origin_adds_event_metadata() -> None:
     with capture() as captured:
         read(Boiler, ["power", "target"], echo, origin=Origin())
         write(Boiler, {"power": 1}, lambda *_: None, origin=Origin())
 
     assert {event.metadata["unit_id"] for event in captured} == {7}
     asked = ("function_name", "function_code")
-    functions = [tuple(each.metadata.get(key) for key in asked) for each in captured]
+    functions = [tuple(event.metadata.get(key) for key in asked) for event in captured]
     reading = [("read_holding_registers", 2)] * 2
     writing = [("write_registers", 1)] * 2
     nothing = (None, None)
     assert functions == [nothing, *reading, nothing, nothing, *writing, nothing]
 
 
-def test_the_same_read_tells_the_same_again_but_for_what_is_given_anew() -> None:
+def test_cached_metadata_is_updated_with_per_call_options() -> None:
     with capture() as captured:
         read(Boiler, ["power", "limit"], echo, context={"by": "one"})
         read(Boiler, ["power", "limit"], echo, context={"by": "two"}, max_attempts=2)
@@ -846,13 +848,13 @@ def test_the_same_read_tells_the_same_again_but_for_what_is_given_anew() -> None
         assert second.metadata["context"] == {"by": "two"}
         assert second.metadata.get("max_attempts") in {None, 2}
         given = {"context", "max_attempts", "telemetry_span_context"}
-        same = [{**each.metadata, **dict.fromkeys(given)} for each in (first, second)]
+        same = [{**event.metadata, **dict.fromkeys(given)} for event in (first, second)]
         assert same[0] == same[1]
 
 
-def test_an_error_adds_its_details_to_the_stop_of_its_callback() -> None:
+def test_error_details_are_added_to_the_callback_stop_event() -> None:
     with capture() as captured, pytest.raises(Refused):
-        read(Boiler, "power", fails(Refused("refused")))
+        read(Boiler, "power", raising(Refused("refused")))
 
     codes = [event.metadata.get("exception_code") for event in captured]
     assert codes == [None, None, 2, None]

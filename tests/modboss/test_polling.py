@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Polling: what changed, when it is due, and what a device that fails does to the others."""
+"""Polling: change detection, scheduling, backoff and isolation between devices."""
 
 from __future__ import annotations
 
@@ -8,15 +8,21 @@ import math
 import time
 from collections import Counter
 from contextlib import AsyncExitStack
+from contextvars import ContextVar
+from itertools import pairwise
 from typing import Any
 
+import anyio
 import pytest
 
 from heliograph import Error, Ok
 from heliograph.modboss import (
     AsyncDevice,
+    Device,
     DeviceError,
+    DuplicateNamesError,
     Link,
+    NotReadableError,
     OptionError,
     Polling,
     Schema,
@@ -37,8 +43,6 @@ SECOND = 1_000_000_000
 
 
 class Boiler(Schema):
-    """What is polled."""
-
     flow = holding_register(0, "unsigned_int", mode="rw")
     back = holding_register(1, "unsigned_int", mode="rw")
     serial = holding_register(10, "unsigned_int", mode="rw")
@@ -56,11 +60,11 @@ def boiler(client: Any, name: str = "boiler") -> AsyncDevice[Boiler]:
     return AsyncDevice(Boiler, client, name=name)
 
 
-# -- What changed ----------------------------------------------------------------------------------
+# -- Changes ---------------------------------------------------------------------------------------
 
 
 @virtual_time
-async def test_first_everything_is_told_then_what_changes() -> None:
+async def test_first_update_has_all_values_and_later_ones_only_changes() -> None:
     client = GatedClient()
     polling = await aligned_polling()
     group = polling.add(boiler(client), ["flow", "back"], every=1.0)
@@ -78,7 +82,7 @@ async def test_first_everything_is_told_then_what_changes() -> None:
 
 
 @virtual_time
-async def test_within_its_dead_band_a_value_has_not_changed() -> None:
+async def test_deadband_is_measured_from_the_last_reported_value() -> None:
     client = GatedClient()
     polling = await aligned_polling()
     polling.add(boiler(client), ["flow", "back"], every=1.0, dead_bands={"flow": 2})
@@ -88,7 +92,7 @@ async def test_within_its_dead_band_a_value_has_not_changed() -> None:
             client.registers[0] = flow
             await advance(1)
 
-    # Compared with what was told, not with what was read last: slow drifts are not missed.
+    # Comparing with the last reported value means that a slow drift is still reported.
     assert [update.changed.get("flow") for update in updates] == [50, 53, 50]
 
 
@@ -105,7 +109,9 @@ async def test_within_its_dead_band_a_value_has_not_changed() -> None:
         ([1, 2], [1, 2], False),
     ],
 )
-def test_changes_are_those_of_values(before: Any, after: Any, changed: bool) -> None:
+def test_change_detection_handles_nan_none_and_non_numbers(
+    before: Any, after: Any, changed: bool
+) -> None:
     async def compare() -> dict[str, Any]:
         group = Polling().add(
             boiler(GatedClient()), ["flow", "back"], every=1, dead_bands={"flow": 0.5}
@@ -117,7 +123,7 @@ def test_changes_are_those_of_values(before: Any, after: Any, changed: bool) -> 
 
 
 @virtual_time
-async def test_static_values_are_read_once_or_until_they_could_be() -> None:
+async def test_one_shot_group_is_retried_until_it_succeeds() -> None:
     client = GatedClient()
     client.failure = DeviceError("asleep")
     polling = await aligned_polling(max_backoff=4)
@@ -135,7 +141,7 @@ async def test_static_values_are_read_once_or_until_they_could_be() -> None:
 
 
 @virtual_time
-async def test_a_slow_reader_gets_the_latest_of_each_group() -> None:
+async def test_slow_consumer_receives_coalesced_updates() -> None:
     client = GatedClient()
     polling = await aligned_polling()
     polling.add(boiler(client), ["flow"], every=1.0, group="flow")
@@ -157,11 +163,11 @@ async def test_a_slow_reader_gets_the_latest_of_each_group() -> None:
 
 
 @virtual_time
-async def test_every_cycle_is_seen_whatever_readers_do() -> None:
+async def test_on_cycle_is_called_for_every_cycle() -> None:
     client = GatedClient()
     seen = list[Any]()
     polling = await aligned_polling(
-        on_cycle=lambda each: seen.append((each.changed, each.values, each.failure))
+        on_cycle=lambda update: seen.append((update.changed, update.values, update.failure))
     )
     polling.add(boiler(client), ["flow"], every=1.0)
 
@@ -183,7 +189,7 @@ async def test_every_cycle_is_seen_whatever_readers_do() -> None:
 
 
 @virtual_time
-async def test_values_have_the_time_of_their_own_request() -> None:
+async def test_values_are_timestamped_per_request() -> None:
     client = GatedClient()
     seen = list[Update]()
     polling = await aligned_polling(on_cycle=seen.append)
@@ -213,7 +219,7 @@ async def test_late_consumer_first_receives_current_values() -> None:
 
 
 @virtual_time
-async def test_the_stream_ends_with_the_polling() -> None:
+async def test_updates_end_when_polling_stops() -> None:
     client = GatedClient()
     polling = Polling()
     polling.add(boiler(client), every=0.01)
@@ -229,11 +235,11 @@ async def test_the_stream_ends_with_the_polling() -> None:
         await anext(polling.updates())
 
 
-# -- When it is due --------------------------------------------------------------------------------
+# -- Scheduling ------------------------------------------------------------------------------------
 
 
 @virtual_time
-async def test_groups_have_their_own_intervals_and_begin_apart() -> None:
+async def test_groups_have_separate_intervals_and_staggered_starts() -> None:
     polling = await aligned_polling()
     fast, slow = GatedClient(), GatedClient()
     polling.add(boiler(fast), "flow", every=0.5)
@@ -243,7 +249,7 @@ async def test_groups_have_their_own_intervals_and_begin_apart() -> None:
         await advance(0)
         assert (fast.reads, slow.reads) == (1, 0)
         await advance(1)
-        # Nobody waits for a minute to be told something for the first time.
+        # A slow group's first cycle doesn't wait for its interval.
         assert (fast.reads, slow.reads) == (3, 1)
         await advance(59)
         assert (fast.reads, slow.reads) == (121, 1)
@@ -252,7 +258,7 @@ async def test_groups_have_their_own_intervals_and_begin_apart() -> None:
 
 
 @virtual_time
-async def test_a_cycle_says_how_late_it_began_and_how_long_it_took() -> None:
+async def test_cycle_event_reports_lag_and_duration() -> None:
     class LateClock(MonotonicClock):
         """Oversleeps by a quarter of a second, as a blocked event loop would."""
 
@@ -285,7 +291,7 @@ async def test_a_cycle_says_how_late_it_began_and_how_long_it_took() -> None:
 
 
 @virtual_time
-async def test_a_cycle_that_begins_early_is_not_late_by_less_than_nothing() -> None:
+async def test_early_cycle_has_zero_lag() -> None:
     polling = await aligned_polling(clock=EarlyClock())
     polling.add(boiler(GatedClient()), "flow", every=1.0)
 
@@ -297,7 +303,7 @@ async def test_a_cycle_that_begins_early_is_not_late_by_less_than_nothing() -> N
 
 
 @virtual_time
-async def test_a_loop_that_wakes_early_is_neither_late_nor_misses_anything() -> None:
+async def test_early_timers_cause_no_lag_or_missed_cycles() -> None:
     client = GatedClient()
     polling = await aligned_polling(clock=EarlyClock())
     group = polling.add(boiler(client), "flow", every=1.0)
@@ -312,7 +318,7 @@ async def test_a_loop_that_wakes_early_is_neither_late_nor_misses_anything() -> 
 
 
 @virtual_time
-async def test_cycles_that_a_slow_one_takes_the_time_of_are_missed_and_counted() -> None:
+async def test_overrun_cycles_are_skipped_and_counted() -> None:
     client = GatedClient()
     other = GatedClient()
     polling = await aligned_polling()
@@ -323,10 +329,10 @@ async def test_cycles_that_a_slow_one_takes_the_time_of_are_missed_and_counted()
         async with polling:
             client.gate.clear()
             await advance(3.5)
-            assert (client.reads, other.reads) == (1, 4)  # it delays nobody
+            assert (client.reads, other.reads) == (1, 4)  # the other group isn't delayed
             client.gate.set()
             await advance(0)
-            assert client.reads == 1  # what was missed is not made up for
+            assert client.reads == 1  # missed cycles aren't made up
             await advance(1)
             assert client.reads == 2
 
@@ -336,7 +342,7 @@ async def test_cycles_that_a_slow_one_takes_the_time_of_are_missed_and_counted()
 
 
 @virtual_time
-async def test_after_a_late_reading_the_next_one_has_another_millisecond() -> None:
+async def test_cycle_right_after_a_late_reading_is_skipped() -> None:
     client = GatedClient()
     polling = await aligned_polling()
     group = polling.add(boiler(client), "flow", every=1.0)
@@ -353,11 +359,11 @@ async def test_after_a_late_reading_the_next_one_has_another_millisecond() -> No
         await advance(0.99)
         client.gate.set()
         await advance(0.5)
-        assert (client.reads, group.missed) == (3, 1)  # there was time enough
+        assert (client.reads, group.missed) == (3, 1)  # this cycle ended early enough
 
 
 @virtual_time
-async def test_a_group_that_fails_rests_longer_and_longer_and_recovers() -> None:
+async def test_failing_group_backs_off_and_recovers() -> None:
     client = GatedClient()
     polling = await aligned_polling(max_backoff=4)
     group = polling.add(boiler(client), ["flow"], every=1.0)
@@ -377,7 +383,7 @@ async def test_a_group_that_fails_rests_longer_and_longer_and_recovers() -> None
         ({}, False),
         ({"flow": 50}, True),
     ]
-    assert {event.event for event in events} == {"modboss.poll.cycle"}  # resting is no missing
+    assert {event.event for event in events} == {"modboss.poll.cycle"}  # a backoff isn't a miss
     assert [event.metadata["outcome"] for event in events[:2]] == [Error("no answer")] * 2
 
 
@@ -401,7 +407,7 @@ async def test_failed_slow_group_is_retried_before_its_next_interval() -> None:
 
 
 @virtual_time
-async def test_a_device_that_has_answered_is_not_taken_for_dead_at_once() -> None:
+async def test_backoff_is_deferred_for_a_device_that_has_responded() -> None:
     client = GatedClient()
     polling = await aligned_polling()
     polling.add(boiler(client), ["flow"], every=1.0)
@@ -416,7 +422,7 @@ async def test_a_device_that_has_answered_is_not_taken_for_dead_at_once() -> Non
 
 
 @virtual_time
-async def test_a_device_that_refuses_at_once_is_read_soon_after_it_is_back() -> None:
+async def test_fast_failures_have_a_short_backoff() -> None:
     client = GatedClient()
     polling = await aligned_polling()
     group = polling.add(boiler(client), ["flow"], every=1.0)
@@ -430,15 +436,15 @@ async def test_a_device_that_refuses_at_once_is_read_soon_after_it_is_back() -> 
 
 
 @virtual_time
-async def test_others_on_a_connection_get_as_much_time_as_a_dead_unit_has_taken() -> None:
-    began = list[int]()
+async def test_backoff_on_a_shared_link_is_at_least_the_timeout() -> None:
+    start_times = list[int]()
 
     class Line(GatedClient):
         async def read_holding_registers(
             self, address: int, count: int, device_id: int
         ) -> list[int]:
             if device_id == 2:
-                began.append(int(time.monotonic() - started_at))
+                start_times.append(int(time.monotonic() - started_at))
                 await asyncio.sleep(3)
                 raise DeviceError("timeout")
             return await super().read_holding_registers(address, count, device_id)
@@ -451,7 +457,7 @@ async def test_others_on_a_connection_get_as_much_time_as_a_dead_unit_has_taken(
     async with polling:
         await advance(70)
 
-    assert began[:4] == [0, 7, 17, 33]
+    assert start_times[:4] == [0, 7, 17, 33]
 
 
 @virtual_time
@@ -472,7 +478,7 @@ async def test_codec_exception_fails_the_cycle() -> None:
 
 
 @virtual_time
-async def test_groups_come_and_go_while_it_polls() -> None:
+async def test_groups_can_be_added_and_removed_while_running() -> None:
     one = GatedClient()
     two = GatedClient()
     polling = await aligned_polling()
@@ -507,11 +513,11 @@ async def test_run_polls_until_it_is_cancelled() -> None:
 
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert asyncio.all_tasks() <= others, "it goes on in the background"
+    assert asyncio.all_tasks() <= others, "a polling task is still running"
 
 
 @pytest.mark.parametrize(
-    ("options", "error", "complaint"),
+    ("options", "error", "message"),
     [
         ({"every": 0}, OptionError, "every is 0"),
         ({"every": math.inf}, OptionError, "every is inf"),
@@ -522,11 +528,11 @@ async def test_run_polls_until_it_is_cancelled() -> None:
     ],
 )
 def test_invalid_group_is_rejected(
-    options: dict[str, Any], error: type[Exception], complaint: str
+    options: dict[str, Any], error: type[Exception], message: str
 ) -> None:
     device = AsyncDevice(Boiler, Tcp("127.0.0.1"))
 
-    with pytest.raises(error, match=complaint):
+    with pytest.raises(error, match=message):
         Polling().add(device, **options)
 
 
@@ -540,16 +546,16 @@ def test_invalid_max_backoff_is_rejected(max_backoff: float) -> None:
 
 
 @virtual_time
-async def test_dead_and_slow_devices_delay_nobody_else() -> None:
+async def test_dead_and_slow_devices_do_not_delay_others() -> None:
     virtuals = [VirtualDevice(Boiler, {"flow": n, "back": 0, "serial": n}) for n in range(5)]
     virtuals[0].inject(Silence())
     virtuals[1].inject(Delay(60))
     async with AsyncExitStack() as stack:
-        servers = [await stack.enter_async_context(VirtualServer(each)) for each in virtuals]
+        servers = [await stack.enter_async_context(VirtualServer(unit)) for unit in virtuals]
         polling = Polling()
         groups = []
         for number, server in enumerate(servers):
-            # However long the healthy ones take, the others are still waited for.
+            # With this timeout, the faulty devices' first cycles outlast the test.
             device = AsyncDevice(Boiler, server.transport, name=str(number), timeout=600)
             stack.push_async_callback(device.close)
             groups.append(polling.add(device, every=0.02))
@@ -565,7 +571,7 @@ async def test_dead_and_slow_devices_delay_nobody_else() -> None:
 
 
 @virtual_time
-async def test_a_dead_unit_of_a_shared_link_is_asked_less_and_less() -> None:
+async def test_dead_unit_on_a_shared_link_backs_off() -> None:
     alive = VirtualDevice(Boiler, {"flow": 1, "back": 0, "serial": 2}, unit=1)
     dead = VirtualDevice(Boiler, {"flow": 1, "back": 0, "serial": 2}, unit=2)
     dead.inject(Refuse(11))
@@ -578,3 +584,157 @@ async def test_a_dead_unit_of_a_shared_link_is_asked_less_and_less() -> None:
                 await events.until("modboss.poll.cycle", metadata={"device": "alive"}, count=60)
 
     assert (len(alive.requests), len(dead.requests)) == (60, 6)
+
+
+@virtual_time
+async def test_group_runs_in_the_context_that_started_polling() -> None:
+    scope: ContextVar[str] = ContextVar("scope")
+    scopes: list[str] = []
+    polling = Polling(on_cycle=lambda _update: scopes.append(scope.get()))
+
+    scope.set("application")
+    async with polling:
+        scope.set("request")
+        polling.add(boiler(GatedClient()), "flow", every=1.0)
+        await advance(2)
+
+    assert set(scopes) == {"application"}
+
+
+@virtual_time
+async def test_value_returned_follows_value_missing_after_several_impossible_cycles() -> None:
+    class LimitedBoiler(Schema):
+        flow = holding_register(0, "uint16", ignore_above=100)
+        back = holding_register(1, "uint16")
+
+    client = GatedClient()
+    polling = await aligned_polling()
+    polling.add(AsyncDevice(LimitedBoiler, client), every=1.0)
+
+    with capture("modboss.poll.value_missing", "modboss.poll.value_returned") as events:
+        async with polling:
+            for flow in (50, 500, 50, 500, 50):
+                client.registers[0] = flow
+                await advance(3)
+
+    assert [event.event for event in events] == [
+        "modboss.poll.value_missing",
+        "modboss.poll.value_returned",
+    ]
+
+
+@virtual_time
+async def test_updates_end_when_an_anyio_scope_cancels_polling() -> None:
+    polling = Polling()
+    polling.add(boiler(GatedClient()), "flow", every=1.0)
+
+    async def consume() -> list[Update]:
+        return [update async for update in polling.updates()]
+
+    with anyio.move_on_after(2):
+        async with polling:
+            consumer = asyncio.create_task(consume())
+            await anyio.sleep_forever()
+
+    assert len(await asyncio.wait_for(consumer, 10)) == 1
+
+
+@virtual_time
+async def test_group_accepts_fields_as_names() -> None:
+    polling = Polling()
+    single = polling.add(boiler(GatedClient()), Boiler.flow, every=1.0)
+    several = polling.add(boiler(GatedClient()), [Boiler.back], every=1.0, dead_bands={"back": 1})
+
+    async with polling:
+        await advance(1)
+
+    assert (single.values, several.values) == ({"flow": 50}, {"back": 40})
+
+
+def test_group_that_could_never_be_read_is_rejected() -> None:
+    class Valve(Schema):
+        position = holding_register(0)
+        command = holding_register(1, mode="w")
+
+    device = AsyncDevice(Valve, GatedClient())
+
+    with pytest.raises(NotReadableError):
+        Polling().add(device, ["command"], every=1)
+    with pytest.raises(DuplicateNamesError):
+        Polling().add(device, ["position", "position"], every=1)
+
+
+def test_synchronous_device_is_rejected() -> None:
+    device: Any = Device(Boiler, Tcp("127.0.0.1"))
+
+    with pytest.raises(TypeError, match="AsyncDevice"):
+        Polling().add(device, every=1)
+
+
+@virtual_time
+async def test_on_cycle_exception_is_logged_once_and_polling_continues(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    client = GatedClient()
+    polling = await aligned_polling(on_cycle=lambda update: update.values["misspelled"])
+    polling.add(boiler(client), "flow", every=1.0)
+
+    async with polling:
+        await advance(2.5)
+
+    assert client.reads == 3
+    assert len(caplog.records) == 1
+    assert "misspelled" in caplog.text
+
+
+@virtual_time
+async def test_backoff_stays_within_max_backoff_if_the_interval_does_not_divide_it() -> None:
+    request_times: list[float] = []
+
+    class UnresponsiveClient:
+        async def read_holding_registers(self, *_request: int) -> list[int]:
+            request_times.append(time.monotonic())
+            await asyncio.sleep(3)
+            raise DeviceError("timeout")
+
+    polling = await aligned_polling(max_backoff=30)
+    polling.add(boiler(UnresponsiveClient()), "flow", every=20)
+
+    async with polling:
+        await advance(200)
+
+    assert max(later - earlier for earlier, later in pairwise(request_times)) <= 3 + 30
+
+
+@pytest.mark.parametrize("key", ["flow", Boiler.flow], ids=["name", "field"])
+def test_change_equal_to_the_deadband_is_always_suppressed(key: Any) -> None:
+    device = AsyncDevice(Boiler, Tcp("127.0.0.1"))
+    for tenths in range(200, 210):
+        group = Polling().add(device, "flow", every=1, dead_bands={key: 0.1})
+        group.take({"flow": tenths / 10})
+
+        assert not group.take({"flow": (tenths + 1) / 10})
+        assert group.take({"flow": (tenths + 2) / 10})
+
+
+@virtual_time
+async def test_restart_polls_a_waiting_group_without_interrupting_a_read() -> None:
+    device = VirtualDevice(Boiler)
+    updates: list[Update] = []
+    polling = Polling(on_cycle=updates.append)
+    async with VirtualServer(device) as server, Link(server.transport) as link:
+        group = polling.add(AsyncDevice(Boiler, link), "flow", every=3600)
+        polling.restart(group)  # polling has not started
+        async with polling:
+            await asyncio.sleep(10)
+            assert len(updates) == 1
+
+            with device.inject(Delay(0.5)):
+                polling.restart(group)
+                await asyncio.sleep(0.4)
+                polling.restart(group)
+                await asyncio.sleep(0.3)
+                assert len(updates) == 2
+
+            await asyncio.sleep(10)
+            assert len(updates) == 2

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Events of requests that a program makes with pymodbus itself."""
+"""Instrumentation of applications that use pymodbus directly."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
-_known = signature(ModbusTcpClient.read_coils).parameters
-UNIT: dict[str, Any] = {"device_id" if "device_id" in _known else "slave": 1}
+_parameters = signature(ModbusTcpClient.read_coils).parameters
+UNIT: dict[str, Any] = {"device_id" if "device_id" in _parameters else "slave": 1}
 REQUESTS = ("modboss.read_callback.*", "modboss.write_callback.*")
 
 
@@ -44,7 +44,7 @@ class Boiler(Schema):
 
 
 @pytest.fixture
-def observed() -> Iterator[None]:
+def instrumented() -> Iterator[None]:
     instrumentor = PymodbusInstrumentor()
     instrumentor.instrument()
     yield
@@ -58,11 +58,11 @@ def server() -> Iterator[VirtualServer]:
         yield served
 
 
-@pytest.mark.usefixtures("observed")
-def test_a_request_says_what_that_of_a_device_does(server: VirtualServer) -> None:
-    def what(event: Any) -> dict[str, Any]:
-        own = {"schema", "names", "telemetry_span_context", "attempt", "max_attempts"}
-        return {key: value for key, value in event.metadata.items() if key not in own}
+@pytest.mark.usefixtures("instrumented")
+def test_request_events_match_those_of_a_device(server: VirtualServer) -> None:
+    def comparable_metadata(event: Any) -> dict[str, Any]:
+        ignored = {"schema", "names", "telemetry_span_context", "attempt", "max_attempts"}
+        return {key: value for key, value in event.metadata.items() if key not in ignored}
 
     with ModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S) as client:
         with capture(*REQUESTS) as by_address:
@@ -76,16 +76,18 @@ def test_a_request_says_what_that_of_a_device_does(server: VirtualServer) -> Non
             device.write({"setpoint": 21})
             device.read("heating")
     before, after = list(by_address), list(by_name)
-    assert [each.event for each in before[:6]] == [each.event for each in after]
-    assert [what(each) for each in before[2:6]] == [what(each) for each in after[2:]]
+    assert [event.event for event in before[:6]] == [event.event for event in after]
+    assert [comparable_metadata(event) for event in before[2:6]] == [
+        comparable_metadata(event) for event in after[2:]
+    ]
     assert before[1].metadata["result"] == Ok([20])
     assert before[-1].metadata["result"] == Error("illegal_data_address")
     assert before[-1].metadata["exception_code"] == 2
 
 
-@pytest.mark.usefixtures("observed")
+@pytest.mark.usefixtures("instrumented")
 @real_time
-async def test_a_request_counts_once() -> None:
+async def test_request_is_reported_once() -> None:
     async with VirtualServer(VirtualDevice(Boiler, {"setpoint": 20})) as server:
         client = AsyncModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)
         await client.connect()
@@ -99,9 +101,9 @@ async def test_a_request_counts_once() -> None:
         assert events[-1].metadata["result"] == Error("unreachable")
 
 
-@pytest.mark.usefixtures("observed")
+@pytest.mark.usefixtures("instrumented")
 @real_time
-async def test_a_server_reports_each_request_with_what_its_client_does() -> None:
+async def test_server_events_match_client_events() -> None:
     unit = SimDevice(1, [SimData(10, values=[20, 21], datatype=DataType.REGISTERS)])
     server = ModbusTcpServer(unit, address=("127.0.0.1", 0))
     await server.serve_forever(background=True)
@@ -120,16 +122,16 @@ async def test_a_server_reports_each_request_with_what_its_client_does() -> None
         await server.shutdown()
 
     keys = ("function_name", "starting_address", "address_count", "unit_id", "exception_code")
-    found = [[each.metadata.get(key) for key in keys] for each in served]
-    assert found == [[each.metadata.get(key) for key in keys] for each in list(sent)[1::2]]
-    assert found == [
+    reported = [[event.metadata.get(key) for key in keys] for event in served]
+    assert reported == [[event.metadata.get(key) for key in keys] for event in list(sent)[1::2]]
+    assert reported == [
         ["read_holding_registers", 10, 2, 1, None],
         ["write_registers", 10, 2, 1, None],
         ["write_coils", 500, 5, 1, 2],
     ]
-    results = [each.metadata["result"] for each in served]
+    results = [event.metadata["result"] for event in served]
     assert results == [Ok(None), Ok(None), Error("illegal_data_address")]
-    assert {each.metadata["client_address"] for each in served} == {"127.0.0.1"}
+    assert {event.metadata["client_address"] for event in served} == {"127.0.0.1"}
 
 
 SERVERS = """
@@ -164,37 +166,37 @@ asyncio.run(main(sys.argv[1], int(sys.argv[2])))
 
 
 @pytest.mark.slow
-def test_a_collector_gets_the_same_of_both_kinds_of_server() -> None:
-    port, found = str(free_port()), []
+def test_pymodbus_server_and_simulator_export_the_same_telemetry() -> None:
+    port, exported = str(free_port()), []
     for kind in ("pymodbus", "own"):
         batches: list[Any] = []
         with Receiver(batches.append) as receiver:
             run_python("-c", SERVERS, kind, port, f"http://{receiver.http}")
         spans = [
-            (each.kind, each.status, each.attributes)
+            (item.kind, item.status, item.attributes)
             for batch in batches
-            for each in batch.spans
-            if each.name == "modboss.serve"
+            for item in batch.spans
+            if item.name == "modboss.serve"
         ]
         metrics = {
-            each.name: [
+            item.name: [
                 (point.attributes, getattr(point, "count", None) or point.value)
-                for point in each.points
+                for point in item.points
             ]
             for batch in batches
-            for each in batch.metrics
-            if each.name.startswith("modbus.server.")
+            for item in batch.metrics
+            if item.name.startswith("modbus.server.")
         }
-        found.append((spans, metrics))
+        exported.append((spans, metrics))
 
-    assert found[0] == found[1]
+    assert exported[0] == exported[1]
     assert len(spans) == 3
     assert [count for _, count in metrics["modbus.server.requests"]] == [3]
     assert [count for _, count in metrics["modbus.server.operation.duration"]] == [2, 1]
 
 
 @pytest.mark.parametrize("over", ["tcp", "udp", "rtu"])
-def test_a_simulator_reports_requests_only_if_it_is_asked_to(over: Any) -> None:
+def test_simulator_emits_events_only_if_enabled(over: Any) -> None:
     for events in (False, True):
         with (
             capture("modboss.serve.stop") as seen,
@@ -202,12 +204,12 @@ def test_a_simulator_reports_requests_only_if_it_is_asked_to(over: Any) -> None:
             Device(Boiler, server.transport, timeout=WAIT_TIMEOUT_S) as device,
         ):
             device.read("setpoint")
-        assert [each.metadata["result"] for each in seen] == [Ok(None)] * events
+        assert [event.metadata["result"] for event in seen] == [Ok(None)] * events
     assert seen[0].metadata.get("client_address") == (None if over == "rtu" else "127.0.0.1")
 
 
-@pytest.mark.usefixtures("observed")
-def test_a_request_may_be_a_keyword_and_need_no_answer(server: VirtualServer) -> None:
+@pytest.mark.usefixtures("instrumented")
+def test_keyword_request_without_a_response_is_reported(server: VirtualServer) -> None:
     request = WriteSingleRegisterRequest(address=10, registers=[21], dev_id=1)
     with ModbusTcpClient("127.0.0.1", port=server.port) as client, capture(*REQUESTS) as events:
         client.execute(True, request=request)
@@ -221,7 +223,7 @@ def test_error_values_of_older_pymodbus_versions_are_reported() -> None:
     assert type(fault_of(lost, "")).__name__ == "LinkLostError"
 
 
-def test_pymodbus_is_as_it_was_afterwards() -> None:
+def test_uninstrument_restores_the_original_methods() -> None:
     before, handling = ModbusTcpClient.execute, ServerRequestHandler.handle_request
     instrumentor = PymodbusInstrumentor()
     instrumentor.instrument()
@@ -244,7 +246,7 @@ with ModbusTcpClient("127.0.0.1", port=int(sys.argv[1]), timeout=30) as client:
 
 @pytest.mark.medium
 @pytest.mark.parametrize("launcher", [False, True])
-def test_everything_exports_requests_of_pymodbus(
+def test_auto_instrument_exports_pymodbus_requests(
     server: VirtualServer, tmp_path: Path, launcher: bool
 ) -> None:
     # None of OpenTelemetry's instrumentations is installed with heliograph.

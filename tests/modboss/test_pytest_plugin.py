@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pytest plugin of Modbus, in runs of pytest of its own."""
+"""The `modbus_server` fixture, tested in separate pytest runs."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_server_has_stopped():
 
 
 @pytest.mark.slow
-def test_a_script_that_fails_fails_the_test(pytester: pytest.Pytester) -> None:
+def test_failing_script_fails_the_test(pytester: pytest.Pytester) -> None:
     result = run(
         pytester,
         """

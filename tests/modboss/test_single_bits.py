@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Single bits and other parts of registers, written by name: the rest stays as it is."""
+"""Writing a bit or bit range by name preserves the rest of its register."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def pump(virtual: VirtualDevice) -> Iterator[Device[Pump]]:
         yield device
 
 
-def test_other_bits_stay_as_they_are(pump: Device[Pump], virtual: VirtualDevice) -> None:
+def test_bit_write_preserves_other_bits(pump: Device[Pump], virtual: VirtualDevice) -> None:
     with capture("modboss.write.stop") as events:
         pump.write({"running": True, "limit": 9, "stage": "high", "far": True}, verify=True)
 
@@ -63,7 +63,7 @@ def test_other_bits_stay_as_they_are(pump: Device[Pump], virtual: VirtualDevice)
     assert events[0].metadata["result"] == Ok(None)
 
 
-def test_without_function_22_the_register_is_read_and_written(
+def test_bit_write_falls_back_to_read_modify_write(
     pump: Device[Pump], virtual: VirtualDevice
 ) -> None:
     virtual.inject(Refuse(1), only="write", times=1)
@@ -73,7 +73,7 @@ def test_without_function_22_the_register_is_read_and_written(
     assert virtual.raw("holding_register", 16) == [0xFF0F]
 
 
-def test_a_part_of_a_register_that_is_written_as_a_whole_comes_after_it(
+def test_bit_write_applies_after_a_whole_register_write(
     pump: Device[Pump], virtual: VirtualDevice
 ) -> None:
     pump.write({"control": 0x1234, "remote": True})
@@ -81,7 +81,7 @@ def test_a_part_of_a_register_that_is_written_as_a_whole_comes_after_it(
     assert virtual.raw("holding_register", 18) == [0x1235]
 
 
-def test_several_bits_may_be_a_scaled_number(pump: Device[Pump], virtual: VirtualDevice) -> None:
+def test_bit_range_may_be_scaled(pump: Device[Pump], virtual: VirtualDevice) -> None:
     virtual.store("holding_register", 22, [0x8000, 0])
 
     pump.write({"power": 6575.1})
@@ -101,7 +101,7 @@ def test_rejected_bit_is_listed_as_not_written(pump: Device[Pump], virtual: Virt
     assert (raised.value.written, raised.value.not_written) == (("limit",), ("running",))
 
 
-def test_a_bit_that_does_not_stay_is_found_out(pump: Device[Pump], virtual: VirtualDevice) -> None:
+def test_verify_detects_a_bit_that_reverts(pump: Device[Pump], virtual: VirtualDevice) -> None:
     def fall(*_: object) -> None:
         virtual["running"] = False
 
@@ -113,7 +113,7 @@ def test_a_bit_that_does_not_stay_is_found_out(pump: Device[Pump], virtual: Virt
         heliograph.detach("fall")
 
 
-def test_a_function_of_ones_own_cannot_write_a_bit() -> None:
+def test_custom_write_function_cannot_write_a_bit() -> None:
     def never(*_: Any) -> None:
         raise AssertionError("the other bits would be lost")
 
@@ -123,7 +123,7 @@ def test_a_function_of_ones_own_cannot_write_a_bit() -> None:
 
 
 @pytest.mark.parametrize("options", [{"bit": 3}, {"bit": (0, 3), "enum": {0: "x"}}])
-def test_a_scale_needs_a_number(options: dict[str, Any]) -> None:
+def test_scale_is_rejected_for_a_single_bit_or_enum(options: dict[str, Any]) -> None:
     with pytest.raises(SchemaError, match="for a number of several bits"):
         Schema.from_mappings(
             "S", [{"name": "x", "type": "holding_register", "address": 1, "scale": 2, **options}]
@@ -146,7 +146,7 @@ class Alarm(enum.Flag):
         ({"codec": enum.IntEnum("Stage", ["LOW"])}, "LOW", None),
     ],
 )
-def test_a_named_part_of_a_value_has_a_definition_of_its_own(
+def test_part_returns_the_options_of_a_bit_mapping(
     options: dict[str, Any], part: str, definition: dict[str, Any] | None
 ) -> None:
     place = {"name": "x", "type": "holding_register", "address": 1}

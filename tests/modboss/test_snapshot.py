@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Snapshots: read from a device, kept, served again, compared."""
+"""Dumping, saving, replaying and comparing snapshots."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+from array import array
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -77,12 +78,12 @@ OBJECTS: dict[ObjectType, dict[int, int]] = {
 }
 
 
-def test_a_schema_is_read_as_a_whole_in_few_requests(device: VirtualDevice) -> None:
+def test_dump_reads_a_schema_in_few_requests(device: VirtualDevice) -> None:
     read = Reader(device)
-    taken = dump(Thermostat, read, source="tcp://plc:502", device_id=3)
+    snapshot = dump(Thermostat, read, source="tcp://plc:502", device_id=3)
 
-    assert taken.objects == OBJECTS
-    assert (taken.refused, taken.schema, taken.device_id) == ({}, "Thermostat", 3)
+    assert snapshot.objects == OBJECTS
+    assert (snapshot.refused, snapshot.schema, snapshot.device_id) == ({}, "Thermostat", 3)
     assert read.calls == [
         ("holding_register", 10, 3),
         ("holding_register", 20, 1),
@@ -91,31 +92,31 @@ def test_a_schema_is_read_as_a_whole_in_few_requests(device: VirtualDevice) -> N
     ]
 
 
-def test_a_coroutine_function_reads_as_well(device: VirtualDevice) -> None:
+def test_adump_accepts_a_coroutine_function(device: VirtualDevice) -> None:
     read = Reader(device)
     device.remove("holding_register", [20])
-    taken = asyncio.run(adump(Thermostat, read.acall))
+    snapshot = asyncio.run(adump(Thermostat, read.acall))
 
-    assert taken.objects["holding_register"] == {10: 21, 11: 0x6865, 12: 0x6174}
-    assert taken.refused == {"holding_register": (20,)}
-
-
-def test_ranges_are_read_in_pieces_and_what_is_refused_is_found(device: VirtualDevice) -> None:
-    taken = dump({"holding_register": [range(8, 22)], "coil": [range(5, 6)]}, Reader(device))
-
-    assert taken.objects["holding_register"] == OBJECTS["holding_register"]
-    assert taken.refused == {"holding_register": (8, 9, *range(13, 20), 21)}
-    assert taken.schema is None
+    assert snapshot.objects["holding_register"] == {10: 21, 11: 0x6865, 12: 0x6174}
+    assert snapshot.refused == {"holding_register": (20,)}
 
 
-def test_large_ranges_are_read_by_the_limit() -> None:
+def test_dump_of_ranges_records_rejected_addresses(device: VirtualDevice) -> None:
+    snapshot = dump({"holding_register": [range(8, 22)], "coil": [range(5, 6)]}, Reader(device))
+
+    assert snapshot.objects["holding_register"] == OBJECTS["holding_register"]
+    assert snapshot.refused == {"holding_register": (8, 9, *range(13, 20), 21)}
+    assert snapshot.schema is None
+
+
+def test_large_range_is_split_at_the_request_limit() -> None:
     read = Reader(VirtualDevice(raw={"holding_register": {0: [0] * 300}}))
     dump({"holding_register": [range(300)]}, read)
 
     assert [count for _, _, count in read.calls] == [125, 125, 50]
 
 
-def test_a_mapping_is_read_in_one_go() -> None:
+def test_mapping_is_read_in_one_request() -> None:
     wide = Schema.from_mappings(
         "Wide",
         [
@@ -129,7 +130,7 @@ def test_a_mapping_is_read_in_one_go() -> None:
     assert [count for _, _, count in read.calls] == [100, 30]
 
 
-def test_another_failure_is_the_callers() -> None:
+def test_other_device_errors_propagate() -> None:
     def fail(*_request: object) -> list[int]:
         raise DeviceError("busy")
 
@@ -137,7 +138,7 @@ def test_another_failure_is_the_callers() -> None:
         dump(Thermostat, fail)
 
 
-def test_a_wrong_count_is_an_error() -> None:
+def test_wrong_value_count_raises() -> None:
     with pytest.raises(WrongCountError, match="received 2 values but requested 3"):
         dump({"holding_register": [range(3)]}, lambda *_: [1, 2])
 
@@ -150,14 +151,14 @@ def test_invalid_address_range_is_rejected(bad: range) -> None:
         dump({"coils": [range(1)]}, lambda *_: [])  # type: ignore[dict-item]  # the mistake
 
 
-def test_a_snapshot_is_kept_in_a_file_that_people_can_read(
-    device: VirtualDevice, tmp_path: Path
-) -> None:
+def test_snapshot_is_saved_as_readable_json(device: VirtualDevice, tmp_path: Path) -> None:
     device.remove("holding_register", [20])
-    taken = dump(Thermostat, Reader(device), taken="2026-01-02T03:04:05+00:00", source="tcp://plc")
-    taken.save(tmp_path / "taken.json")
+    snapshot = dump(
+        Thermostat, Reader(device), taken="2026-01-02T03:04:05+00:00", source="tcp://plc"
+    )
+    snapshot.save(tmp_path / "taken.json")
 
-    assert Snapshot.load(tmp_path / "taken.json") == taken
+    assert Snapshot.load(tmp_path / "taken.json") == snapshot
     assert (tmp_path / "taken.json").read_text() == (
         "{\n"
         '  "format": "heliograph modbus snapshot",\n'
@@ -176,25 +177,25 @@ def test_a_snapshot_is_kept_in_a_file_that_people_can_read(
     )
 
 
-def cells(most: int) -> st.SearchStrategy[dict[int, int]]:
-    return st.dictionaries(st.integers(0, 0xFFFF), st.integers(0, most), max_size=20).map(
-        lambda found: dict(sorted(found.items()))
+def cells(maximum: int) -> st.SearchStrategy[dict[int, int]]:
+    return st.dictionaries(st.integers(0, 0xFFFF), st.integers(0, maximum), max_size=20).map(
+        lambda drawn: dict(sorted(drawn.items()))
     )
 
 
 @pytest.mark.medium
 @given(
     st.fixed_dictionaries({}, optional={"holding_register": cells(0xFFFF), "coil": cells(1)}).map(
-        lambda found: {kind: each for kind, each in found.items() if each}
+        lambda drawn: {kind: table for kind, table in drawn.items() if table}
     ),
-    st.sets(st.integers(0, 0xFFFF), min_size=1).map(lambda found: tuple(sorted(found))),
+    st.sets(st.integers(0, 0xFFFF), min_size=1).map(lambda drawn: tuple(sorted(drawn))),
 )
-def test_every_snapshot_comes_back_from_its_text(
+def test_snapshot_round_trips_through_json(
     objects: dict[ObjectType, dict[int, int]], refused: tuple[int, ...]
 ) -> None:
-    taken = Snapshot(objects, {"coil": refused}, device_id=9)
+    snapshot = Snapshot(objects, {"coil": refused}, device_id=9)
 
-    assert Snapshot.loads(taken.dumps()) == taken
+    assert Snapshot.loads(snapshot.dumps()) == snapshot
 
 
 @pytest.mark.slow
@@ -215,50 +216,53 @@ def test_every_snapshot_comes_back_from_its_text(
 def test_arbitrary_invalid_input_raises_snapshot_error(document: Any) -> None:
     if isinstance(document, dict):
         document |= {"format": "heliograph modbus snapshot", "version": 1}
-    with suppress(SnapshotError):  # what else is raised fails the test
+    with suppress(SnapshotError):  # any other exception fails the test
         Snapshot.loads(json.dumps(document))
 
 
-def text_of(**changes: Any) -> str:
+def json_with(**changes: Any) -> str:
     document = json.loads(Snapshot(OBJECTS).dumps()) | changes
     return json.dumps(document)
 
 
 @pytest.mark.parametrize(
-    ("text", "complaint"),
+    ("text", "message"),
     [
         ("{", "x.json is not JSON: "),
         ("[" * 100_000, "x.json cannot be read: nested deeper than 64 levels"),
-        (text_of().replace('"coil"', '"holding_register"'), "key 'holding_register' is repeated"),
-        (text_of(object={}), "x.json has an unknown key 'object'; did you mean 'objects'?"),
+        (json_with().replace('"coil"', '"holding_register"'), "key 'holding_register' is repeated"),
+        (json_with(object={}), "x.json has an unknown key 'object'; did you mean 'objects'?"),
         ("[]", 'x.json is not a snapshot: it has no "format"'),
-        (text_of(format="?"), "is not a snapshot"),
-        (text_of(version=2), "has version 2; this release reads version 1"),
-        (text_of(device_id=True), "device_id is True"),
-        (text_of(source=7), "source is 7; it must be a string or null"),
-        (text_of(objects=[]), "objects is []; it must be an object"),
-        (text_of(objects={"register": {}}), "objects: 'register' is not an object type"),
-        (text_of(objects={"coil": [1]}), "objects: coil is [1]; it must be an object"),
-        (text_of(objects={"coil": {"1": 1}}), "objects: coil 1: 1 is not a list of values"),
-        (text_of(objects={"coil": {"65535": [1, 1]}}), "is not a list of values that fit there"),
-        (text_of(objects={"coil": {"1": [0, 2]}}), "objects: coil 2 is 2; it must be from 0 to 1"),
-        (text_of(objects={"coil": {"-1": [1]}}), "objects: coil: '-1' is not an address"),
-        (text_of(objects={"coil": {"1": [1, 1], "2": [1]}}), "objects: coil 2 appears twice"),
-        (text_of(refused={"coil": "5-6"}), "refused: coil is '5-6'; it must be a list"),
+        (json_with(format="?"), "is not a snapshot"),
+        (json_with(version=2), "has version 2; this release reads version 1"),
+        (json_with(device_id=True), "device_id is True"),
+        (json_with(source=7), "source is 7; it must be a string or null"),
+        (json_with(objects=[]), "objects is []; it must be an object"),
+        (json_with(objects={"register": {}}), "objects: 'register' is not an object type"),
+        (json_with(objects={"coil": [1]}), "objects: coil is [1]; it must be an object"),
+        (json_with(objects={"coil": {"1": 1}}), "objects: coil 1: 1 is not a list of values"),
+        (json_with(objects={"coil": {"65535": [1, 1]}}), "is not a list of values that fit there"),
         (
-            text_of(refused={"coil": ["5-x"]}),
+            json_with(objects={"coil": {"1": [0, 2]}}),
+            "objects: coil 2 is 2; it must be from 0 to 1",
+        ),
+        (json_with(objects={"coil": {"-1": [1]}}), "objects: coil: '-1' is not an address"),
+        (json_with(objects={"coil": {"1": [1, 1], "2": [1]}}), "objects: coil 2 appears twice"),
+        (json_with(refused={"coil": "5-6"}), "refused: coil is '5-6'; it must be a list"),
+        (
+            json_with(refused={"coil": ["5-x"]}),
             "refused: coil: 'x' is not an address from 0 to 65535",
         ),
     ],
 )
-def test_invalid_file_error_names_the_problem(text: str, complaint: str) -> None:
+def test_invalid_file_error_names_the_problem(text: str, message: str) -> None:
     with pytest.raises(SnapshotError) as raised:
         Snapshot.loads(text, "x.json")
-    assert complaint in str(raised.value)
+    assert message in str(raised.value)
 
 
-def test_an_address_cannot_stand_twice_in_a_file(tmp_path: Path) -> None:
-    text = text_of(objects={"coil": {"1": [0]}}).replace('"1": [0]', '"1": [0], "1": [1]')
+def test_duplicate_key_and_oversized_file_are_rejected(tmp_path: Path) -> None:
+    text = json_with(objects={"coil": {"1": [0]}}).replace('"1": [0]', '"1": [0], "1": [1]')
 
     with pytest.raises(SnapshotError, match="key '1' is repeated in an object"):
         Snapshot.loads(text)
@@ -268,7 +272,7 @@ def test_an_address_cannot_stand_twice_in_a_file(tmp_path: Path) -> None:
         Snapshot.load(path)
 
 
-def test_a_file_may_come_from_a_shell_of_windows(tmp_path: Path) -> None:
+def test_load_accepts_a_bom_and_utf16(tmp_path: Path) -> None:
     path = tmp_path / "taken.json"
     for encoding in ("utf-8-sig", "utf-16"):
         path.write_text(Snapshot(OBJECTS).dumps(), encoding=encoding)
@@ -277,31 +281,31 @@ def test_a_file_may_come_from_a_shell_of_windows(tmp_path: Path) -> None:
 
 def test_address_rejected_in_overlapping_ranges_is_recorded_once(device: VirtualDevice) -> None:
     device.remove("holding_register", [11])
-    taken = dump({"holding_register": [range(10, 13), range(11, 12)]}, Reader(device))
+    snapshot = dump({"holding_register": [range(10, 13), range(11, 12)]}, Reader(device))
 
-    assert taken.refused == {"holding_register": (11,)}
+    assert snapshot.refused == {"holding_register": (11,)}
 
 
-def test_a_snapshot_is_served_again(device: VirtualDevice) -> None:
+def test_virtual_device_replays_a_snapshot(device: VirtualDevice) -> None:
     device.remove("holding_register", [20])
-    taken = dump(Thermostat, Reader(device), device_id=4)
+    snapshot = dump(Thermostat, Reader(device), device_id=4)
 
-    again = taken.virtual(Thermostat)
-    assert (again.unit, again["label"], again["outdoor_temp"]) == (4, "heat", -3)
-    assert dump(Thermostat, Reader(again)).objects == taken.objects
-    assert dump(Thermostat, Reader(again)).refused == taken.refused
-    assert again.admit(6, 30, 1, [1]).request.refused is None, "write-only ones are there"
+    replayed = snapshot.virtual(Thermostat)
+    assert (replayed.unit, replayed["label"], replayed["outdoor_temp"]) == (4, "heat", -3)
+    assert dump(Thermostat, Reader(replayed)).objects == snapshot.objects
+    assert dump(Thermostat, Reader(replayed)).refused == snapshot.refused
+    assert replayed.admit(6, 30, 1, [1]).request.refused is None, "write-only ones are there"
 
-    raw = taken.virtual(unit=9)
+    raw = snapshot.virtual(unit=9)
     assert raw.unit == 9
-    assert {kind: each for kind, each in raw.objects().items() if each} == taken.objects
+    assert {kind: table for kind, table in raw.objects().items() if table} == snapshot.objects
 
 
-def test_a_snapshot_is_decoded_by_a_schema(device: VirtualDevice) -> None:
+def test_values_decodes_complete_mappings(device: VirtualDevice) -> None:
     device.remove("holding_register", [11])
-    taken = dump(Thermostat, Reader(device))
+    snapshot = dump(Thermostat, Reader(device))
 
-    assert taken.values(Thermostat) == {
+    assert snapshot.values(Thermostat) == {
         "outdoor_temp": -3,
         "setpoint": 21,
         "model": 7,
@@ -309,19 +313,19 @@ def test_a_snapshot_is_decoded_by_a_schema(device: VirtualDevice) -> None:
     }
 
 
-def test_a_difference_is_told_by_name_or_address(device: VirtualDevice) -> None:
+def test_diff_reports_changes_by_name_or_address(device: VirtualDevice) -> None:
     before = dump(Thermostat, Reader(device))
     device["label"] = "heal"
     device["outdoor_temp"] = 4
     device.remove("holding_register", [20])
     after = dump(Thermostat, Reader(device))
 
-    assert [str(each) for each in diff(before, after, Thermostat)] == [
+    assert [str(change) for change in diff(before, after, Thermostat)] == [
         "label (holding_register 11 to 12): 'heat' -> 'heal'",
         "model (holding_register 20): 7 -> missing",
         "outdoor_temp (input_register 1): -3 -> 4",
     ]
-    assert [str(each) for each in diff(after, before)] == [
+    assert [str(change) for change in diff(after, before)] == [
         "holding_register 12: 24940 -> 24948",
         "holding_register 20: missing -> 7",
         "input_register 1: 4 -> 65533",
@@ -329,7 +333,7 @@ def test_a_difference_is_told_by_name_or_address(device: VirtualDevice) -> None:
     assert diff(before, before, Thermostat) == []
 
 
-def test_neighbours_without_a_name_are_one_change() -> None:
+def test_adjacent_unnamed_addresses_are_one_change() -> None:
     before, after = Snapshot({"coil": {1: 0, 2: 0, 4: 0}}), Snapshot({"coil": {1: 1, 2: 1, 4: 1}})
 
     assert diff(before, after, Thermostat) == [
@@ -351,6 +355,54 @@ def test_undecodable_values_are_reported_raw() -> None:
                 raise ZeroDivisionError
             return sum(values)
 
-    assert [str(each) for each in diff(before, after, Strict)] == [
+    assert [str(change) for change in diff(before, after, Strict)] == [
         "even (holding_register 11 to 12): 1 2 -> 90464"
     ]
+
+
+def test_dump_splits_rejected_blocks_between_mappings() -> None:
+    class Meter(Schema):
+        power = holding_register(0, "uint32")
+        energy = holding_register(2, "uint32")
+        optional = holding_register(4, "uint32")
+
+    def read_whole_values(_object_type: ObjectType, address: int, count: int) -> list[int]:
+        if address % 2 or count % 2 or address + count > 4:
+            raise IllegalDataAddressError(2, "read")
+        return [0, 7] * (count // 2)
+
+    snapshot = dump(Meter, read_whole_values)
+
+    assert snapshot.values(Meter) == {"power": 7, "energy": 7}
+    assert snapshot.refused == {"holding_register": (4, 5)}
+
+
+def test_dump_accepts_any_sequence_as_a_response() -> None:
+    snapshot = dump({"holding_register": [range(2)]}, lambda *_: array("H", [7, 8]))
+
+    assert snapshot.objects == {"holding_register": {0: 7, 1: 8}}
+
+
+def test_dump_rejects_a_range_that_is_not_in_a_list() -> None:
+    ranges: Any = {"holding_register": range(1, 5)}
+
+    with pytest.raises(ValueError, match="list of ranges"):
+        dump(ranges, lambda *_: [])
+
+
+@pytest.mark.parametrize(
+    ("register", "expected"),
+    [
+        (0b011, "alarm (holding_register 0): False -> True"),
+        (0b101, "holding_register 0: 1 -> 5"),
+    ],
+)
+def test_diff_omits_the_unchanged_bits_of_a_register(register: int, expected: str) -> None:
+    class Pump(Schema):
+        running = holding_register(0, bit=0)
+        alarm = holding_register(0, bit=1)
+
+    before = Snapshot({"holding_register": {0: 0b001}})
+    after = Snapshot({"holding_register": {0: register}})
+
+    assert [str(change) for change in diff(before, after, Pump)] == [expected]

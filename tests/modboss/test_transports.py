@@ -1,16 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Transports: values with parameters, and text that makes them."""
+"""Transport validation and URL parsing."""
 
 from __future__ import annotations
 
 import ssl
 from dataclasses import replace
+from datetime import timedelta
+from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from heliograph.modboss import RtuOverTcp, Serial, Tcp, Tls, Transport, Udp, transport_from_url
 from heliograph.modboss.transports import full_url
+from tests.support.modbus import certificate_files
 
 
 @pytest.mark.parametrize(
@@ -49,13 +53,13 @@ from heliograph.modboss.transports import full_url
         ("com3.plant.example", Tcp("com3.plant.example")),
     ],
 )
-def test_text_makes_a_transport(url: str, transport: Transport) -> None:
+def test_url_is_parsed(url: str, transport: Transport) -> None:
     assert transport_from_url(url) == transport
     assert transport_from_url(full_url(transport)) == replace(transport, timeout=3)
 
 
 @pytest.mark.parametrize(
-    ("url", "complaint"),
+    ("url", "message"),
     [
         ("ftp://10.0.0.7", "'ftp' is unknown; use one of tcp, tls"),
         ("tcp://", "a host is needed"),
@@ -93,12 +97,12 @@ def test_text_makes_a_transport(url: str, transport: Transport) -> None:
         ("tls://plc?key=us.key", "a key without a certificate"),
     ],
 )
-def test_text_that_makes_none_says_why(url: str, complaint: str) -> None:
+def test_invalid_url_error_names_the_problem(url: str, message: str) -> None:
     with pytest.raises(ValueError, match=r"^transport ") as raised:
         transport_from_url(url)
 
     assert repr(url) in str(raised.value)
-    assert complaint in str(raised.value)
+    assert message in str(raised.value)
 
 
 @pytest.mark.parametrize(
@@ -112,7 +116,7 @@ def test_text_that_makes_none_says_why(url: str, complaint: str) -> None:
     ],
     ids=str,
 )
-def test_a_transport_as_text_makes_the_same_again(transport: Transport) -> None:
+def test_transport_round_trips_through_str(transport: Transport) -> None:
     assert transport_from_url(str(transport)) == transport
     assert len({transport, transport_from_url(str(transport))}) == 1
 
@@ -130,20 +134,20 @@ def test_a_transport_as_text_makes_the_same_again(transport: Transport) -> None:
     ],
     ids=range(7),
 )
-def test_parameters_that_are_none_are_refused(kind: Any, parameters: dict[str, Any]) -> None:
+def test_invalid_parameters_are_rejected(kind: Any, parameters: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=": "):
         kind(**parameters)
 
 
 @pytest.mark.parametrize("port", ["502", 502.0, (502,)])
-def test_a_port_is_an_integer_and_a_host_a_text(port: Any) -> None:
+def test_port_and_host_types_are_checked(port: Any) -> None:
     with pytest.raises(TypeError, match=r"Tcp: port .* is not an integer"):
         Tcp("h", port)
     with pytest.raises(TypeError, match="Tcp: 5 is not a string"):
         Tcp(5)  # type: ignore[arg-type]  # on purpose
 
 
-def test_a_user_is_refused_and_no_password_shown() -> None:
+def test_user_info_is_rejected_without_showing_the_password() -> None:
     with pytest.raises(
         ValueError, match=r"^transport '10\.0\.0\.7': Modbus has no users"
     ) as raised:
@@ -152,17 +156,17 @@ def test_a_user_is_refused_and_no_password_shown() -> None:
     assert "secret" not in str(raised.value)
 
 
-def test_a_password_is_not_shown() -> None:
+def test_repr_omits_the_key_password() -> None:
     assert "secret" not in repr(Tls("plc", certificate="us.pem", password="secret"))
 
 
-def test_tls_uses_a_context_of_ones_own() -> None:
+def test_tls_uses_a_custom_context() -> None:
     context = ssl.create_default_context()
 
     assert Tls("plc", context=context).ssl_context() is context
 
 
-def test_tls_wants_at_least_version_1_2() -> None:
+def test_tls_requires_version_1_2() -> None:
     assert Tls("plc").ssl_context().minimum_version == ssl.TLSVersion.TLSv1_2
 
 
@@ -178,6 +182,7 @@ def test_full_url_omits_the_key_password() -> None:
     [
         "tls://plc?password=hunter2&cert=c.pem",
         "tls://plc?key=k.pem&password=hunter2",
+        "tls://plc?password=a&hunter2&certificate=c.pem",
         "tls://plc?timeout=soon&password=hunter2",
         "tcp://plc?password=hunter2",
     ],
@@ -187,3 +192,54 @@ def test_url_errors_redact_the_key_password(url: str) -> None:
         transport_from_url(url)
 
     assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("host", "port", "error", "term"),
+    [
+        ("[::1]", 502, ValueError, "brackets"),
+        ("127.0.0.1:502", 502, ValueError, "separately"),
+        ("127.0.0.1", None, TypeError, "port"),
+    ],
+)
+def test_invalid_tcp_endpoint_is_rejected(
+    host: str, port: Any, error: type[Exception], term: str
+) -> None:
+    with pytest.raises(error, match=term):
+        Tcp(host, port)
+
+
+@pytest.mark.parametrize("timeout", [None, "3", Decimal(3), timedelta(seconds=3)], ids=repr)
+def test_timeout_must_be_a_number(timeout: Any) -> None:
+    with pytest.raises(TypeError, match="number of seconds"):
+        Tcp("127.0.0.1", timeout=timeout)
+
+
+def test_invalid_certificate_is_reported_for_a_path_object(tmp_path: Path) -> None:
+    ca: Any = tmp_path / "ca.pem"
+    ca.write_text("not a certificate")
+
+    with pytest.raises(OSError, match=r"ca\.pem"):
+        Tls("127.0.0.1", ca=ca).ssl_context()
+
+
+@pytest.mark.parametrize("password", ["wrong", None])
+def test_wrong_key_password_is_reported(tmp_path: Path, password: str | None) -> None:
+    from cryptography.hazmat.primitives import serialization
+
+    files = certificate_files()
+    key = serialization.load_pem_private_key(files.client_key.read_bytes(), None)
+    key_file = tmp_path / "key.pem"
+    key_file.write_bytes(
+        key.private_bytes(
+            serialization.Encoding.PEM,
+            serialization.PrivateFormat.PKCS8,
+            serialization.BestAvailableEncryption(b"right"),
+        )
+    )
+    transport = Tls(
+        "127.0.0.1", certificate=str(files.client), key=str(key_file), password=password
+    )
+
+    with pytest.raises(OSError, match="password is wrong"):
+        transport.ssl_context()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The original's own codecs: every recorded call, and where ours mend it."""
+"""Recorded calls of ModBoss's codecs, and the two results that heliograph corrects."""
 
 from __future__ import annotations
 
@@ -18,28 +18,28 @@ DEMANDED = [each for each in VECTORS if each["demand"] == "strict"]
 REGISTER = Metadata("t", "holding_register", 1, {})
 
 
-def test_the_recording_is_whole() -> None:
+def test_recording_is_complete() -> None:
     assert (len(VECTORS), len(DEMANDED)) == (386, 380)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("vector", DEMANDED, ids=lambda vector: vector["id"])
-def test_a_codec_of_the_original_does_as_recorded(vector: dict[str, Any]) -> None:
+def test_modboss_codec_matches_the_recording(vector: dict[str, Any]) -> None:
     assert check_vector(vector) is None
 
 
 @pytest.mark.parametrize("negative", [-1, -2, -32767, -32768])
-def test_a_negative_integer_is_encoded_as_twos_complement(negative: int) -> None:
+def test_negative_integer_is_encoded_as_twos_complement(negative: int) -> None:
     assert codec("signed_int").encode(negative, REGISTER) == 0x10000 + negative
 
 
 @pytest.mark.parametrize("value", [1.0, 1.5])
-def test_a_float_is_no_unsigned_integer(value: float) -> None:
+def test_unsigned_int_rejects_floats(value: float) -> None:
     with pytest.raises(CodecError, match=r"not an integer from 0 to 65535"):
         codec("unsigned_int").encode(value, REGISTER)
 
 
-def test_the_runner_counts_what_passes(capsys: pytest.CaptureFixture[str]) -> None:
+def test_runner_counts_passing_vectors(capsys: pytest.CaptureFixture[str]) -> None:
     assert main([str(RECORDED)]) == 0
     assert capsys.readouterr().out.startswith("380 passed, 0 failed")
 
@@ -53,7 +53,7 @@ def test_the_runner_counts_what_passes(capsys: pytest.CaptureFixture[str]) -> No
         {"error": {"code": "out_of_range"}},
     ],
 )
-def test_the_runner_sees_another_result(recorded: dict[str, Any]) -> None:
+def test_runner_detects_a_different_result(recorded: dict[str, Any]) -> None:
     vector = {"codec": "raw", "direction": "decode", "input": 5}
 
     assert run_vector(vector) == {"ok": 5}
@@ -61,7 +61,7 @@ def test_the_runner_sees_another_result(recorded: dict[str, Any]) -> None:
     assert check_vector(vector | {"result": recorded}) is not None
 
 
-def test_the_runner_tells_codes_and_parameters_apart() -> None:
+def test_runner_compares_error_codes_and_parameters() -> None:
     (vector,) = [each for each in VECTORS if each["id"] == "ascii.encode.317"]
     error = vector["result"]["error"]
 

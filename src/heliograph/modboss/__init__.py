@@ -203,8 +203,8 @@ def __getattr__(name: str) -> object:
         if name in names.split():
             from importlib import import_module
 
-            found = globals()[name] = getattr(import_module(f"{__name__}.{module}"), name)
-            return found
+            value = globals()[name] = getattr(import_module(f"{__name__}.{module}"), name)
+            return value
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

@@ -66,10 +66,8 @@ __all__ = [
 
 _TRUNCATING_REPR: Final = reprlib.Repr()
 _TRUNCATING_REPR.maxstring = _TRUNCATING_REPR.maxother = 80
-_TRUNCATING_REPR.maxlist = _TRUNCATING_REPR.maxtuple = _TRUNCATING_REPR.maxdict = (
-    _TRUNCATING_REPR.maxset
-) = 8
-
+_TRUNCATING_REPR.maxlist = _TRUNCATING_REPR.maxtuple = 8
+_TRUNCATING_REPR.maxdict = _TRUNCATING_REPR.maxset = 8
 
 _MAX_FAULTS_SHOWN: Final = 100
 

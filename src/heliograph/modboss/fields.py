@@ -58,6 +58,16 @@ class BitFields:
     ) -> Field[list[int]]: ...
 
     @overload
+    def __call__(  # type: ignore[overload-overlap]  # a count of 1 yields no list
+        self,
+        address: int,
+        codec: Raw | None = None,
+        *,
+        count: Literal[1],
+        **options: Unpack[FieldOptions],
+    ) -> Field[int]: ...
+
+    @overload
     def __call__(
         self,
         address: int,

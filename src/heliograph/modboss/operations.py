@@ -13,11 +13,12 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict, overload
 
 from heliograph._util.async_waiting import running
-from heliograph.modboss.engine.attempts import Raised
+from heliograph.modboss.engine.attempts import Raised, to_device_error
 from heliograph.modboss.engine.operation_options import Options
 from heliograph.modboss.engine.read_operation import read_steps
 from heliograph.modboss.engine.write_operation import encode_steps, write_steps
 from heliograph.spans import EMPTY
+from heliograph.values import Error
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Iterable
@@ -115,8 +116,9 @@ def read(
         names: A name, an iterable of names, or `"all"` for every readable mapping. Passing a
             schema field instead of its name lets type checkers infer the value's type.
         read_func: Called for each batch with the object type, starting address and count. It
-            returns a list of values, or a bare value if the count is 1. A `DeviceError` fails the
-            request, which may be retried; any other exception aborts the operation.
+            returns a list of values, or a bare value if the count is 1. Raising a `DeviceError` or
+            returning `Error(reason)` fails the request, which may be retried; any other exception
+            aborts the operation.
         options: The keyword arguments below.
 
     Keyword Args:
@@ -239,9 +241,9 @@ def write(
         values: A mapping of names to values, or (name, value) pairs. A schema field can be used
             instead of its name.
         write_func: Called for each batch with the object type, the starting address and a list of
-            values, or a bare value if there is only one. Its return value is ignored. A
-            `DeviceError` fails the request, which may be retried; any other exception aborts the
-            operation.
+            values, or a bare value if there is only one. Raising a `DeviceError` or returning
+            `Error(reason)` fails the request, which may be retried; any other exception aborts the
+            operation. Other return values are ignored.
         max_attempts: Maximum number of attempts per batch, at least 1. Retries are immediate.
         context: Included in events and passed to codecs that accept metadata.
         retry: A retry policy for each batch, as an alternative to `max_attempts`.
@@ -310,7 +312,8 @@ def encode(
 ) -> dict[tuple[ObjectType, int], Any]:
     """Encode values by name as `write` would, without writing them or emitting events.
 
-    Unlike `write`, this also accepts read-only mappings.
+    Unlike `write`, this also accepts read-only mappings. Bits of one register are combined, and
+    its other bits are 0.
 
     Args:
         schema: The device's register map.
@@ -346,14 +349,16 @@ def _drive(steps: Steps, function: Callable[..., Any], retry: RetryPolicy | None
                     reply = function(*effect)
                     if type(reply) is not list and hasattr(reply, "__await__"):
                         raise _awaitable_error(function, reply)
+                    if type(reply) is Error:
+                        reply = Raised(to_device_error(reply))
                 else:
                     sleep = None if retry is None else retry.sleep
                     reply = (sleep or time.sleep)(effect)
             except BaseException as error:  # noqa: BLE001 - handled by the operation
                 reply = Raised(error)
             effect = steps.send(reply)
-    except StopIteration as ended:
-        return ended.value
+    except StopIteration as stop:
+        return stop.value
 
 
 async def _adrive(steps: Steps, function: Callable[..., Any], retry: RetryPolicy | None) -> Any:
@@ -371,6 +376,8 @@ async def _adrive(steps: Steps, function: Callable[..., Any], retry: RetryPolicy
                             "functions, aread and awrite coroutine functions"
                         )
                     reply = await reply
+                    if type(reply) is Error:
+                        reply = Raised(to_device_error(reply))
                 else:
                     sleep = None if retry is None else retry.sleep
                     reply = (sleep or running()[1].sleep)(effect)
@@ -384,8 +391,8 @@ async def _adrive(steps: Steps, function: Callable[..., Any], retry: RetryPolicy
             except BaseException as error:  # noqa: BLE001 - handled by the operation
                 reply = Raised(error)
             effect = steps.send(reply)
-    except StopIteration as ended:
-        return ended.value
+    except StopIteration as stop:
+        return stop.value
 
 
 def _awaitable_error(function: Any, reply: Any) -> TypeError:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from itertools import compress
+from math import isclose
 from operator import ne
 from typing import TYPE_CHECKING, Any
 
@@ -25,7 +26,8 @@ class Update:
     Attributes:
         group: The group that was polled.
         changed: The changed values by name. The first update contains all values.
-        values: The group's latest values by name. Treat this as read-only.
+        values: The group's last reported values by name, which omit changes within a deadband.
+            Treat this as read-only.
         failure: The error of the latest cycle, or None if it succeeded.
         at: Time of the latest cycle, in seconds since the epoch.
         merged: The number of updates coalesced into this one. It exceeds 1 when the consumer was
@@ -92,6 +94,7 @@ class PollGroup:
     missing: Mapping[str, RefusedError | UndecodedError] = field(default_factory=dict)
     times: Mapping[str, float] = field(default_factory=dict)
     follows: bool = False
+    _reported_missing: set[str] = field(default_factory=set, init=False)  # by `value_missing`
 
     def __repr__(self) -> str:
         return f"<PollGroup {self.name!r} of {self.device.name}, {len(self.names)} mappings>"
@@ -111,9 +114,11 @@ class PollGroup:
     def take(self, values: dict[str, Any]) -> dict[str, Any]:
         """Record the values of a cycle and return those that changed."""
         previous = self.values
-        self.missing, self.times = (
-            (values.missing, values.times) if isinstance(values, Reading) else (EMPTY, EMPTY)
-        )
+        if isinstance(values, Reading):
+            self.missing = values.missing
+            self.times = values.times
+        else:
+            self.missing = self.times = EMPTY
         if self.follows:
             self.names = (*values, *self.missing)
         if not self.missing and len(values) == len(previous):
@@ -121,7 +126,11 @@ class PollGroup:
             differing = compress(values.items(), map(ne, values.values(), previous.values()))
             changed = dict(differing)
         else:
-            changed = {n: v for n, v in values.items() if n not in previous or v != previous[n]}
+            changed = {
+                name: value
+                for name, value in values.items()
+                if name not in previous or value != previous[name]
+            }
         if not changed and len(values) == len(previous):
             return changed
         bands = self.dead_bands
@@ -129,15 +138,15 @@ class PollGroup:
         for name, value in list(changed.items()):
             if value != value or name in bands:  # noqa: PLR0124 - NaN check
                 before = previous.get(name)
-                nan = value != value and before != before  # noqa: PLR0124 - both are NaN
-                if nan or (name in bands and _within_deadband(before, value, bands[name])):
+                is_still_nan = value != value and before != before  # noqa: PLR0124 - NaN check
+                if is_still_nan or (name in bands and _within_deadband(before, value, bands[name])):
                     del changed[name]
                     suppressed = True
         # Build a new dict, because a consumer may still hold the old one. Names that are now
         # missing are dropped; otherwise their stale values would look current.
         if changed or len(values) != len(previous):
             self.values = (
-                {n: changed[n] if n in changed else previous[n] for n in values}
+                {name: changed[name] if name in changed else previous[name] for name in values}
                 if suppressed
                 else dict(values)
             )
@@ -146,6 +155,8 @@ class PollGroup:
 
 def _within_deadband(before: Any, value: Any, band: float) -> bool:
     try:
-        return bool(abs(value - before) <= band)
+        change = abs(value - before)
+        # Allow for rounding errors: in floats, 20.1 - 20.0 exceeds 0.1, but 20.2 - 20.1 doesn't.
+        return bool(change <= band) or isclose(change, band, rel_tol=1e-7)
     except TypeError:  # not a number, or no previous value
         return False

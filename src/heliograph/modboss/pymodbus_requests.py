@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Auto-instrumentation for applications that use pymodbus clients or servers directly.
 
-`otel.configure(everything=True)` and `opentelemetry-instrument` load `PymodbusInstrumentor` through
-the `opentelemetry_instrumentor` entry point. It emits events and does not depend on OpenTelemetry.
+`otel.configure(auto_instrument=True)` and `opentelemetry-instrument` load `PymodbusInstrumentor`
+through the `opentelemetry_instrumentor` entry point. It emits events and does not depend on
+OpenTelemetry.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from contextvars import ContextVar
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.client_interface import FUNCTIONS, OBJECTS
 from heliograph.spans import EMPTY
 from heliograph.values import Error, Ok
@@ -25,7 +27,7 @@ SCHEMA: Final = "pymodbus"
 """The schema name in the events, since direct pymodbus requests have no schema."""
 
 
-_responses: Final = ContextVar[list[Any] | None]("answers", default=None)
+_responses: Final = ContextVar[list[Any] | None]("responses", default=None)
 """Collects the responses that a server sends while it handles the current request."""
 _original_methods: Final[dict[tuple[type, str], Any]] = {}
 """The original pymodbus methods, by class and method name."""
@@ -64,11 +66,13 @@ class _ImportHook:
     def find_spec(cls, name: str, path: Any = None, target: Any = None) -> Any:
         if name not in _PATCHERS:
             return None
-        others: list[Any] = [each for each in sys.meta_path if each is not cls]
+        others: list[Any] = [finder for finder in sys.meta_path if finder is not cls]
         specs = (
-            each.find_spec(name, path, target) for each in others if hasattr(each, "find_spec")
+            finder.find_spec(name, path, target)
+            for finder in others
+            if hasattr(finder, "find_spec")
         )
-        spec = next((each for each in specs if each is not None), None)
+        spec = next(filter(None, specs), None)
         if spec is not None and spec.loader is not None:
             execute = spec.loader.exec_module
 
@@ -97,8 +101,8 @@ def _patch_clients(module: Any) -> None:
 
 def _patch_servers(module: Any) -> None:
     # The class and its method were renamed twice in 3.8.
-    for name in ("ServerRequestHandler", "ModbusServerRequestHandler"):
-        if hasattr(cls := getattr(module, name, type), "server_send"):
+    for class_name in ("ServerRequestHandler", "ModbusServerRequestHandler"):
+        if hasattr(cls := getattr(module, class_name, type), "server_send"):
             _patch_method(cls, "server_send", _wrap_server_send)
             for method in ("handle_request", "server_async_execute", "_async_execute"):
                 _patch_method(cls, method, _wrap_request_handler)
@@ -113,11 +117,13 @@ _PATCHERS: Final = {
 
 def _request_metadata(request: Any) -> dict[str, Any]:
     """Return the event metadata that describes a request, for both clients and servers."""
-    function, count = request.function_code, 1
-    if function <= 4:
+    function = request.function_code
+    count = 1
+    if function in fc.READS:
         count = request.count
-    elif function in {15, 16}:  # up to 3.7, both have `values`
-        values: Any = getattr(request, "bits" if function == 15 else "registers", ())
+    elif function in {fc.WRITE_MULTIPLE_COILS, fc.WRITE_MULTIPLE_REGISTERS}:
+        # Up to 3.7, both have `values` instead.
+        values: Any = getattr(request, "bits" if function in fc.COIL_WRITES else "registers", ())
         count = len(getattr(request, "values", None) or values)
     return {
         "network_protocol": "modbus",
@@ -204,7 +210,7 @@ def _wrap_execute(execute: Callable[..., Any], *, is_async: bool) -> Callable[..
     @wraps(execute)
     def observed(self: Any, *args: Any, **options: Any) -> Any:
         function = getattr(_find_request(args, options), "function_code", 0)
-        span: Any = READ_CALLBACK if function <= 4 else WRITE_CALLBACK
+        span: Any = READ_CALLBACK if function in fc.READS else WRITE_CALLBACK
         if not has_handlers(span) or function not in OBJECTS or reported.get():
             return execute(self, *args, **options)
         if is_async:
@@ -237,8 +243,9 @@ def _request_span(span: Any, client: Any, request: Any) -> Iterator[list[Any]]:
         "attempt": 1,
         "max_attempts": 1,
     }
-    function, count = request.function_code, metadata["address_count"]
-    measurements = {"gap_addresses_read": 0, "largest_gap": 0} if function <= 4 else EMPTY
+    function = request.function_code
+    count = metadata["address_count"]
+    measurements = {"gap_addresses_read": 0, "largest_gap": 0} if function in fc.READS else EMPTY
     responses: list[Any] = []
     raised: Exception | None = None
     with span.opened(metadata) as call:
@@ -260,6 +267,8 @@ def _request_span(span: Any, client: Any, request: Any) -> Iterator[list[Any]]:
 
 
 def _response_values(response: Any, function: int, count: int) -> list[int] | None:
-    if function > 4 or getattr(response, "function_code", None) != function:
+    if function not in fc.READS or getattr(response, "function_code", None) != function:
         return None
-    return list(response.registers) if function > 2 else [int(bit) for bit in response.bits[:count]]
+    if function in fc.REGISTER_READS:
+        return list(response.registers)
+    return [int(bit) for bit in response.bits[:count]]

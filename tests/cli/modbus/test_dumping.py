@@ -14,6 +14,8 @@ from heliograph.cli import ExitCode
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.virtual import (
     Close,
+    Early,
+    Fault,
     Garbage,
     Refuse,
     Silence,
@@ -26,11 +28,11 @@ from tests.support.cli import RunCli
 from tests.support.modbus import serve_on_virtual_time
 
 
-def test_a_schema_is_dumped_to_a_file(run_cli: RunCli, url: str, workdir: Path) -> None:
+def test_schema_is_dumped_to_a_file(run_cli: RunCli, url: str, workdir: Path) -> None:
     result = run_cli("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "boiler.json")
 
-    taken = Snapshot.load(workdir / "boiler.json")
-    assert (taken.source, taken.schema, taken.objects["input_register"]) == (
+    snapshot = Snapshot.load(workdir / "boiler.json")
+    assert (snapshot.source, snapshot.schema, snapshot.objects["input_register"]) == (
         url,
         "Boiler",
         {1: 555, 2: 153},
@@ -41,13 +43,13 @@ def test_a_schema_is_dumped_to_a_file(run_cli: RunCli, url: str, workdir: Path) 
 def test_ranges_are_dumped_to_standard_output(run_cli: RunCli, url: str) -> None:
     result = run_cli("modbus", "dump", url, "holding:9-11", "coil:1")
 
-    taken = Snapshot.loads(result.stdout)
-    assert taken.objects == {"holding_register": {10: 600}, "coil": {1: 0}}
-    assert taken.refused == {"holding_register": (9, 11)}
+    snapshot = Snapshot.loads(result.stdout)
+    assert snapshot.objects == {"holding_register": {10: 600}, "coil": {1: 0}}
+    assert snapshot.refused == {"holding_register": (9, 11)}
     assert result.stderr == "2 values, 2 addresses refused\n"
 
 
-def test_json_has_the_snapshot_in_it(run_cli_json: Callable[..., Any], url: str) -> None:
+def test_json_output_embeds_the_snapshot(run_cli_json: Callable[..., Any], url: str) -> None:
     document = run_cli_json("modbus", "dump", url, "coil:1")
 
     assert document["path"] is None
@@ -60,12 +62,14 @@ def test_transient_errors_are_retried(run_cli: RunCli, url: str, device: Virtual
     assert run_cli("modbus", "dump", url, "coil:1").exit_code == ExitCode.OK
     device.inject(Refuse(4))
     assert run_cli("modbus", "dump", url, "coil:1").exit_code == ExitCode.FINDINGS
-    assert len(device.requests) == 4, "what is no matter of the moment, not again"
+    assert len(device.requests) == 4, "a permanent error is not retried"
 
 
-@pytest.mark.parametrize("what", [[], ["coil:1", "-s", "boiler:Boiler"]])
-def test_either_ranges_or_a_schema_are_needed(run_cli: RunCli, url: str, what: list[str]) -> None:
-    result = run_cli("modbus", "dump", url, *what)
+@pytest.mark.parametrize("arguments", [[], ["coil:1", "-s", "boiler:Boiler"]])
+def test_dump_requires_either_ranges_or_a_schema(
+    run_cli: RunCli, url: str, arguments: list[str]
+) -> None:
+    result = run_cli("modbus", "dump", url, *arguments)
 
     assert "either ranges or a --schema" in result.stderr
     assert result.exit_code == ExitCode.USAGE
@@ -73,7 +77,7 @@ def test_either_ranges_or_a_schema_are_needed(run_cli: RunCli, url: str, what: l
 
 @pytest.fixture
 def dumps(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
-    """before.json and after.json."""
+    """Write the dumps before.json and after.json, which differ in two values."""
     run_cli("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "before.json")
     device["label"] = "Kessel"
     device.remove("input_register", [2])
@@ -112,7 +116,7 @@ def test_invalid_dump_is_reported(run_cli: RunCli, workdir: Path) -> None:
     assert missing.exit_code == ExitCode.UNREACHABLE
 
 
-def test_units_that_answer_are_found(run_cli: RunCli, run_cli_json: Callable[..., Any]) -> None:
+def test_scan_lists_the_responding_units(run_cli: RunCli, run_cli_json: Callable[..., Any]) -> None:
     devices = [
         VirtualDevice(raw={"holding_register": {0: number}}, unit=number) for number in range(1, 8)
     ]
@@ -123,10 +127,10 @@ def test_units_that_answer_are_found(run_cli: RunCli, run_cli_json: Callable[...
         device.inject(fault)
     server = VirtualServer(*devices, port=5020)
     with serve_on_virtual_time(server):
-        asked = ("modbus", "scan", server.url, "--units", "1-8,10", "--timeout", "0.5")
-        result = run_cli(*asked)
-        document = run_cli_json(*asked)
-        nobody = run_cli("modbus", "scan", server.url, "--units", "0x14-0x15")
+        command = ("modbus", "scan", server.url, "--units", "1-8,10", "--timeout", "0.5")
+        result = run_cli(*command)
+        document = run_cli_json(*command)
+        empty = run_cli("modbus", "scan", server.url, "--units", "0x14-0x15")
 
     assert result.stdout == "1\tvalue [1]\n2\tillegal_data_address\n7\tvalue [7]\n"
     assert result.stderr == (
@@ -134,10 +138,12 @@ def test_units_that_answer_are_found(run_cli: RunCli, run_cli_json: Callable[...
     )
     assert document["asked"] == 9
     assert document["units"][1] == {"unit": 2, "values": None, "error": "illegal_data_address"}
-    assert (nobody.stdout, nobody.exit_code) == ("", ExitCode.FINDINGS)
+    assert (empty.stdout, empty.exit_code) == ("", ExitCode.FINDINGS)
 
 
-def test_units_on_a_terminal_are_a_table(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scan_prints_a_table_on_a_terminal(
+    run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
     monkeypatch.setenv("NO_COLOR", "1")
     with VirtualServer(VirtualDevice(raw={"coil": {3: [1, 0]}})) as server:
@@ -147,7 +153,7 @@ def test_units_on_a_terminal_are_a_table(run_cli: RunCli, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("units", ["x", "1-", "256", "-3", "", "5-3", "0xZ"])
-def test_units_are_numbers(run_cli: RunCli, units: str) -> None:
+def test_invalid_unit_list_is_a_usage_error(run_cli: RunCli, units: str) -> None:
     result = run_cli("modbus", "scan", "tcp://127.0.0.1", f"--units={units}")
 
     assert "is not a valid unit ID or range" in result.stderr
@@ -160,7 +166,7 @@ def reference(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.mark.usefixtures("dumps")
-def test_the_reference_has_every_key(
+def test_json_keys_are_documented(
     reference: str, run_cli_json: Callable[..., Any], url: str
 ) -> None:
     read = run_cli_json("modbus", "read", url, "coil:1")
@@ -174,3 +180,15 @@ def test_the_reference_has_every_key(
     assert_documented(reference, scanned, "units")
     assert_documented(reference, dumped, "snapshot")
     assert_documented(reference, compared, "changes")
+
+
+@pytest.mark.parametrize("fault", [Close(answered=True), Early(0.2)], ids=["closes", "slow_start"])
+def test_scan_finds_every_unit_despite_lost_connections(run_cli: RunCli, fault: Fault) -> None:
+    devices = [VirtualDevice(raw={"holding_register": {0: 0}}, unit=unit) for unit in range(1, 5)]
+    for device in devices:
+        device.inject(fault)
+    server = VirtualServer(*devices, port=5020)
+    with serve_on_virtual_time(server):
+        result = run_cli("modbus", "scan", server.url, "--units", "1-4")
+
+    assert [line.split()[0] for line in result.stdout.splitlines()] == ["1", "2", "3", "4"]

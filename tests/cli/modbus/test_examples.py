@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The examples of the commands' own help work beside `heliograph modbus serve`."""
+"""The examples in the commands' help texts run against a simulated device."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ EXAMPLES = re.findall(r"(?m)^  heliograph (modbus .*127\.0\.0\.1:1502.*)$", "\n"
 
 @pytest.mark.medium
 @pytest.mark.parametrize("example", EXAMPLES)
-def test_an_example_works_as_it_stands(example: str, run_cli: RunCli, workdir: Path) -> None:
+def test_help_example_runs_successfully(example: str, run_cli: RunCli, workdir: Path) -> None:
     controls = model_block(123, WMaxLimPct=100, WMaxLimPct_SF=0, WMaxLim_Ena=0)
     sunspec = {40000: model_chain(model_block(103, W=1500, W_SF=0), controls)}
     book = Workbook()
@@ -48,4 +48,4 @@ def test_an_example_works_as_it_stands(example: str, run_cli: RunCli, workdir: P
 
 def test_device_commands_have_examples() -> None:
     commands = {"read", "write", "watch", "scan", "dump", "import", "identify"}
-    assert {each.split()[1] for each in EXAMPLES} == commands
+    assert {example.split()[1] for example in EXAMPLES} == commands

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices of another program's configuration become files of a gateway."""
+"""Import of another tool's configuration as device files and a gateway file."""
 
 from __future__ import annotations
 
@@ -25,20 +25,23 @@ modbus:
 """
 
 
-def test_devices_get_files_and_entries_of_a_gateway(tmp_path, capsys):
+def test_devices_get_device_files_and_gateway_entries(tmp_path, capsys):
     (tmp_path / "modbus.yaml").write_text(METERS)
     plant = tmp_path / "plant"
     assert main(["modbus", "import", str(tmp_path / "modbus.yaml"), "-o", str(plant)]) == 0
-    said = capsys.readouterr().err
-    assert "meters-1: omitted: line 8: Energy: min_value" in said
-    found = load(plant / "gateway.yaml").devices
-    assert [(each.name, each.unit) for each in found.values()] == [("meters-1", 1), ("meters-2", 2)]
-    groups = [(each.every, each.names) for each in found["meters-1"].groups]
+    message = capsys.readouterr().err
+    assert "meters-1: omitted: line 8: Energy: min_value" in message
+    devices = load(plant / "gateway.yaml").devices
+    assert [(device.name, device.unit) for device in devices.values()] == [
+        ("meters-1", 1),
+        ("meters-2", 2),
+    ]
+    groups = [(group.every, group.names) for group in devices["meters-1"].groups]
     assert groups == [(5, ("Power",)), (60, ("Energy",))]
-    assert not any(each.writable for each in found["meters-1"].schema.mappings.values())
+    assert not any(mapping.writable for mapping in devices["meters-1"].schema.mappings.values())
 
 
-def test_devices_join_those_of_a_gateway(tmp_path, capsys):
+def test_devices_are_appended_to_an_existing_gateway_file(tmp_path, capsys):
     plant = tmp_path / "plant"
     for name in ("one", "two"):
         (tmp_path / "modbus.yaml").write_text(METERS.replace("meters", name))
@@ -49,7 +52,7 @@ def test_devices_join_those_of_a_gateway(tmp_path, capsys):
     assert "two-1.yaml, " in capsys.readouterr().err
 
 
-def test_a_device_without_a_unit_waits_in_a_comment(tmp_path, capsys):
+def test_device_without_a_unit_id_is_commented_out(tmp_path, capsys):
     text = METERS.replace("slave: 1", "slave: !secret unit")
     (tmp_path / "modbus.yaml").write_text(text)
     plant = tmp_path / "plant"
@@ -59,7 +62,7 @@ def test_a_device_without_a_unit_waits_in_a_comment(tmp_path, capsys):
     assert "does not specify its unit" in capsys.readouterr().err
 
 
-def test_a_url_completes_what_a_configuration_keeps_elsewhere(tmp_path, capsys):
+def test_url_and_unit_replace_secrets(tmp_path, capsys):
     text = METERS.replace("127.0.0.1", "!secret host").replace("slave: 1", "slave: !secret unit")
     (tmp_path / "modbus.yaml").write_text(text.replace("slave: 2", "slave: !secret unit"))
     command = ["modbus", "import", str(tmp_path / "modbus.yaml"), "127.0.0.1:1503", "--unit", "7"]
@@ -68,7 +71,7 @@ def test_a_url_completes_what_a_configuration_keeps_elsewhere(tmp_path, capsys):
     assert (device["address"], device["unit"]) == ("tcp://127.0.0.1:1503", 7)
 
 
-def test_several_devices_need_a_folder(tmp_path, capsys):
+def test_multiple_devices_need_a_directory(tmp_path, capsys):
     (tmp_path / "modbus.yaml").write_text(METERS)
     file = str(tmp_path / "device.yaml")
     assert main(["modbus", "import", str(tmp_path / "modbus.yaml"), "-o", file]) == 2
@@ -76,7 +79,7 @@ def test_several_devices_need_a_folder(tmp_path, capsys):
 
 
 @pytest.mark.parametrize("name", ["registers.csv"])
-def test_a_table_needs_a_file(tmp_path, capsys, name):
+def test_table_output_must_be_a_file(tmp_path, capsys, name):
     (tmp_path / name).write_text("Address,Name,Type\n1,power,U16\n")
     assert main(["modbus", "import", str(tmp_path / name), "-o", str(tmp_path)]) == 2
     assert "is a directory" in capsys.readouterr().err
@@ -121,7 +124,7 @@ def test_source_tool_is_detected_from_its_configuration(tmp_path, name, text):
     assert main(["modbus", "import", str(tmp_path / name), "-o", str(plant)]) == 0
     (device,) = load(plant / "gateway.yaml").devices.values()
     assert (device.name, device.unit) == ("meter", 1)
-    assert [each.every for each in device.groups] == [5]
+    assert [group.every for group in device.groups] == [5]
     assert device.schema.mappings["power"].decode([0xFFFE]) == -0.2
     assert "connection: {unit: 1}" in (plant / "meter.yaml").read_text()
 
@@ -131,38 +134,40 @@ def imported(workdir, text, name="telegraf.conf"):
     return main(["modbus", "import", str(workdir / name), "-o", str(workdir / "plant")])
 
 
-def test_files_that_call_their_devices_alike_share_a_folder(tmp_path, capsys):
+def test_devices_with_the_same_name_can_share_a_directory(tmp_path, capsys):
     elsewhere, more = TELEGRAF.replace("1502", "1503"), TELEGRAF.replace("power", "energy")
-    assert [imported(tmp_path, each) for each in (TELEGRAF, elsewhere, more)] == [0, 0, 0]
+    assert [imported(tmp_path, text) for text in (TELEGRAF, elsewhere, more)] == [0, 0, 0]
     assert imported(tmp_path, elsewhere) == 2
     assert "meter-2.yaml: already imported" in capsys.readouterr().err
-    found = load(tmp_path / "plant" / "gateway.yaml").devices
-    assert [(name, each.transport.port, *each.schema.mappings) for name, each in found.items()] == [
+    devices = load(tmp_path / "plant" / "gateway.yaml").devices
+    assert [
+        (name, device.transport.port, *device.schema.mappings) for name, device in devices.items()
+    ] == [
         ("meter", 1502, "power"),
         ("meter-2", 1503, "power"),
         ("meter-3", 1502, "energy"),
     ]
 
 
-def test_a_device_called_gateway_leaves_the_gateway_its_file(tmp_path):
+def test_device_named_gateway_does_not_overwrite_the_gateway_file(tmp_path):
     for port in ("1502", "1503"):
         assert imported(tmp_path, TELEGRAF.replace("meter", "gateway").replace("1502", port)) == 0
     assert [*load(tmp_path / "plant" / "gateway.yaml").devices] == ["gateway-2", "gateway-3"]
 
 
 @pytest.mark.parametrize(("every", "named"), [(0, True), (604800, True), (86400, False)])
-def test_a_value_is_read_at_least_once_a_day(tmp_path, capsys, every, named):
+def test_interval_is_capped_at_one_day(tmp_path, capsys, every, named):
     text = METERS.replace("interval: 60", f"interval: {every}")
     assert imported(tmp_path, text, "modbus.yaml") == 0
     assert ("meters-1: to check: Energy: read once a day" in capsys.readouterr().err) is named
     device = load(tmp_path / "plant" / "gateway.yaml").devices["meters-1"]
-    assert [each.every for each in device.groups] == [5, 86400]
+    assert [group.every for group in device.groups] == [5, 86400]
 
 
-def test_an_import_says_how_values_are_checked_and_which_cannot_be(tmp_path, capsys):
+def test_import_explains_how_to_check_the_values(tmp_path, capsys):
     assert imported(tmp_path, EVCC, "evcc.yaml") == 0
-    said = capsys.readouterr().err
-    assert said.endswith(f"heliograph doctor {tmp_path / 'plant' / 'gateway.yaml'}\n")
+    message = capsys.readouterr().err
+    assert message.endswith(f"heliograph doctor {tmp_path / 'plant' / 'gateway.yaml'}\n")
     assert imported(tmp_path, TELEGRAF.replace("1502", "1503").replace("power", "level")) == 0
     assert "meter-2 cannot be checked: no unit or name" in capsys.readouterr().err
 
@@ -182,7 +187,7 @@ SOC = EVCC.replace("    power:", "    soc:")
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "said"),
+    ("name", "text", "message"),
     [
         ("telegraf.conf", TELEGRAF.replace("power", "frequency"), "it would be 50"),
         ("modbus.json", THINGSBOARD.replace("power", "frequency"), "it would be 50"),
@@ -191,7 +196,7 @@ SOC = EVCC.replace("    power:", "    soc:")
         ("evcc.yaml", SOC, "is 500 %: a percentage is between 0 and 100 %"),
     ],
 )
-def test_devices_are_read_and_doubted_only_on_request(tmp_path, capsys, name, text, said):
+def test_devices_are_only_read_and_checked_on_request(tmp_path, capsys, name, text, message):
     with VirtualServer(VirtualDevice(raw={"holding_register": {0: [5000]}})) as server:
         (tmp_path / name).write_text(text.replace("1502", str(server.port)))
         command = ["modbus", "import", str(tmp_path / name), server.url, "--spacing", "0"]
@@ -203,10 +208,10 @@ def test_devices_are_read_and_doubted_only_on_request(tmp_path, capsys, name, te
         assert not server.device.written
     [device] = json.loads(capsys.readouterr().out)["devices"]
     [doubt] = device["wrong_values"]
-    assert said in doubt
+    assert message in doubt
 
 
-def test_an_import_says_which_devices_it_could_not_check(tmp_path, capsys):
+def test_unchecked_devices_are_reported(tmp_path, capsys):
     with VirtualServer(VirtualDevice(raw={"holding_register": {0: [500]}})) as server:
         right = TELEGRAF.replace("1502", str(server.port))
         away = TELEGRAF.replace("1502", str(free_port()))
@@ -222,14 +227,26 @@ def test_an_import_says_which_devices_it_could_not_check(tmp_path, capsys):
     assert len(load(tmp_path / "plant" / "gateway.yaml").devices) == 2
 
 
-def test_a_table_can_be_read_only_with_a_url(tmp_path, capsys):
+def test_unreadable_value_is_not_called_plausible(tmp_path, capsys):
+    absent = '{ name = "voltage", byte_order = "AB", data_type = "UINT16", address = [50]},'
+    with VirtualServer(VirtualDevice(raw={"holding_register": {0: [500]}})) as server:
+        text = TELEGRAF.replace("1502", str(server.port)).replace("[0]},", f"[0]}}, {absent}")
+        (tmp_path / "telegraf.conf").write_text(text)
+        assert main(["modbus", "import", str(tmp_path / "telegraf.conf"), "--read"]) == 0
+
+    messages = capsys.readouterr().err
+    assert "voltage could not be read" in messages
+    assert "All values are plausible" not in messages
+
+
+def test_read_option_requires_a_url_for_a_table(tmp_path, capsys):
     (tmp_path / "registers.csv").write_text("address,name,type\n0,Voltage,uint16\n")
 
     assert main(["modbus", "import", str(tmp_path / "registers.csv"), "--read"]) == 2
     assert "--read needs the device's URL" in capsys.readouterr().err
 
 
-def test_the_only_device_can_be_completed_as_its_comment_says(tmp_path, capsys):
+def test_sole_incomplete_device_has_instructions_that_work(tmp_path, capsys):
     assert imported(tmp_path, TELEGRAF.replace("127.0.0.1", "$HOST")) == 0
     assert "`devices: {}`, remove the braces" in capsys.readouterr().err
     file = tmp_path / "plant" / "gateway.yaml"
@@ -239,12 +256,69 @@ def test_the_only_device_can_be_completed_as_its_comment_says(tmp_path, capsys):
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("[[inputs.cpu]]\n", "has no registers; specify the file with"),
         ("[[inputs.modbus]]\nslave_id = 1\n", "Telegraf reads no Modbus values in this file"),
     ],
 )
-def test_a_configuration_without_registers_says_so(tmp_path, capsys, text, said):
+def test_configuration_without_registers_is_an_error(tmp_path, capsys, text, message):
     assert imported(tmp_path, text) == 1
-    assert said in capsys.readouterr().err
+    assert message in capsys.readouterr().err
+
+
+WRITE_ONLY = "    switches: [{name: Relay, address: 1, slave: 2}]\n"
+
+
+def test_single_output_file_reports_the_omissions_of_other_devices(tmp_path, capsys):
+    (tmp_path / "modbus.yaml").write_text(METERS.replace("slave: 2", "slave: 1") + WRITE_ONLY)
+    command = ["modbus", "import", str(tmp_path / "modbus.yaml"), "-o", str(tmp_path / "one.yaml")]
+    assert main(command) == 0
+    assert "Relay: it is write-only" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("output", ["plant", "one.yaml"])
+def test_import_without_any_value_fails_and_reports_why(tmp_path, capsys, output):
+    (tmp_path / "modbus.yaml").write_text(METERS.partition("    sensors")[0] + WRITE_ONLY)
+    command = ["modbus", "import", str(tmp_path / "modbus.yaml"), "-o", str(tmp_path / output)]
+    assert main(command) == 1
+    assert "Relay: it is write-only" in capsys.readouterr().err
+    assert not (tmp_path / output).exists()
+
+
+def test_url_that_completes_two_hubs_with_the_same_unit_id_is_reported(tmp_path, capsys):
+    house = METERS.replace("meters", "house").replace("127.0.0.1", "!secret house")
+    garage = house.replace("house", "garage").replace("slave: 2", "slave: 3")
+    (tmp_path / "modbus.yaml").write_text(house + garage.removeprefix("modbus:\n"))
+
+    assert main(["modbus", "import", str(tmp_path / "modbus.yaml"), "127.0.0.1", "--json"]) == 0
+
+    devices = json.loads(capsys.readouterr().out)["devices"]
+    remarks = {device["name"]: " ".join(device["to_check"]) for device in devices}
+    assert "same address and unit ID as garage-1" in remarks["house-1"]
+    assert "same address and unit ID as house-1" in remarks["garage-1"]
+    assert remarks["house-2"] == remarks["garage-3"] == ""
+
+
+def test_device_that_the_gateway_reads_under_another_name_is_reported(tmp_path, capsys):
+    one_unit = METERS.replace("      - {name: Power, address: 1, slave: 2}\n", "")
+    assert imported(tmp_path, one_unit, "modbus.yaml") == 0
+    assert imported(tmp_path, METERS, "modbus.yaml") == 0
+
+    messages = capsys.readouterr().err
+    assert "meters-1: to check: the gateway's device meters already reads" in messages
+    assert "meters-2: to check" not in messages
+
+
+ESPHOME = """\
+modbus_controller: [{id: meter, address: 1}]
+sensor: [{platform: modbus_controller, name: Voltage, register_type: read, address: 0}]
+"""
+
+
+def test_devices_without_an_address_are_distinguished_by_unit_id(tmp_path):
+    second_unit = ESPHOME.replace("address: 1", "address: 2")
+    texts = (ESPHOME, second_unit, second_unit)
+
+    assert [imported(tmp_path, text, "board.yaml") for text in texts] == [0, 0, 2]
+    assert "unit: 2" in (tmp_path / "plant" / "meter-2.yaml").read_text()

@@ -17,6 +17,7 @@ from heliograph.cli import ExitCode
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import profile
 from heliograph.modboss.virtual import (
+    ApplyAfter,
     Cut,
     Refuse,
     Silence,
@@ -91,7 +92,7 @@ def test_addresses_may_be_hexadecimal(run_cli: RunCli, url: str, device: Virtual
         assert f"{wrong!r} is not a valid address" in refused.stderr
 
 
-def test_a_device_file_is_a_schema(run_cli: RunCli, url: str, workdir: Path) -> None:
+def test_schema_may_be_a_device_file(run_cli: RunCli, url: str, workdir: Path) -> None:
     (workdir / "boiler.yaml").write_text(
         "schema: Boiler\ninput_registers:\n  pressure: {address: 2, codec: uint16}\n"
     )
@@ -100,7 +101,7 @@ def test_a_device_file_is_a_schema(run_cli: RunCli, url: str, workdir: Path) -> 
     assert result.stdout == "pressure\t153\t\tinput_register:2\n"
 
 
-def test_on_a_terminal_it_is_a_table(
+def test_read_prints_a_table_on_a_terminal(
     run_cli: RunCli, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
@@ -126,10 +127,10 @@ def test_partial_omits_rejected_values(
         "input:9\trefused: illegal_data_address\t\tinput_register:9\n"
     )
     assert (partial.stderr, partial.exit_code) == ("1 value refused by the device\n", 1)
-    assert [each["refused"] for each in document["values"]] == [None, "illegal_data_address"]
+    assert [value["refused"] for value in document["values"]] == [None, "illegal_data_address"]
 
 
-def test_partially_read_a_value_without_meaning_does_not_hide_the_others(
+def test_partial_shows_the_other_values_if_one_is_undecodable(
     run_cli: RunCli, run_cli_json: Callable[..., Any], url: str, workdir: Path
 ) -> None:
     (workdir / "odd.yaml").write_text(
@@ -152,22 +153,22 @@ def test_partially_read_a_value_without_meaning_does_not_hide_the_others(
     missing = (
         "state (input_register 1) cannot decode 555: 555 is not a member of enum, which has 0, 1"
     )
-    assert [each["missing"] for each in document["values"]] == [missing, None]
+    assert [value["missing"] for value in document["values"]] == [missing, None]
 
 
-def test_a_register_that_is_no_value_at_all_is_the_devices_fault(run_cli: RunCli, url: str) -> None:
+def test_undecodable_register_is_a_finding_and_not_a_usage_error(run_cli: RunCli, url: str) -> None:
     result = run_cli("modbus", "read", url, "holding:10:boolean", "input:1")
 
     assert result.exit_code == ExitCode.FINDINGS
     assert "a boolean is decoded from 0 or 1, not 600" in result.stderr
 
 
-def test_gaps_are_bridged_on_demand(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
+def test_gaps_are_not_bridged_by_default(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
     run_cli("modbus", "read", url, "-s", "boiler:Boiler", "setpoint", "label")
     assert len(device.requests) == 2
 
 
-def test_json_has_values_as_json_has_them(run_cli_json: Callable[..., Any], url: str) -> None:
+def test_json_output_uses_native_types(run_cli_json: Callable[..., Any], url: str) -> None:
     document = run_cli_json("modbus", "read", url, "-s", "boiler:Boiler", "flow_temp", "heating")
 
     assert document["device"] == {"url": url, "unit": 1, "schema": "Boiler"}
@@ -199,11 +200,13 @@ def test_single_bits_are_written_by_name_or_by_address(run_cli: RunCli, workdir:
     with VirtualServer(pump) as server:
         by_name = ("status.running=on", "status.alarm=off", "setup.stage=5", "--verify")
         named = run_cli("modbus", "write", server.url, "-s", "pump.yaml", *by_name)
-        placed = run_cli("modbus", "write", server.url, "holding:15:bit=4=on", "holding:15:bit=8=0")
+        by_address = run_cli(
+            "modbus", "write", server.url, "holding:15:bit=4=on", "holding:15:bit=8=0"
+        )
         read = run_cli("modbus", "read", server.url, "-s", "pump.yaml", "setup.fast", "status.bit3")
         wrong = run_cli("modbus", "write", server.url, "-s", "pump.yaml", "status.runing=on")
 
-    assert (named.exit_code, placed.exit_code) == (ExitCode.OK, ExitCode.OK), named.stderr
+    assert (named.exit_code, by_address.exit_code) == (ExitCode.OK, ExitCode.OK), named.stderr
     assert pump.raw("holding_register", 14, 2) == [0x8000, 0xFE15]
     assert [line.split()[:2] for line in read.stdout.splitlines()] == [
         ["setup.fast", "true"],
@@ -212,7 +215,19 @@ def test_single_bits_are_written_by_name_or_by_address(run_cli: RunCli, workdir:
     assert "status has no part 'runing'; did you mean 'running'?" in wrong.stderr
 
 
-def test_a_clock_is_set(run_cli: RunCli, workdir: Path) -> None:
+def test_bit_of_a_one_based_schema_is_read_without_a_warning(
+    run_cli: RunCli, workdir: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (workdir / "pump.yaml").write_text(f"first_address: 1{PUMP}", encoding="utf-8")
+    pump = VirtualDevice(Schema.from_file("pump.yaml"), raw={"holding_register": {13: [0x8000]}})
+    with VirtualServer(pump) as server:
+        result = run_cli("modbus", "read", server.url, "-s", "pump.yaml", "status.running")
+
+    assert result.stdout.split()[:2] == ["status.running", "true"]
+    assert "first_address" not in result.stderr + caplog.text
+
+
+def test_clock_is_set_from_a_timestamp_or_now(run_cli: RunCli, workdir: Path) -> None:
     (workdir / "pump.yaml").write_text(PUMP, encoding="utf-8")
     pump = VirtualDevice(Schema.from_file("pump.yaml"))
     with VirtualServer(pump) as server:
@@ -225,6 +240,16 @@ def test_a_clock_is_set(run_cli: RunCli, workdir: Path) -> None:
     assert abs(pump["stamp"].timestamp() - time.time()) < 60
     assert abs(pump["clock"].timestamp() - time.time()) < 60
     assert "has no time zone; add one, as in 2026-12-21T14:15:30+01:00" in refused.stderr
+
+
+def test_settling_time_verifies_a_late_write(
+    run_cli: RunCli, url: str, device: VirtualDevice
+) -> None:
+    device.inject(ApplyAfter(0.1))
+    result = run_cli("modbus", "write", url, "holding:10=7", "--verify", "--settling-time", "60")
+
+    assert result.exit_code == ExitCode.OK
+    assert device.raw("holding_register", 10) == [7]
 
 
 def test_values_are_written_and_verified(
@@ -256,7 +281,7 @@ def test_write_shows_the_rounded_value(run_cli: RunCli, url: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "complaint"),
+    ("arguments", "message"),
     [
         (["read", "URL"], "specify what to read: addresses such as holding:100:float32"),
         (["read", "URL", "-s", "boiler:Boiler", "humidity"], "no mappings with these names"),
@@ -270,6 +295,7 @@ def test_write_shows_the_rounded_value(run_cli: RunCli, url: str) -> None:
         (["read", "URL", "-s", "boiler:Schema.x"], "has no attribute 'x'"),
         (["read", "URL", "-s", "json:loads"], "loads is not a schema"),
         (["read", "URL", "-s", "kettle:Kettle"], "there is no module 'kettle'"),
+        (["read", "URL", "-s", "./boiler.py:Boiler"], "expected package.module:Class"),
         (["read", "ftp://x", "holding:1"], "'ftp' is unknown"),
         (["read", "rtu:///dev/tty0", "-u", "250", "holding:1"], "250 is not a unit of a serial"),
         (["write", "URL", "holding:1"], "'holding:1' is not an assignment"),
@@ -280,19 +306,20 @@ def test_write_shows_the_rounded_value(run_cli: RunCli, url: str) -> None:
         (["write", "URL", "holding:1=hot"], "holding:1"),
         (["write", "URL", "holding:20-21=[1, 70000]"], "integers from 0 to 65535"),
         (["write", "URL", "-s", "boiler:Boiler", "command=1", "--verify"], "without verify"),
+        (["write", "URL", "holding:10=1", "--settling-time", "5"], "requires --verify"),
     ],
 )
-def test_a_wrong_call_does_nothing(
-    run_cli: RunCli, url: str, device: VirtualDevice, arguments: list[str], complaint: str
+def test_usage_error_sends_no_request(
+    run_cli: RunCli, url: str, device: VirtualDevice, arguments: list[str], message: str
 ) -> None:
-    result = run_cli("modbus", *[url if each == "URL" else each for each in arguments])
+    result = run_cli("modbus", *[url if word == "URL" else word for word in arguments])
 
-    assert complaint in result.stderr.replace("\n", " ")
+    assert message in result.stderr.replace("\n", " ")
     assert result.exit_code == ExitCode.USAGE
     assert device.requests == ()
 
 
-def test_a_wrong_schema_is_invalid(run_cli: RunCli, url: str, workdir: Path) -> None:
+def test_unknown_codec_exits_as_invalid(run_cli: RunCli, url: str, workdir: Path) -> None:
     (workdir / "wrong.py").write_text(
         "from heliograph.modboss import *\nclass Wrong(Schema):\n    a = coil(1, 'float33')\n"
     )
@@ -304,7 +331,7 @@ def test_a_wrong_schema_is_invalid(run_cli: RunCli, url: str, workdir: Path) -> 
     assert (result.exit_code, codec.exit_code) == (ExitCode.INVALID, ExitCode.INVALID)
 
 
-def test_a_schema_that_imports_what_is_missing_says_so(
+def test_missing_import_in_a_schema_module_propagates(
     run_cli: RunCli, url: str, workdir: Path
 ) -> None:
     (workdir / "needy.py").write_text("import nothing_of_the_kind\n")
@@ -313,7 +340,7 @@ def test_a_schema_that_imports_what_is_missing_says_so(
         run_cli("modbus", "read", url, "-s", "needy:Needy")
 
 
-def test_a_device_that_fails_ends_it_by_how(
+def test_exit_code_reflects_the_kind_of_failure(
     run_cli: RunCli, virtual_url: str, device: VirtualDevice
 ) -> None:
     read = ("modbus", "read", virtual_url, "holding:10", "--attempts", "1")
@@ -354,7 +381,7 @@ def test_read_fails_if_nothing_is_listening(run_cli: RunCli) -> None:
     ],
     ids=lambda value: value if isinstance(value, str) else value[0],
 )
-def test_a_missing_extra_is_one_clear_line(
+def test_missing_extra_is_reported_in_one_line(
     workdir: Path, missing: str, command: list[str], needed: tuple[str, str]
 ) -> None:
     (workdir / "boiler.yaml").write_text("schema: Boiler\n")
@@ -362,13 +389,15 @@ def test_a_missing_extra_is_one_clear_line(
         f"import sys; sys.modules[{missing!r}] = None; from heliograph.cli import main; "
         f"sys.exit(main(['modbus', *{command!r}]))"
     )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    result = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, check=False
+    )
 
     package, extras = needed
-    assert done.stderr == (
+    assert result.stderr == (
         f'heliograph: this command needs {package}: pip install "heliograph[{extras}]"\n'
     )
-    assert done.returncode == ExitCode.INVALID
+    assert result.returncode == ExitCode.INVALID
 
 
 @pytest.mark.medium
@@ -382,12 +411,12 @@ def test_only_serial_lines_need_pymodbus() -> None:
     assert [line.split()[:2] for line in output.splitlines()] == [["holding:0", "7"]]
 
 
-def test_a_converter_that_passes_bytes_on_is_named(run_cli: RunCli) -> None:
+def test_transparent_converter_is_suggested_or_detected(run_cli: RunCli) -> None:
     device = VirtualDevice(raw={"holding_register": {0: 7}})
     server = VirtualServer(device, over="rtu+tcp", port=5020)
     with serve_on_virtual_time(server):
-        address, quick = f"127.0.0.1:{server.port}", ("--timeout", "0.2", "--attempts", "1")
-        read = run_cli("modbus", "read", address, "holding:0", *quick)
+        address, short_timeout = f"127.0.0.1:{server.port}", ("--timeout", "0.2", "--attempts", "1")
+        read = run_cli("modbus", "read", address, "holding:0", *short_timeout)
         scan = run_cli("modbus", "scan", address, "--units", "1", "--timeout", "0.2")
         identify = run_cli(
             "modbus", "identify", address, "--unit", "1", "--timeout", "0.2", "--json"
@@ -404,16 +433,14 @@ def test_timeout_suggests_scanning_for_the_unit_id(run_cli: RunCli, over) -> Non
     device = VirtualDevice(raw={"holding_register": {0: 7}})
     server = VirtualServer(device, over=over, port=5020)
     with serve_on_virtual_time(server), device.inject(Silence()):
-        quick = ("--timeout", "0.2", "--attempts", "1")
-        read = run_cli("modbus", "read", server.url, "--unit", "1", "holding:0", *quick)
+        short_timeout = ("--timeout", "0.2", "--attempts", "1")
+        read = run_cli("modbus", "read", server.url, "--unit", "1", "holding:0", *short_timeout)
 
     assert read.exit_code == ExitCode.TIMEOUT
     assert f"`heliograph modbus scan {server.url}` finds the unit IDs on a line" in read.stderr
 
 
-def test_a_value_that_cannot_be_right_is_named_with_what_mends_it(
-    run_cli: RunCli, tmp_path: Path
-) -> None:
+def test_plausibility_warning_suggests_a_correction(run_cli: RunCli, tmp_path: Path) -> None:
     meter = profile("eastron/sdm120")
     file = tmp_path / "meter.yaml"
     text = meter.path.read_text("utf-8")
@@ -427,17 +454,17 @@ def test_a_value_that_cannot_be_right_is_named_with_what_mends_it(
         )
         plain = json.loads(run_cli("modbus", "read", server.url, "-s", meter.name, "--json").stdout)
 
-    assert "Perhaps" not in right.stderr
+    assert "Plausibility warning" not in right.stderr
     assert "doubts" not in plain
     assert "Plausibility warning: " in wrong.stderr
     assert "; with swapped words it would be 1200 W" in wrong.stderr
-    found = {each["name"]: (each["change"], each["fitting"]) for each in document["doubts"]}
-    assert found["frequency"] == ("swapped words", 50.0)
+    corrections = {
+        doubt["name"]: (doubt["change"], doubt["fitting"]) for doubt in document["doubts"]
+    }
+    assert corrections["frequency"] == ("swapped words", 50.0)
 
 
-def test_import_says_which_values_of_a_table_cannot_be_right(
-    run_cli: RunCli, tmp_path: Path
-) -> None:
+def test_import_warns_about_implausible_values(run_cli: RunCli, tmp_path: Path) -> None:
     table = tmp_path / "meter.csv"
     rows = ["Address,Name,Type,Scale,Unit", "30001,Voltage,uint16,0.1,V"]
     table.write_text("\n".join([*rows, "30002,Frequency,uint16,0.1,Hz"]), "utf-8")
@@ -446,8 +473,8 @@ def test_import_says_which_values_of_a_table_cannot_be_right(
         "Meter", [{"name": "u", "address": 0, **common}, {"name": "f", "address": 1, **common}]
     )
     with VirtualServer(VirtualDevice(meter, {"u": 2300, "f": 5000})) as server:
-        done = run_cli("modbus", "import", str(table), server.url, "--json")
+        result = run_cli("modbus", "import", str(table), server.url, "--json")
 
-    [text] = json.loads(done.stdout)["wrong_values"]
+    [text] = json.loads(result.stdout)["wrong_values"]
     assert text.endswith("with a scale 10 times smaller it would be 50 Hz (`scale: 0.01`)")
-    assert f"Plausibility warning: {text}" in done.stderr
+    assert f"Plausibility warning: {text}" in result.stderr

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus serve` as a process: asked by a device, and ended."""
+"""`heliograph modbus serve` as a subprocess that handles requests and signals."""
 
 from __future__ import annotations
 
@@ -26,24 +26,23 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 pytestmark = pytest.mark.usefixtures("boiler_py")
 
 
-class Served:
-    """The command, running."""
+class ServerProcess:
+    """A running `serve` process."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
         assert process.stderr is not None
-        said = process.stderr.readline()
-        self.said = said
-        self.url = said.partition(" at ")[2].partition(";")[0]
+        self.banner = process.stderr.readline()
+        self.url = self.banner.partition(" at ")[2].partition(";")[0]
 
-    def end(self, number: int = signal.SIGINT) -> tuple[str, str]:
-        """Interrupt it; what it printed, and the rest of what it said."""
-        self.process.send_signal(number)
+    def stop(self, signum: int = signal.SIGINT) -> tuple[str, str]:
+        """Send a signal, and return the remaining stdout and stderr."""
+        self.process.send_signal(signum)
         return self.process.communicate(timeout=WAIT_TIMEOUT_S)
 
 
 @contextmanager
-def serving(*arguments: str) -> Iterator[Served]:
+def serving(*arguments: str) -> Iterator[ServerProcess]:
     with subprocess.Popen(
         [sys.executable, "-m", "heliograph", "modbus", "serve", *arguments],
         env=clean_environment(),
@@ -53,89 +52,88 @@ def serving(*arguments: str) -> Iterator[Served]:
         encoding="utf-8",
     ) as process:
         try:
-            yield Served(process)
+            yield ServerProcess(process)
         finally:
             process.kill()
 
 
 @pytest.mark.medium
-def test_a_schema_is_served_with_values_and_faults() -> None:
+def test_schema_is_served_with_values_and_faults() -> None:
     options = ("--schema", "boiler:Boiler", "--port", "0", "--unit", "3")
     values = ("--set", "flow_temp=steps(55, 56)", "--set", "label=Keller")
-    with serving(*options, *values, "--fault", "refuse=6 for setpoint on writes at 1") as served:
-        with Device(load_schema("boiler:Boiler"), transport_from_url(served.url), 3) as device:
+    with serving(*options, *values, "--fault", "refuse=6 for setpoint on writes at 1") as server:
+        with Device(load_schema("boiler:Boiler"), transport_from_url(server.url), 3) as device:
             assert device.read(["flow_temp", "label"]) == {"flow_temp": 55.0, "label": "Keller"}
             with pytest.raises(DeviceBusyError):
                 device.write({"setpoint": 20}, retry=None)
             device.write({"setpoint": 21})
-        printed, said = served.end()
+        stdout, stderr = server.stop()
 
-    assert served.said == f"Serving Boiler as unit 3 at {served.url}; press Ctrl-C to stop.\n"
-    assert [line.partition("  ")[2] for line in printed.splitlines()] == [
+    assert server.banner == f"Serving Boiler as unit 3 at {server.url}; press Ctrl-C to stop.\n"
+    assert [line.partition("  ")[2] for line in stdout.splitlines()] == [
         "#1 unit 3: read input registers 1",
         "#2 unit 3: read holding registers 20 to 23",
         "#3 unit 3: write single register 10 = [200] [Refuse(6)] refused with 6",
         "#4 unit 3: write single register 10 = [210]",
     ]
-    assert said == "4 requests, 2 writes among them, 1 with faults.\n"
-    assert served.process.returncode == ExitCode.OK
+    assert stderr == "4 requests, 2 writes among them, 1 with faults.\n"
+    assert server.process.returncode == ExitCode.OK
 
 
-def test_a_profile_finds_the_device_that_it_simulates(run_cli: RunCli) -> None:
-    """Its id is 247, and its power is a whole number, which moves all the same."""
-    moves = "active_power=ramp(1500.4, 1500.6, 0.1)"
-    with serving("--schema", "goodwe/et", "--port", "0", "--set", moves) as served:
-        result = run_cli("modbus", "read", served.url, "--schema", "goodwe/et", "active_power")
+def test_profile_is_served_at_its_default_unit_id_with_an_integer_ramp(run_cli: RunCli) -> None:
+    ramp = "active_power=ramp(1500.4, 1500.6, 0.1)"
+    with serving("--schema", "goodwe/et", "--port", "0", "--set", ramp) as server:
+        result = run_cli("modbus", "read", server.url, "--schema", "goodwe/et", "active_power")
 
-    assert "as unit 247" in served.said
+    assert "as unit 247" in server.banner
     assert result.stdout.split()[1] in {"1500", "1501"}, result.stderr
 
 
-def test_in_json_each_request_is_a_document() -> None:
-    with serving("-s", "boiler:Boiler", "--port", "0", "--json") as served:
-        with Device(load_schema("boiler:Boiler"), transport_from_url(served.url)) as device:
+def test_json_output_has_one_document_per_request() -> None:
+    with serving("-s", "boiler:Boiler", "--port", "0", "--json") as server:
+        with Device(load_schema("boiler:Boiler"), transport_from_url(server.url)) as device:
             device.write({"heating": True})
-        printed, _ = served.end(signal.SIGTERM)
+        stdout, _ = server.stop(signal.SIGTERM)
 
-    listening, request, summary = [json.loads(line) for line in printed.splitlines()]
-    assert (listening["kind"], listening["url"]) == ("listening", served.url)
+    listening, request, summary = [json.loads(line) for line in stdout.splitlines()]
+    assert (listening["kind"], listening["url"]) == ("listening", server.url)
     assert request["values"] == [1]
     assert (request["function"], request["object_type"], request["address"]) == (5, "coil", 1)
     assert (summary["requests"], summary["writes"]) == (1, 1)
 
 
-def test_a_dump_is_served(run_cli: RunCli, url: str, workdir: Path) -> None:
+def test_dump_is_served(run_cli: RunCli, url: str, workdir: Path) -> None:
     run_cli("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "boiler.json")
-    with serving("boiler.json", "--over", "rtu+tcp", "--port", "0") as served:
-        result = run_cli("modbus", "read", served.url, "holding:20:4:utf8", "input:1")
-        served.end()
+    with serving("boiler.json", "--over", "rtu+tcp", "--port", "0") as server:
+        result = run_cli("modbus", "read", server.url, "holding:20:4:utf8", "input:1")
+        server.stop()
 
-    assert served.said.startswith("Serving a dump as unit 1 at rtu+tcp://127.0.0.1:")
+    assert server.banner.startswith("Serving a dump as unit 1 at rtu+tcp://127.0.0.1:")
     assert [line.split("\t")[1] for line in result.stdout.splitlines()] == ["Keller", "555"]
 
 
-def test_a_serial_line_without_hardware_is_served(run_cli: RunCli) -> None:
-    with serving("-s", "boiler:Boiler", "--set", "pressure=2.5", "--over", "rtu") as served:
-        assert served.url.startswith("rtu:///dev/")
-        result = run_cli("modbus", "read", served.url, "-s", "boiler:Boiler", "pressure")
-        served.end()
+def test_virtual_serial_line_is_served(run_cli: RunCli) -> None:
+    with serving("-s", "boiler:Boiler", "--set", "pressure=2.5", "--over", "rtu") as server:
+        assert server.url.startswith("rtu:///dev/")
+        result = run_cli("modbus", "read", server.url, "-s", "boiler:Boiler", "pressure")
+        server.stop()
 
     assert result.stdout == "pressure\t2.5\tbar\tinput_register:2\n"
 
 
-def test_certificates_are_asked_for_over_tls(workdir: Path) -> None:
+def test_tls_server_accepts_a_client_certificate(workdir: Path) -> None:
     ca = trustme.CA()
     ca.cert_pem.write_to_path("ca.pem")
     for name, identity in (("server", "127.0.0.1"), ("client", "client@example.org")):
         cert = ca.issue_cert(identity)
         cert.private_key_and_cert_chain_pem.write_to_path(f"{name}.pem")
     tls = ("--over", "tls", "--cert", "server.pem", "--ca", "ca.pem", "--port", "0")
-    with serving("-s", "boiler:Boiler", *tls) as served:
-        where = transport_from_url(f"{served.url}?ca=ca.pem&certificate=client.pem")
-        assert isinstance(where, Tls)
-        with Device(load_schema("boiler:Boiler"), where) as device:
+    with serving("-s", "boiler:Boiler", *tls) as server:
+        transport = transport_from_url(f"{server.url}?ca=ca.pem&certificate=client.pem")
+        assert isinstance(transport, Tls)
+        with Device(load_schema("boiler:Boiler"), transport) as device:
             assert device.read("setpoint") == 0.0
-        served.end()
+        server.stop()
 
 
 def test_command_exits_after_its_duration(run_cli: RunCli) -> None:
@@ -146,7 +144,7 @@ def test_command_exits_after_its_duration(run_cli: RunCli) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "complaint"),
+    ("arguments", "message"),
     [
         ([], "specify what to simulate"),
         (["-s", "boiler:Boiler", "--set", "humidity=3"], "has no mapping 'humidity'"),
@@ -155,20 +153,25 @@ def test_command_exits_after_its_duration(run_cli: RunCli) -> None:
         (["-s", "boiler:Boiler", "--fault", "silence for humidity"], "no mapping 'humidity'"),
         (["-s", "boiler:Boiler", "--fault", "silence times 0"], "times 0 is out of range"),
         (["-s", "boiler:Boiler", "--over", "tls"], "--over tls and --cert must be used together"),
-        (["-s", "boiler:Boiler", "--cert", "x.pem"], "--over tls and --cert must be used together"),
+        (
+            ["-s", "boiler:Boiler", "--cert", "boiler.py"],
+            "--over tls and --cert must be used together",
+        ),
         (["-s", "boiler:Boiler", "--port", "65536"], "65536 is not in the range"),
         (["-s", "boiler:Boiler", "--duration", "0"], "0 s is too short"),
         (["-s", "boiler:Boiler", "--line", "/dev/x"], "a line is for 'rtu' and 'ascii'"),
     ],
 )
-def test_a_wrong_call_serves_nothing(run_cli: RunCli, arguments: list[str], complaint: str) -> None:
+def test_invalid_options_are_usage_errors(
+    run_cli: RunCli, arguments: list[str], message: str
+) -> None:
     result = run_cli("modbus", "serve", *arguments)
 
-    assert complaint in result.stderr.replace("\n", " ")
+    assert message in result.stderr.replace("\n", " ")
     assert result.exit_code == ExitCode.USAGE
 
 
-def test_a_port_that_is_taken_is_said_to_be(run_cli: RunCli, url: str) -> None:
+def test_port_in_use_is_reported(run_cli: RunCli, url: str) -> None:
     port = url.rpartition(":")[2]
     result = run_cli("modbus", "serve", "-s", "boiler:Boiler", "--port", port)
 
@@ -187,22 +190,40 @@ def test_a_port_that_is_taken_is_said_to_be(run_cli: RunCli, url: str) -> None:
         ("plc.example", True),
     ],
 )
-def test_a_public_address_is_warned_of(host: str, public: bool) -> None:
+def test_only_non_loopback_hosts_are_public(host: str, public: bool) -> None:
     assert _is_public(host) == public
 
 
-def test_the_reference_has_every_key(
+def test_streamed_json_keys_are_documented(
     request: pytest.FixtureRequest, run_cli: RunCli, run_cli_json: Callable[..., Any], url: str
 ) -> None:
     reference = (request.config.rootpath / "docs" / "reference" / "cli.md").read_text("utf-8")
     watched = run_cli("modbus", "watch", url, "coil:1", "--updates", "1", "--json").stdout
-    with serving("-s", "boiler:Boiler", "--port", "0", "--json") as served:
-        run_cli("modbus", "read", served.url, "coil:1")
-        printed, _ = served.end()
+    with serving("-s", "boiler:Boiler", "--port", "0", "--json") as server:
+        run_cli("modbus", "read", server.url, "coil:1")
+        stdout, _ = server.stop()
 
-    for document in map(json.loads, (watched + printed).splitlines()):
+    for document in map(json.loads, (watched + stdout).splitlines()):
         keys = [key for key in document if key not in {"version", "command", "kind"}]
         start = f"| `{document['command']}` | `{document['kind']}` | "
         (row,) = [line for line in reference.splitlines() if line.startswith(start)]
         cell = row.removeprefix(start)
         assert all(f"`{key}`" in cell for key in keys), (row, keys)
+
+
+def test_unit_id_0_of_the_schema_is_served(run_cli: RunCli, tmp_path: Path) -> None:
+    schema = tmp_path / "meter.yaml"
+    schema.write_text("connection: {unit: 0}\nholding_registers: {power: 1}\n")
+
+    result = run_cli("modbus", "serve", "-s", str(schema), "--port", "0", "--duration", "0.01")
+
+    assert "as unit 0 " in result.stderr
+
+
+def test_missing_certificate_is_named(run_cli: RunCli) -> None:
+    schema = "heliograph.modboss.sample:Boiler"
+
+    result = run_cli("modbus", "serve", "-s", schema, "--over", "tls", "--cert", "missing.pem")
+
+    assert result.exit_code == ExitCode.USAGE
+    assert "missing.pem" in result.stderr

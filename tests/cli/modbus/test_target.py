@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Options of `heliograph modbus` for devices with manners of their own."""
+"""Options of `heliograph modbus` for delays, function codes, partial writes and broadcasts."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from heliograph.modboss.virtual import Line, Refuse, VirtualDevice
 from heliograph.testing import capture
 from tests.support.cli import RunCli
 
-PAUSES = ("--spacing", "0.05", "--connect-delay", "0.1", "--close-after", "0")
+DELAY_OPTIONS = ("--spacing", "0.05", "--connect-delay", "0.1", "--close-after", "0")
 
 
 @pytest.mark.parametrize(
@@ -29,11 +29,13 @@ def test_commands_accept_delay_options(
 ) -> None:
     with capture("modboss.link.connected") as events:
         result = run_cli(
-            "modbus", *[virtual_url if each == "URL" else each for each in arguments], *PAUSES
+            "modbus",
+            *[virtual_url if word == "URL" else word for word in arguments],
+            *DELAY_OPTIONS,
         )
 
     assert result.exit_code == ExitCode.OK, result.output
-    assert len(events) == 2, "each request has a connection of its own"
+    assert len(events) == 2, "each request opens a new connection"
 
 
 def test_single_value_can_use_write_multiple(
@@ -42,10 +44,10 @@ def test_single_value_can_use_write_multiple(
     run_cli("modbus", "write", url, "holding:10=1", "coil:1=on", "--no-single-writes")
     run_cli("modbus", "write", url, "holding:10=1", "coil:1=on")
 
-    assert sorted(each.function for each in device.requests) == [5, 6, 15, 16]
+    assert sorted(request.function for request in device.requests) == [5, 6, 15, 16]
 
 
-def test_the_rest_is_written_if_the_device_refuses_some(
+def test_partial_write_continues_after_a_rejection(
     run_cli: RunCli, url: str, device: VirtualDevice
 ) -> None:
     device.inject(Refuse(2), addresses=10)
@@ -72,7 +74,7 @@ def test_broadcast_address_is_write_only(run_cli: RunCli) -> None:
 
 @pytest.mark.parametrize("option", ["--spacing", "--connect-delay", "--close-after"])
 @pytest.mark.parametrize("value", ["-1", "3600", "nan", "soon"])
-def test_a_pause_that_is_none_is_refused(option: str, value: str, run_cli: RunCli) -> None:
+def test_invalid_delay_is_a_usage_error(option: str, value: str, run_cli: RunCli) -> None:
     result = run_cli("modbus", "read", "tcp://127.0.0.1:1", "holding:1", option, value)
 
     assert result.exit_code == ExitCode.USAGE

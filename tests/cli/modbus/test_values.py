@@ -1,4 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
+"""Parsing of values, scripts, faults and ranges on the command line."""
+
 from __future__ import annotations
 
 from datetime import date, datetime
@@ -14,6 +16,7 @@ from heliograph.cli.modbus.values import format_value, parse_script
 from heliograph.modboss import codecs
 from heliograph.modboss.schemas.value_parsing import parse_for_mapping, parse_value
 from heliograph.modboss.virtual import (
+    ApplyAfter,
     Close,
     Corrupt,
     Cut,
@@ -23,6 +26,8 @@ from heliograph.modboss.virtual import (
     Garbage,
     Refuse,
     Reset,
+    RevertAfter,
+    Round,
     Script,
     Silence,
     WrongCount,
@@ -52,7 +57,7 @@ NOON = "2026-01-02T12:00:00"
         ("2026-01-01", "2026-01-01"),
     ],
 )
-def test_a_value_is_what_it_looks_like(text: str, value: Any) -> None:
+def test_value_type_is_inferred_from_the_text(text: str, value: Any) -> None:
     assert (parse_value(text), type(parse_value(text))) == (value, type(value))
 
 
@@ -72,25 +77,24 @@ def test_a_value_is_what_it_looks_like(text: str, value: Any) -> None:
         ("holding:1:datetime", NOON, datetime.fromisoformat(NOON)),
     ],
 )
-def test_a_text_stands_for_what_the_codec_takes(spec: str, text: str, value: Any) -> None:
+def test_text_is_parsed_for_the_mappings_codec(spec: str, text: str, value: Any) -> None:
     mapping = schema_of_addresses([spec]).mappings[spec]
 
     assert parse_for_mapping(mapping, text) == value
     assert type(parse_for_mapping(mapping, text)) is type(value)
 
 
-def test_a_codec_of_ones_own_may_raise_what_python_does() -> None:
-    own: Any = SimpleNamespace(encode=len)  # a number has no length
+def test_text_stays_a_string_if_a_custom_codec_raises_type_error() -> None:
+    mapping: Any = SimpleNamespace(codec=None, encode=len)  # a number has no length
 
-    assert parse_for_mapping(own, "12") == "12"
+    assert parse_for_mapping(mapping, "12") == "12"
 
 
 @pytest.mark.parametrize("name", codecs.NAMES)
 def test_formatted_values_can_be_written_back(name: str) -> None:
     mapping, value = codec_sample(name)
-    written = parse_for_mapping(
-        mapping, format_value(value).strip('"')
-    )  # a shell takes the quotes off, too
+    text = format_value(value).strip('"')  # a shell also removes the quotes
+    written = parse_for_mapping(mapping, text)
 
     assert mapping.decode(mapping.encode(written)) == value
 
@@ -102,20 +106,20 @@ def test_formatted_values_can_be_written_back(name: str) -> None:
         ("steps(1, 2, cycle=True)", [1, 2, 1, 2]),
     ],
 )
-def test_a_script_is_written_as_a_call(text: str, values: list[Any]) -> None:
+def test_steps_script_is_parsed(text: str, values: list[Any]) -> None:
     script = parse_script(text)
 
     assert isinstance(script, Script)
     assert [script.at(0, reads) for reads in range(4)] == values
 
 
-def test_scripts_of_time_are_written_as_calls() -> None:
-    swinging, rising = map(parse_script, ("sine(20, 5, 60)", "ramp(0, 10, 60, repeat=True)"))
+def test_sine_and_ramp_scripts_are_parsed() -> None:
+    sine, ramp = map(parse_script, ("sine(20, 5, 60)", "ramp(0, 10, 60, repeat=True)"))
 
-    assert swinging is not None
-    assert swinging.at(15, 0) == pytest.approx(25)
-    assert rising is not None
-    assert rising.at(90, 0) == pytest.approx(5)
+    assert sine is not None
+    assert sine.at(15, 0) == pytest.approx(25)
+    assert ramp is not None
+    assert ramp.at(90, 0) == pytest.approx(5)
 
 
 @pytest.mark.parametrize("text", ["sin(1)", "steps", "steps(1", "21", "ramp"])
@@ -135,7 +139,7 @@ def test_non_script_text_is_not_parsed_as_a_script(text: str) -> None:
         "steps(1)+steps(2)",
     ],
 )
-def test_a_script_that_cannot_be_is_refused(text: str) -> None:
+def test_invalid_script_is_rejected(text: str) -> None:
     with pytest.raises(click.UsageError, match="is not a script"):
         parse_script(text)
 
@@ -154,6 +158,9 @@ def test_a_script_that_cannot_be_is_refused(text: str) -> None:
         ("number=0", WrongTransaction(number=0)),
         ("answer-and-close", Close(answered=True)),
         ("early=2.5", Early(2.5)),
+        ("apply-after=3", ApplyAfter(3)),
+        ("round=0.5", Round(0.5)),
+        ("revert-after=0", RevertAfter(0)),
         ("corrupt", Corrupt()),
         ("corrupt=4", Corrupt(4)),
         ("cut=9", Cut(9)),
@@ -162,8 +169,15 @@ def test_a_script_that_cannot_be_is_refused(text: str) -> None:
         ("reset", Reset()),
     ],
 )
-def test_every_fault_has_a_word(text: str, fault: Fault) -> None:
+def test_fault_keywords_are_parsed(text: str, fault: Fault) -> None:
     assert parse_fault(text) == ((fault,), {})
+
+
+def test_if_partial_clause_selects_incomplete_blocks() -> None:
+    _, conditions = parse_fault("refuse=2 for a,b if partial")
+    assert conditions == {"names": ["a", "b"], "partial": True}
+    with pytest.raises(click.BadParameter, match="use if partial"):
+        parse_fault("refuse=2 if whole")
 
 
 def test_fault_clauses_select_requests() -> None:
@@ -171,12 +185,12 @@ def test_fault_clauses_select_requests() -> None:
         (Delay(0.5), Refuse(6)),
         {"names": ["a", "b"], "only": "write", "calls": {3, 4, 5, 9}, "times": 2},
     )
-    _, when = parse_fault("  silence   every   10 ")
-    assert [number for number in range(1, 31) if number in when["calls"]] == [10, 20, 30]
+    _, conditions = parse_fault("  silence   every   10 ")
+    assert [number for number in range(1, 31) if number in conditions["calls"]] == [10, 20, 30]
 
 
 @pytest.mark.parametrize(
-    ("text", "complaint"),
+    ("text", "message"),
     [
         ("explode", "'explode' is not a fault; choose from refuse, silence"),
         ("refuse", "refuse needs a value"),
@@ -191,19 +205,19 @@ def test_fault_clauses_select_requests() -> None:
         ("silence at", "invalid clause 'at'"),
     ],
 )
-def test_a_fault_that_cannot_be_is_refused(text: str, complaint: str) -> None:
+def test_invalid_fault_is_rejected(text: str, message: str) -> None:
     with pytest.raises(click.BadParameter) as raised:
         parse_fault(text)
-    assert complaint in raised.value.message
+    assert message in raised.value.message
 
 
-def test_ranges_are_gathered_by_type() -> None:
+def test_ranges_are_grouped_by_object_type() -> None:
     assert parse_ranges(["holding:0-9", "coil:5", "holding:20:3"]) == {
         "holding_register": [range(10), range(20, 23)],
         "coil": [range(5, 6)],
     }
     with pytest.raises(click.UsageError, match="is not a valid address"):
         parse_ranges(["holding:0-9:uint16:scale=2"])
-    for none in ("holding:0-65536", "holding:9-8", "holding:65535:2", "coil:5:0"):
+    for spec in ("holding:0-65536", "holding:9-8", "holding:65535:2", "coil:5:0"):
         with pytest.raises(click.UsageError, match="is not a range of addresses"):
-            parse_ranges([none])
+            parse_ranges([spec])

@@ -23,12 +23,12 @@ from tests.support.ports import free_port
 WATCH = ("--every", "0.05", "--timeout", "1")
 
 
-def test_changes_and_failures_are_lines(
+def test_changes_and_failures_are_printed_as_lines(
     run_cli: RunCli, virtual_url: str, device: VirtualDevice
 ) -> None:
     device["flow_temp"] = steps(55, 55.5, 55.5, 56, 57, 58)
     device.inject(Refuse(6), calls=4)
-    device.inject(Silence(), calls={6, 7})  # one that is lost is asked again
+    device.inject(Silence(), calls={6, 7})  # the link retries one lost response
     result = run_cli(
         "modbus", "watch", virtual_url, "-s", "boiler:Boiler", "flow_temp", *WATCH, "--updates", "7"
     )
@@ -51,7 +51,7 @@ def test_changes_and_failures_are_lines(
     assert result.exit_code == ExitCode.OK
 
 
-def test_in_json_each_is_a_document(
+def test_json_output_has_one_document_per_update(
     run_cli: RunCli, virtual_url: str, device: VirtualDevice
 ) -> None:
     device["flow_temp"] = steps(55, 56)
@@ -110,14 +110,14 @@ def test_updates_limit_applies_without_changes(
 def test_updates_limit_applies_to_an_unreachable_device(
     run_cli: RunCli,
 ) -> None:
-    away = f"tcp://127.0.0.1:{free_port()}"
-    result = run_cli("modbus", "watch", away, "coil:1", "--every", "0.05", "--updates", "3")
+    closed_url = f"tcp://127.0.0.1:{free_port()}"
+    result = run_cli("modbus", "watch", closed_url, "coil:1", "--every", "0.05", "--updates", "3")
     *_, summary, failure = run_cli(
-        "modbus", "watch", away, "coil:1", "--every", "0.05", "--updates", "3", "--json"
+        "modbus", "watch", closed_url, "coil:1", "--every", "0.05", "--updates", "3", "--json"
     ).stdout.splitlines()
 
     assert result.exit_code == ExitCode.UNREACHABLE
-    assert result.stdout.count("UnreachableError") == 1, "the same failure is told once"
+    assert result.stdout.count("UnreachableError") == 1, "a repeated failure is printed once"
     assert "\n3 readings, 0 changes, 3 failures.\nheliograph: tcp://" in result.stderr
     assert json.loads(summary)["readings"] == 3
     assert (json.loads(failure)["kind"], json.loads(failure)["exit_code"]) == ("error", 4)
@@ -130,7 +130,7 @@ def test_command_exits_after_its_duration(run_cli: RunCli, virtual_url: str) -> 
     assert result.exit_code == ExitCode.OK
 
 
-def test_on_a_terminal_it_is_a_table_with_curves(
+def test_watch_prints_a_table_on_a_terminal(
     run_cli: RunCli, virtual_url: str, device: VirtualDevice, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
@@ -141,10 +141,10 @@ def test_on_a_terminal_it_is_a_table_with_curves(
 
     assert "last readings" in result.stdout
     assert "flow_temp" in result.stdout
-    assert "command" not in result.stdout, "it cannot be read"
+    assert "command" not in result.stdout, "it is write-only"
 
 
-def test_the_table_shows_values_curves_and_what_failed(boiler_py: object) -> None:
+def test_table_shows_values_sparklines_and_the_failure(boiler_py: object) -> None:
     from rich.console import Console
 
     async def main() -> str:
@@ -184,5 +184,14 @@ def test_the_table_shows_values_curves_and_what_failed(boiler_py: object) -> Non
         (deque([1, 2], maxlen=2), "▁█"),
     ],
 )
-def test_a_curve_is_made_of_bars(samples: Any, bars: str) -> None:
+def test_sparkline_scales_numbers_and_marks_gaps(samples: Any, bars: str) -> None:
     assert sparkline(samples) == bars
+
+
+def test_watch_fails_if_its_duration_passes_before_any_response(run_cli, virtual_url, device):
+    device.inject(Silence())
+
+    result = run_cli("modbus", "watch", virtual_url, "input:1", "--duration", "1")
+
+    assert result.exit_code == ExitCode.TIMEOUT
+    assert "no reading succeeded" in result.stderr

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that a device marks as missing, and states that its manual does not list."""
+"""Sentinels for missing values, and enum numbers that have no name."""
 
 from __future__ import annotations
 
@@ -60,16 +60,14 @@ MISSING: list[tuple[dict[str, Any], list[int]]] = [
 def test_missing_sentinel_round_trips_as_none(
     options: dict[str, Any], registers: list[int]
 ) -> None:
-    each = mapping(**options)
+    subject = mapping(**options)
 
-    assert each.decode(registers) is None
-    assert each.encode(None) == registers
+    assert subject.decode(registers) is None
+    assert subject.encode(None) == registers
 
 
 @pytest.mark.parametrize(("options", "registers"), MISSING, ids=repr)
-def test_none_is_refused_where_nothing_can_be_missing(
-    options: dict[str, Any], registers: list[int]
-) -> None:
+def test_none_is_rejected_without_a_sentinel(options: dict[str, Any], registers: list[int]) -> None:
     if options.get("codec") == "eui48":
         return
     del (options := dict(options))["missing"]
@@ -78,7 +76,7 @@ def test_none_is_refused_where_nothing_can_be_missing(
         mapping(**options).encode(None)
 
 
-def test_the_other_values_are_as_they_were() -> None:
+def test_sentinel_does_not_affect_other_values() -> None:
     assert mapping(codec="ascii", count=2, missing="").decode([0x4142, 0]) == "AB"
     assert mapping(codec="ascii", count=2, missing="").encode("AB") == [0x4142, 0]
     assert mapping(enum={0: "off"}, missing=0xFFFF).decode([0]) == "off"
@@ -112,7 +110,7 @@ def test_invalid_missing_option_is_rejected(options: dict[str, Any], text: str) 
         mapping(**options)
 
 
-def test_a_state_without_a_name_is_its_number_where_the_field_allows_it() -> None:
+def test_unlisted_enum_value_decodes_to_its_number() -> None:
     for each in (
         mapping(enum={0: "off"}, unlisted="number"),
         mapping(codec=Stage, unlisted="number"),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Texts, bytes and addresses of networks in registers."""
+"""Codecs for strings, byte strings and network addresses."""
 
 from __future__ import annotations
 
@@ -18,34 +18,34 @@ from heliograph.modboss.codecs import Codec, CodecOptionError, Utf8, codec
 ORDERS = list(itertools.product(("big", "little"), repeat=2))
 
 
-def about(count: int) -> Metadata:
+def metadata_for(count: int) -> Metadata:
     return Metadata("m", "holding_register", count, {})
 
 
-def encode(each: Codec[Any], value: Any, count: int) -> list[int]:
-    registers: list[int] = each.encode(value, about(count))
+def encode(converter: Codec[Any], value: Any, count: int) -> list[int]:
+    registers: list[int] = converter.encode(value, metadata_for(count))
     assert len(registers) == count
     assert all(0 <= register <= 0xFFFF for register in registers)
     return registers
 
 
-def decode(each: Codec[Any], registers: list[int]) -> Any:
-    """Decode in both ways: by itself, and as whole batches are decoded."""
-    value = each.decode(registers, about(len(registers)))
-    code, finish = each.compiled(len(registers))
+def decode(converter: Codec[Any], registers: list[int]) -> Any:
+    """Decode both directly and through the batch decoder."""
+    value = converter.decode(registers, metadata_for(len(registers)))
+    code, finish = converter.compiled(len(registers))
     (data,) = struct.unpack(f">{code}", struct.pack(f">{len(registers)}H", *registers))
     assert finish is not None
     assert finish(data) == value
     return value
 
 
-def refused(each: Codec[Any], value: Any, count: int) -> CodecError:
+def encode_error(converter: Codec[Any], value: Any, count: int) -> CodecError:
     with pytest.raises(CodecError) as caught:
-        each.encode(value, about(count))
+        converter.encode(value, metadata_for(count))
     return caught.value
 
 
-# -- Texts ----------------------------------------------------------------------------------------
+# -- Strings ---------------------------------------------------------------------------------------
 
 ascii_texts = st.text(st.characters(min_codepoint=1, max_codepoint=126), max_size=16)
 texts = st.text(st.characters(blacklist_characters="\0", blacklist_categories=["Cs"]), max_size=8)
@@ -54,36 +54,36 @@ texts = st.text(st.characters(blacklist_characters="\0", blacklist_categories=["
 @pytest.mark.medium
 @pytest.mark.parametrize("byte_order", ["big", "little"])
 @given(text=ascii_texts)
-def test_ascii_comes_back(byte_order: str, text: str) -> None:
-    each = codec("ascii", byte_order=byte_order)
+def test_ascii_round_trips(byte_order: str, text: str) -> None:
+    converter = codec("ascii", byte_order=byte_order)
 
-    assert decode(each, encode(each, text, 8)) == text
+    assert decode(converter, encode(converter, text, 8)) == text
 
 
 @pytest.mark.parametrize("byte_order", ["big", "little"])
 @given(text=texts)
-def test_any_text_comes_back(byte_order: str, text: str) -> None:
-    each = codec("utf8", byte_order=byte_order)
+def test_utf8_round_trips(byte_order: str, text: str) -> None:
+    converter = codec("utf8", byte_order=byte_order)
 
-    assert decode(each, encode(each, text, 16)) == text
+    assert decode(converter, encode(converter, text, 16)) == text
 
 
 @given(text=texts)
-def test_text_filled_up_with_spaces_comes_back_without_those_at_its_end(text: str) -> None:
-    each = codec("utf8", pad="space")
-    registers = encode(each, text, 16)
+def test_space_padding_is_stripped_when_decoding(text: str) -> None:
+    converter = codec("utf8", pad="space")
+    registers = encode(converter, text, 16)
 
-    assert decode(each, registers) == text.rstrip(" ")
+    assert decode(converter, registers) == text.rstrip(" ")
     assert struct.pack(">16H", *registers) == text.encode().ljust(32)
 
 
 @pytest.mark.parametrize("name", ["ascii", "utf8"])
-def test_the_bytes_of_a_text_may_be_swapped(name: str) -> None:
+def test_byte_order_swaps_the_characters_of_a_register(name: str) -> None:
     assert encode(codec(name), "ABC", 2) == [0x4142, 0x4300]
     assert encode(codec(name, byte_order="little"), "ABC", 2) == [0x4241, 0x0043]
 
 
-def test_a_text_ends_at_the_first_nul() -> None:
+def test_string_ends_at_the_first_nul() -> None:
     assert decode(codec("utf8"), [0x4100, 0x4242]) == "A"
     assert decode(codec("utf8", pad="space"), [0x4120, 0x0042]) == "A"
 
@@ -107,14 +107,14 @@ def test_text_with_one_character_in_each_register_is_read(
 
 
 @pytest.mark.parametrize("name", ["ascii", "utf8"])
-def test_characters_in_the_high_halves_are_text_where_they_cannot_be_remains(name: str) -> None:
+def test_high_byte_layout_requires_three_characters(name: str) -> None:
     assert decode(codec(name), [0x4100, 0x4200, 0x4300, 0]) == "ABC"
     # "CAB", overwritten by "C" and its NUL, looks the same.
     assert decode(codec(name), [0x4300, 0x4200]) == "C"
 
 
 @given(text=texts)
-def test_utf16_comes_back(text: str) -> None:
+def test_utf16_round_trips(text: str) -> None:
     assert decode(codec("utf16"), encode(codec("utf16"), text, 32)) == text
 
 
@@ -123,34 +123,34 @@ def test_utf16_has_one_character_in_each_register() -> None:
     spaced = codec("utf16", pad="space", byte_order="little")
     assert encode(spaced, "AB", 4) == [0x4100, 0x4200, 0x2000, 0x2000]
     assert decode(spaced, [0x4100, 0x4200, 0x2000, 0x2000]) == "AB"
-    assert refused(codec("utf16"), "ABC", 2).code == "text_too_long"
-    assert refused(codec("utf16"), "\ud800", 2).code == "not_utf16"
+    assert encode_error(codec("utf16"), "ABC", 2).code == "text_too_long"
+    assert encode_error(codec("utf16"), "\ud800", 2).code == "not_utf16"
     with pytest.raises(CodecError, match="0xd800 is an unpaired UTF-16 surrogate"):
-        codec("utf16").decode([0x41, 0xD800], about(2))
+        codec("utf16").decode([0x41, 0xD800], metadata_for(2))
 
 
 @pytest.mark.parametrize("name", ["ascii", "utf8"])
-def test_text_too_long_is_refused(name: str) -> None:
-    error = refused(codec(name), "ABCDE", 2)
+def test_string_that_is_too_long_is_rejected(name: str) -> None:
+    error = encode_error(codec(name), "ABCDE", 2)
 
     assert (error.code, error.parameters["registers"]) == ("text_too_long", 2)
 
 
-def test_the_length_of_utf8_is_counted_in_bytes() -> None:
+def test_utf8_length_is_counted_in_bytes() -> None:
     assert encode(codec("utf8"), "é", 1) == [0xC3A9]
-    error = refused(codec("utf8"), "éé", 1)
+    error = encode_error(codec("utf8"), "éé", 1)
 
     assert str(error) == "its 4 bytes of UTF-8 do not fit 1 registers of 2 bytes"
 
 
-def test_text_that_would_not_come_back_is_refused() -> None:
-    assert refused(codec("utf8"), "A\0B", 2).code == "has_nul"
-    assert refused(codec("utf8"), "\ud800", 2).code == "not_utf8"
+def test_nul_and_lone_surrogates_are_rejected() -> None:
+    assert encode_error(codec("utf8"), "A\0B", 2).code == "has_nul"
+    assert encode_error(codec("utf8"), "\ud800", 2).code == "not_utf8"
 
 
-def test_bytes_that_are_no_utf8_have_no_meaning() -> None:
+def test_invalid_utf8_fails_to_decode() -> None:
     with pytest.raises(CodecError, match=r"byte 0xff is not UTF-8") as caught:
-        codec("utf8").decode([0x41FF], about(1))
+        codec("utf8").decode([0x41FF], metadata_for(1))
 
     assert (caught.value.code, caught.value.parameters) == ("not_utf8", {"position": 1})
 
@@ -159,14 +159,14 @@ def test_bytes_that_are_no_utf8_have_no_meaning() -> None:
 @pytest.mark.parametrize("name", ["ascii", "utf8", "mac"])
 def test_text_codecs_reject_non_strings(name: str, value: object) -> None:
     with pytest.raises(CodecInputError, match=r"is encoded from a string, not"):
-        codec(name).encode(value, about(3))
+        codec(name).encode(value, metadata_for(3))
 
 
 def test_single_register_may_be_a_bare_integer() -> None:
-    assert codec("utf8").decode(0x4142, about(1)) == "AB"
+    assert codec("utf8").decode(0x4142, metadata_for(1)) == "AB"
 
 
-def test_registers_are_filled_up_with_nul_or_spaces() -> None:
+def test_unknown_padding_is_rejected() -> None:
     with pytest.raises(ValueError, match=r"pad is 'x'; it must be 'nul' or 'space'"):
         Utf8(pad="x")  # type: ignore[arg-type]  # a checker says so, too
 
@@ -177,22 +177,22 @@ def test_registers_are_filled_up_with_nul_or_spaces() -> None:
 @pytest.mark.medium
 @pytest.mark.parametrize(("word_order", "byte_order"), ORDERS)
 @given(data=st.binary(min_size=8, max_size=8))
-def test_bytes_come_back(word_order: str, byte_order: str, data: bytes) -> None:
-    each = codec("bytes", word_order=word_order, byte_order=byte_order)
+def test_bytes_round_trip(word_order: str, byte_order: str, data: bytes) -> None:
+    converter = codec("bytes", word_order=word_order, byte_order=byte_order)
 
-    assert decode(each, encode(each, data, 4)) == data
-    assert encode(each, bytearray(data), 4) == encode(each, memoryview(data), 4)
+    assert decode(converter, encode(converter, data, 4)) == data
+    assert encode(converter, bytearray(data), 4) == encode(converter, memoryview(data), 4)
 
 
-def test_bytes_are_as_many_as_the_registers_hold() -> None:
-    error = refused(codec("bytes"), b"abc", 2)
+def test_bytes_must_fill_the_registers() -> None:
+    error = encode_error(codec("bytes"), b"abc", 2)
 
     assert (error.code, error.parameters) == ("wrong_length", {"expected": 4, "received": 3})
 
 
-def test_a_text_is_no_bytes() -> None:
+def test_bytes_codec_rejects_strings() -> None:
     with pytest.raises(CodecInputError, match="bytes are encoded from bytes, not 'ab'"):
-        codec("bytes").encode("ab", about(1))
+        codec("bytes").encode("ab", metadata_for(1))
 
 
 # -- Addresses ------------------------------------------------------------------------------------
@@ -201,31 +201,31 @@ def test_a_text_is_no_bytes() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("word_order", "byte_order"), ORDERS)
 @given(address=st.ip_addresses(v=4))
-def test_ipv4_addresses_come_back(
+def test_ipv4_address_round_trips(
     word_order: str, byte_order: str, address: ipaddress.IPv4Address
 ) -> None:
-    each = codec("ipv4", word_order=word_order, byte_order=byte_order)
+    converter = codec("ipv4", word_order=word_order, byte_order=byte_order)
 
-    assert decode(each, encode(each, address, 2)) == address
-    assert encode(each, str(address), 2) == encode(each, address, 2)
+    assert decode(converter, encode(converter, address, 2)) == address
+    assert encode(converter, str(address), 2) == encode(converter, address, 2)
 
 
 @given(address=st.ip_addresses(v=6))
-def test_ipv6_addresses_come_back(address: ipaddress.IPv6Address) -> None:
-    each = codec("ipv6")
+def test_ipv6_address_round_trips(address: ipaddress.IPv6Address) -> None:
+    converter = codec("ipv6")
 
-    assert decode(each, encode(each, address, 8)) == address
-    assert encode(each, str(address), 8) == encode(each, address, 8)
+    assert decode(converter, encode(converter, address, 8)) == address
+    assert encode(converter, str(address), 8) == encode(converter, address, 8)
 
 
-def test_addresses_lie_in_registers_as_they_are_written() -> None:
+def test_addresses_are_in_network_byte_order() -> None:
     assert encode(codec("ipv4"), "192.168.1.2", 2) == [0xC0A8, 0x0102]
     assert encode(codec("ipv6"), "fe80::1", 8) == [0xFE80, 0, 0, 0, 0, 0, 0, 1]
     assert encode(codec("mac"), "00:1A:2b:3c:4d:5e", 3) == [0x001A, 0x2B3C, 0x4D5E]
 
 
 @given(data=st.binary(min_size=6, max_size=6))
-def test_mac_addresses_come_back(data: bytes) -> None:
+def test_mac_address_round_trips(data: bytes) -> None:
     text = data.hex(":")
 
     assert decode(codec("mac"), encode(codec("mac"), text, 3)) == text
@@ -247,71 +247,80 @@ def test_mac_addresses_come_back(data: bytes) -> None:
     ],
 )
 def test_invalid_network_address_is_rejected(name: str, value: str) -> None:
-    each = codec(name)
+    converter = codec(name)
 
-    assert refused(each, value, each.registers or 0).code == "not_an_address"
+    assert encode_error(converter, value, converter.registers or 0).code == "not_an_address"
 
 
 @pytest.mark.parametrize("name", ["ipv4", "ipv6"])
 @pytest.mark.parametrize("value", [None, 5, b"abcd"])
-def test_an_address_is_encoded_from_one_or_a_string(name: str, value: object) -> None:
+def test_ip_codecs_reject_other_types(name: str, value: object) -> None:
     with pytest.raises(CodecInputError, match="an IP address is encoded from one, or a string"):
-        codec(name).encode(value, about(2))
+        codec(name).encode(value, metadata_for(2))
 
 
-def test_an_address_of_the_other_version_is_no_value() -> None:
+def test_ipv4_rejects_an_ipv6_address() -> None:
     with pytest.raises(CodecInputError):
-        codec("ipv4").encode(ipaddress.IPv6Address("::1"), about(2))
+        codec("ipv4").encode(ipaddress.IPv6Address("::1"), metadata_for(2))
 
 
 def test_ipv6_scope_is_rejected() -> None:
-    assert refused(codec("ipv6"), "fe80::1%eth0", 8).code == "has_scope"
+    assert encode_error(codec("ipv6"), "fe80::1%eth0", 8).code == "has_scope"
 
 
 @pytest.mark.parametrize(("name", "count"), [("ipv4", 1), ("ipv6", 4), ("mac", 2)])
-def test_an_address_takes_as_many_registers_as_it_has(name: str, count: int) -> None:
+def test_address_codecs_reject_other_register_counts(name: str, count: int) -> None:
     with pytest.raises(ValueError, match=rf"{name} takes \d registers, not {count}"):
         codec(name).fitted(count)
 
 
-def decoded(each: Codec[Any], data: bytes) -> Any:
+def decoded(converter: Codec[Any], data: bytes) -> Any:
     data += b"\0" * (len(data) % 2)
-    return decode(each, list(struct.unpack(f">{len(data) // 2}H", data)))
+    return decode(converter, list(struct.unpack(f">{len(data) // 2}H", data)))
 
 
-def test_a_text_for_people_is_read_whatever_it_holds() -> None:
-    each = codec("text")
+def test_text_codec_decodes_leniently() -> None:
+    converter = codec("text")
 
-    assert decoded(each, b"SMA\xfc  ") == "SMA\ufffd"
-    assert decoded(each, "Münch ".encode()) == "Münch"
+    assert decoded(converter, b"SMA\xfc  ") == "SMA\ufffd"
+    assert decoded(converter, "Münch ".encode()) == "Münch"
     assert decoded(codec("text", encoding="latin-1"), b"M\xfcnch\0") == "Münch"
     assert decoded(codec("text", encoding="gbk"), "固德威".encode("gbk")) == "固德威"
-    assert decoded(each, b"\0A\0B\0C") == "ABC"
+    assert decoded(converter, b"\0A\0B\0C") == "ABC"
 
 
-def test_a_text_for_people_is_written_in_its_character_set() -> None:
-    each = codec("text", encoding="latin-1", pad="space")
+def test_text_codec_writes_in_its_encoding() -> None:
+    converter = codec("text", encoding="latin-1", pad="space")
 
-    assert decode(each, encode(each, "Mü", 2)) == "Mü"
-    assert refused(each, "€", 2).code == "not_text"
-    assert refused(each, "Münch", 2).code == "text_too_long"
+    assert decode(converter, encode(converter, "Mü", 2)) == "Mü"
+    assert encode_error(converter, "€", 2).code == "not_text"
+    assert encode_error(converter, "Münch", 2).code == "text_too_long"
 
 
 @pytest.mark.parametrize("encoding", ["klingon", 5, "hex"])
-def test_a_character_set_that_there_is_not_is_refused(encoding: Any) -> None:
+def test_unknown_encoding_is_rejected(encoding: Any) -> None:
     with pytest.raises(CodecOptionError, match="expected a character set such as 'latin-1'"):
         codec("text", encoding=encoding)
 
 
-def test_ascii_may_be_filled_up_with_spaces() -> None:
+def test_ascii_strips_spaces_only_with_space_padding() -> None:
     assert decoded(codec("ascii"), b"AB  ") == "AB  "
     assert decoded(codec("ascii", pad="space"), b"AB  ") == "AB"
     assert decode(codec("ascii", pad="space"), encode(codec("ascii", pad="space"), "AB", 3)) == "AB"
 
 
-def test_a_mac_address_may_lie_in_four_registers() -> None:
-    each = codec("eui48")
+def test_eui48_uses_the_last_three_of_four_registers() -> None:
+    converter = codec("eui48")
 
-    assert decoded(each, bytes.fromhex("0000001a2b3c4d5e")) == "00:1a:2b:3c:4d:5e"
-    assert decode(each, encode(each, "00:1a:2b:3c:4d:5e", 4)) == "00:1a:2b:3c:4d:5e"
-    assert decoded(each, b"\0" * 8) is None
+    assert decoded(converter, bytes.fromhex("0000001a2b3c4d5e")) == "00:1a:2b:3c:4d:5e"
+    assert decode(converter, encode(converter, "00:1a:2b:3c:4d:5e", 4)) == "00:1a:2b:3c:4d:5e"
+    assert decoded(converter, b"\0" * 8) is None
+
+
+@pytest.mark.parametrize("pad", ["nul", "space"])
+@pytest.mark.parametrize("encoding", ["utf-16-be", "utf-16-le", "utf-16", "utf-32-be"])
+def test_text_with_a_wide_encoding_round_trips(encoding: str, pad: str) -> None:
+    text = codec("text", encoding=encoding, pad=pad)
+    metadata = Metadata("label", "holding_register", 12, {})
+
+    assert text.decode(text.encode("ABCD", metadata), metadata) == "ABCD"

@@ -8,7 +8,7 @@ import pytest
 from heliograph.modboss.engine.attempts import run_without_loop
 
 
-def test_a_coroutine_that_never_suspends_runs_without_a_loop():
+def test_non_suspending_coroutine_runs_without_a_loop():
     async def read():
         return 7
 

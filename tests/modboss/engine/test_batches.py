@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Batches against a naive planner, which looks at one address after the other."""
+"""Batch planning, compared with a naive planner that checks every address."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from heliograph.modboss.engine.batches import Batch, SafeAddresses, batch_of, pl
 from heliograph.modboss.object_types import OBJECT_TYPES
 
 
-def mapping(
+def make_mapping(
     name: str,
     start: int,
     count: int = 1,
@@ -45,7 +45,7 @@ def blocks(batches: list[Batch]) -> list[tuple[int, int]]:
 @dataclass(frozen=True)
 class Request:
     known: list[Mapping]
-    asked: list[Mapping]
+    requested: list[Mapping]
     limits: dict[ObjectType, int]
     max_gap: dict[ObjectType, int]
     fences: dict[ObjectType, list[int]]
@@ -61,41 +61,43 @@ def requests(draw: st.DrawFn) -> Request:
             count = draw(st.integers(1, 4))
             safe = draw(st.booleans())
             name = f"{object_type}{address}"
-            known.append(mapping(name, address, count, object_type=object_type, gap_safe=safe))
+            known.append(make_mapping(name, address, count, object_type=object_type, gap_safe=safe))
             address += count + draw(st.sampled_from([0, 0, 0, 1, 3]))
         fences[object_type] = sorted(draw(st.sets(st.integers(0, 40), max_size=2)))
     chosen = draw(st.sets(st.sampled_from(known))) if known else set()
-    asked = draw(st.permutations([each for each in known if each in chosen]))
+    requested = draw(st.permutations([mapping for mapping in known if mapping in chosen]))
     sizes = st.integers(4, 12)
     return Request(
         known,
-        asked,
+        requested,
         {object_type: draw(sizes) for object_type in OBJECT_TYPES},
         {object_type: draw(st.integers(0, 8)) for object_type in OBJECT_TYPES},
         fences,
     )
 
 
-def naive(request: Request) -> set[tuple[str, int, int, tuple[str, ...], int, int]]:
-    """Walk over all addresses of each type, and end the batch wherever it may not go on."""
-    made = set()
+def plan_naively(request: Request) -> set[tuple[str, int, int, tuple[str, ...], int, int]]:
+    """Plan a request by checking every address, and describe the batches."""
+    batches = set()
     for object_type in OBJECT_TYPES:
-        asked = {
-            each.starting_address: each for each in request.asked if each.object_type == object_type
+        requested = {
+            mapping.starting_address: mapping
+            for mapping in request.requested
+            if mapping.object_type == object_type
         }
         safe = {
             address
-            for each in request.known
-            if each.object_type == object_type and each.gap_safe
-            for address in each.addresses
+            for mapping in request.known
+            if mapping.object_type == object_type and mapping.gap_safe
+            for address in mapping.addresses
         }
         batch: list[Mapping] = []
-        for start in sorted(asked):
-            each = asked[start]
+        for start in sorted(requested):
+            mapping = requested[start]
             if batch:
                 gap = range(batch[-1].end_address, start)
                 joins = (
-                    each.end_address - batch[0].starting_address <= request.limits[object_type]
+                    mapping.end_address - batch[0].starting_address <= request.limits[object_type]
                     and len(gap) <= request.max_gap[object_type]
                     and all(address in safe for address in gap)
                     and not any(
@@ -103,31 +105,33 @@ def naive(request: Request) -> set[tuple[str, int, int, tuple[str, ...], int, in
                     )
                 )
                 if not joins:
-                    made.add(described(batch))
+                    batches.add(describe_batch(batch))
                     batch = []
-            batch.append(each)
+            batch.append(mapping)
         if batch:
-            made.add(described(batch))
-    return made
+            batches.add(describe_batch(batch))
+    return batches
 
 
-def described(batch: list[Mapping]) -> tuple[str, int, int, tuple[str, ...], int, int]:
-    touched = {address for each in batch for address in each.addresses}
+def describe_batch(batch: list[Mapping]) -> tuple[str, int, int, tuple[str, ...], int, int]:
+    touched = {address for mapping in batch for address in mapping.addresses}
     first, last = min(touched), max(touched)
-    gaps = "".join("." if at in touched else "g" for at in range(first, last + 1)).split(".")
+    gaps = "".join("." if address in touched else "g" for address in range(first, last + 1)).split(
+        "."
+    )
     return (
         batch[0].object_type,
         first,
         last + 1 - first,
-        tuple(each.name for each in batch),
+        tuple(mapping.name for mapping in batch),
         sum(map(len, gaps)),
         max(map(len, gaps)),
     )
 
 
-def planned(request: Request) -> list[Batch]:
+def plan_request(request: Request) -> list[Batch]:
     return plan(
-        request.asked,
+        request.requested,
         request.limits,
         max_gap=request.max_gap,
         safe=SafeAddresses(request.known),
@@ -137,10 +141,10 @@ def planned(request: Request) -> list[Batch]:
 
 @pytest.mark.thorough
 @given(requests())
-def test_batches_are_those_of_a_naive_planner(request: Request) -> None:
-    batches = planned(request)
+def test_batches_match_a_naive_planner(request: Request) -> None:
+    batches = plan_request(request)
 
-    seen = {
+    actual = {
         (
             batch.object_type,
             batch.starting_address,
@@ -151,42 +155,42 @@ def test_batches_are_those_of_a_naive_planner(request: Request) -> None:
         )
         for batch in batches
     }
-    assert seen == naive(request)
-    assert len(seen) == len(batches)
+    assert actual == plan_naively(request)
+    assert len(actual) == len(batches)
 
 
 @pytest.mark.thorough
 @given(requests())
-def test_every_mapping_is_in_one_batch_and_types_come_as_they_were_asked_for(
+def test_batches_cover_each_mapping_once_with_types_in_request_order(
     request: Request,
 ) -> None:
-    batches = planned(request)
+    batches = plan_request(request)
 
     assert sorted(name for batch in batches for name in batch.names) == sorted(
-        each.name for each in request.asked
+        mapping.name for mapping in request.requested
     )
     types = [batch.object_type for batch in batches]
     assert list(dict.fromkeys(types)) == list(
-        dict.fromkeys(each.object_type for each in request.asked)
+        dict.fromkeys(mapping.object_type for mapping in request.requested)
     )
-    starts = [(types.index(each.object_type), each.starting_address) for each in batches]
+    starts = [(types.index(batch.object_type), batch.starting_address) for batch in batches]
     assert starts == sorted(starts)
 
 
 @pytest.mark.thorough
 @given(requests())
-def test_a_batch_counts_what_was_asked_for_and_what_lies_between(request: Request) -> None:
-    for batch in planned(request):
-        assert batch.objects == sum(each.address_count for each in batch.mappings)
-        alone = batch_of(batch.mappings)
-        assert alone[:5] == batch[:5]
-        assert (alone.names, alone.mappings) == (batch.names, batch.mappings)
+def test_batch_counts_requested_and_gap_addresses(request: Request) -> None:
+    for batch in plan_request(request):
+        assert batch.objects == sum(mapping.address_count for mapping in batch.mappings)
+        rebuilt = batch_of(batch.mappings)
+        assert rebuilt[:5] == batch[:5]
+        assert (rebuilt.names, rebuilt.mappings) == (batch.names, batch.mappings)
 
 
 @pytest.mark.slow
 @given(requests())
-def test_writes_bridge_nothing(request: Request) -> None:
-    batches = plan(request.asked, request.limits, "write")
+def test_writes_never_bridge_gaps(request: Request) -> None:
+    batches = plan(request.requested, request.limits, "write")
 
     assert all(batch.gap_addresses == 0 == batch.largest_gap for batch in batches)
 
@@ -195,9 +199,9 @@ def test_empty_request_has_no_batches() -> None:
     assert plan([], LIMITS) == []
 
 
-def test_a_gap_needs_both_a_length_and_safe_addresses() -> None:
-    ends = [mapping("a", 0), mapping("c", 2)]
-    safe = SafeAddresses([*ends, mapping("b", 1)])
+def test_gap_bridging_requires_max_gap_and_safe_addresses() -> None:
+    ends = [make_mapping("a", 0), make_mapping("c", 2)]
+    safe = SafeAddresses([*ends, make_mapping("b", 1)])
 
     assert blocks(plan(ends, LIMITS, max_gap={"holding_register": 1}, safe=safe)) == [(0, 3)]
     assert blocks(plan(ends, LIMITS, max_gap={"coil": 1}, safe=safe)) == [(0, 1), (2, 1)]
@@ -205,8 +209,10 @@ def test_a_gap_needs_both_a_length_and_safe_addresses() -> None:
     assert blocks(plan(ends, LIMITS, safe=safe)) == [(0, 1), (2, 1)]
 
 
-def test_safe_addresses_are_those_of_one_type() -> None:
-    safe = SafeAddresses([mapping("a", 4, 2), mapping("b", 6), mapping("c", 8, gap_safe=False)])
+def test_safe_addresses_are_per_object_type() -> None:
+    safe = SafeAddresses(
+        [make_mapping("a", 4, 2), make_mapping("b", 6), make_mapping("c", 8, gap_safe=False)]
+    )
 
     assert safe.cover("holding_register", 4, 7)
     assert safe.cover("holding_register", 5, 6)
@@ -217,9 +223,11 @@ def test_safe_addresses_are_those_of_one_type() -> None:
 
 
 @pytest.mark.parametrize("operation", ["read", "write"])
-def test_a_mapping_larger_than_the_limit_is_refused(operation: Literal["read", "write"]) -> None:
+def test_oversized_mapping_raises_batch_too_large_error(
+    operation: Literal["read", "write"],
+) -> None:
     with pytest.raises(BatchTooLargeError) as raised:
-        plan([mapping("small", 0), mapping("large", 10, 126)], LIMITS, operation)
+        plan([make_mapping("small", 0), make_mapping("large", 10, 126)], LIMITS, operation)
 
     assert raised.value.name == "large"
     assert raised.value.operation == operation

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is decoded by one `struct` a batch is what each mapping decodes by itself."""
+"""Bulk decoding with `struct` is equivalent to decoding each mapping separately."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 from heliograph.modboss import BadValueError, CodecError, DecodeError, Schema, read
 
 
-class Halved:
-    """A codec of somebody's own, which struct knows nothing of."""
+class HalvingCodec:
+    """A custom codec, which has no `struct` format."""
 
     def decode(self, value: Any) -> Any:
-        return [each // 2 for each in value] if isinstance(value, list) else value // 2
+        return [register // 2 for register in value] if isinstance(value, list) else value // 2
 
 
 CODECS: list[tuple[str, int, dict[str, Any]]] = [
@@ -29,8 +29,8 @@ CODECS: list[tuple[str, int, dict[str, Any]]] = [
     ("uint64", 4, {}),
     ("float32", 2, {}),
     ("ascii", 2, {}),
-    ("own", 1, {}),
-    ("own", 2, {}),
+    ("custom", 1, {}),
+    ("custom", 2, {}),
 ]
 
 
@@ -38,63 +38,67 @@ CODECS: list[tuple[str, int, dict[str, Any]]] = [
 def schemas(draw: st.DrawFn) -> type[Schema]:
     mappings: list[dict[str, Any]] = []
     address = dict.fromkeys(["holding_register", "input_register", "coil"], 0)
-    for at in range(draw(st.integers(1, 12))):
+    for index in range(draw(st.integers(1, 12))):
         object_type = draw(st.sampled_from(sorted(address)))
         codec, count, options = draw(st.sampled_from(CODECS))
         if object_type == "coil":
-            codec, options = draw(st.sampled_from([("raw", {}), ("own", {})]))
+            codec, options = draw(st.sampled_from([("raw", {}), ("custom", {})]))
         address[object_type] += draw(st.sampled_from([0, 0, 1, 4]))
         start = address[object_type]
         address[object_type] += count
         mappings.append(
             {
-                "name": f"n{at}",
+                "name": f"n{index}",
                 "type": object_type,
                 "address": range(start, start + count) if count > 1 else start,
                 "codec": codec,
                 **options,
             }
         )
-    return Schema.from_mappings("S", mappings, codecs={"own": Halved()})
+    return Schema.from_mappings("S", mappings, codecs={"custom": HalvingCodec()})
 
 
 @pytest.mark.thorough
 @given(schemas(), st.data())
-def test_decoding_a_batch_is_decoding_each_of_its_mappings(
+def test_bulk_decoding_matches_decoding_each_mapping(
     schema: type[Schema], data: st.DataObject
 ) -> None:
     names = data.draw(st.permutations(list(schema.mappings)).map(lambda all_: all_[:7]))
     gap = data.draw(st.integers(0, 5))
     low, high = data.draw(st.sampled_from([(0, 0xFFFF), (0, 1), (-3, 0x1_0003)]))
-    held: dict[tuple[str, int], int] = {}
+    registers: dict[tuple[str, int], int] = {}
 
     def read_func(object_type: str, start: int, count: int) -> list[int]:
         return [
-            held.setdefault((object_type, address), data.draw(st.integers(low, high)))
+            registers.setdefault((object_type, address), data.draw(st.integers(low, high)))
             for address in range(start, start + count)
         ]
 
     try:
         values = read(schema, names, read_func, max_gap=gap)
     except BadValueError as error:
-        # A float has no use for what is no register.
+        # The float codec rejects values outside 16 bits.
         assert low < 0
         mapping = schema.mappings[error.name]
         with pytest.raises(BadValueError):
-            mapping.decode([held[mapping.object_type, each] for each in mapping.addresses])
+            mapping.decode(
+                [registers[mapping.object_type, address] for address in mapping.addresses]
+            )
         return
 
     assert list(values) == names
     for name in names:
         mapping = schema.mappings[name]
-        alone = mapping.decode([held[mapping.object_type, each] for each in mapping.addresses])
-        assert repr(values[name]) == repr(alone)
+        expected = mapping.decode(
+            [registers[mapping.object_type, address] for address in mapping.addresses]
+        )
+        assert repr(values[name]) == repr(expected)
 
 
-def test_own_codecs_are_called_once_and_in_the_order_of_the_request() -> None:
+def test_custom_codecs_are_called_once_in_request_order() -> None:
     calls: list[str] = []
 
-    class Noting:
+    class RecordingCodec:
         def __init__(self, name: str) -> None:
             self.name = name
 
@@ -107,8 +111,13 @@ def test_own_codecs_are_called_once_and_in_the_order_of_the_request() -> None:
     schema = Schema.from_mappings(
         "S",
         [
-            {"name": f"n{at}", "type": "input_register", "address": at, "codec": Noting(f"n{at}")}
-            for at in range(3)
+            {
+                "name": f"n{index}",
+                "type": "input_register",
+                "address": index,
+                "codec": RecordingCodec(f"n{index}"),
+            }
+            for index in range(3)
         ]
         + [{"name": "float", "type": "input_register", "address": 3, "codec": "float32"}],
     )
@@ -117,13 +126,13 @@ def test_own_codecs_are_called_once_and_in_the_order_of_the_request() -> None:
         read(schema, ["float", "n2", "n0", "n1"], lambda *_: [13, 1, 2, 0, 0])
     assert calls == ["n2", "n0"]
     calls.clear()
-    # What is no register sends the float to its codec, and nobody twice.
+    # A value outside 16 bits triggers the fallback, which still calls each codec once.
     with pytest.raises(BadValueError):
         read(schema, ["n2", "n0", "n1", "float"], lambda *_: [0, 1, 2, 0, 70_000])
     assert calls == ["n2", "n0", "n1"]
 
 
-def test_a_value_that_is_refused_after_unpacking_is_said_by_its_codec() -> None:
+def test_decode_error_after_unpacking_names_the_mapping() -> None:
     class Mode(Schema):
         pass
 

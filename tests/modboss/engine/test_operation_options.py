@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Options that are none are refused by their name, before anything is read, written or told."""
+"""Invalid options are rejected by name, before any request or event."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ class Meter(Schema):
     power = holding_register(0, mode="rw")
 
 
-def never(*_: Any) -> Any:
+def fail_if_called(*_: Any) -> Any:
     raise AssertionError("nothing may be called")
 
 
-BAD_FOR_READS: list[tuple[str, dict[str, Any]]] = [
+INVALID_READ_OPTIONS: list[tuple[str, dict[str, Any]]] = [
     ("max_gap", {"max_gap": -1}),
     ("max_gap", {"max_gap": True}),
     ("max_gap", {"max_gap": 1.0}),
@@ -44,7 +44,7 @@ BAD_FOR_READS: list[tuple[str, dict[str, Any]]] = [
     ("decode", {"decode": None}),
     ("debug", {"debug": "yes"}),
 ]
-BAD_FOR_BOTH: list[tuple[str, dict[str, Any]]] = [
+INVALID_OPTIONS: list[tuple[str, dict[str, Any]]] = [
     ("max_attempts", {"max_attempts": 0}),
     ("max_attempts", {"max_attempts": True}),
     ("max_attempts", {"max_attempts": 2.0}),
@@ -59,42 +59,42 @@ BAD_FOR_BOTH: list[tuple[str, dict[str, Any]]] = [
 ]
 
 
-def named(value: object) -> str:
-    """Name a case the same in every process."""
+def case_id(value: object) -> str:
+    """Return a test ID that is the same in every process."""
     return value if isinstance(value, str) else str(value).partition(" at 0x")[0]
 
 
-@pytest.mark.parametrize(("name", "options"), BAD_FOR_READS + BAD_FOR_BOTH, ids=named)
-def test_reads_refuse(name: str, options: dict[str, Any]) -> None:
+@pytest.mark.parametrize(("name", "options"), INVALID_READ_OPTIONS + INVALID_OPTIONS, ids=case_id)
+def test_read_rejects_invalid_option_before_any_event(name: str, options: dict[str, Any]) -> None:
     with capture() as captured, pytest.raises(OptionError, match=name) as raised:
-        read(Meter, "nope", never, **options)
+        read(Meter, "nope", fail_if_called, **options)
 
     assert name in raised.value.options
     assert list(captured) == []
 
 
-@pytest.mark.parametrize(("name", "options"), BAD_FOR_BOTH, ids=named)
-def test_writes_refuse(name: str, options: dict[str, Any]) -> None:
+@pytest.mark.parametrize(("name", "options"), INVALID_OPTIONS, ids=case_id)
+def test_write_rejects_invalid_option_before_any_event(name: str, options: dict[str, Any]) -> None:
     with capture() as captured, pytest.raises(OptionError, match=name):
-        write(Meter, {"nope": 1}, never, **options)
+        write(Meter, {"nope": 1}, fail_if_called, **options)
 
     assert list(captured) == []
 
 
-def test_encoding_refuses_a_context_that_is_none() -> None:
+def test_encode_rejects_invalid_context() -> None:
     with pytest.raises(OptionError, match="context"):
         encode(Meter, {"nope": 1}, context=5)  # type: ignore[arg-type]  # on purpose
 
 
-def test_a_wrong_gap_has_a_code_of_its_own() -> None:
+def test_invalid_max_gap_has_a_specific_error_code() -> None:
     with pytest.raises(OptionError) as raised:
-        read(Meter, "power", never, max_gap=-1)
+        read(Meter, "power", fail_if_called, max_gap=-1)
     assert raised.value.code == "invalid_max_gap"
 
 
-def test_options_that_there_are_not_are_refused_by_name() -> None:
+def test_unknown_option_raises_type_error() -> None:
     with pytest.raises(TypeError, match="retries"):
-        read(Meter, "power", never, retries=3)  # type: ignore[call-overload]  # on purpose
+        read(Meter, "power", fail_if_called, retries=3)  # type: ignore[call-overload]  # on purpose
 
 
 def test_max_gap_accepts_all_forms() -> None:
@@ -103,4 +103,4 @@ def test_max_gap_accepts_all_forms() -> None:
     assert check_gaps({}) == (0, 0, 0, 0)
     assert check_gaps({"coil": 3}) == check_gaps([("coil", 3)]) == (0, 0, 3, 0)
     with pytest.raises(UnknownNamesError):
-        read(Meter, "nope", never, max_gap={"coil": 3})
+        read(Meter, "nope", fail_if_called, max_gap={"coil": 3})

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Plans are found again, and never more than so many."""
+"""The bounded plan cache."""
 
 from __future__ import annotations
 
 from heliograph.modboss.engine.plan_cache import MAX_PLANS, PlanCache
 
 
-def test_a_plan_is_found_by_its_key() -> None:
+def test_cache_returns_plan_until_cleared() -> None:
     cache: PlanCache[str] = PlanCache()
 
     assert cache.get(("a",)) is None
@@ -16,7 +16,7 @@ def test_a_plan_is_found_by_its_key() -> None:
     assert cache.get(("a",)) is None
 
 
-def test_a_full_cache_begins_anew() -> None:
+def test_full_cache_is_cleared() -> None:
     cache: PlanCache[int] = PlanCache()
     for number in range(MAX_PLANS):
         cache.put(number, number)

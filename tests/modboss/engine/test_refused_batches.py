@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is got, and what is remembered, of a device that refuses some of what it is asked for."""
+"""Splitting the batches that a device rejects, and remembering the results."""
 
 from __future__ import annotations
 
@@ -35,23 +35,23 @@ class IllegalAddress(DeviceError):
     refusal = True
 
 
-class Device:
-    """Refuses requests that touch bad addresses, cross a border, or are too long."""
+class FakeDevice:
+    """Rejects requests that include a bad address, cross a block border, or are too long."""
 
     def __init__(
-        self, bad: Collection[int] = (), borders: Collection[int] = (), longest: int = 1000
+        self, bad: Collection[int] = (), borders: Collection[int] = (), max_count: int = 1000
     ) -> None:
         self.bad = set(bad)
         self.borders = set(borders)
-        self.longest = longest
+        self.max_count = max_count
         self.requests: list[tuple[int, int]] = []
-        self.held: dict[int, int] = {}
+        self.registers: dict[int, int] = {}
 
     def _check(self, start: int, count: int) -> None:
         self.requests.append((start, count))
         addresses = range(start, start + count)
         crossed = self.borders & set(addresses[1:])
-        if self.bad & set(addresses) or crossed or count > self.longest:
+        if self.bad & set(addresses) or crossed or count > self.max_count:
             raise IllegalAddress("illegal")
 
     def read(self, _type: ObjectType, start: int, count: int) -> list[int]:
@@ -61,10 +61,10 @@ class Device:
     def write(self, _type: ObjectType, start: int, values: Any) -> None:
         values = values if isinstance(values, list) else [values]
         self._check(start, len(values))
-        self.held.update(enumerate(values, start))
+        self.registers.update(enumerate(values, start))
 
 
-def schema(*places: int | range, gap_safe: bool = True) -> type[Schema]:
+def build_schema(*places: int | range, gap_safe: bool = True) -> type[Schema]:
     return Schema.from_mappings(
         "S",
         [
@@ -80,124 +80,126 @@ def schema(*places: int | range, gap_safe: bool = True) -> type[Schema]:
     )
 
 
-TEN = schema(*range(10))
+TEN_REGISTERS = build_schema(*range(10))
 
 
-def split(device: Device, memory: Refusals | None = None, names: Any = "all", **more: Any) -> Any:
-    return read(TEN, names, device.read, on_refusal="split", refusals=memory, **more)
+def read_split(
+    device: FakeDevice, refusals: Refusals | None = None, names: Any = "all", **options: Any
+) -> Any:
+    return read(TEN_REGISTERS, names, device.read, on_refusal="split", refusals=refusals, **options)
 
 
-# -- Reading --------------------------------------------------------------------------------------
+# -- Reading ---------------------------------------------------------------------------------------
 
 
 def test_bad_register_does_not_fail_its_neighbors() -> None:
-    device = Device(bad=[3])
+    device = FakeDevice(bad=[3])
 
-    values = split(device)
+    values = read_split(device)
 
-    assert values == {f"n{at}": at for at in range(10) if at != 3}
+    assert values == {f"n{address}": address for address in range(10) if address != 3}
     assert values.refused == {"n3": "illegal"}
     assert isinstance(values, Reading)
 
 
-def test_a_refusal_is_raised_by_default() -> None:
-    device = Device(bad=[3])
+def test_refusal_is_raised_by_default() -> None:
+    device = FakeDevice(bad=[3])
 
     with pytest.raises(IllegalAddress):
-        read(TEN, "all", device.read)
+        read(TEN_REGISTERS, "all", device.read)
     assert device.requests == [(0, 10)]
 
 
 def test_rejected_mapping_is_remembered_and_skipped() -> None:
-    device, memory = Device(bad=[3]), Refusals()
+    device, refusals = FakeDevice(bad=[3]), Refusals()
 
-    first = split(device, memory)
+    first = read_split(device, refusals)
     device.requests.clear()
-    second = split(device, memory)
+    second = read_split(device, refusals)
 
     assert device.requests == [(0, 3), (4, 6)]
     assert second == first
     assert second.refused == first.refused == {"n3": "illegal"}
-    assert list(memory) == [Refusal("read", "holding_register", 3, 1, "illegal")]
-    assert len(memory) == 1
+    assert list(refusals) == [Refusal("read", "holding_register", 3, 1, "illegal")]
+    assert len(refusals) == 1
 
 
 def test_rejected_mapping_does_not_bridge_a_gap() -> None:
-    device, memory = Device(bad=[3]), Refusals()
-    split(device, memory)
+    device, refusals = FakeDevice(bad=[3]), Refusals()
+    read_split(device, refusals)
     device.requests.clear()
 
-    assert split(device, memory, ["n2", "n4"], max_gap=1) == {"n2": 2, "n4": 4}
+    assert read_split(device, refusals, ["n2", "n4"], max_gap=1) == {"n2": 2, "n4": 4}
     assert device.requests == [(2, 1), (4, 1)]
 
 
-def test_an_asked_for_gap_that_is_refused_is_not_bridged_again() -> None:
-    device, memory = Device(bad=[3]), Refusals()
+def test_rejected_gap_is_not_bridged_again() -> None:
+    device, refusals = FakeDevice(bad=[3]), Refusals()
 
-    assert split(device, memory, ["n2", "n4"], max_gap=1).refused == {}
+    assert read_split(device, refusals, ["n2", "n4"], max_gap=1).refused == {}
     assert device.requests == [(2, 3), (2, 1), (4, 1)]
     device.requests.clear()
-    assert split(device, memory, ["n2", "n4"], max_gap=1) == {"n2": 2, "n4": 4}
+    assert read_split(device, refusals, ["n2", "n4"], max_gap=1) == {"n2": 2, "n4": 4}
     assert device.requests == [(2, 1), (4, 1)]
 
 
-def test_a_border_is_remembered() -> None:
-    device, memory = Device(borders=[5]), Refusals()
+def test_block_boundary_is_remembered() -> None:
+    device, refusals = FakeDevice(borders=[5]), Refusals()
 
-    assert len(split(device, memory)) == 10
+    assert len(read_split(device, refusals)) == 10
     device.requests.clear()
-    assert len(split(device, memory)) == 10
+    assert len(read_split(device, refusals)) == 10
     assert device.requests == [(0, 5), (5, 5)]
-    assert len(memory) == 0
+    assert len(refusals) == 0
 
 
-def test_a_name_asked_for_alone_is_tried_and_forgotten_when_it_is_taken() -> None:
-    device, memory = Device(bad=[3]), Refusals()
-    split(device, memory)
+def test_rejected_mapping_is_retried_on_its_own_and_cleared_on_success() -> None:
+    device, refusals = FakeDevice(bad=[3]), Refusals()
+    read_split(device, refusals)
 
     with pytest.raises(IllegalAddress) as raised:
-        split(device, memory, "n3")
+        read_split(device, refusals, "n3")
     assert raised.value.reason == "illegal"
     with pytest.raises(IllegalAddress):
-        split(device, memory, ["n3"])
+        read_split(device, refusals, ["n3"])
     device.bad.clear()
-    assert split(device, memory, "n3") == 3
-    assert len(memory) == 0
-    assert split(device, memory).refused == {}
+    assert read_split(device, refusals, "n3") == 3
+    assert len(refusals) == 0
+    assert read_split(device, refusals).refused == {}
 
 
-def test_a_device_that_refuses_everything_is_not_written_off() -> None:
-    device, memory = Device(bad=range(10)), Refusals()
+def test_refusals_are_not_recorded_if_everything_is_rejected() -> None:
+    device, refusals = FakeDevice(bad=range(10)), Refusals()
 
     with capture() as captured, pytest.raises(IllegalAddress):
-        split(device, memory)
+        read_split(device, refusals)
 
-    assert len(memory) == 0
+    assert len(refusals) == 0
     assert captured[-1].event == "modboss.read.stop"
     assert captured[-1].metadata["result"] == Error("illegal")
     device.bad.clear()
-    assert len(split(device, memory)) == 10
+    assert len(read_split(device, refusals)) == 10
 
 
-def test_a_single_refused_name_is_an_error() -> None:
+def test_single_rejected_name_raises() -> None:
     with pytest.raises(IllegalAddress):
-        split(Device(bad=[3]), None, "n3")
-    assert split(Device(bad=[3]), None, "n4") == 4
+        read_split(FakeDevice(bad=[3]), None, "n3")
+    assert read_split(FakeDevice(bad=[3]), None, "n4") == 4
 
 
-def test_refusals_are_forgotten_on_demand() -> None:
-    device, memory = Device(bad=[3], borders=[7]), Refusals()
-    split(device, memory)
+def test_forget_clears_refusals_and_fences() -> None:
+    device, refusals = FakeDevice(bad=[3], borders=[7]), Refusals()
+    read_split(device, refusals)
     device.bad.clear()
-    memory.forget()
+    refusals.forget()
 
-    assert not memory.heeds("read")
-    assert split(device, memory).refused == {}
+    assert not refusals.heeds("read")
+    assert read_split(device, refusals).refused == {}
 
 
-def test_other_errors_end_the_read_but_what_was_learned_stays() -> None:
-    device, memory = Device(bad=[3]), Refusals()
-    far = schema(*range(10), 200)
+def test_other_errors_abort_the_read_but_keep_recorded_refusals() -> None:
+    device, refusals = FakeDevice(bad=[3]), Refusals()
+    far = build_schema(*range(10), 200)
 
     def read_func(object_type: ObjectType, start: int, count: int) -> list[int]:
         if start == 200:
@@ -205,15 +207,15 @@ def test_other_errors_end_the_read_but_what_was_learned_stays() -> None:
         return device.read(object_type, start, count)
 
     with pytest.raises(DeviceError, match="device_busy"):
-        read(far, "all", read_func, on_refusal="split", refusals=memory)
-    assert [each.starting_address for each in memory] == [3]
+        read(far, "all", read_func, on_refusal="split", refusals=refusals)
+    assert [refusal.starting_address for refusal in refusals] == [3]
 
 
 @pytest.mark.parametrize("failure", ["illegal_function", "device_failure"])
-def test_a_register_that_makes_the_device_fail_does_not_take_its_neighbours_down(
+def test_ambiguous_failure_is_isolated_but_not_remembered(
     failure: str,
 ) -> None:
-    device, memory = Device(), Refusals()
+    device, refusals = FakeDevice(), Refusals()
 
     def read_func(object_type: ObjectType, start: int, count: int) -> list[int]:
         if start <= 3 < start + count and failing:
@@ -221,13 +223,15 @@ def test_a_register_that_makes_the_device_fail_does_not_take_its_neighbours_down
         return device.read(object_type, start, count)
 
     for failing in (True, False):
-        values = read(TEN, "all", read_func, on_refusal="split", refusals=memory)
-        assert values == {f"n{at}": at for at in range(10) if at != 3 or not failing}
-        assert not memory, "the next time, it may work"
-        assert not memory.heeds("read")
+        values = read(TEN_REGISTERS, "all", read_func, on_refusal="split", refusals=refusals)
+        assert values == {
+            f"n{address}": address for address in range(10) if address != 3 or not failing
+        }
+        assert not refusals, "the failure may be temporary"
+        assert not refusals.heeds("read")
 
 
-def test_a_device_that_fails_is_not_asked_for_each_register() -> None:
+def test_failed_device_is_not_probed_for_each_register() -> None:
     requests = []
 
     def read_func(_type: ObjectType, start: int, count: int) -> list[int]:
@@ -235,24 +239,24 @@ def test_a_device_that_fails_is_not_asked_for_each_register() -> None:
         raise DeviceError("device_failure")
 
     with pytest.raises(DeviceError, match="device_failure"):
-        read(TEN, "all", read_func, on_refusal="split")
+        read(TEN_REGISTERS, "all", read_func, on_refusal="split")
     assert len(requests) < 8
 
 
-def test_a_reason_may_be_anything() -> None:
+def test_unhashable_reason_is_supported() -> None:
     def fail(*_: Any) -> None:
         raise DeviceError({"code": 2})
 
     with pytest.raises(DeviceError, match="code"):
-        read(TEN, "all", fail, on_refusal="split")
+        read(TEN_REGISTERS, "all", fail, on_refusal="split")
 
 
-def test_a_wrong_count_is_not_split() -> None:
+def test_wrong_count_is_not_split() -> None:
     with pytest.raises(WrongCountError):
-        read(TEN, "all", lambda *_: [1], on_refusal="split")
+        read(TEN_REGISTERS, "all", lambda *_: [1], on_refusal="split")
 
 
-def test_decoding_and_debug_work_for_what_is_left() -> None:
+def test_remaining_values_support_decoding_and_debug() -> None:
     strings = Schema.from_mappings(
         "S",
         [
@@ -275,24 +279,26 @@ def test_decoding_and_debug_work_for_what_is_left() -> None:
     assert described.refused == {"b": "illegal"}
 
 
-def test_refused_names_come_in_the_order_of_the_request() -> None:
-    device, memory = Device(bad=[2, 4, 6]), Refusals()
-    split(device, memory, ["n3", "n4", "n5"])
+def test_refused_names_are_in_request_order() -> None:
+    device, refusals = FakeDevice(bad=[2, 4, 6]), Refusals()
+    read_split(device, refusals, ["n3", "n4", "n5"])
 
-    values = split(device, memory, ["n7", "n6", "n4", "n1", "n2"])
+    values = read_split(device, refusals, ["n7", "n6", "n4", "n1", "n2"])
 
     assert list(values) == ["n7", "n1"]
     assert list(values.refused) == ["n6", "n4", "n2"]
 
 
-def test_split_parts_are_callbacks_and_batches_count_once() -> None:
-    device = Device(bad=[9])
+def test_split_parts_emit_callbacks_but_count_as_one_batch() -> None:
+    device = FakeDevice(bad=[9])
 
     with capture() as captured:
-        values = split(device)
+        values = read_split(device)
 
     starts = captured.named("modboss.read_callback.start")
-    parts = [(each.metadata["starting_address"], each.metadata["address_count"]) for each in starts]
+    parts = [
+        (event.metadata["starting_address"], event.metadata["address_count"]) for event in starts
+    ]
     assert parts == device.requests
     assert starts[1].metadata["names"] == ("n0", "n1", "n2", "n3", "n4")
     stop = captured[-1]
@@ -305,45 +311,45 @@ def test_split_parts_are_callbacks_and_batches_count_once() -> None:
     assert stop.measurements["total_attempts"] == len(device.requests)
 
 
-def test_a_refusal_is_not_tried_again_but_other_errors_are() -> None:
-    device = Device(bad=[3])
-    left = [2]
+def test_refusal_is_not_retried_but_other_errors_are() -> None:
+    device = FakeDevice(bad=[3])
+    failures_left = [2]
 
     def read_func(object_type: ObjectType, start: int, count: int) -> list[int]:
-        if start == 0 and count == 3 and left[0]:
-            left[0] -= 1
+        if start == 0 and count == 3 and failures_left[0]:
+            failures_left[0] -= 1
             raise DeviceError("busy")
         return device.read(object_type, start, count)
 
     policy = RetryPolicy(attempts=3, initial_delay=0)
-    values = read(TEN, "all", read_func, on_refusal="split", retry=policy)
+    values = read(TEN_REGISTERS, "all", read_func, on_refusal="split", retry=policy)
     assert values.refused == {"n3": "illegal"}
     assert len(device.requests) == len(set(device.requests))
 
 
-def test_plans_around_refusals_are_kept_until_something_is_learned() -> None:
-    device, memory = Device(bad=[3]), Refusals()
-    split(device, memory)
-    split(device, memory)
-    split(device, memory)
-    assert len(memory.plans) == 1
+def test_read_plan_is_cached_until_refusals_change() -> None:
+    device, refusals = FakeDevice(bad=[3]), Refusals()
+    read_split(device, refusals)
+    read_split(device, refusals)
+    read_split(device, refusals)
+    assert len(refusals.plans) == 1
     device.bad.add(5)
-    split(device, memory)
-    assert len(memory.plans) == 0
+    read_split(device, refusals)
+    assert len(refusals.plans) == 0
 
 
-def test_reads_can_be_split_by_coroutines_too() -> None:
-    device = Device(bad=[3])
+def test_aread_splits_rejected_batches() -> None:
+    device = FakeDevice(bad=[3])
 
     async def read_func(object_type: ObjectType, start: int, count: int) -> list[int]:
         await asyncio.sleep(0)
         return device.read(object_type, start, count)
 
-    values = asyncio.run(aread(TEN, "all", read_func, on_refusal="split"))
+    values = asyncio.run(aread(TEN_REGISTERS, "all", read_func, on_refusal="split"))
     assert values.refused == {"n3": "illegal"}
 
 
-def spread(draw: st.DrawFn) -> list[int | range]:
+def draw_addresses(draw: st.DrawFn) -> list[int | range]:
     places: list[int | range] = []
     address = 0
     for _ in range(draw(st.integers(1, 15))):
@@ -356,45 +362,45 @@ def spread(draw: st.DrawFn) -> list[int | range]:
 
 @pytest.mark.thorough
 @given(st.data())
-def test_everything_that_a_device_gives_is_got_and_soon_without_refusals(
+def test_splitting_returns_all_readable_values_and_converges(
     data: st.DataObject,
 ) -> None:
-    places = data.draw(st.composite(spread)())
-    mapped = schema(*places)
+    places = data.draw(st.composite(draw_addresses)())
+    mapped = build_schema(*places)
     addresses = st.sets(st.integers(0, 40), max_size=4)
-    device = Device(data.draw(addresses), data.draw(addresses), data.draw(st.integers(2, 50)))
+    device = FakeDevice(data.draw(addresses), data.draw(addresses), data.draw(st.integers(2, 50)))
     gap = data.draw(st.integers(0, 3))
-    # A border inside a mapping is a reason to refuse it, as a bad address is.
+    # A mapping is rejected if it contains a bad address or a border.
     refused = {
         name
         for name, mapping in mapped.mappings.items()
         if device.bad & set(mapping.addresses) or device.borders & set(mapping.addresses[1:])
     }
-    memory = Refusals()
+    refusals = Refusals()
 
-    def again() -> Reading:
-        return read(mapped, "all", device.read, on_refusal="split", refusals=memory, max_gap=gap)
+    def read_all() -> Reading:
+        return read(mapped, "all", device.read, on_refusal="split", refusals=refusals, max_gap=gap)
 
     if len(refused) == len(mapped.mappings):
         with pytest.raises(IllegalAddress):
-            again()
-        assert len(memory) == 0
+            read_all()
+        assert len(refusals) == 0
         return
     for _ in range(8):
         device.requests.clear()
-        values = again()
+        values = read_all()
         assert set(values) == set(mapped.mappings) - refused
         assert set(values.refused) == refused
         for name, value in values.items():
             addresses_of = list(mapped.mappings[name].addresses)
             assert value == (addresses_of if len(addresses_of) > 1 else addresses_of[0])
-        if all(accepted(device, request) for request in device.requests):
+        if all(is_accepted(device, request) for request in device.requests):
             break
     else:
         pytest.fail(f"still refused: {device.requests}")
 
 
-def accepted(device: Device, request: tuple[int, int]) -> bool:
+def is_accepted(device: FakeDevice, request: tuple[int, int]) -> bool:
     try:
         device._check(*request)
     except IllegalAddress:
@@ -404,11 +410,11 @@ def accepted(device: Device, request: tuple[int, int]) -> bool:
     return True
 
 
-# -- What a read gives ----------------------------------------------------------------------------
+# -- Results ---------------------------------------------------------------------------------------
 
 
-def test_a_refused_value_says_why_it_is_missing() -> None:
-    values = split(Device(bad=[3]))
+def test_lookup_of_rejected_value_raises_refused_error() -> None:
+    values = read_split(FakeDevice(bad=[3]))
 
     with pytest.raises(RefusedError, match="refused to read n3: illegal") as raised:
         values["n3"]
@@ -420,7 +426,7 @@ def test_a_refused_value_says_why_it_is_missing() -> None:
     assert str(RefusedError("x", {"code": 2})) == "the device refused to read x: {'code': 2}"
 
 
-def test_a_reading_is_shown_and_copied_with_what_was_refused() -> None:
+def test_reading_repr_and_pickle_include_refusals() -> None:
     values = Reading({"a": 1}, {"b": "illegal"})
 
     copied = pickle.loads(pickle.dumps(values))
@@ -429,29 +435,29 @@ def test_a_reading_is_shown_and_copied_with_what_was_refused() -> None:
     assert Reading({}).refused == {}
 
 
-def test_a_memory_is_shown() -> None:
-    memory = Refusals()
-    assert repr(memory) == "<Refusals: none>"
-    split(Device(bad=[3]), memory)
-    assert repr(memory) == "<Refusals: read holding_register 3x1>"
+def test_refusals_repr_lists_the_ranges() -> None:
+    refusals = Refusals()
+    assert repr(refusals) == "<Refusals: none>"
+    read_split(FakeDevice(bad=[3]), refusals)
+    assert repr(refusals) == "<Refusals: read holding_register 3x1>"
 
 
-# -- Writing --------------------------------------------------------------------------------------
+# -- Writing ---------------------------------------------------------------------------------------
 
-VALUES = {f"n{at}": 100 + at for at in range(10)}
+VALUES = {f"n{address}": 100 + address for address in range(10)}
 
 
-def outcomes(captured: Captured) -> list[str]:
+def event_names(captured: Captured) -> list[str]:
     return [name.removeprefix("modboss.") for name in captured.names]
 
 
-def test_a_refused_write_is_raised_after_the_rest_was_written() -> None:
-    device = Device(bad=[3])
+def test_rejected_write_raises_after_writing_the_rest() -> None:
+    device = FakeDevice(bad=[3])
 
     with capture() as captured, pytest.raises(IllegalAddress) as raised:
-        write(TEN, VALUES, device.write, on_refusal="split")
+        write(TEN_REGISTERS, VALUES, device.write, on_refusal="split")
 
-    assert device.held == {at: 100 + at for at in range(10) if at != 3}
+    assert device.registers == {address: 100 + address for address in range(10) if address != 3}
     assert raised.value.not_written == ("n3",)
     assert raised.value.written == tuple(name for name in VALUES if name != "n3")
     stop = captured[-1]
@@ -462,42 +468,42 @@ def test_a_refused_write_is_raised_after_the_rest_was_written() -> None:
 
 
 def test_rejected_mapping_is_later_written_separately() -> None:
-    device, memory = Device(bad=[3]), Refusals()
+    device, refusals = FakeDevice(bad=[3]), Refusals()
     for _ in range(2):
         device.requests.clear()
         with pytest.raises(IllegalAddress):
-            write(TEN, VALUES, device.write, on_refusal="split", refusals=memory)
+            write(TEN_REGISTERS, VALUES, device.write, on_refusal="split", refusals=refusals)
     assert device.requests == [(0, 3), (3, 1), (4, 6)]
     device.bad.clear()
-    write(TEN, VALUES, device.write, on_refusal="split", refusals=memory)
-    assert len(memory) == 0
+    write(TEN_REGISTERS, VALUES, device.write, on_refusal="split", refusals=refusals)
+    assert len(refusals) == 0
     device.requests.clear()
-    write(TEN, VALUES, device.write, on_refusal="split", refusals=memory)
+    write(TEN_REGISTERS, VALUES, device.write, on_refusal="split", refusals=refusals)
     assert device.requests == [(0, 10)]
 
 
 def test_write_rejection_does_not_affect_reads() -> None:
-    device, memory = Device(bad=[3]), Refusals()
+    device, refusals = FakeDevice(bad=[3]), Refusals()
     with pytest.raises(IllegalAddress):
-        write(TEN, VALUES, device.write, on_refusal="split", refusals=memory)
+        write(TEN_REGISTERS, VALUES, device.write, on_refusal="split", refusals=refusals)
 
-    device = Device()
-    assert split(device, memory).refused == {}
+    device = FakeDevice()
+    assert read_split(device, refusals).refused == {}
     assert device.requests == [(0, 10)]
 
 
-def test_a_write_plan_around_refusals_is_kept() -> None:
-    device, memory = Device(borders=[5]), Refusals()
+def test_write_plan_around_refusals_is_cached() -> None:
+    device, refusals = FakeDevice(borders=[5]), Refusals()
     for _ in range(3):
         device.requests.clear()
-        write(TEN, VALUES, device.write, on_refusal="split", refusals=memory)
+        write(TEN_REGISTERS, VALUES, device.write, on_refusal="split", refusals=refusals)
 
     assert device.requests == [(0, 5), (5, 5)]
-    assert len(memory.plans) == 1
+    assert len(refusals.plans) == 1
 
 
-def test_a_write_that_fails_otherwise_says_what_was_written() -> None:
-    device = Device(borders=[5])
+def test_aborted_split_write_lists_written_mappings() -> None:
+    device = FakeDevice(borders=[5])
 
     def fail(object_type: ObjectType, start: int, values: Any) -> None:
         if start == 5:
@@ -505,23 +511,23 @@ def test_a_write_that_fails_otherwise_says_what_was_written() -> None:
         device.write(object_type, start, values)
 
     with pytest.raises(DeviceError, match="lost") as raised:
-        write(TEN, VALUES, fail, on_refusal="split")
+        write(TEN_REGISTERS, VALUES, fail, on_refusal="split")
     assert raised.value.written == ("n0", "n1", "n2", "n3", "n4")
     assert raised.value.not_written == ("n5", "n6", "n7", "n8", "n9")
 
 
-def test_writes_can_be_split_by_coroutines_too() -> None:
-    device = Device(borders=[5])
+def test_awrite_splits_rejected_batches() -> None:
+    device = FakeDevice(borders=[5])
 
     async def write_func(object_type: ObjectType, start: int, values: Any) -> None:
         await asyncio.sleep(0)
         device.write(object_type, start, values)
 
     with capture() as captured:
-        asyncio.run(awrite(TEN, VALUES, write_func, on_refusal="split"))
+        asyncio.run(awrite(TEN_REGISTERS, VALUES, write_func, on_refusal="split"))
 
-    assert len(device.held) == 10
-    assert outcomes(captured) == [
+    assert len(device.registers) == 10
+    assert event_names(captured) == [
         "write.start",
         *["write_callback.start", "write_callback.stop"] * 3,
         "write.stop",

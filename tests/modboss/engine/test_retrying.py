@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How often, after what and how soon a request is made again."""
+"""The retry policy: its delays, its validation and the errors that it retries."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ class Busy(DeviceError):
     pass
 
 
-def test_pauses_grow_up_to_the_longest() -> None:
+def test_delays_grow_up_to_max_delay() -> None:
     policy = RetryPolicy(initial_delay=0.5, factor=3, max_delay=6, jitter=0)
 
     assert [policy.pause(attempt) for attempt in range(1, 6)] == [0.5, 1.5, 4.5, 6, 6]
 
 
-def test_a_pause_beyond_all_numbers_is_the_longest() -> None:
+def test_overflowing_delay_is_capped() -> None:
     policy = RetryPolicy(initial_delay=1, factor=10, max_delay=60, jitter=0)
 
     assert policy.pause(10_000) == 60
 
 
-def test_jitter_leaves_out_a_random_share() -> None:
+def test_jitter_shortens_the_delay() -> None:
     policy = RetryPolicy(initial_delay=1, jitter=0.5, random=lambda: 0.5)
 
     assert policy.pause(1) == 0.75
@@ -54,13 +54,11 @@ def test_jitter_leaves_out_a_random_share() -> None:
     ),
     st.integers(1, 2000),
 )
-def test_a_pause_is_never_negative_nor_longer_than_allowed(
-    policy: RetryPolicy, attempt: int
-) -> None:
+def test_delay_is_between_zero_and_max_delay(policy: RetryPolicy, attempt: int) -> None:
     assert 0 <= policy.pause(attempt) <= policy.max_delay
 
 
-def test_errors_are_chosen_by_class_or_by_a_function() -> None:
+def test_retry_on_accepts_classes_or_a_predicate() -> None:
     assert RetryPolicy().retries(DeviceError("any"))
     assert RetryPolicy(retry_on=Busy).retries(Busy())
     assert not RetryPolicy(retry_on=Busy).retries(DeviceError())
@@ -84,10 +82,12 @@ def test_errors_are_chosen_by_class_or_by_a_function() -> None:
         {"factor": 0.5},
         {"jitter": 1.5},
         {"jitter": True},
+        {"retry_on": "timeout"},
+        {"retry_on": ("timeout",)},
     ],
     ids=str,
 )
-def test_a_value_that_is_none_is_refused_by_its_name(options: dict[str, Any]) -> None:
+def test_invalid_option_is_rejected_by_name(options: dict[str, Any]) -> None:
     with pytest.raises(OptionError, match=next(iter(options))):
         RetryPolicy(**options)
 
@@ -102,6 +102,16 @@ def test_busy_and_gateway_codes_are_transient(code: int) -> None:
     assert is_transient(exception_reply(code, "x"))
 
 
-def test_a_lost_link_may_come_back_a_closed_one_does_not() -> None:
+def test_lost_link_is_transient_but_closed_link_is_not() -> None:
     assert is_transient(LinkLostError("x"))
     assert not is_transient(LinkClosedError("x"))
+
+
+@pytest.mark.parametrize(
+    "retry_on", [[LinkLostError, LinkClosedError], LinkLostError | LinkClosedError], ids=str
+)
+def test_retry_on_accepts_a_list_or_union(retry_on: Any) -> None:
+    policy = RetryPolicy(retry_on=retry_on)
+
+    assert policy.retries(LinkLostError("x"))
+    assert not policy.retries(DeviceError("x"))

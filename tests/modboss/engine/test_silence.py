@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices that are silent: about everything, or only about some of their registers."""
+"""Devices that don't respond, either at all or for some of their registers."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from heliograph.modboss import (
     Polling,
     Refusals,
     Schema,
+    holding_register,
     read,
 )
 from heliograph.modboss.virtual import (
@@ -40,26 +41,26 @@ class Refused(DeviceError):
     refusal = True
 
 
-class Device:
-    """Does not answer requests that touch some addresses.
+class FakeDevice:
+    """Times out on requests that include certain addresses.
 
     Attributes:
-        lost: How many answers are lost on the way from now on, whatever is asked.
-        failed: How many requests had no answer.
-        dies: After how many requests it goes down.
+        lost: The number of upcoming responses to drop, regardless of the request.
+        failed: The number of requests without a response.
+        goes_down_at: The number of the request at which the device goes down.
     """
 
     def __init__(self, silent: Collection[int] = ()) -> None:
         self.silent = set(silent)
         self.refused: set[int] = set()
         self.lost = self.failed = self.requests = 0
-        self.dies: int | None = None
+        self.goes_down_at: int | None = None
         self.reason = "timeout"
 
     def read(self, _: ObjectType, start: int, count: int) -> list[int]:
         self.requests += 1
         addresses = range(start, start + count)
-        if self.requests == self.dies:
+        if self.requests == self.goes_down_at:
             self.silent = {*range(COUNT)}
         if self.lost or self.silent.intersection(addresses):
             self.lost = max(0, self.lost - 1)
@@ -70,28 +71,29 @@ class Device:
         return [*addresses]
 
 
-def schema(count: int) -> type[Schema]:
+def build_schema(count: int) -> type[Schema]:
     mappings = [
-        {"name": f"n{at}", "type": "holding_register", "address": at} for at in range(count)
+        {"name": f"n{address}", "type": "holding_register", "address": address}
+        for address in range(count)
     ]
     return Schema.from_mappings("S", mappings)
 
 
-BLOCK = schema(COUNT)
+BLOCK = build_schema(COUNT)
 
 
-def split(device: Device, memory: Refusals, names: Any = "all") -> Any:
+def read_split(device: FakeDevice, refusals: Refusals, names: Any = "all") -> Any:
     device.failed = 0
-    return read(BLOCK, names, device.read, on_refusal="split", refusals=memory)
+    return read(BLOCK, names, device.read, on_refusal="split", refusals=refusals)
 
 
-def known(device: Device) -> Refusals:
-    """What is remembered of a device that has answered before."""
-    memory, silent = Refusals(), device.silent
+def refusals_after_success(device: FakeDevice) -> Refusals:
+    """Return the `Refusals` of a device after one read without timeouts."""
+    refusals, silent = Refusals(), device.silent
     device.silent = set()
-    split(device, memory)
+    read_split(device, refusals)
     device.silent, device.requests = silent, 0
-    return memory
+    return refusals
 
 
 @given(
@@ -99,138 +101,146 @@ def known(device: Device) -> Refusals:
     st.integers(1, COUNT),
     st.sampled_from(["timeout", "gateway_target", "lost"]),
 )
-def test_a_silent_range_costs_only_itself(first: int, length: int, reason: str) -> None:
+def test_unresponsive_range_is_isolated_and_remembered(
+    first: int, length: int, reason: str
+) -> None:
     silent = range(first, min(first + length, COUNT - (first == 0)))
-    device = Device(silent)
+    device = FakeDevice(silent)
     device.reason = reason
-    memory = known(device)
+    refusals = refusals_after_success(device)
     if 0 in silent:
-        split(device, memory, ["n39"])  # another group has been read since
+        read_split(device, refusals, ["n39"])  # another group has been read since
 
-    values = split(device, memory)
+    values = read_split(device, refusals)
 
-    assert values == {f"n{at}": at for at in range(COUNT) if at not in silent}
-    assert values.refused == {f"n{at}": reason for at in silent}
+    assert values == {f"n{address}": address for address in range(COUNT) if address not in silent}
+    assert values.refused == {f"n{address}": reason for address in silent}
     assert device.failed <= 18
-    again = split(device, memory)
+    again = read_split(device, refusals)
     assert (again, again.refused) == (values, values.refused)
     assert device.failed == 0
 
 
-def test_between_two_silent_registers_the_others_are_read() -> None:
-    device = Device([7, 30])
+def test_registers_between_two_unresponsive_ones_are_read() -> None:
+    device = FakeDevice([7, 30])
 
-    assert [*split(device, known(device)).refused] == ["n7", "n30"]
+    assert [*read_split(device, refusals_after_success(device)).refused] == ["n7", "n30"]
 
 
-def test_a_device_that_is_down_costs_one_request_each_time_and_comes_back() -> None:
-    device = Device(range(COUNT))
-    memory = Refusals()
+def test_down_device_costs_one_request_per_read_and_recovers() -> None:
+    device = FakeDevice(range(COUNT))
+    refusals = Refusals()
 
     for _ in range(5):
         with pytest.raises(DeviceError, match="timeout"):
-            split(device, memory)
+            read_split(device, refusals)
         assert device.failed == 1
     device.silent = set()
-    assert len(split(device, memory)) == COUNT
+    assert len(read_split(device, refusals)) == COUNT
 
     device.silent = {*range(COUNT)}
     with pytest.raises(DeviceError, match="timeout"):
-        split(device, memory)
-    assert device.failed == 2, "that it is down has to be found out"
+        read_split(device, refusals)
+    assert device.failed == 2, "one more request detects the outage"
     with pytest.raises(DeviceError, match="timeout"):
-        split(device, memory)
+        read_split(device, refusals)
     assert device.failed == 1
-    assert not memory
+    assert not refusals
 
 
-def test_a_device_that_is_down_is_not_asked_again_and_again_in_each_read() -> None:
-    device, memory = Device(range(COUNT)), Refusals()
+def test_probes_of_a_down_device_are_not_retried() -> None:
+    device, refusals = FakeDevice(range(COUNT)), Refusals()
     for failed in (3, 1, 1):
         device.failed = 0
         with pytest.raises(DeviceError, match="timeout"):
-            read(BLOCK, "all", device.read, on_refusal="split", refusals=memory, max_attempts=3)
+            read(BLOCK, "all", device.read, on_refusal="split", refusals=refusals, max_attempts=3)
         assert device.failed == failed
 
 
-@pytest.mark.parametrize("at", range(0, COUNT, 3))
-def test_a_device_that_never_answered_the_whole_block_is_read_all_the_same(at: int) -> None:
-    device, memory = Device([at]), Refusals()
+@pytest.mark.parametrize("address", range(0, COUNT, 3))
+def test_unresponsive_register_is_isolated_without_an_earlier_success(address: int) -> None:
+    device, refusals = FakeDevice([address]), Refusals()
     with pytest.raises(DeviceError, match="timeout"):
-        split(device, memory)
+        read_split(device, refusals)
     try:
-        values = split(device, memory)
-    except DeviceError:  # it was asked for the one register that it is silent about
-        values = split(device, memory)
+        values = read_split(device, refusals)
+    except DeviceError:  # the probe happened to choose the unresponsive register
+        values = read_split(device, refusals)
 
-    assert [*values.refused] == [f"n{at}"]
+    assert [*values.refused] == [f"n{address}"]
 
 
-def test_answers_that_are_lost_on_the_way_make_nothing_silent() -> None:
-    device = Device()
-    memory = known(device)
+def test_lost_response_is_not_recorded_as_a_refusal() -> None:
+    device = FakeDevice()
+    refusals = refusals_after_success(device)
     device.lost = 1
 
-    assert len(split(device, memory)) == COUNT
-    assert not memory
+    assert len(read_split(device, refusals)) == COUNT
+    assert not refusals
 
 
 @pytest.mark.parametrize("loss", [0.1, 0.35])
-def test_a_weak_link_still_gives_the_values(loss: float) -> None:
-    chance, memory = random.Random(1), Refusals()
+def test_lossy_link_still_returns_most_values(loss: float) -> None:
+    rng, refusals = random.Random(1), Refusals()
 
-    def weak(_: ObjectType, start: int, count: int) -> list[int]:
-        if chance.random() < loss:
+    def read_lossy(_: ObjectType, start: int, count: int) -> list[int]:
+        if rng.random() < loss:
             raise DeviceError("timeout")
         return [*range(start, start + count)]
 
     parts = Schema.from_mappings(
         "Parts",
         [
-            {"name": f"n{part}_{at}", "type": "holding_register", "address": 20 * part + at}
+            {
+                "name": f"n{part}_{address}",
+                "type": "holding_register",
+                "address": 20 * part + address,
+            }
             for part in range(5)
-            for at in range(10)
+            for address in range(10)
         ],
     )
-    got = 0
+    value_count = 0
     for _ in range(200):
         with suppress(DeviceError):
-            got += len(
-                read(parts, "all", weak, on_refusal="split", refusals=memory, max_attempts=3)
+            value_count += len(
+                read(
+                    parts, "all", read_lossy, on_refusal="split", refusals=refusals, max_attempts=3
+                )
             )
-    assert got >= 0.95 * 200 * 50
-    assert not memory, "no register is silent"
+    assert value_count >= 0.95 * 200 * 50
+    assert not refusals, "no register is silent"
 
 
-def test_a_device_with_a_weak_link_that_dies_costs_one_request_each_time() -> None:
-    device = Device()
-    memory = known(device)
+def test_down_device_on_a_lossy_link_soon_costs_one_request_per_read() -> None:
+    device = FakeDevice()
+    refusals = refusals_after_success(device)
     device.lost = 1
-    assert len(split(device, memory)) == COUNT
+    assert len(read_split(device, refusals)) == COUNT
 
     device.silent = {*range(COUNT)}
     failed = []
     for _ in range(6):
         device.failed = 0
         with pytest.raises(DeviceError, match="timeout"):
-            read(BLOCK, "all", device.read, on_refusal="split", refusals=memory, max_attempts=3)
+            read(BLOCK, "all", device.read, on_refusal="split", refusals=refusals, max_attempts=3)
         failed.append(device.failed)
     assert failed == [6, 3, 3, 1, 1, 1]
 
 
-def test_a_device_that_goes_down_during_the_search_is_not_taken_for_silent_registers() -> None:
-    device = Device([20])
-    memory = known(device)
-    device.dies = 5
+def test_outage_during_the_search_records_no_refusals() -> None:
+    device = FakeDevice([20])
+    refusals = refusals_after_success(device)
+    device.goes_down_at = 5
 
     with pytest.raises(DeviceError, match="timeout"):
-        split(device, memory)
-    assert not memory
+        read_split(device, refusals)
+    assert not refusals
 
 
-def test_another_failure_ends_the_search() -> None:
-    device = Device([20])
-    memory = known(device)
+def test_other_error_aborts_the_search() -> None:
+    device = FakeDevice([20])
+    refusals = refusals_after_success(device)
 
     def fail(kind: ObjectType, start: int, count: int) -> list[int]:
         if count == COUNT // 2:
@@ -238,40 +248,40 @@ def test_another_failure_ends_the_search() -> None:
         return device.read(kind, start, count)
 
     with pytest.raises(DeviceError, match="device_busy"):
-        read(BLOCK, "all", fail, on_refusal="split", refusals=memory)
+        read(BLOCK, "all", fail, on_refusal="split", refusals=refusals)
 
 
-def test_a_refusal_is_an_answer() -> None:
-    device = Device([20])
-    memory = known(device)
+def test_rejected_probe_counts_as_a_response() -> None:
+    device = FakeDevice([20])
+    refusals = refusals_after_success(device)
     device.refused = {0}
 
-    assert {*split(device, memory).refused} >= {"n20"}
+    assert {*read_split(device, refusals).refused} >= {"n20"}
 
 
-def test_a_group_that_has_only_silent_registers_fails_with_one_request() -> None:
-    device = Device([20, 21])
-    memory = known(device)
+def test_read_of_only_unresponsive_registers_fails_after_one_request() -> None:
+    device = FakeDevice([20, 21])
+    refusals = refusals_after_success(device)
     for failed in (10, 1, 1):
         with pytest.raises(DeviceError, match="timeout"):
-            split(device, memory, ["n20", "n21"])
+            read_split(device, refusals, ["n20", "n21"])
         assert device.failed <= failed
-    assert len(split(device, memory)) == COUNT - 2
-    assert device.failed == 0, "what one group has found out holds for all"
+    assert len(read_split(device, refusals)) == COUNT - 2
+    assert device.failed == 0, "refusals are shared between reads"
 
 
-def test_silent_registers_may_be_remembered_for_longer_than_refused_ones() -> None:
-    device = Device()
+def test_forget_can_keep_unresponsive_registers() -> None:
+    device = FakeDevice()
     device.refused = {3}
-    memory = known(device)
+    refusals = refusals_after_success(device)
     device.silent = {20}
-    split(device, memory)
-    assert {each.reason for each in memory} == {"timeout", "illegal"}
+    read_split(device, refusals)
+    assert {refusal.reason for refusal in refusals} == {"timeout", "illegal"}
 
-    memory.forget(silent=False)
-    assert [each.starting_address for each in memory] == [20]
-    memory.forget()
-    assert not memory
+    refusals.forget(silent=False)
+    assert [refusal.starting_address for refusal in refusals] == [20]
+    refusals.forget()
+    assert not refusals
 
 
 @pytest.mark.parametrize(
@@ -284,11 +294,11 @@ def test_silent_registers_may_be_remembered_for_longer_than_refused_ones() -> No
     ],
 )
 @virtual_time
-async def test_polling_goes_on_without_a_silent_range_and_names_it_once(
+async def test_polling_skips_an_unresponsive_range_and_reports_it_once(
     fault: Fault, reason: str
 ) -> None:
-    small = schema(6)
-    virtual = VirtualDevice(small, {f"n{at}": at for at in range(6)})
+    small = build_schema(6)
+    virtual = VirtualDevice(small, {f"n{address}": address for address in range(6)})
     virtual.inject(fault, addresses=[3])
     async with (
         VirtualServer(virtual) as server,
@@ -302,7 +312,56 @@ async def test_polling_goes_on_without_a_silent_range_and_names_it_once(
                 count = len(events.named("modboss.poll.cycle"))
                 await events.until("modboss.poll.cycle", count=count + 10, timeout=300)
 
-    assert group.values == {f"n{at}": at for at in range(6) if at != 3}
+    assert group.values == {f"n{address}": address for address in range(6) if address != 3}
     [missing] = events.named("modboss.poll.value_missing")
     assert missing.metadata["mapping"] == "n3"
     assert f"n3: {reason}" in str(missing.metadata["failure"])
+
+
+class PulseCounter(Schema):
+    pulses = holding_register(0, gap_safe=False)  # cleared by every read
+    status = holding_register(1)
+    optional = holding_register(20)
+
+
+def test_liveness_probes_never_read_a_register_with_side_effects() -> None:
+    device = FakeDevice([20])
+    refusals = Refusals()
+    pulse_reads: list[int] = []
+
+    def read_func(object_type: ObjectType, start: int, count: int) -> list[int]:
+        values = device.read(object_type, start, count)
+        if start == 0:
+            pulse_reads.append(count)
+        return values
+
+    def read_split(names: Any) -> Any:
+        return read(PulseCounter, names, read_func, on_refusal="split", refusals=refusals)
+
+    assert read_split("all").refused == {"optional": "timeout"}
+    assert len(pulse_reads) == 1
+
+    device.lost = 2  # the request and the probe that follows it
+    with pytest.raises(DeviceError, match="timeout"):
+        read_split(["status"])
+    assert read_split(["pulses"]) == {"pulses": 0}
+    assert len(pulse_reads) == 2
+
+
+def test_empty_read_succeeds_while_the_device_is_down() -> None:
+    device = FakeDevice(range(COUNT))
+    refusals = Refusals()
+    with pytest.raises(DeviceError, match="timeout"):
+        read_split(device, refusals)
+
+    assert read_split(device, refusals, []) == {}
+
+
+def test_unresponsive_register_is_isolated_on_a_lossy_link() -> None:
+    device = FakeDevice()
+    refusals = refusals_after_success(device)
+    device.lost = 1
+    read_split(device, refusals)
+    device.silent = {20}
+
+    assert read_split(device, refusals).refused == {"n20": "timeout"}

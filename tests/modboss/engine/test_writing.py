@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is written can be read, in no more requests than must be, and nothing else is touched."""
+"""Writes round-trip, use few requests, and change no other registers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.modboss import DeviceError, ObjectType, Schema, encode, read, write
+from heliograph.modboss import (
+    DeviceError,
+    ObjectType,
+    Schema,
+    encode,
+    holding_register,
+    read,
+    write,
+)
 
 KINDS: list[tuple[str, int, st.SearchStrategy[Any]]] = [
     ("unsigned_int", 1, st.integers(0, 0xFFFF)),
@@ -22,11 +30,11 @@ KINDS: list[tuple[str, int, st.SearchStrategy[Any]]] = [
 ]
 
 
-class Memory:
-    """A device that holds what is written to it, and fails when it is told to."""
+class FakeDevice:
+    """Stores written registers, and fails after `fail_at` writes."""
 
     def __init__(self, fail_at: int | None = None) -> None:
-        self.held: dict[tuple[str, int], int] = {}
+        self.registers: dict[tuple[str, int], int] = {}
         self.writes: list[tuple[str, int, int]] = []
         self.fail_at = fail_at
 
@@ -36,25 +44,30 @@ class Memory:
             raise DeviceError("down")
         self.writes.append((object_type, start, len(values)))
         for address, value in enumerate(values, start):
-            self.held[object_type, address] = value
+            self.registers[object_type, address] = value
 
     def read(self, object_type: ObjectType, start: int, count: int) -> list[int]:
-        return [self.held[object_type, address] for address in range(start, start + count)]
+        return [self.registers[object_type, address] for address in range(start, start + count)]
 
 
 @st.composite
-def written(draw: st.DrawFn) -> tuple[type[Schema], dict[str, Any]]:
+def schemas_with_values(draw: st.DrawFn) -> tuple[type[Schema], dict[str, Any]]:
     mappings: list[dict[str, Any]] = []
     values: dict[str, Any] = {}
     address = 0
-    for at in range(draw(st.integers(1, 12))):
+    for index in range(draw(st.integers(1, 12))):
         codec, count, kind = draw(st.sampled_from(KINDS))
         address += draw(st.sampled_from([0, 0, 1]))
-        place = range(address, address + count) if count > 1 else address
+        addresses = range(address, address + count) if count > 1 else address
         address += count
-        mapping = {"name": f"n{at}", "type": "holding_register", "address": place, "mode": "rw"}
+        mapping = {
+            "name": f"n{index}",
+            "type": "holding_register",
+            "address": addresses,
+            "mode": "rw",
+        }
         mappings.append({**mapping, "codec": codec})
-        values[f"n{at}"] = draw(kind)
+        values[f"n{index}"] = draw(kind)
     limit = {"holding_registers": draw(st.integers(4, 10))}
     names = draw(st.permutations(list(values)))
     schema = Schema.from_mappings("S", mappings, max_batch_writes=limit)
@@ -62,40 +75,51 @@ def written(draw: st.DrawFn) -> tuple[type[Schema], dict[str, Any]]:
 
 
 @pytest.mark.thorough
-@given(written())
-def test_written_values_round_trip(given_: tuple[type[Schema], dict[str, Any]]) -> None:
-    schema, values = given_
-    memory = Memory()
+@given(schemas_with_values())
+def test_written_values_round_trip(case: tuple[type[Schema], dict[str, Any]]) -> None:
+    schema, values = case
+    device = FakeDevice()
 
-    write(schema, values, memory.write)
+    write(schema, values, device.write)
 
-    assert memory.held == encode(schema, values)
-    assert read(schema, list(values), memory.read) == values
-    # No two requests are neighbours that would have fitted into one.
+    assert device.registers == encode(schema, values)
+    assert read(schema, list(values), device.read) == values
+    # No two adjacent requests would have fit into one.
     limit = schema.write_limits["holding_register"]
-    requests = sorted(memory.writes)
+    requests = sorted(device.writes)
     for (_, start, count), (_, after, _) in pairwise(requests):
         following = next(m for m in schema.mappings.values() if m.starting_address == after)
         assert start + count < after or count + following.address_count > limit
 
 
 @pytest.mark.thorough
-@given(written(), st.integers(0, 3))
-def test_a_write_that_fails_says_exactly_what_is_held(
-    given_: tuple[type[Schema], dict[str, Any]], fail_at: int
+@given(schemas_with_values(), st.integers(0, 3))
+def test_failed_write_lists_exactly_the_stored_values(
+    case: tuple[type[Schema], dict[str, Any]], fail_at: int
 ) -> None:
-    schema, values = given_
-    memory = Memory(fail_at)
+    schema, values = case
+    device = FakeDevice(fail_at)
     failed: DeviceError | None = None
     try:
-        write(schema, values, memory.write)
+        write(schema, values, device.write)
     except DeviceError as error:
         failed = error
 
     if failed is None:
-        assert len(memory.writes) <= fail_at
+        assert len(device.writes) <= fail_at
     else:
-        taken = {name: values[name] for name in failed.written}
-        assert memory.held == encode(schema, taken)
+        stored = {name: values[name] for name in failed.written}
+        assert device.registers == encode(schema, stored)
         assert sorted([*failed.written, *failed.not_written]) == sorted(values)
         assert failed.not_written
+
+
+def test_encode_combines_the_bits_of_one_register() -> None:
+    class Pump(Schema):
+        control = holding_register(0, "uint16", mode="rw")
+        running = holding_register(0, bit=0, mode="rw")
+        reverse = holding_register(0, bit=1, mode="rw")
+
+    register = ("holding_register", 0)
+    assert encode(Pump, {"running": True, "reverse": True}) == {register: 0b11}
+    assert encode(Pump, {"control": 0b111, "reverse": False}) == {register: 0b101}

@@ -29,18 +29,18 @@ def imported(tmp_path):
     ],
 )
 def test_thousands_separators_are_removed_and_reported(imported, cells, addresses):
-    found = imported("Address;Name;Type", f"{cells[0]};Heat;U32", f"{cells[1]};Cold;U32")
-    assert [each["address"] for each in found.mappings] == addresses
-    assert any("have a thousands separator" in each for each in found.guesses)
+    proposal = imported("Address;Name;Type", f"{cells[0]};Heat;U32", f"{cells[1]};Cold;U32")
+    assert [mapping["address"] for mapping in proposal.mappings] == addresses
+    assert any("have a thousands separator" in guess for guess in proposal.guesses)
 
 
 def test_comma_between_adjacent_registers_is_a_list(imported):
-    found = imported("Address;Name;Unit", "99,100;Heat;kWh", "400,401;Cold;kWh", "12,02;Wet;kWh")
-    assert [(each["address"], each["codec"]) for each in found.mappings] == [
+    proposal = imported("Address;Name;Unit", "99,100;Heat;kWh", "400,401;Cold;kWh", "12,02;Wet;kWh")
+    assert [(mapping["address"], mapping["codec"]) for mapping in proposal.mappings] == [
         (99, "uint32"),
         (400, "uint32"),
     ]
-    assert found.left_out == ["table, row 4: 'Wet' has the address '12,02'"]
+    assert proposal.left_out == ["table, row 4: 'Wet' has the address '12,02'"]
 
 
 @pytest.mark.parametrize(
@@ -58,22 +58,22 @@ def test_comma_between_adjacent_registers_is_a_list(imported):
     ],
 )
 def test_negative_minimum_implies_a_signed_type(imported, heading, cell, codec):
-    found = imported(f"Address,Name,{heading},Unit", f"6,Outdoor air,{cell},0.1°C")
-    assert found.mappings[0]["codec"] == codec
-    assert not found.unused
+    proposal = imported(f"Address,Name,{heading},Unit", f"6,Outdoor air,{cell},0.1°C")
+    assert proposal.mappings[0]["codec"] == codec
+    assert not proposal.unused
 
 
 def test_negative_minimum_overrides_an_unsigned_type_unless_there_is_an_offset(imported):
-    found = imported("Address,Name,Type,Min,Offset", "6,Air,U16,-20,", "7,Water,U16,-40,-40")
-    assert [each["codec"] for each in found.mappings] == ["int16", "uint16"]
-    assert [*found.review_notes] == ["air"]
+    proposal = imported("Address,Name,Type,Min,Offset", "6,Air,U16,-20,", "7,Water,U16,-40,-40")
+    assert [mapping["codec"] for mapping in proposal.mappings] == ["int16", "uint16"]
+    assert [*proposal.review_notes] == ["air"]
 
 
 @pytest.mark.parametrize(("scale", "raw"), [("0.0001", 9800), ("0.001", 980), ("0.1", 980)])
 def test_power_factor_in_percent_can_reach_one(imported, scale, raw):
-    found = imported("Address,Name,Type,Unit,Scale", f"11,Power factor,U16,%,{scale}")
-    assert found.schema().mappings["power_factor"].decode([raw]) == 0.98
-    assert ("power_factor" in found.review_notes) == (scale != "0.1")
+    proposal = imported("Address,Name,Type,Unit,Scale", f"11,Power factor,U16,%,{scale}")
+    assert proposal.schema().mappings["power_factor"].decode([raw]) == 0.98
+    assert ("power_factor" in proposal.review_notes) == (scale != "0.1")
 
 
 def test_last_state_loses_the_bracket_of_its_list():
@@ -81,4 +81,4 @@ def test_last_state_loses_the_bracket_of_its_list():
 
 
 def test_megavolts_are_not_millivolts():
-    assert [ucum(each) for each in ("MV", "mV", "mv")] == ["MV", "mV", "mV"]
+    assert [ucum(unit) for unit in ("MV", "mV", "mv")] == ["MV", "mV", "mV"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Cells of manuals, and what they mean."""
+"""Parsers for the cells of register tables."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ from heliograph.modboss.importing.cells import (
     states_of,
     unit_of,
 )
-from heliograph.modboss.importing.headings import scaling_of
 from heliograph.modboss.importing.register_types import encoding_of, is_type, parse_object_type
 
 
 @pytest.mark.parametrize(
-    ("text", "hexadecimal", "found"),
+    ("text", "hexadecimal", "expected"),
     [
         ("30001", False, (30001, None)),
         ("5017 - 5018", False, (5017, 5018)),
@@ -36,8 +35,8 @@ from heliograph.modboss.importing.register_types import encoding_of, is_type, pa
         ("", False, None),
     ],
 )
-def test_addresses(text: str, hexadecimal: bool, found: tuple[int, int | None] | None) -> None:
-    assert addresses_of(text, hexadecimal=hexadecimal) == found
+def test_addresses(text: str, hexadecimal: bool, expected: tuple[int, int | None] | None) -> None:
+    assert addresses_of(text, hexadecimal=hexadecimal) == expected
 
 
 @pytest.mark.parametrize(
@@ -73,7 +72,7 @@ def test_types(text: str, count: int | None, codec: str | None) -> None:
     assert encoding_of(text, count).codec == codec
 
 
-def test_the_order_may_stand_with_the_type() -> None:
+def test_type_cell_may_include_the_word_order() -> None:
     assert encoding_of("Float32 CDAB", 2)[:3] == ("float32", "little", "big")
     assert encoding_of("U32 (low word first)", 2)[:2] == ("uint32", "little")
     assert encoding_of("uint32sw", None)[:2] == ("uint32", "little")
@@ -82,7 +81,7 @@ def test_the_order_may_stand_with_the_type() -> None:
     assert encoding_of("int16sb", None)[:3] == ("int16", "big", "little")
 
 
-def test_types_and_kinds_are_told_from_other_words() -> None:
+def test_types_are_distinguished_from_other_words() -> None:
     assert all(map(is_type, ("u32", "S16", "String(8)", "uint32sw")))
     assert not any(map(is_type, ("RO", "V", "W", "Power", "16")))
     assert (
@@ -147,35 +146,18 @@ def test_scales(text: str, scale: str | None) -> None:
     assert scale_of(text) == (scale and Fraction(scale))
 
 
-@pytest.mark.parametrize(
-    ("heading", "factors", "found"),
-    [
-        ("Gain", [("1", "s"), ("10", "V"), ("x100", "Hz")], "by"),
-        ("Scale", [("1", ""), ("10", "W"), ("0.1", "V"), ("0.01", "Hz")], "times"),
-        ("Resolution", [("10", "W"), ("100", "W")], "times"),
-        ("Divisor", [("10", "V")], "by"),
-        ("Scale factor", [("-1", "V"), ("-2", "Hz"), ("0", "W")], "power"),
-        ("Decimals", [("1", "V"), ("2", "Hz")], "digits"),
-    ],
-)
-def test_scale_column_interpretation(
-    heading: str, factors: list[tuple[str, str]], found: str
-) -> None:
-    assert scaling_of(heading, factors) == found
-
-
-def test_a_factor_is_read_as_its_column_means_it() -> None:
+def test_factor_is_interpreted_by_its_column_role() -> None:
     assert (
-        scale_of("x10", "by")
-        == scale_of("-1", "power")
-        == scale_of("1", "digits")
+        scale_of("x10", "divisor")
+        == scale_of("-1", "exponent")
+        == scale_of("1", "decimals")
         == (Fraction("0.1"))
     )
-    assert scale_of("0.1", "by") == 10
-    assert scale_of("10^-2", "by") == Fraction("0.01")
+    assert scale_of("0.1", "divisor") == 10
+    assert scale_of("10^-2", "divisor") == Fraction("0.01")
 
 
-def test_scales_stand_in_sentences() -> None:
+def test_scales_are_found_in_prose() -> None:
     assert scale_in_prose("Temperature in 0.1 °C")[1:] == (Fraction("0.1"), "Cel")  # type: ignore[index]
     assert scale_in_prose("Value weight: Ampere*1000")[1:] == (Fraction("0.001"), "A")  # type: ignore[index]
     assert scale_in_prose("from 0.1 to 5 s") is None
@@ -183,7 +165,7 @@ def test_scales_stand_in_sentences() -> None:
     assert example_in("1 = 16 A, 2 = 32 A") is None
 
 
-def test_names_states_and_missing_numbers() -> None:
+def test_names_states_and_sentinels_are_parsed() -> None:
     assert name_of("Phase A voltage [V]") == "phase_a_voltage"
     assert name_of("3rd string (current)") == "value_3rd_string"
     assert states_of("0: off; 1: on") == {0: "off", 1: "on"}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The `modbus_controller` of ESPHome. Its C++ code gave the values here, too."""
+"""Import of ESPHome's `modbus_controller`. Expected values come from its C++ code."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ modbus_controller:
 """
 
 
-def of(item: str, component: str = "sensor") -> ConfiguredDevice:
+def import_item(item: str, component: str = "sensor") -> ConfiguredDevice:
     lines = "\n".join(f"    {line}" for line in item.splitlines())
     text = f"{TOP}{component}:\n  - platform: modbus_controller\n    name: $device\n{lines}\n"
-    found = read(text, Path("pump.yaml"))
-    assert found is not None
-    assert len(found) == 1
-    return found[0]
+    devices = read(text, Path("pump.yaml"))
+    assert devices is not None
+    assert len(devices) == 1
+    return devices[0]
 
 
 def value(device: ConfiguredDevice, registers: list[int]) -> Any:
@@ -59,14 +59,14 @@ REGISTER = "register_type: holding\naddress: 4\n"
         ("value_type: S_WORD_S", [0xFEFF], -2),
     ],
 )
-def test_a_sensor_has_the_value_that_esphome_sends(item, registers, wanted):
-    assert value(of(REGISTER + item), registers) == wanted
+def test_sensor_decodes_as_in_esphome(item, registers, wanted):
+    assert value(import_item(REGISTER + item), registers) == wanted
 
 
-def test_an_offset_counts_bytes_of_registers_and_single_coils():
-    assert of(f"{REGISTER}offset: 4").mappings[0]["address"] == 6
+def test_offset_counts_bytes_for_registers_and_bits_for_coils():
+    assert import_item(f"{REGISTER}offset: 4").mappings[0]["address"] == 6
     coil = "register_type: coil\naddress: 4\noffset: 3"
-    assert of(coil, "binary_sensor").mappings[0]["address"] == 7
+    assert import_item(coil, "binary_sensor").mappings[0]["address"] == 7
 
 
 @pytest.mark.parametrize(
@@ -80,8 +80,8 @@ def test_an_offset_counts_bytes_of_registers_and_single_coils():
         ("select", "optionsmap: {Off: 0, Heat: 2}", [2], "Heat"),
     ],
 )
-def test_other_components_can_be_read(component, item, registers, wanted):
-    device = of(REGISTER + item, component)
+def test_non_sensor_components_are_imported_read_only(component, item, registers, wanted):
+    device = import_item(REGISTER + item, component)
     assert value(device, registers) == wanted
     assert "mode" not in device.mappings[0]
 
@@ -104,20 +104,20 @@ def test_other_components_can_be_read(component, item, registers, wanted):
     ],
 )
 def test_unsupported_features_are_reported_with_their_line(component, item, left):
-    device = of(REGISTER + item, component)
+    device = import_item(REGISTER + item, component)
     line, why = (11, left) if left else (7, "it is write-only, and imports are read-only")
     assert device.left_out == [f"line {line}: Pump: {why}"]
     assert not device.mappings
 
 
-def test_a_filter_that_makes_another_value_leaves_it_out():
-    device = of(f"{REGISTER}filters:\n  - calibrate_linear: [1 -> 2]")
+def test_transforming_filter_omits_the_value():
+    device = import_item(f"{REGISTER}filters:\n  - calibrate_linear: [1 -> 2]")
     text = "line 12: Pump: the filter calibrate_linear transforms the value"
     assert device.left_out == [text]
 
 
-def test_the_controller_says_unit_and_times():
-    device = of(f"{REGISTER}skip_updates: 10")
+def test_controller_supplies_the_unit_id_and_timing():
+    device = import_item(f"{REGISTER}skip_updates: 10")
     assert (device.name, device.unit, device.address) == ("pump", 10, None)
     assert device.intervals == {"Pump": 330}
     assert device.options["connection"] == {"spacing": 0.2}
@@ -125,7 +125,7 @@ def test_the_controller_says_unit_and_times():
     assert "rtu:///dev/ttyUSB0?baudrate=9600&parity=E" in remark
 
 
-def test_included_files_are_named():
+def test_included_files_are_reported():
     text = f"{TOP}packages:\n  base: !include base.yaml\nsensor: !include sensors.yaml\n"
     (device,) = read(text, Path("pump.yaml")) or []
     assert sorted(device.left_out) == [
@@ -134,10 +134,10 @@ def test_included_files_are_named():
     ]
 
 
-def test_a_file_of_sensors_alone_is_read():
+def test_bare_sensor_list_is_imported():
     text = "- {platform: modbus_controller, name: A, address: 1, register_type: read}\n"
     (device,) = read(text, Path("sensors.yaml")) or []
-    assert [each["type"] for each in device.mappings] == ["input_register"]
+    assert [mapping["type"] for mapping in device.mappings] == ["input_register"]
 
 
 def test_computed_values_are_reported():
@@ -146,8 +146,8 @@ def test_computed_values_are_reported():
     assert device.left_out == ["line 7: Sum: ESPHome computes it from other values"]
 
 
-def test_a_switch_without_a_mask_has_the_whole_register():
-    device = of(REGISTER, "switch")
+def test_switch_without_a_mask_reports_the_whole_register():
+    device = import_item(REGISTER, "switch")
     assert decode_registers(device, {4: 2}) == {"Pump": 2}
     assert device.left_out[0].endswith("they are reported as a number, where 0 is off")
 
@@ -180,11 +180,11 @@ def test_serial_settings_come_from_the_controllers_uart():
 def test_bus_settings_are_imported_or_reported(keys, connection, reported):
     (device,) = read(BUSES % keys, Path("pump.yaml")) or []
     assert device.options.get("connection") == connection
-    assert [each.rpartition(": ")[0] for each in device.left_out] == reported
+    assert [omission.rpartition(": ")[0] for omission in device.left_out] == reported
 
 
 def test_unused_keys_of_a_value_are_reported():
-    device = of(f"{REGISTER}force_new_range: true\naccuracy_decimals: 1")
+    device = import_item(f"{REGISTER}force_new_range: true\naccuracy_decimals: 1")
     assert device.left_out == ["line 11: force_new_range: this key is not imported"]
 
 
@@ -198,7 +198,7 @@ def test_unused_keys_of_a_value_are_reported():
     ],
 )
 def test_classes_become_quantity_and_kind(component, keys, classes):
-    (mapping,) = of(REGISTER + keys, component).mappings
+    (mapping,) = import_item(REGISTER + keys, component).mappings
     assert (mapping.get("quantity"), mapping["kind"]) == classes
 
 
@@ -208,4 +208,27 @@ def test_name_is_kept_for_display_but_an_id_is_not():
 
     (device,) = read(text, Path("pump.yaml"))
 
-    assert [each.get("display_name") for each in device.mappings] == ["PM2.5", None]
+    assert [mapping.get("display_name") for mapping in device.mappings] == ["PM2.5", None]
+
+
+SENSOR = "sensor: [{platform: modbus_controller, name: $name, address: 2}]\n"
+
+
+def test_substitution_may_refer_to_another():
+    top = "substitutions: {name: '${room} level', room: '${floor} bath', floor: Upper}\n"
+    (device,) = read(top + SENSOR, Path("pump.yaml"))
+    assert device.mappings[0]["name"] == "Upper bath level"
+
+
+def test_main_file_overrides_the_keys_of_a_packaged_controller():
+    package = "packages: {base: {modbus_controller: {id: pump, address: 7}}}\n"
+    (device,) = read(f"{package}modbus_controller: {{address: 9}}\n{SENSOR}", Path("pump.yaml"))
+    assert (device.name, device.unit) == ("pump", 9)
+
+
+def test_hidden_keys_and_extensions_are_not_components():
+    hidden = ".base: {platform: modbus_controller}\n"
+    controllers = "modbus_controller: [{id: pump}, {id: !extend pump, address: 9}]\n"
+    (device,) = read(hidden + controllers + SENSOR, Path("pump.yaml"))
+    (omission,) = device.left_out
+    assert "!extend" in omission

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Custom meters and chargers of `evcc.yaml`, by evcc's reference of Modbus."""
+"""Import of custom meters and chargers from `evcc.yaml`, following evcc's Modbus reference."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ chargers:
 """.replace("DEVICE", DEVICE)
 
 
-def test_registers_of_one_device_come_together() -> None:
+def test_registers_are_grouped_by_device() -> None:
     inverter, pv, box = read(METERS, FILE) or []
     assert (inverter.address, inverter.unit) == ("tcp://127.0.0.1:1502", 1)
     held = {10: 500, 12: 1700, 20: 0x86A0, 21: 1, 30: 7, 31: 0x8000, 40: 0, 41: 0x4248}
@@ -84,7 +84,9 @@ def test_registers_of_one_device_come_together() -> None:
         "battery soc": 50.0,
     }
     assert set(inverter.intervals.values()) == {30.0}
-    assert {each["name"]: each.get("unit") for each in inverter.mappings}["grid energy"] == "kW.h"
+    assert {mapping["name"]: mapping.get("unit") for mapping in inverter.mappings}[
+        "grid energy"
+    ] == "kW.h"
     assert inverter.left_out == [
         "line 31: battery batterymode: it writes, and imports are read-only"
     ]
@@ -111,7 +113,7 @@ meters:
     (device,) = read(text, FILE) or []
     assert decode_registers(device, {1: 5}) == {"power 1": 5}
     assert "unit" not in device.mappings[0]
-    assert sorted(each.split(":")[0] for each in device.left_out) == [
+    assert sorted(omission.split(":")[0] for omission in device.left_out) == [
         "line 10",
         "line 11",
         "line 12",
@@ -119,7 +121,7 @@ meters:
     ]
 
 
-def test_a_user_defined_device_is_a_file_of_its_own() -> None:
+def test_standalone_user_defined_device_is_imported() -> None:
     text = f"""
 power: {{{DEVICE}, register: {{address: 1, type: holding, decode: int16}}, scale: 10}}
 enabled: {{{DEVICE}, register: {{address: 3, type: coil, decode: bool8}}}}
@@ -129,7 +131,7 @@ enabled: {{{DEVICE}, register: {{address: 3, type: coil, decode: bool8}}}}
     assert decode_registers(device, {1: 0xFFFF, 3: 1}) == {"power": -10, "enabled": True}
 
 
-def test_other_files() -> None:
+def test_unrelated_files_are_not_recognized() -> None:
     assert read("modbus:\n  - name: hub\n    type: tcp\n", FILE) is None
     assert read("meters:\n  - {name: grid, type: custom, power: {source: mqtt}}\n", FILE) is None
 
@@ -154,17 +156,19 @@ def test_calculated_value_does_not_lend_its_name_to_a_register(power: str) -> No
     device = calculated(power)
     assert device.mappings
     assert "power" not in decode_registers(device, {})
-    assert any(each.startswith("line 1: evcc power: evcc computes it") for each in device.left_out)
+    assert any(
+        omission.startswith("line 1: evcc power: evcc computes it") for omission in device.left_out
+    )
 
 
-def test_a_sum_of_sums_with_the_usual_interval() -> None:
+def test_nested_sum_is_imported_with_the_default_interval() -> None:
     device = calculated("{source: calc, add: [{source: calc, add: [@1, @2]}, @3]}")
     assert decode_registers(device, {1: 1, 2: 20, 3: 300})["power"] == 321
     assert device.intervals["power"] == 30
     assert device.options == {"connection": {"spacing": 0.05}}
 
 
-def test_sources_outside_meters_and_chargers_are_named() -> None:
+def test_sources_outside_meters_and_chargers_are_reported() -> None:
     text = """\
 meters:
 - {name: grid, type: custom, power: {DEVICE, register: {address: 1, type: input, decode: int16}}}
@@ -196,7 +200,9 @@ def test_settings_of_every_source_are_imported_or_reported() -> None:
 
 
 def test_attributes_determine_quantity_and_kind() -> None:
-    mappings = [each for device in read(METERS, FILE) or [] for each in device.mappings]
-    classes = {each["name"]: (each.get("quantity"), each.get("kind")) for each in mappings}
+    mappings = [mapping for device in read(METERS, FILE) or [] for mapping in device.mappings]
+    classes = {
+        mapping["name"]: (mapping.get("quantity"), mapping.get("kind")) for mapping in mappings
+    }
     assert classes["grid energy"] == ("energy", None)
     assert classes["battery soc"] == ("battery", "measurement")

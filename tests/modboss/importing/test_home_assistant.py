@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The `modbus` section of Home Assistant. It decoded the same registers to the values here."""
+"""Import of Home Assistant's `modbus` section. Expected values are those that it decoded."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ modbus:
 
 
 def devices(text: str, name: str = "configuration.yaml") -> list[ConfiguredDevice]:
-    found = read(text, Path(name))
-    assert found is not None
-    return found
+    devices = read(text, Path(name))
+    assert devices is not None
+    return devices
 
 
-def of(entity: str, kind: str = "sensors") -> ConfiguredDevice:
+def import_entity(entity: str, kind: str = "sensors") -> ConfiguredDevice:
     lines = "\n".join(f"        {line}" for line in entity.strip().splitlines())
     (device,) = devices(f"{HUB}    {kind}:\n      - name: Value\n        address: 10\n{lines}\n")
     return device
@@ -57,32 +57,32 @@ def value(device: ConfiguredDevice, registers: list[int], name: str = "Value") -
         ("data_type: custom\ncount: 2\nstructure: '>2xh'", [7, 0xFFFF], -1),
     ],
 )
-def test_a_sensor_has_the_value_that_home_assistant_shows(entity, registers, wanted):
-    device = of(entity)
+def test_sensor_decodes_as_in_home_assistant(entity, registers, wanted):
+    device = import_entity(entity)
     assert not device.left_out
     count = len(Schema.from_mappings("x", device.mappings).mappings["Value"].addresses)
     assert value(device, registers[-count:]) == wanted
 
 
-def test_virtual_sensors_follow_each_other():
-    device = of("data_type: int32\nvirtual_count: 2")
-    assert [(each["name"], each["address"]) for each in device.mappings] == [
+def test_virtual_sensors_have_consecutive_addresses():
+    device = import_entity("data_type: int32\nvirtual_count: 2")
+    assert [(mapping["name"], mapping["address"]) for mapping in device.mappings] == [
         ("Value", 10),
         ("Value 1", 12),
         ("Value 2", 14),
     ]
 
 
-def test_a_structure_of_several_numbers_gives_several_values():
-    device = of("data_type: custom\ncount: 3\nstructure: '>Ibb'")
+def test_structure_yields_one_value_per_number():
+    device = import_entity("data_type: custom\ncount: 3\nstructure: '>Ibb'")
     assert value(device, [1, 2]) == 65538
     assert value(device, [0x05FF], "Value 1") == 5
     assert value(device, [0x05FF], "Value 2") == -1
 
 
-def test_a_binary_sensor_is_the_lowest_bit_of_a_register():
-    device = of("input_type: holding", "binary_sensors")
-    assert [value(device, [each]) for each in (2, 3)] == [False, True]
+def test_binary_sensor_uses_the_lowest_bit_of_a_register():
+    device = import_entity("input_type: holding", "binary_sensors")
+    assert [value(device, [raw]) for raw in (2, 3)] == [False, True]
 
 
 @pytest.mark.parametrize(
@@ -110,21 +110,23 @@ def test_a_binary_sensor_is_the_lowest_bit_of_a_register():
     ],
 )
 def test_unsupported_features_are_reported_with_their_line(entity, left):
-    assert of(entity).left_out == [left]
+    assert import_entity(entity).left_out == [left]
 
 
 def test_imported_mappings_are_read_only():
     written = "write_type: coil"
-    device = of(written, "switches")
+    device = import_entity(written, "switches")
     assert not device.mappings
     assert device.left_out == ["line 7: Value: it is write-only, and imports are read-only"]
-    device = of("write_type: holding\nverify:\n  state_on: 0xAA\n  state_off: 0x55", "switches")
+    device = import_entity(
+        "write_type: holding\nverify:\n  state_on: 0xAA\n  state_off: 0x55", "switches"
+    )
     assert value(device, [0xAA]) == "on"
     assert "mode" not in device.mappings[0]
 
 
-def test_a_thermostat_gives_its_temperatures_and_modes():
-    device = of(
+def test_thermostat_yields_its_temperatures_and_modes():
+    device = import_entity(
         "target_temp_register: 4\nscale: 0.1\nhvac_mode_register:\n  address: 1\n"
         "  values: {state_heat: [1, 3], state_fan_only: 2}",
         "climates",
@@ -176,22 +178,22 @@ def test_addresses_are_kept(hub, address):
         "homeassistant: {packages: {x: {modbus: {type: tcp, sensors: [{name: A, address: 1}]}}}}",
     ],
 )
-def test_the_section_is_found_where_people_have_it(text):
+def test_modbus_section_is_found_in_common_layouts(text):
     (device,) = devices(text)
-    assert [each["name"] for each in device.mappings] == ["A"]
+    assert [mapping["name"] for mapping in device.mappings] == ["A"]
 
 
-def test_an_included_section_is_named():
+def test_unavailable_included_section_is_an_error():
     with pytest.raises(TableError, match=r"x\.yaml, line 2: modbus is !include m\.yaml: no such"):
         read("sun:\nmodbus: !include m.yaml\n", Path("x.yaml"))
 
 
-def test_other_files_are_not_home_assistants():
+def test_unrelated_files_are_not_recognized():
     assert read("modbus:\n  uart_id: a\nsensor:\n  - platform: dht\n", Path("x.yaml")) is None
     assert read("Address,Name\n1,modbus:\n", Path("x.csv")) is None
 
 
-def test_included_entities_and_templates_are_named():
+def test_included_entities_and_templates_are_reported():
     text = f"""{HUB}    sensors:
       - !include power.yaml
       - {{name: A, address: 1, slave: 3}}
@@ -202,8 +204,8 @@ sensor:
   - platform: template
 """
     (device,) = devices(text)
-    assert [each["name"] for each in device.mappings] == ["A"]
-    assert [each.split(": ")[:2] for each in device.left_out] == [
+    assert [mapping["name"] for mapping in device.mappings] == ["A"]
+    assert [omission.split(": ")[:2] for omission in device.left_out] == [
         ["line 7", "sensors has !include power.yaml"],
         ["line 9", "!include boiler.yaml"],
         ["line 10", "templates"],
@@ -211,14 +213,14 @@ sensor:
     ]
 
 
-def test_a_number_for_no_value_that_the_type_cannot_have_is_named():
-    (left,) = of("data_type: float16\nnan_value: 0xFFFFFFFF").left_out
+def test_sentinel_outside_the_range_of_its_type_is_reported():
+    (left,) = import_entity("data_type: float16\nnan_value: 0xFFFFFFFF").left_out
     assert "4294967295, which is not a number of float16" in left
 
 
 @pytest.mark.parametrize(("said", "unit"), [("mWh", "mW.h"), ("MWh", "MW.h"), ("mS", "mS")])
-def test_milli_and_mega_stay_apart(said, unit):
-    assert of(f"unit_of_measurement: {said}").mappings[0]["unit"] == unit
+def test_milli_and_mega_are_distinguished(said, unit):
+    assert import_entity(f"unit_of_measurement: {said}").mappings[0]["unit"] == unit
 
 
 def test_unused_keys_are_reported_once_with_their_first_line():
@@ -253,12 +255,12 @@ def test_unused_keys_are_reported_once_with_their_first_line():
 def test_connection_settings_are_imported_or_reported(hub, connection, reported):
     (device,) = devices(f"{hub}\nsensors:\n  - {{name: A, address: 1}}\n")
     assert device.options.get("connection") == connection
-    assert [each.rpartition(": ")[0] for each in device.left_out] == reported
+    assert [omission.rpartition(": ")[0] for omission in device.left_out] == reported
 
 
 def test_single_entity_needs_no_list():
     (device,) = devices(f"{HUB}    binary_sensors: {{name: Door, address: 1}}\n")
-    assert [each["name"] for each in device.mappings] == ["Door"]
+    assert [mapping["name"] for mapping in device.mappings] == ["Door"]
 
 
 def test_supplied_address_and_unit_remove_the_remarks_that_ask_for_them():
@@ -287,13 +289,15 @@ def test_supplied_address_and_unit_remove_the_remarks_that_ask_for_them():
     ],
 )
 def test_classes_become_quantity_and_kind(section, entity, classes):
-    device = of(entity, section)
-    assert [(each.get("quantity"), each.get("kind")) for each in device.mappings] == classes
+    device = import_entity(entity, section)
+    assert [
+        (mapping.get("quantity"), mapping.get("kind")) for mapping in device.mappings
+    ] == classes
     assert not device.left_out
 
 
 def test_class_without_an_equivalent_is_reported_and_the_value_kept():
-    device = of("device_class: timestamp")
+    device = import_entity("device_class: timestamp")
     assert len(device.mappings) == 1
     assert device.left_out == [
         "line 9: Value: device_class is timestamp: device files have no such `quantity`"
@@ -313,3 +317,11 @@ def test_name_that_discovery_would_change_becomes_the_display_name(name, display
     (device,) = devices(f"{HUB}    sensors: [{{name: {name}, address: 1}}]\n")
 
     assert Schema.from_mappings("x", device.mappings).mappings[name].display_name == display_name
+
+
+def test_switch_that_is_verified_by_a_bit_ignores_its_commands():
+    device = import_entity(
+        "command_on: 5\ncommand_off: 6\nverify: {input_type: discrete_input}", "switches"
+    )
+    assert not device.left_out
+    assert device.mappings[0]["codec"] == "boolean"

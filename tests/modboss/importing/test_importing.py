@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""From a manufacturer's table to the values of a device, over a socket."""
+"""Import of vendors' register tables, including trial reads over a socket."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ DEVICES: dict[str, tuple[dict[str, dict[int, list[int]]], dict[str, Any]]] = {
             "active_power_adjustment": 5.0,
         },
     ),
-    # Its manual counts from 1, which only the device tells.
+    # The manual is one-based, which only a trial read reveals.
     "hybrid": (
         {
             "input_register": {
@@ -96,7 +96,7 @@ DEVICES: dict[str, tuple[dict[str, dict[int, list[int]]], dict[str, Any]]] = {
         {"input_register": {0: [1, 1, 0x86A0, 3512], 37: [5001]}},
         {"inverter_status": "normal", "ppv": 10000.0, "vpv1": 351.2, "fac": 50.01},
     ),
-    # The low word comes first, of which the table says nothing.
+    # The low word comes first, which the table doesn't mention.
     "analyser": (
         {"holding_register": {0: [2301, 0], 12: [5250, 0], 51: [500]}},
         {"v_l1_n": 230.1, "a_l1": 5.25, "hz": 50.0},
@@ -149,7 +149,7 @@ DEVICES: dict[str, tuple[dict[str, dict[int, list[int]]], dict[str, Any]]] = {
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", SAMPLE_TABLES)
-def test_a_table_and_its_device_give_the_values(
+def test_imported_table_reads_the_device_correctly(
     name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     held, values = DEVICES[name]
@@ -162,11 +162,11 @@ def test_a_table_and_its_device_give_the_values(
         with Device(Schema.from_file(file), server.transport) as connected:
             assert connected.read() == values
 
-    # Looking never writes.
+    # Trial reads never write.
     assert {request.function for request in device.requests} <= {1, 2, 3, 4}
 
 
-def test_a_saved_table_is_read_like_the_workbook(tmp_path: Path) -> None:
+def test_csv_export_matches_its_workbook(tmp_path: Path) -> None:
     path = write_workbook(tmp_path, "inverter")
     rows = list(load_workbook(path)["Registers"].values)
     with (tmp_path / "inverter.csv").open("w", encoding="cp1252", newline="") as file:
@@ -188,7 +188,7 @@ def test_assumptions_and_skipped_rows_are_reported(
     assert Schema.from_file(write_file(tmp_path, "x.yaml", said["file"])).schema_name == "hybrid"
 
 
-def test_a_device_that_tells_nothing_leaves_the_doubt(
+def test_inconclusive_device_leaves_the_options_open(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     silent = VirtualDevice(raw={"input_register": {5000: 50 * [0]}})
@@ -203,14 +203,14 @@ def test_a_device_that_tells_nothing_leaves_the_doubt(
     )
 
 
-def test_rows_that_contradict_each_other_are_left_out(tmp_path: Path) -> None:
+def test_conflicting_rows_are_omitted(tmp_path: Path) -> None:
     text = (
         "Address,Name,Type,Unit\n0,Voltage,U16,V\n0,Current,U16,A\n70000,Power,U16,W\n9,Mode,U8,\n"
     )
 
     proposal = propose(write_file(tmp_path, "x.csv", text))
 
-    assert [each["name"] for each in proposal.mappings] == ["voltage", "mode"]
+    assert [mapping["name"] for mapping in proposal.mappings] == ["voltage", "mode"]
     assert proposal.left_out == [
         "current: it overlaps voltage",
         "active_power: address 70000 is outside 0 to 65535",
@@ -227,7 +227,7 @@ def test_rows_that_contradict_each_other_are_left_out(tmp_path: Path) -> None:
         ("y/x.csv", None, "cannot be read: No such file or directory"),
     ],
 )
-def test_a_file_without_a_table_is_refused(
+def test_file_without_a_table_is_rejected(
     name: str, content: Any, text: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / name if content is None else write_file(tmp_path, name, content)
@@ -236,13 +236,13 @@ def test_a_file_without_a_table_is_refused(
     assert text in " ".join(capsys.readouterr().err.split())
 
 
-def test_a_sheet_that_there_is_not_is_refused(tmp_path: Path) -> None:
+def test_unknown_sheet_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(TableError, match="has no sheet 'Main'; there are 'Cover', 'Registers'"):
         propose(write_workbook(tmp_path, "inverter"), ["Main"])
 
 
 @pytest.mark.medium
-def test_a_workbook_that_unpacks_to_too_much_is_refused(tmp_path: Path) -> None:
+def test_oversized_workbook_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "x.xlsx"
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr("xl/workbook.xml", bytes(sheets.MAX_UNPACKED + 1))
@@ -252,7 +252,7 @@ def test_a_workbook_that_unpacks_to_too_much_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_a_cell_far_away_costs_nothing(tmp_path: Path) -> None:
+def test_distant_cell_does_not_exceed_the_sheet_limits(tmp_path: Path) -> None:
     book = Workbook()
     book.active["A1"], book.active["XFD1048576"] = "Address", "x"  # type: ignore[index]
     book.save(tmp_path / "x.xlsx")
@@ -262,7 +262,7 @@ def test_a_cell_far_away_costs_nothing(tmp_path: Path) -> None:
     assert (len(sheet.rows), len(sheet.rows[0])) <= (sheets.MAX_ROWS, sheets.MAX_COLUMNS)
 
 
-def test_the_bits_of_an_alarm_word_are_alarms(tmp_path: Path) -> None:
+def test_alarm_word_flags_become_alarms(tmp_path: Path) -> None:
     path = tmp_path / "pump.csv"
     path.write_text(
         "Address;Name;Type;Remarks\n0;Alarm word;U16;Bit 0: hot, Bit 4: dry\n"
@@ -271,11 +271,11 @@ def test_the_bits_of_an_alarm_word_are_alarms(tmp_path: Path) -> None:
     )
     proposal = propose(path)
 
-    assert [each.get("alarm_above") for each in proposal.mappings] == [0, None]
-    assert any("alarm_word" in each for each in proposal.guesses)
+    assert [mapping.get("alarm_above") for mapping in proposal.mappings] == [0, None]
+    assert any("alarm_word" in guess for guess in proposal.guesses)
 
 
-def test_a_number_of_the_makers_own_data_type_is_no_function_code(tmp_path: Path) -> None:
+def test_vendor_type_code_is_not_a_function_code(tmp_path: Path) -> None:
     path = tmp_path / "pump.csv"
     path.write_text(
         "Register;Name;Value;Data type;Unit;Remark\n507;Outside;;2;°C;\n"
@@ -298,22 +298,22 @@ def test_a_number_of_the_makers_own_data_type_is_no_function_code(tmp_path: Path
         ("Address;Name;Type;Remarks\n7;Room;S16;Example: 215 = 21.5 °C", [215], 21.5),
         ("Address;Name;Type;Scale factor\n7;Flow;U16;-2\n8;Level;U16;0", [150], 1.5),
         ("Address;Name;Type;Decimals\n7;Flow;U16;2\n8;Level;U16;0", [150], 1.5),
-        # Orders of words and bytes.
+        # Word and byte orders.
         ("Address;Name;Type\n7;Total;uint32sw", [4464, 1], 70000),
         ("Address;Name;Type\n7;Total;uint32be", [1, 4464], 70000),
         ("Address;Name;Type\n7;Level;floatsw", [0, 0x40A0], 5.0),
         ("Address;Name;Type;Word order\n7;Total;U32;little endian", [4464, 1], 70000),
-        # Sizes in registers, bytes and bits, and those of texts.
+        # Sizes in registers, bytes and bits, and string lengths.
         ("Address;Title;Size\n7;Total;u32", [1, 4464], 70000),
         ("Address;Name;Size\n7;Total;32\n9;Level;16", [1, 4464], 70000),
         ("Address;Name;Type;Length\n7;Total;unsigned;4\n9;Sum;unsigned;4\n11;Level;unsigned;2",
          [1, 4464], 70000),
         ("Address;Name;Type;len\n7;Model;string;2\n9;Level;U16;1", [0x4142, 0x4300], "ABC"),
         ("Address;Name;Type\n7;Model;String(4)\n9;Level;U16", [0x4142, 0x4300], "ABC"),
-        # Halves of a number, of which limits of volts are none.
+        # High and low words, as opposed to voltage thresholds.
         ("Address;Name;Unit\n7;Power H;W\n8;Power L;W", [1, 4464], 70000),
         ("Address;Name;Unit\n7;Grid low;0.1V\n8;Grid high;0.1V", [2001], 200.1),
-        # What a table says once for all, or beside the type.
+        # Table-wide defaults, and details next to the type.
         ("Levels, all signed\nAddress;Name;Unit\n7;Level;mm", [0xFFFF], -1),
         ("Values, floating point\nAddress;Name\n7;Level\n9;Flow", [0x40A0, 0], 5.0),
         ("Floating point\nAddress;Name\nValues - Integer\nAddress;Name\n7;Level", [5], 5),
@@ -353,14 +353,14 @@ def test_table_details_are_preserved(
     assert first.decode(held) == value
 
 
-def test_a_scale_may_stand_in_a_register_of_its_own(tmp_path: Path) -> None:
+def test_scale_factor_registers_are_linked(tmp_path: Path) -> None:
     table = (
         "Address,Name,Type,Unit\n7,AC_Volt_AB,U16,V\n8,AC_Volt_BC,U16,V\n9,AC_Volt_SF,S16,\n"
         "10,Current,U16,A\n"
     )
     proposal = propose(write_file(tmp_path, "inverter.csv", table))
 
-    assert [each.get("scale_factor") for each in proposal.mappings] == [
+    assert [mapping.get("scale_factor") for mapping in proposal.mappings] == [
         *["ac_volt_sf"] * 2, None, None
     ]  # fmt: skip
     assert proposal.review_notes == {"current": "the scale, which another register may hold"}
@@ -398,8 +398,8 @@ def test_unrecognized_content_is_reported(
         ("7;Pump;U16;;;devide by 10", "the scale, which the table lists as 'devide by 10'"),
     ],
 )  # fmt: skip
-def test_a_cell_that_has_no_place_is_named(row: str, doubt: str, tmp_path: Path) -> None:
-    cells = "".join(f'"{each}";' if ";" in each else f"{each};" for each in row.split(";", 5))
+def test_uninterpretable_cell_is_reported(row: str, doubt: str, tmp_path: Path) -> None:
+    cells = "".join(f'"{cell}";' if ";" in cell else f"{cell};" for cell in row.split(";", 5))
     table = f"Address;Name;Type;Unit;Length;Remarks\n{cells}\n20;Level;U16;V;1;\n"
 
     proposal = propose(write_file(tmp_path, "pump.csv", table))
@@ -408,15 +408,17 @@ def test_a_cell_that_has_no_place_is_named(row: str, doubt: str, tmp_path: Path)
     assert not proposal.mappings[0].keys() & {"unit", "scale", "flags", "enum"}
 
 
-def test_the_parts_of_a_request_are_no_registers(tmp_path: Path) -> None:
+def test_request_frame_table_is_ignored(tmp_path: Path) -> None:
     table = "Field;Addr;Command;Length;CRC\nvalue;0x01;0x03;2;0x1234\n\nAddress;Name\n1;Level\n"
 
     proposal = propose(write_file(tmp_path, "tank.csv", table))
 
-    assert [(each["name"], each["address"]) for each in proposal.mappings] == [("level", 1)]
+    assert [(mapping["name"], mapping["address"]) for mapping in proposal.mappings] == [
+        ("level", 1)
+    ]
 
 
-def test_a_table_of_something_else_is_none_of_registers(tmp_path: Path) -> None:
+def test_unrelated_table_is_ignored(tmp_path: Path) -> None:
     table = """
 | Function | Use |
 |----------|-----|
@@ -434,45 +436,45 @@ All holding registers:
 """
     proposal = propose(write_file(tmp_path, "tank.md", table))
 
-    assert [(each["name"], each["type"]) for each in proposal.mappings] == [
+    assert [(mapping["name"], mapping["type"]) for mapping in proposal.mappings] == [
         ("level", "holding_register")
     ]
 
 
-def test_functions_tell_what_is_written(tmp_path: Path) -> None:
+def test_function_codes_determine_the_mode(tmp_path: Path) -> None:
     table = (
         "Address;Name;Type;Read function;Write function\n"
         "1;Level;U16;3;\n2;Restart;U16;;16\n3;Limit;U16;3;6\n"
     )
     proposal = propose(write_file(tmp_path, "tank.csv", table))
 
-    assert [each.get("mode") for each in proposal.mappings] == [None, "w", "rw"]
+    assert [mapping.get("mode") for mapping in proposal.mappings] == [None, "w", "rw"]
 
 
-def test_relays_can_be_written(tmp_path: Path) -> None:
-    """Their functions may stand in one cell."""
+def test_relays_are_writable(tmp_path: Path) -> None:
+    """One cell may list several function codes."""
     table = "Function code,Address,Name,Access\n01/05/15,0,Relay 1,RW\n02,0,Input 1,R\n"
     schema = Schema.from_mappings(
         "board", propose(write_file(tmp_path, "board.csv", table)).mappings
     )
-    assert [(each.object_type, each.mode) for each in schema.mappings.values()] == [
+    assert [(mapping.object_type, mapping.mode) for mapping in schema.mappings.values()] == [
         ("coil", "rw"),
         ("discrete_input", "r"),
     ]
 
 
-def test_names_are_words_and_units_may_stand_with_them(tmp_path: Path) -> None:
+def test_names_and_units_may_share_a_cell(tmp_path: Path) -> None:
     table = "Address;Parameter;Type;Description\n1;21 01;U16;Outlet (°C)\n2;21 02;U16;Inlet (°C)\n"
 
     proposal = propose(write_file(tmp_path, "boiler.csv", table))
 
-    assert [(each["name"], each["unit"]) for each in proposal.mappings] == [
+    assert [(mapping["name"], mapping["unit"]) for mapping in proposal.mappings] == [
         ("outlet", "Cel"),
         ("inlet", "Cel"),
     ]
 
 
-def test_of_two_sheets_the_one_with_types_counts(tmp_path: Path) -> None:
+def test_sheet_with_types_takes_precedence(tmp_path: Path) -> None:
     book = Workbook()
     book.active.append(["Address", "Name"])  # type: ignore[union-attr]
     book.active.append([7, "Level"])  # type: ignore[union-attr]
@@ -481,29 +483,29 @@ def test_of_two_sheets_the_one_with_types_counts(tmp_path: Path) -> None:
         book["All"].append(row)
     book.save(tmp_path / "tank.xlsx")
 
-    assert [each["codec"] for each in propose(tmp_path / "tank.xlsx").mappings] == ["int16"]
+    assert [mapping["codec"] for mapping in propose(tmp_path / "tank.xlsx").mappings] == ["int16"]
 
 
-def test_rows_of_a_table_whose_addresses_are_missing_are_named(tmp_path: Path) -> None:
+def test_rows_of_a_table_whose_addresses_are_missing_are_reported(tmp_path: Path) -> None:
     table = "Address,Name,Type\n7,Flow,U16\n\nAddress,Name,Type\n,Level,U16\n,Mode,U16\n"
 
     proposal = propose(write_file(tmp_path, "tank.csv", table))
 
-    assert [each["name"] for each in proposal.mappings] == ["flow"]
+    assert [mapping["name"] for mapping in proposal.mappings] == ["flow"]
     assert proposal.left_out == [
         "tank, row 5: 'Level' has no address",
         "tank, row 6: 'Mode' has no address",
     ]
 
 
-def test_a_second_name_may_say_the_scale_of_a_float(tmp_path: Path) -> None:
+def test_second_name_column_may_hold_the_scale_of_a_float(tmp_path: Path) -> None:
     rows = "Address;Parameter code;Meaning;Type\n10;Ua;Voltage of phase A, unit V (x0.1V);float32\n"
     (tmp_path / "meter.csv").write_text(rows)
-    found = propose(tmp_path / "meter.csv")
+    proposal = propose(tmp_path / "meter.csv")
 
-    (mapping,) = found.mappings
+    (mapping,) = proposal.mappings
     assert (mapping["unit"], mapping["scale"]) == ("V", 0.1)
-    assert "scale" in found.review_notes["ua"]
+    assert "scale" in proposal.review_notes["ua"]
 
 
 def test_array_with_a_missing_value_in_its_notes_is_imported(tmp_path: Path) -> None:
@@ -520,8 +522,8 @@ def test_workbook_is_read_with_a_warning_if_openpyxl_hides_its_source(
     path = write_workbook(tmp_path, "meter")
     book = load_workbook(path, read_only=True)
     public = [
-        SimpleNamespace(title=each.title, sheet_state="visible", iter_rows=each.iter_rows)
-        for each in book.worksheets
+        SimpleNamespace(title=sheet.title, sheet_state="visible", iter_rows=sheet.iter_rows)
+        for sheet in book.worksheets
     ]
     renamed = SimpleNamespace(worksheets=public, close=book.close)
     monkeypatch.setattr("openpyxl.load_workbook", lambda *_, **__: renamed)

@@ -43,7 +43,7 @@ def test_includes_are_followed_relative_to_the_including_file(tmp_path, top):
     device = import_files(tmp_path, files)
     assert (device.name, device.address) == ("roof", "tcp://127.0.0.1:502")
     assert device.options["connection"] == {"connect_delay": 5}
-    assert [each["name"] for each in device.mappings] == ["A", "B"]
+    assert [mapping["name"] for mapping in device.mappings] == ["A", "B"]
     assert device.left_out == ["line 2 of modbus/sensors.yaml: lambda: this key is not imported"]
 
 
@@ -83,7 +83,7 @@ def test_esphome_packages_are_merged(tmp_path):
     }
     device = import_files(tmp_path, files)
     assert (device.name, device.unit) == ("meter", 7)
-    assert [each["name"] for each in device.mappings] == ["A", "B"]
+    assert [mapping["name"] for mapping in device.mappings] == ["A", "B"]
     assert device.left_out == ["line 2: a remote package: download it, and import it separately"]
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Telegraf's `[[inputs.modbus]]`, by its documentation."""
+"""Import of Telegraf's `[[inputs.modbus]]`, following its documentation."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_types_have_the_meaning_of_the_documentation() -> None:
         ("DCBA", 0x04030201, 0x0201),
     ],
 )
-def test_orders_of_bytes(order: str, wide: int, small: int) -> None:
+def test_byte_and_word_orders_are_imported(order: str, wide: int, small: int) -> None:
     text = f"""
 [[inputs.modbus]]
   controller = "tcp://127.0.0.1:1502"
@@ -86,7 +86,7 @@ def test_orders_of_bytes(order: str, wide: int, small: int) -> None:
     }
 
 
-def test_values_of_one_name_are_told_apart() -> None:
+def test_duplicate_field_names_are_qualified() -> None:
     text = """
 [[inputs.modbus]]
   name = "plant"
@@ -146,13 +146,13 @@ def test_skipped_items_have_line_numbers() -> None:
     string_register_location = "lower"
 """
     (device,) = read(text, FILE) or []
-    assert [each.split(":")[:2] for each in device.left_out] == [
+    assert [omission.split(":")[:2] for omission in device.left_out] == [
         ["line 13", " one_request_per_field"],
         ["line 14", " string_register_location"],
         ["line 5", " odd"],
         ["line 6", " unknown"],
     ]
-    assert [each.split(":")[0] for each in device.remarks] == [
+    assert [remark.split(":")[0] for remark in device.remarks] == [
         "line 2",
         "line 1",
         "line 7",
@@ -165,7 +165,7 @@ def test_skipped_items_have_line_numbers() -> None:
     }
 
 
-def test_other_files_and_faults() -> None:
+def test_unrelated_files_are_ignored_and_invalid_ones_rejected() -> None:
     assert read('[[inputs.cpu]]\n  name = "inputs.modbus"\n', FILE) is None
     with pytest.raises(TableError, match=r"telegraf\.conf: invalid TOML: .*line 2"):
         read("[[inputs.modbus]]\nslave_id = one\n", FILE)
@@ -183,10 +183,10 @@ PLUGIN = """[[inputs.modbus]]
     ("rest", "seconds", "said"),
     [("", 10, True), ("[agent]", 10, False), ("interval = 5", 5, False)],
 )
-def test_the_interval_is_that_of_telegraf(rest: str, seconds: int, said: bool) -> None:
+def test_interval_follows_telegraf(rest: str, seconds: int, said: bool) -> None:
     (device,) = read(PLUGIN + rest, FILE) or []
     assert device.intervals == {"pump": seconds}
-    assert any("`[agent]` in telegraf.conf" in each for each in device.remarks) == said
+    assert any("`[agent]` in telegraf.conf" in remark for remark in device.remarks) == said
 
 
 def test_variables_need_no_quotes() -> None:
@@ -195,12 +195,12 @@ def test_variables_need_no_quotes() -> None:
     assert "invalid unit ID '${ID}'" in device.remarks[0]
 
 
-def test_tags_and_processors_are_named_and_the_timeout_stays() -> None:
+def test_tags_and_processors_are_reported_and_the_timeout_imported() -> None:
     text = (
         f'{PLUGIN}timeout = "9s"\ntags = {{hall = "A"}}\n[[processors.scale]]\n# [[processors.x]]'
     )
     (device,) = read(text, FILE) or []
-    assert [each.split(": ")[:2] for each in device.left_out] == [
+    assert [omission.split(": ")[:2] for omission in device.left_out] == [
         ["line 1", "tags"],
         ["line 6", "processors.scale"],
     ]
@@ -208,12 +208,14 @@ def test_tags_and_processors_are_named_and_the_timeout_stays() -> None:
 
 
 @pytest.mark.parametrize(("tags", "named"), [('site = "north"', 1), ('# dc = "east"', 0)])
-def test_global_tags_are_named_if_there_are_any(tags: str, named: int) -> None:
+def test_global_tags_are_reported_unless_empty(tags: str, named: int) -> None:
     (device,) = read(f"[global_tags]\n{tags}\n{PLUGIN}", FILE) or []
-    assert [each.split(": ")[:2] for each in device.left_out] == [["line 1", "global_tags"]] * named
+    assert [omission.split(": ")[:2] for omission in device.left_out] == [
+        ["line 1", "global_tags"]
+    ] * named
 
 
-def test_a_measurement_that_no_name_keeps_is_named() -> None:
+def test_dropped_measurement_name_is_reported() -> None:
     values = [("pump", "barn"), ("fan", "cellar"), ("fan", "attic")]
     coils = [f'{{name = "{n}", measurement = "{m}", address = [1]}}' for n, m in values]
     text = f"{PLUGIN.partition('coils')[0]}coils = [{', '.join(coils)}]"
@@ -239,7 +241,7 @@ def test_unused_keys_are_reported_with_their_line(newline: str) -> None:
     pause_before_close = "1s"
 """
     (device,) = read(text.replace("\n", newline), FILE) or []
-    assert [each.rpartition(": ")[0] for each in device.left_out] == [
+    assert [omission.rpartition(": ")[0] for omission in device.left_out] == [
         "line 4: timeout is ${TIMEOUT}",
         "line 7: fieldexclude",
         "line 9: rs485",
@@ -260,3 +262,15 @@ def test_plugins_of_one_device_keep_the_longest_timeout_and_report_another_frami
     assert device.left_out == [
         "line 7: the address rtu+tcp://127.0.0.1:1502: the device uses tcp://127.0.0.1:1502"
     ]
+
+
+def test_request_without_its_plugin_is_rejected():
+    with pytest.raises(TableError, match=r"no \[\[inputs.modbus\]\]"):
+        read("[[inputs.modbus.request]]\nslave_id = 1\n", Path("telegraf.conf"))
+
+
+def test_field_with_nonconsecutive_addresses_is_omitted():
+    field = '{name = "a", byte_order = "ABCD", data_type = "UINT32", address = [5, 4]}'
+    (device,) = read(f"[[inputs.modbus]]\nholding_registers = [{field}]\n", Path("telegraf.conf"))
+    assert not device.mappings
+    assert "not consecutive" in device.left_out[0]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tables that were copied from PDFs: spaces divide their columns."""
+"""Whitespace-aligned tables, such as text copied from a PDF."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def proposed(folder: Path, text: str) -> Proposal:
     return propose(write_file(folder, "meter.txt", text))
 
 
-def test_headings_may_take_several_lines(tmp_path: Path) -> None:
+def test_headings_may_span_several_lines(tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,
         """
@@ -34,13 +34,15 @@ address    address    (words)     and unit       format
 """,
     )
 
-    assert [(each["address"], each["codec"], each.get("unit")) for each in proposal.mappings] == [
+    assert [
+        (mapping["address"], mapping["codec"], mapping.get("unit")) for mapping in proposal.mappings
+    ] == [
         (0, "int32", "V"),
         (2, "int32", "kW"),
     ]
 
 
-def test_a_line_goes_on_with_the_row_above(tmp_path: Path) -> None:
+def test_wrapped_line_continues_the_previous_row(tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,
         """
@@ -55,8 +57,8 @@ Address   Name          Type    Remarks
     assert not proposal.review_notes
 
 
-def test_a_line_that_may_be_of_either_row_is_named(tmp_path: Path) -> None:
-    # Here, the texts of a row are centred: its first line stands above its address.
+def test_line_between_two_rows_is_reported(tmp_path: Path) -> None:
+    # Here, cells are centered vertically, so a row starts above its address.
     proposal = proposed(
         tmp_path,
         """
@@ -69,7 +71,7 @@ Address   Name          Type    Remarks
 """,
     )
 
-    assert [each.get("enum") for each in proposal.mappings] == [None, None, None]
+    assert [mapping.get("enum") for mapping in proposal.mappings] == [None, None, None]
     assert proposal.review_notes == {
         "flow": "whether '0: off' belongs to it",
         "pump": "whether '0: off', '2: fault' belongs to it",
@@ -77,7 +79,7 @@ Address   Name          Type    Remarks
     }
 
 
-def test_a_remark_may_be_of_several_rows(tmp_path: Path) -> None:
+def test_remark_that_may_span_rows_is_reported(tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,
         """
@@ -88,7 +90,7 @@ Address   Name          Type    Remarks
 """,
     )
 
-    assert [each.get("scale") for each in proposal.mappings] == [None, 0.1, None]
+    assert [mapping.get("scale") for mapping in proposal.mappings] == [None, 0.1, None]
     assert proposal.review_notes == dict.fromkeys(
         ["voltage_l1", "voltage_l3"], "the scale, since a remark may belong to several rows"
     )
@@ -110,23 +112,25 @@ Address   Name            Type     Unit   Scale
 """,
     )
 
-    assert [(each["address"], each["unit"], each["scale"]) for each in proposal.mappings] == [
+    assert [
+        (mapping["address"], mapping["unit"], mapping["scale"]) for mapping in proposal.mappings
+    ] == [
         (10, "V", 0.1),
         (11, "A", 0.01),
         (12, "Hz", 0.01),
         (13, "W", 10),
     ]
-    assert [each.partition(": ")[2] for each in proposal.left_out] == [
+    assert [omission.partition(": ")[2] for omission in proposal.left_out] == [
         "'State 1 2' has no matching header"
     ]
 
 
-def test_columns_that_nothing_divides_are_refused_with_the_fix(tmp_path: Path) -> None:
+def test_unseparated_columns_are_rejected_with_a_hint(tmp_path: Path) -> None:
     with pytest.raises(TableError, match="in plain text, commas, semicolons, tabs or several "):
         proposed(tmp_path, "Address Name Type\n10 Grid voltage U16\n11 Current U16\n")
 
 
-def test_a_single_space_may_divide_headings(tmp_path: Path) -> None:
+def test_single_space_may_separate_headings(tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,
         """
@@ -136,13 +140,13 @@ Address Format   RD/WR   Unit     Note
 """,
     )
 
-    assert [(each["address"], each["codec"]) for each in proposal.mappings] == [
+    assert [(mapping["address"], mapping["codec"]) for mapping in proposal.mappings] == [
         (19000, "float32"),
         (19002, "float32"),
     ]
 
 
-def test_programs_and_sentences_beside_a_table_do_not_hide_it(tmp_path: Path) -> None:
+def test_table_is_found_among_code_and_prose(tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,
         """
@@ -164,11 +168,12 @@ Address
     )
 
     assert [
-        (each["type"], each["address"], each["codec"], each["unit"]) for each in proposal.mappings
+        (mapping["type"], mapping["address"], mapping["codec"], mapping["unit"])
+        for mapping in proposal.mappings
     ] == [("holding_register", 10, "int16", "A"), ("holding_register", 11, "uint16", "%")]
 
 
-def test_a_row_whose_name_begins_above_its_address_is_in_doubt(tmp_path: Path) -> None:
+def test_name_that_starts_above_its_address_is_reported(tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,
         """
@@ -182,7 +187,7 @@ Address   Name          Type    Unit
 """,
     )
 
-    assert [(each["name"], each["address"]) for each in proposal.mappings] == [
+    assert [(mapping["name"], mapping["address"]) for mapping in proposal.mappings] == [
         ("level", 10),
         ("delay_of", 11),
         ("flow", 120),
@@ -191,7 +196,7 @@ Address   Name          Type    Unit
     assert proposal.left_out == ["meter, row 8: '13' has nothing but an address"]
 
 
-def test_a_page_with_fewer_columns_is_in_doubt(tmp_path: Path) -> None:
+def test_page_with_fewer_columns_is_reported(tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,
         """
@@ -209,7 +214,7 @@ Address   Name            Type     Unit   Remarks
     )
 
 
-def test_codes_below_decimal_addresses_are_none(tmp_path: Path) -> None:
+def test_codes_in_a_decimal_column_are_not_addresses(tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,
         """
@@ -220,4 +225,42 @@ E12       Overheated      see
 """,
     )
 
-    assert [each["address"] for each in proposal.mappings] == [10, 11]
+    assert [mapping["address"] for mapping in proposal.mappings] == [10, 11]
+
+
+FIRST_PAGE = """
+Name                   Unit     Format        Address        Registers      Access     Remarks
+Rated power            1W       UInt          102            1              R          nameplate
+Rated current          0.1A     UInt          103            1              R          nameplate
+\f"""
+
+
+@pytest.mark.parametrize(
+    ("row", "scale"),
+    [
+        ("Effective grid voltage      0.1V     Int    202   1   R", 0.1),
+        ("Output mode    Int    202   1   R   see below", None),
+    ],
+)
+def test_moved_page_with_an_empty_column_is_imported(row, scale, tmp_path: Path) -> None:
+    proposal = proposed(tmp_path, FIRST_PAGE + row)
+
+    mapping = proposal.mappings[-1]
+    assert (mapping["address"], mapping["codec"], mapping.get("scale")) == (202, "int16", scale)
+    assert "right columns" in proposal.review_notes[mapping["name"]]
+
+
+@pytest.mark.parametrize("row", ["Output mode    Int    202", "Overheated   3   1   see below"])
+def test_moved_page_is_omitted_if_its_columns_are_ambiguous(row, tmp_path: Path) -> None:
+    proposal = proposed(tmp_path, FIRST_PAGE + row)
+
+    assert [mapping["address"] for mapping in proposal.mappings] == [102, 103]
+    assert "no matching header" in proposal.left_out[0]
+
+
+def test_unit_that_merged_into_the_type_column_is_reported(tmp_path: Path) -> None:
+    proposal = proposed(
+        tmp_path, "Address   Name    Type\n10        Mode    U16\n11        Load    0.1A Int\n"
+    )
+
+    assert "0.1A Int" in proposal.review_notes["load"]

@@ -35,7 +35,9 @@ def slave(*values: dict[str, Any], **more: Any) -> dict[str, Any]:
         (None, None, 0x0201, 0x04030201),  # LITTLE is the default
     ],
 )
-def test_orders_of_bytes(octets: str | None, words: str | None, small: int, wide: int) -> None:
+def test_byte_and_word_orders_are_imported(
+    octets: str | None, words: str | None, small: int, wide: int
+) -> None:
     orders = {"byteOrder": octets, "wordOrder": words}
     device = slave(
         value("small", "16int", 0),
@@ -43,12 +45,12 @@ def test_orders_of_bytes(octets: str | None, words: str | None, small: int, wide
         value("half", "8int", 0),
         value("long", "long", 0, 2, divider=10),
         value("text", "string", 2, 2),
-        **{key: each for key, each in orders.items() if each},
+        **{key: order for key, order in orders.items() if order},
     )
     text = json.dumps({"master": {"slaves": [device]}}, indent="\t")
-    (found,) = read(text, FILE) or []
-    assert (found.name, found.address, found.unit) == ("hall", "tcp://127.0.0.1:1502", 7)
-    assert decode_registers(found, {0: 0x0102, 1: 0x0304, 2: 0x4142, 3: 0x4344}) == {
+    (imported,) = read(text, FILE) or []
+    assert (imported.name, imported.address, imported.unit) == ("hall", "tcp://127.0.0.1:1502", 7)
+    assert decode_registers(imported, {0: 0x0102, 1: 0x0304, 2: 0x4142, 3: 0x4344}) == {
         "small": small,
         "wide": wide,
         "half": 1,
@@ -69,8 +71,8 @@ def test_bits_states_and_ranges() -> None:
         attributes=[value("state", "16uint", 1, byteOrder="LITTLE")],
         rpc=[value("setState", "16uint", 0, functionCode=6)],
     )
-    (found,) = read(json.dumps({"master": {"slaves": [device]}}, indent=2), FILE) or []
-    assert decode_registers(found, {0: 5, 1: 9, 3: 1, 10: 100, 12: 102}) == {
+    (imported,) = read(json.dumps({"master": {"slaves": [device]}}, indent=2), FILE) or []
+    assert decode_registers(imported, {0: 5, 1: 9, 3: 1, 10: 100, 12: 102}) == {
         "attributes state": 9,
         "relay": True,
         "fourth": True,
@@ -79,13 +81,13 @@ def test_bits_states_and_ranges() -> None:
         "row_11": 0,
         "row_12": 102,
     }
-    assert found.intervals["relay"] == 5
-    assert [each.split(": ")[1] for each in found.left_out] == ["flag", "rpc"]
-    (remark,) = found.remarks
+    assert imported.intervals["relay"] == 5
+    assert [omission.split(": ")[1] for omission in imported.left_out] == ["flag", "rpc"]
+    (remark,) = imported.remarks
     assert "byteOrder LITTLE" in remark
 
 
-def test_the_older_format_has_orders_at_the_values() -> None:
+def test_legacy_format_has_per_value_orders() -> None:
     server = {"type": "serial", "method": "rtu", "port": "/dev/ttyUSB0", "baudrate": 9600}
     device = {
         "unitId": 1,
@@ -95,22 +97,22 @@ def test_the_older_format_has_orders_at_the_values() -> None:
     }
     del device["timeseries"][0]["objectsCount"]
     text = json.dumps({"server": {**server, "devices": [device]}}, indent=2)
-    (found,) = read(text, FILE) or []
-    assert found.address == "rtu:///dev/ttyUSB0?baudrate=9600"
-    assert decode_registers(found, {4: 0x0102}) == {"x": 0x0102}
-    assert found.intervals == {"x": 1}
+    (imported,) = read(text, FILE) or []
+    assert imported.address == "rtu:///dev/ttyUSB0?baudrate=9600"
+    assert decode_registers(imported, {4: 0x0102}) == {"x": 0x0102}
+    assert imported.intervals == {"x": 1}
 
 
-def test_other_files() -> None:
+def test_unrelated_files_are_not_recognized() -> None:
     assert read('{"devices": [{"name": "x"}]}', FILE) is None
     assert read("a: 1", FILE) is None
 
 
-def test_names_pauses_and_what_decodes_otherwise() -> None:
+def test_tag_templates_delays_and_decoding_differences_are_handled() -> None:
     ranged = value("t${unitId}_${address}", "32int", "4-5", 2, wordOrder="BIG")
     given = slave(ranged, uplink_converter="Mine", delayBetweenRequestsMs=50)
     (device,) = read(json.dumps({"master": {"slaves": [given]}}), FILE) or []
-    assert [each["name"] for each in device.mappings] == ["t7_4"]
+    assert [mapping["name"] for mapping in device.mappings] == ["t7_4"]
     assert device.intervals == {"t7_4": 5}
     assert device.options == {"connection": {"spacing": 0.05}}
     assert (
@@ -123,7 +125,17 @@ def test_names_pauses_and_what_decodes_otherwise() -> None:
 def test_connection_settings_are_imported_and_unused_keys_reported() -> None:
     keys = {"type": "udp", "method": "rtu", "timeout": 35, "pollPeriod": 2500.0, "retries": True}
     device = slave(value("a", "16int", 0, offset=3), **keys, handleLocalEcho=True)
-    (found,) = read(json.dumps({"master": {"slaves": [device]}}), FILE) or []
-    assert found.address == "udp://127.0.0.1:1502?framing=rtu"
-    assert (found.options["connection"], found.intervals) == ({"timeout": 35}, {"a": 2.5})
-    assert [each.split(": ")[1] for each in found.left_out] == ["offset", "handleLocalEcho"]
+    (imported,) = read(json.dumps({"master": {"slaves": [device]}}), FILE) or []
+    assert imported.address == "udp://127.0.0.1:1502?framing=rtu"
+    assert (imported.options["connection"], imported.intervals) == ({"timeout": 35}, {"a": 2.5})
+    assert [omission.split(": ")[1] for omission in imported.left_out] == [
+        "offset",
+        "handleLocalEcho",
+    ]
+
+
+def test_bit_of_an_address_range_is_omitted():
+    coils = {"tag": "a", "type": "bits", "functionCode": 1, "address": "1-4", "bit": 0}
+    text = json.dumps({"master": {"slaves": [{"unitId": 1, "timeseries": [coils]}]}})
+    (device,) = read(text, Path("modbus.json"))
+    assert "'1-4'" in device.left_out[0]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Lines that give back what is sent, as adapters for two wires may: an echo is no answer."""
+"""Echoing lines, such as two-wire RS-485 adapters: an echo is never taken for a response."""
 
 from __future__ import annotations
 
@@ -27,13 +27,15 @@ WRITES: dict[int, Callable[[Unit], Awaitable[None]]] = {
     16: lambda unit: unit.write("holding_register", 1, [60, 61]),
     22: lambda unit: unit.change_bits(1, set_bits=4),
 }
-KNOWN = (1, 3, *WRITES)
+SUPPORTED_FUNCTIONS = (1, 3, *WRITES)
 
 
 @pytest.mark.parametrize("route", LINES)
 @pytest.mark.parametrize("function", WRITES)
 @virtual_time
-async def test_a_write_to_a_device_that_is_off_fails(route: str, function: int) -> None:
+async def test_echo_does_not_confirm_a_write_to_an_offline_device(
+    route: str, function: int
+) -> None:
     device = FakeBusDevice(route, functions=(), ignores_unsupported=True, echoes=True)
     async with device.serve() as transport, Link(transport) as link:
         for _ in range(2):
@@ -47,12 +49,12 @@ async def test_a_write_to_a_device_that_is_off_fails(route: str, function: int) 
 async def test_writes_and_reads_succeed_whether_the_line_echoes_or_not(
     route: str, echoes: bool
 ) -> None:
-    device = FakeBusDevice(route, functions=KNOWN, echoes=echoes)
+    device = FakeBusDevice(route, functions=SUPPORTED_FUNCTIONS, echoes=echoes)
     async with device.serve() as transport, Link(transport) as link:
         unit = link.unit(2)
         for write in WRITES.values():
             await write(unit)
-        # In ASCII, the first address of these requests has the octet that says the answer's size.
+        # In ASCII, the high address byte of these requests equals the response's byte count.
         assert await unit.read("holding_register", 0x0201, 1) == [0x0201]
         assert await unit.read("holding_register", 0x0405, 2) == [0x0405, 0x0406]
     functions = [request.function for request in device.requests]
@@ -60,12 +62,12 @@ async def test_writes_and_reads_succeed_whether_the_line_echoes_or_not(
 
 
 @virtual_time
-async def test_an_echo_that_comes_late_is_still_one() -> None:
+async def test_late_echo_does_not_confirm_a_write() -> None:
     sent: list[bytes] = []
 
     def hold(request: bytes) -> list[bytes]:
         sent.append(request)
-        return [] if len(sent) == 1 else sent  # all at once, as after a gap in the network
+        return [] if len(sent) == 1 else sent  # all together, as after a network stall
 
     async with (
         raw_server(hold) as port,
@@ -81,7 +83,7 @@ async def test_an_echo_that_comes_late_is_still_one() -> None:
     "damaged", [lambda r: [b"\x00", r], lambda r: [r[:-1] + b"\xff"]], ids=["more", "other"]
 )
 @virtual_time
-async def test_a_damaged_echo_does_not_make_a_write_succeed(damaged: Any) -> None:
+async def test_damaged_echo_does_not_confirm_a_write(damaged: Any) -> None:
     async with (
         raw_server(damaged, lambda r: [b"\x00" + r]) as port,
         Link(RtuOverTcp("127.0.0.1", port, RESPONSE_TIMEOUT_S)) as link,
@@ -92,7 +94,7 @@ async def test_a_damaged_echo_does_not_make_a_write_succeed(damaged: Any) -> Non
 
 
 @virtual_time
-async def test_another_adapter_behind_a_new_connection_may_echo() -> None:
+async def test_echo_detection_restarts_after_reconnecting() -> None:
     confirming = FakeBusDevice("rtu+tcp")
     async with (
         confirming.serve(RESPONSE_TIMEOUT_S) as transport,
@@ -109,7 +111,7 @@ async def test_another_adapter_behind_a_new_connection_may_echo() -> None:
 
 
 @virtual_time
-async def test_a_server_that_closes_after_each_answer_takes_the_first_write() -> None:
+async def test_write_succeeds_if_the_server_closes_after_the_echo_probe() -> None:
     written: list[bytes] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -128,23 +130,23 @@ async def test_a_server_that_closes_after_each_answer_takes_the_first_write() ->
 
 @pytest.mark.parametrize("echoes", [True, False])
 @virtual_time
-async def test_coils_that_look_like_their_request_are_read(echoes: bool) -> None:
-    """The answer of 24 coils has the size where the request has the first octet of 0x03..."""
+async def test_coil_response_identical_to_its_request_is_accepted(echoes: bool) -> None:
+    """The byte count for 24 coils is 3, which is also the high byte of the address."""
 
-    def answer(request: bytes) -> list[bytes]:
+    def respond(request: bytes) -> list[bytes]:
         coils = request if request[5] == 24 else rtu_frame(b"\x01\x01\x00")
         return [request, coils] if echoes else [coils]
 
     async with (
-        raw_server(answer) as port,
+        raw_server(respond) as port,
         Link(RtuOverTcp("127.0.0.1", port, WAIT_TIMEOUT_S)) as link,
     ):
         coils = await link.unit().read("coil", 0x0305, 24)
-    assert [at for at, coil in enumerate(coils) if coil] == [0, 2, 19, 20]
+    assert [index for index, coil in enumerate(coils) if coil] == [0, 2, 19, 20]
 
 
 @virtual_time
-async def test_a_serial_server_reached_as_a_device_is_named() -> None:
+async def test_echo_over_tcp_suggests_rtu_framing() -> None:
     async with (
         raw_server(lambda r: [r]) as port,
         Link(Tcp("127.0.0.1", port, RESPONSE_TIMEOUT_S)) as link,

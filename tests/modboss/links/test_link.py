@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Links over every transport: what they do, and that the next request succeeds after each fault."""
+"""Reads, writes and recovery from faults, over every transport."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
 RESPONSE_TIMEOUT_S = 0.4
 
-STREAMS: tuple[Over, ...] = ("tcp", "tls", "rtu+tcp", "ascii+tcp")
-NUMBERED: tuple[Over, ...] = ("tcp", "tls", "udp")
+STREAM_TRANSPORTS: tuple[Over, ...] = ("tcp", "tls", "rtu+tcp", "ascii+tcp")
+MBAP_TRANSPORTS: tuple[Over, ...] = ("tcp", "tls", "udp")
 
 
 @pytest.mark.parametrize("over", TRANSPORTS)
@@ -78,14 +78,14 @@ async def test_units_share_a_link(over: Over) -> None:
         highest = 247 if over in {"rtu", "ascii"} else 255
         units = [link.unit(n) for n in (1, 7, 200) if n <= highest]
 
-        found = await asyncio.gather(*[unit.read("holding_register", 0, 1) for unit in units * 5])
+        values = await asyncio.gather(*[unit.read("holding_register", 0, 1) for unit in units * 5])
 
-    assert found == [[1], [7], [200]] * 5
+    assert values == [[1], [7], [200]] * 5
 
 
 @pytest.mark.parametrize("over", TRANSPORTS)
 @virtual_time
-async def test_silence_is_a_timeout_and_the_next_request_succeeds(over: Over) -> None:
+async def test_missing_response_times_out_and_next_request_succeeds(over: Over) -> None:
     async with (
         FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
         Link(server.transport) as link,
@@ -108,7 +108,7 @@ async def test_silence_is_a_timeout_and_the_next_request_succeeds(over: Over) ->
 
 @pytest.mark.parametrize("over", TRANSPORTS)
 @virtual_time
-async def test_a_cancelled_request_leaves_the_link_usable(over: Over) -> None:
+async def test_cancelled_request_leaves_the_link_usable(over: Over) -> None:
     device = ScriptedDevice()
     async with FakeModbusServer(device, over=over) as server, Link(server.transport) as link:
         unit = link.unit()
@@ -120,17 +120,17 @@ async def test_a_cancelled_request_leaves_the_link_usable(over: Over) -> None:
         with pytest.raises(asyncio.CancelledError):
             await request
 
-        # The answer to the cancelled one comes first, and is not taken for this one's.
+        # The response to the cancelled request arrives first, and must be skipped.
         assert await unit.read("holding_register", 20, 1) == [20]
         assert await asyncio.gather(
             *[unit.read("holding_register", address, 1) for address in range(5)]
         ) == [[0], [1], [2], [3], [4]]
 
 
-@pytest.mark.parametrize("over", STREAMS)
+@pytest.mark.parametrize("over", STREAM_TRANSPORTS)
 @pytest.mark.parametrize(("fault", "end"), [(Close(), "ended"), (Reset(), "reset")], ids=repr)
 @real_time
-async def test_a_connection_that_ends_fails_its_request_at_once(
+async def test_lost_connection_fails_the_request_immediately(
     fault: Fault, end: str, over: Over
 ) -> None:
     with capture("modboss.link.**") as events:
@@ -140,7 +140,7 @@ async def test_a_connection_that_ends_fails_its_request_at_once(
             await unit.read("holding_register", 0, 1)
             server.inject(fault, times=1)
 
-            # In no time, compared to the time-out.
+            # This fails without waiting for the timeout.
             with pytest.raises(LinkLostError, match="the connection was lost before"):
                 await unit.read("holding_register", 0, 1)
             assert not link.connected
@@ -153,16 +153,16 @@ async def test_a_connection_that_ends_fails_its_request_at_once(
         "connected",
         "disconnected",
     ]
-    ends = [each.metadata["end"] for each in events.named("modboss.link.disconnected")]
-    # An end of TLS without its farewell may look either way.
+    ends = [event.metadata["end"] for event in events.named("modboss.link.disconnected")]
+    # Without a TLS close_notify, a reset can look like a normal close.
     assert ends in ([end, "closed"], ["ended", "closed"] if over == "tls" else [end, "closed"])
 
 
 @pytest.mark.parametrize("over", TRANSPORTS)
 @virtual_time
-async def test_a_corrupt_answer_is_told_from_none(over: Over) -> None:
+async def test_corrupt_response_is_not_reported_as_a_timeout(over: Over) -> None:
     if over == "udp":
-        fault: Fault = Garbage()  # an octet of data is the data's, as far as UDP is concerned
+        fault: Fault = Garbage()  # MBAP has no checksum that would reveal a corrupt byte
     elif over in {"tcp", "tls"}:
         fault = Garbage()
     else:
@@ -184,7 +184,7 @@ async def test_a_corrupt_answer_is_told_from_none(over: Over) -> None:
 
 @pytest.mark.parametrize("over", TRANSPORTS)
 @virtual_time
-async def test_an_answer_of_another_device_is_not_taken(over: Over) -> None:
+async def test_response_with_wrong_unit_id_is_rejected(over: Over) -> None:
     async with (
         FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
         Link(server.transport) as link,
@@ -198,9 +198,9 @@ async def test_an_answer_of_another_device_is_not_taken(over: Over) -> None:
         assert await unit.read("holding_register", 3, 2) == [3, 4]
 
 
-@pytest.mark.parametrize("over", NUMBERED)
+@pytest.mark.parametrize("over", MBAP_TRANSPORTS)
 @virtual_time
-async def test_an_answer_with_another_number_is_not_taken(over: Over) -> None:
+async def test_response_with_wrong_transaction_id_is_rejected(over: Over) -> None:
     async with (
         FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
         Link(server.transport) as link,
@@ -216,7 +216,7 @@ async def test_an_answer_with_another_number_is_not_taken(over: Over) -> None:
 
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp", "ascii+tcp", "rtu", "ascii"])
 @virtual_time
-async def test_a_cut_frame_is_corrupt(over: Over) -> None:
+async def test_truncated_frame_is_corrupt(over: Over) -> None:
     async with (
         FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
         Link(server.transport) as link,
@@ -230,15 +230,16 @@ async def test_a_cut_frame_is_corrupt(over: Over) -> None:
         assert await unit.read("holding_register", 3, 2) == [3, 4]
 
 
-@pytest.mark.parametrize("over", ["rtu", "ascii"])
+@pytest.mark.parametrize("over", ["rtu", "ascii", "rtu+tcp", "ascii+tcp"])
 @virtual_time
-async def test_on_a_line_everybody_is_written_to_and_nobody_answers(over: Over) -> None:
+async def test_broadcast_is_executed_and_cannot_be_read(over: Over) -> None:
     async with (
         FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
         Link(server.transport) as link,
     ):
         await link.unit(0).write("holding_register", 3, 33)
 
+        assert await link.unit(1).read("holding_register", 3, 1) == [33]
         with pytest.raises(ValueError, match="the broadcast address; it cannot be read"):
             await link.unit(0).read("holding_register", 3, 1)
 
@@ -261,8 +262,8 @@ async def test_late_response_is_not_returned_for_another_address(over: Over) -> 
 
 
 @pytest.mark.parametrize("over", TRANSPORTS)
-def test_uvloop_does_for_a_loop(over: Over) -> None:
-    async def ask() -> None:
+def test_link_works_on_uvloop(over: Over) -> None:
+    async def exercise_link() -> None:
         device = ScriptedDevice()
         async with (
             FakeModbusServer(device, over=over) as server,
@@ -272,14 +273,14 @@ def test_uvloop_does_for_a_loop(over: Over) -> None:
             assert await unit.read("holding_register", 10, 3) == [10, 11, 12]
             await unit.write("holding_register", 5, [500, 600])
             assert device.raw("holding_register", 5, 2) == [500, 600]
-            if over in STREAMS:
+            if over in STREAM_TRANSPORTS:
                 server.inject(Reset(), times=1)
                 with pytest.raises(LinkLostError):
                     await unit.read("holding_register", 0, 1)
             assert await unit.read("holding_register", 6, 1) == [600]
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        runner.run(ask())
+        runner.run(exercise_link())
 
 
 def test_timeout_on_uvloop_starts_when_the_request_is_sent() -> None:

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The connection of a link: when it is made, why it ends, and who waits for whom."""
+"""A link's connection lifecycle and request queue."""
 
 from __future__ import annotations
 
 import asyncio
+import gc
 import itertools
 import subprocess
 import sys
@@ -24,6 +25,7 @@ from heliograph.modboss import (
     LinkError,
     LinkLostError,
     ReplyTimeoutError,
+    Serial,
     Tcp,
     Tls,
     UnreachableError,
@@ -66,13 +68,13 @@ async def test_link_connects_lazily_and_emits_event() -> None:
         "server_port": server.port,
         "network_transport": "tcp",
     }
-    connected, gone, again, reconnected, closed = events
+    connected, disconnected, again, reconnected, closed = events
     assert connected.event == "modboss.link.connected"
     assert connected.metadata == about
     assert connected.measurements["tries"] == 1
     assert connected.measurements["connect_time"] > 0
-    assert gone.metadata == closed.metadata == {**about, "end": "closed"}
-    assert gone.measurements["connected_time"] > 0
+    assert disconnected.metadata == closed.metadata == {**about, "end": "closed"}
+    assert disconnected.measurements["connected_time"] > 0
     assert (again.event, reconnected.event) == (
         "modboss.link.reconnecting",
         "modboss.link.connected",
@@ -102,7 +104,7 @@ async def test_link_is_unreachable_until_server_starts() -> None:
         "connected",
         "disconnected",
     ]
-    assert [each.measurements["tries"] for each in events.named("modboss.link.unreachable")] == [
+    assert [event.measurements["tries"] for event in events.named("modboss.link.unreachable")] == [
         1,
         2,
     ]
@@ -116,18 +118,18 @@ async def test_failed_connect_also_fails_queued_requests() -> None:
         pass
     with capture("modboss.link.unreachable") as events:
         async with Link(server.transport) as link:
-            found = await asyncio.gather(
+            results = await asyncio.gather(
                 *[link.unit(n).read("holding_register", 0, 1) for n in range(20)],
                 return_exceptions=True,
             )
 
-    assert {type(each) for each in found} == {UnreachableError}
-    assert len({id(each) for each in found}) == 20
+    assert {type(error) for error in results} == {UnreachableError}
+    assert len({id(error) for error in results}) == 20
     assert len(events) == 1
 
 
 @real_time
-async def test_a_certificate_of_another_authority_is_no_connection(tmp_path: Path) -> None:
+async def test_invalid_tls_credentials_fail_the_connection(tmp_path: Path) -> None:
     other = tmp_path / "other.pem"
     trustme.CA().cert_pem.write_to_path(other)
     async with FakeModbusServer(over="tls") as server:
@@ -140,31 +142,29 @@ async def test_a_certificate_of_another_authority_is_no_connection(tmp_path: Pat
             with pytest.raises(UnreachableError, match=r"other\.example"):
                 await link.connect()
         async with Link(replace(transport, key=None, certificate=None)) as link:
-            # TLS 1.3 says so with the first answer, or in place of it.
+            # With TLS 1.3, the client only learns of the rejection after the handshake.
             with pytest.raises(LinkError):
                 await link.unit().read("holding_register", 0, 1)
         async with Link(replace(transport, ca=str(tmp_path / "none.pem"))) as link:
             with pytest.raises(UnreachableError, match=r"No such file or directory: .*none\.pem"):
                 await link.connect()
-        none = tmp_path / "text.pem"
-        none.write_text("no certificate")
-        for files in ({"ca": str(none)}, {"certificate": str(none), "key": None}):
+        invalid_pem = tmp_path / "text.pem"
+        invalid_pem.write_text("no certificate")
+        for files in ({"ca": str(invalid_pem)}, {"certificate": str(invalid_pem), "key": None}):
             async with Link(replace(transport, **files)) as link:
                 with pytest.raises(UnreachableError, match=r"text\.pem: no certificate or key"):
                     await link.connect()
 
 
 @real_time
-async def test_a_port_that_is_none_is_no_connection(tmp_path: Path) -> None:
-    from heliograph.modboss import Serial
-
+async def test_missing_serial_port_is_unreachable(tmp_path: Path) -> None:
     async with Link(Serial(str(tmp_path / "ttyNONE"))) as link:
         with pytest.raises(UnreachableError, match="No such file"):
             await link.connect()
 
 
 @real_time
-async def test_a_port_that_another_program_has_is_no_connection() -> None:
+async def test_locked_serial_port_is_unreachable() -> None:
     async with FakeModbusServer(over="rtu") as server, Link(server.transport) as first:
         await first.connect()
         async with Link(server.transport) as second:
@@ -173,7 +173,7 @@ async def test_a_port_that_another_program_has_is_no_connection() -> None:
 
 
 @real_time
-async def test_a_port_that_is_pulled_out_ends_the_connection() -> None:
+async def test_unplugged_serial_port_disconnects_the_link() -> None:
     server = FakeModbusServer(over="rtu")
     await server.start()
     with capture("modboss.link.disconnected") as events:
@@ -188,7 +188,7 @@ async def test_a_port_that_is_pulled_out_ends_the_connection() -> None:
 
 
 @real_time
-async def test_over_udp_nobody_there_is_unreachable_too() -> None:
+async def test_closed_udp_port_is_unreachable() -> None:
     async with FakeModbusServer(over="udp") as server:
         pass
     async with Link(server.transport) as link:
@@ -197,22 +197,25 @@ async def test_over_udp_nobody_there_is_unreachable_too() -> None:
 
 
 @asynccontextmanager
-async def mute() -> AsyncIterator[tuple[Tls, asyncio.Event]]:
-    """Somebody who takes connections and says nothing; TLS then never begins."""
-    came = asyncio.Event()
+async def unresponsive_tls_server() -> AsyncIterator[tuple[Tls, asyncio.Event]]:
+    """Accept connections, but never start the TLS handshake."""
+    accepted = asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, _writer: asyncio.StreamWriter) -> None:
-        came.set()
+        accepted.set()
         while await reader.read(100):
             pass
 
     async with stream_server(serve) as port:
-        yield Tls("127.0.0.1", port, timeout=WAIT_TIMEOUT_S), came
+        yield Tls("127.0.0.1", port, timeout=WAIT_TIMEOUT_S), accepted
 
 
 @virtual_time
-async def test_connecting_takes_no_longer_than_its_time() -> None:
-    async with mute() as (transport, _), Link(replace(transport, timeout=0.05)) as link:
+async def test_connect_times_out() -> None:
+    async with (
+        unresponsive_tls_server() as (transport, _),
+        Link(replace(transport, timeout=0.05)) as link,
+    ):
         started_at = time.monotonic()
         with pytest.raises(UnreachableError, match=r"no connection within 0\.05 s"):
             await link.connect()
@@ -221,22 +224,22 @@ async def test_connecting_takes_no_longer_than_its_time() -> None:
 
 @virtual_time
 async def test_cancelled_connect_leaves_link_usable() -> None:
-    async with mute() as (transport, came), Link(transport) as link:
+    async with unresponsive_tls_server() as (transport, accepted), Link(transport) as link:
         connecting = asyncio.create_task(link.connect())
         waiting = asyncio.create_task(link.connect())
-        await came.wait()
-        came.clear()
+        await accepted.wait()
+        accepted.clear()
         connecting.cancel()
-        await came.wait()  # the next in line has its turn
+        await accepted.wait()  # the queued call is now connecting
         waiting.cancel()
 
-        found = await asyncio.gather(connecting, waiting, return_exceptions=True)
-        assert [type(each) for each in found] == [asyncio.CancelledError] * 2
+        results = await asyncio.gather(connecting, waiting, return_exceptions=True)
+        assert [type(error) for error in results] == [asyncio.CancelledError] * 2
         assert not link.connected
 
 
 @virtual_time
-async def test_a_link_that_is_closed_while_it_connects_stays_closed() -> None:
+async def test_link_closed_while_connecting_stays_closed() -> None:
     async with FakeModbusServer(over="tls") as server:
         link = Link(server.transport)
         connecting = asyncio.create_task(link.connect())
@@ -249,7 +252,7 @@ async def test_a_link_that_is_closed_while_it_connects_stays_closed() -> None:
 
 
 @pytest.mark.medium
-def test_without_pymodbus_the_error_of_a_serial_line_says_what_to_install() -> None:
+def test_serial_link_without_pymodbus_names_the_extra() -> None:
     program = (
         "import asyncio, sys; sys.modules['pymodbus'] = None\n"
         "from heliograph.modboss import Link, Serial\n"
@@ -266,7 +269,7 @@ def test_without_pymodbus_the_error_of_a_serial_line_says_what_to_install() -> N
 
 
 @virtual_time
-async def test_a_wedged_connection_is_made_anew() -> None:
+async def test_connection_is_dropped_after_max_timeouts() -> None:
     with capture("modboss.link.disconnected") as events:
         async with (
             FakeModbusServer() as server,
@@ -284,27 +287,27 @@ async def test_a_wedged_connection_is_made_anew() -> None:
 
 
 @virtual_time
-async def test_a_closed_link_stays_closed() -> None:
+async def test_close_fails_in_flight_queued_and_later_requests() -> None:
     device = ScriptedDevice()
     async with FakeModbusServer(device) as server:
         link = Link(server.transport)
         unit = link.unit()
         await link.connect()
         device.inject(Silence(), times=1)
-        under_way = asyncio.create_task(unit.read("holding_register", 0, 1))
+        in_flight = asyncio.create_task(unit.read("holding_register", 0, 1))
         waiting = asyncio.create_task(unit.read("holding_register", 0, 1))
         await device.await_requests(1)
         await link.close()
         await link.close()
 
         with pytest.raises(LinkLostError, match="closed on this side"):
-            await under_way
+            await in_flight
         for request in (waiting, unit.read("holding_register", 0, 1), link.connect()):
             with pytest.raises(LinkClosedError, match="has been closed"):
                 await request
 
 
-def test_a_link_belongs_to_one_loop_at_a_time() -> None:
+def test_link_is_bound_to_one_loop_at_a_time() -> None:
     with FakeModbusServer() as server:
         link = Link(server.transport)
         unit = link.unit()
@@ -317,17 +320,44 @@ def test_a_link_belongs_to_one_loop_at_a_time() -> None:
             with asyncio.Runner() as other, pytest.raises(RuntimeError, match="another event loop"):
                 other.run(read())
             one.run(link.disconnect())
-        # One that is over holds nothing.
+        # The link can move to another loop once the first is closed.
         with asyncio.Runner() as another:
             assert another.run(read()) == [1]
             another.run(link.close())
 
 
-# -- One at a time ---------------------------------------------------------------------------------
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # a closed loop can't close its sockets
+@pytest.mark.parametrize("over", ["rtu", "tcp", "tls", "udp"])
+def test_connection_of_a_closed_loop_is_released(over: Any) -> None:
+    with FakeModbusServer(over=over) as server:
+        link = Link(server.transport)
+        for _ in range(2):
+            assert asyncio.run(link.unit().read("holding_register", 1, 1)) == [1]
+        asyncio.run(link.close())
+        assert not link.connected
+    gc.collect()
+
+
+@real_time
+async def test_serial_port_can_be_closed_immediately(caplog: pytest.LogCaptureFixture) -> None:
+    async with FakeModbusServer(over="ascii") as server, Link(server.transport) as link:
+        await link.connect()
+
+    assert not caplog.records
+
+
+@real_time
+async def test_serial_url_without_a_file_descriptor_is_rejected() -> None:
+    async with Link(Serial("loop://")) as link:
+        with pytest.raises(UnreachableError, match="file descriptor"):
+            await link.connect()
+
+
+# -- The request queue -----------------------------------------------------------------------------
 
 
 @virtual_time
-async def test_requests_wait_in_line_and_say_how_long() -> None:
+async def test_queued_requests_run_in_order_and_report_their_wait() -> None:
     device = ScriptedDevice()
     device.inject(Delay(0.2), times=1)
     with capture("modboss.link.waited") as events:
@@ -337,13 +367,13 @@ async def test_requests_wait_in_line_and_say_how_long() -> None:
         ):
             await link.connect()
             unit = link.unit()
-            found = await asyncio.gather(
+            results = await asyncio.gather(
                 *[unit.read("holding_register", address, 1) for address in range(4)]
             )
 
-    assert found == [[0], [1], [2], [3]]
+    assert results == [[0], [1], [2], [3]]
     assert [request.address for request in device.requests] == [0, 1, 2, 3]
-    # The first one found nobody before it.
+    # The first request didn't wait, so it has no event.
     assert [event.measurements["pacing_wait"] for event in events] == [0, 0, 0]
     waits = [event.measurements["queue_wait"] for event in events]
     assert waits == pytest.approx([200_000_000] * 3, rel=0.001)
@@ -390,7 +420,7 @@ async def test_waiter_cancelled_on_its_turn_passes_the_link_on() -> None:
 
 
 @virtual_time
-async def test_spacing_is_kept_from_end_to_start() -> None:
+async def test_message_spacing_starts_when_the_previous_request_completes() -> None:
     spacing = 0.03
     loop = asyncio.get_running_loop()
     times: list[tuple[float, float]] = []
@@ -399,9 +429,9 @@ async def test_spacing_is_kept_from_end_to_start() -> None:
         async def read_holding_registers(
             self, address: int, count: int, device_id: int
         ) -> list[int]:
-            began = loop.time()
+            started_at = loop.time()
             await asyncio.sleep(0.01)
-            times.append((began, loop.time()))
+            times.append((started_at, loop.time()))
             return [0] * count
 
         async def write_register(self, address: int, value: int, device_id: int) -> None:
@@ -414,19 +444,19 @@ async def test_spacing_is_kept_from_end_to_start() -> None:
             await unit.change_bits(0, set_bits=1)
 
     assert len(times) == 5
-    pauses = [begin - end for (_, end), (begin, _) in itertools.pairwise(times)]
-    assert pauses == pytest.approx([spacing] * 4, rel=0.001)
+    gaps = [begin - end for (_, end), (begin, _) in itertools.pairwise(times)]
+    assert gaps == pytest.approx([spacing] * 4, rel=0.001)
     waits = [event.measurements["pacing_wait"] for event in events]
     assert waits == pytest.approx([spacing * 1e9] * 4, rel=0.001)  # the first one need not wait
 
 
 @pytest.mark.parametrize("options", [{"message_spacing": -1}, {"message_spacing": 1e9}])
-def test_a_spacing_that_is_none_is_refused(options: dict[str, Any]) -> None:
+def test_invalid_message_spacing_is_rejected(options: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="message_spacing"):
         Link(Tcp("127.0.0.1"), **options)
 
 
-def test_a_silence_that_is_none_is_refused() -> None:
+def test_invalid_max_timeouts_is_rejected() -> None:
     with pytest.raises(ValueError, match="max_timeouts"):
         Link(Tcp("127.0.0.1"), max_timeouts=0)
 
@@ -435,12 +465,12 @@ def test_a_silence_that_is_none_is_refused() -> None:
     ("device_id", "error"),
     [(-1, ValueError), (256, ValueError), (True, TypeError), ("1", TypeError)],
 )
-def test_an_id_that_is_none_is_refused(device_id: Any, error: type[Exception]) -> None:
+def test_invalid_unit_id_is_rejected(device_id: Any, error: type[Exception]) -> None:
     with pytest.raises(error, match="device_id"):
         Link(Tcp("127.0.0.1")).unit(device_id)
 
 
-# -- A client of one's own -------------------------------------------------------------------------
+# -- Custom clients --------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("where", ["tcp://127.0.0.1", ("127.0.0.1", 502), None, object()])
@@ -450,7 +480,7 @@ def test_link_rejects_object_that_is_neither_transport_nor_client(where: Any) ->
 
 
 @virtual_time
-async def test_any_object_with_the_eight_coroutines_is_a_client() -> None:
+async def test_link_accepts_a_custom_client() -> None:
     client = FakeClient()
     with capture("modboss.link.**") as events:
         async with Link(client, name="simulation") as link:
@@ -463,6 +493,6 @@ async def test_any_object_with_the_eight_coroutines_is_a_client() -> None:
             assert await unit.read("coil", 0, 2) == [1, 1]
             with pytest.raises(DeviceError, match="no such device"):
                 await link.unit(2).read("holding_register", 0, 1)
-        assert link.connected  # it is none of the link's business
+        assert link.connected  # the link doesn't close the application's client
 
     assert len(events) == 0

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a connection makes of answers that are none: whatever comes, one clear error."""
+"""The built-in client's handling of invalid, fragmented and unrelated responses."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 RESPONSE_TIMEOUT_S = 0.3
 
 
-def good(request: bytes) -> list[bytes]:
+def valid_response(request: bytes) -> list[bytes]:
     count = int.from_bytes(request[10:12], "big")
     return [mbap_frame(request, bytes([request[7], 2 * count]) + b"\x00\x07" * count)]
 
 
-def good_rtu(request: bytes) -> list[bytes]:
+def valid_rtu_response(request: bytes) -> list[bytes]:
     count = int.from_bytes(request[4:6], "big")
     return [rtu_frame(bytes([request[1], 2 * count]) + b"\x00\x07" * count)]
 
 
 @pytest.mark.parametrize(
-    ("answer", "error", "complaint"),
+    ("respond", "error", "message"),
     [
         (lambda _: [], ReplyTimeoutError, "no response within"),
         (
@@ -81,15 +81,15 @@ def good_rtu(request: bytes) -> list[bytes]:
 )
 @virtual_time
 async def test_invalid_response_raises_and_next_request_succeeds(
-    answer: Responder, error: type[DeviceError], complaint: str
+    respond: Responder, error: type[DeviceError], message: str
 ) -> None:
     async with (
-        raw_server(answer, good) as port,
+        raw_server(respond, valid_response) as port,
         Link(Tcp("127.0.0.1", port, RESPONSE_TIMEOUT_S)) as link,
     ):
         unit = link.unit()
 
-        with pytest.raises(error, match=complaint):
+        with pytest.raises(error, match=message):
             await unit.read("holding_register", 0, 1)
 
         assert await unit.read("holding_register", 0, 2) == [7, 7]
@@ -105,8 +105,11 @@ async def test_request_is_not_sent_without_connection() -> None:
 
 
 @virtual_time
-async def test_a_request_that_is_cancelled_as_its_answer_comes_holds_up_no_other() -> None:
-    async with raw_server(good) as port, Link(Tcp("127.0.0.1", port, timeout=60.0)) as link:
+async def test_cancellation_as_the_response_arrives_does_not_block_the_link() -> None:
+    async with (
+        raw_server(valid_response) as port,
+        Link(Tcp("127.0.0.1", port, timeout=60.0)) as link,
+    ):
         unit = link.unit()
         await unit.read("holding_register", 0, 1)
         client, request = link._client, asyncio.create_task(unit.read("holding_register", 0, 1))
@@ -124,9 +127,9 @@ async def test_a_request_that_is_cancelled_as_its_answer_comes_holds_up_no_other
 
 
 @virtual_time
-async def test_an_answer_may_come_in_parts() -> None:
+async def test_fragmented_response_is_reassembled() -> None:
     def parts(request: bytes) -> list[bytes]:
-        [frame] = good(request)
+        [frame] = valid_response(request)
         return [frame[:4], frame[4:9], frame[9:]]
 
     async with raw_server(parts) as port, Link(Tcp("127.0.0.1", port)) as link:
@@ -136,7 +139,7 @@ async def test_an_answer_may_come_in_parts() -> None:
 @virtual_time
 async def test_unrelated_frames_before_the_response_are_skipped() -> None:
     def late(request: bytes) -> list[bytes]:
-        [frame] = good(request)
+        [frame] = valid_response(request)
         return [b"\x7f\xff" + frame[2:] + frame]
 
     async with raw_server(late) as port, Link(Tcp("127.0.0.1", port)) as link:
@@ -144,7 +147,7 @@ async def test_unrelated_frames_before_the_response_are_skipped() -> None:
 
 
 @virtual_time
-async def test_too_many_values_are_for_the_operation_to_judge() -> None:
+async def test_surplus_values_are_returned_to_the_caller() -> None:
     def more(request: bytes) -> list[bytes]:
         return [mbap_frame(request, b"\x03\x06\x00\x01\x00\x02\x00\x03")]
 
@@ -156,7 +159,9 @@ async def test_too_many_values_are_for_the_operation_to_judge() -> None:
 async def test_response_of_other_size_is_skipped_without_transaction_id() -> None:
     more = rtu_frame(b"\x03\x06\x00\x01\x00\x02\x00\x03")
     async with (
-        raw_server(lambda r: [more + good_rtu(r)[0]], lambda _: [more], good_rtu) as port,
+        raw_server(
+            lambda r: [more + valid_rtu_response(r)[0]], lambda _: [more], valid_rtu_response
+        ) as port,
         Link(RtuOverTcp("127.0.0.1", port, WAIT_TIMEOUT_S)) as link,
     ):
         assert await link.unit().read("holding_register", 0, 2) == [7, 7]
@@ -177,9 +182,7 @@ async def test_response_of_other_size_is_skipped_without_transaction_id() -> Non
     ids=["address of one", "value", "count", "address of two"],
 )
 @virtual_time
-async def test_a_write_is_confirmed_as_it_was_or_not_at_all(
-    values: Any, echo: bytes, text: str
-) -> None:
+async def test_mismatched_write_confirmation_raises(values: Any, echo: bytes, text: str) -> None:
     async with (
         raw_server(lambda r: [mbap_frame(r, echo)]) as port,
         Link(Tcp("127.0.0.1", port)) as link,
@@ -198,22 +201,22 @@ async def test_a_write_is_confirmed_as_it_was_or_not_at_all(
 def test_arbitrary_bytes_yield_a_value_or_one_error(
     parts: list[bytes], framed: bool, framing: str
 ) -> None:
-    def answer(request: bytes) -> list[bytes]:
+    def respond(request: bytes) -> list[bytes]:
         if not framed:
             return parts
         return [
             mbap_frame(request, part) if framing == "mbap" else rtu_frame(part) for part in parts
         ]
 
-    async def ask() -> None:
-        async with raw_server(answer) as port:
+    async def read_twice() -> None:
+        async with raw_server(respond) as port:
             transport: Transport = Tcp("127.0.0.1", port, 0.02)
             if framing != "mbap":
                 transport = RtuOverTcp("127.0.0.1", port, 0.02, framing=framing)  # type: ignore[arg-type]  # one of the two is left
             async with Link(transport) as link:
                 for _ in range(2):
                     with suppress(DeviceError):
-                        found = await link.unit().read("holding_register", 0, 1)
-                        assert all(0 <= register <= 0xFFFF for register in found)
+                        values = await link.unit().read("holding_register", 0, 1)
+                        assert all(0 <= register <= 0xFFFF for register in values)
 
-    run_in_virtual_time(ask)
+    run_in_virtual_time(read_twice)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Why a connection could not be made: certificates that only newer versions of Python refuse."""
+"""Opening connections: link-local addresses, and certificates that newer Python versions reject."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import ssl
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from cryptography import x509
@@ -15,16 +16,17 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from heliograph.modboss import Link, Tls, UnreachableError
+from heliograph.modboss import Link, Tcp, Tls, UnreachableError
 from tests.support.virtual_time import real_time
 
 
 @pytest.fixture
-def lenient(tmp_path: Path) -> Path:
-    """A server's certificate, and an authority whose constraints are not marked critical."""
+def legacy_certificates(tmp_path: Path) -> Path:
+    """Create a server certificate, and a CA whose basic constraints are not marked critical."""
     now = datetime.now(UTC)
     names = [
-        x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, each)]) for each in ("plant", "plc")
+        x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+        for common_name in ("plant", "plc")
     ]
     keys = [ec.generate_private_key(ec.SECP256R1()) for _ in names]
     pems = []
@@ -43,27 +45,29 @@ def lenient(tmp_path: Path) -> Path:
         )
         pems.append(certificate.public_bytes(serialization.Encoding.PEM))
     (tmp_path / "plant.pem").write_bytes(pems[0])
-    none = serialization.NoEncryption()
+    no_encryption = serialization.NoEncryption()
     secret = keys[1].private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, none
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, no_encryption
     )
     (tmp_path / "plc.pem").write_bytes(secret + pems[1])
     return tmp_path
 
 
 @real_time
-async def test_a_certificate_that_is_refused_since_python_3_13_says_so(lenient: Path) -> None:
-    served = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    served.load_cert_chain(lenient / "plc.pem")
-    strict = ssl.create_default_context(cafile=str(lenient / "plant.pem"))
+async def test_strict_verification_error_suggests_a_custom_context(
+    legacy_certificates: Path,
+) -> None:
+    server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server_context.load_cert_chain(legacy_certificates / "plc.pem")
+    strict = ssl.create_default_context(cafile=str(legacy_certificates / "plant.pem"))
     strict.verify_flags |= ssl.VERIFY_X509_STRICT  # the default since Python 3.13
-    older = ssl.create_default_context(cafile=str(lenient / "plant.pem"))
+    older = ssl.create_default_context(cafile=str(legacy_certificates / "plant.pem"))
     older.verify_flags &= ~ssl.VERIFY_X509_STRICT
 
     async def serve(_reader: Any, writer: asyncio.StreamWriter) -> None:
         writer.close()
 
-    server = await asyncio.start_server(serve, "127.0.0.1", 0, ssl=served)
+    server = await asyncio.start_server(serve, "127.0.0.1", 0, ssl=server_context)
     async with server:
         port = server.sockets[0].getsockname()[1]
         where: dict[str, Any] = {"server_hostname": "plc.example"}
@@ -72,3 +76,14 @@ async def test_a_certificate_that_is_refused_since_python_3_13_says_so(lenient: 
         async with Link(Tls("127.0.0.1", port, context=strict, **where)) as link:
             with pytest.raises(UnreachableError, match=r"Python 3\.13 and later .* context="):
                 await link.connect()
+
+
+@real_time
+async def test_link_local_address_keeps_its_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    connect = AsyncMock(side_effect=ConnectionRefusedError)
+    monkeypatch.setattr(asyncio.get_running_loop(), "create_connection", connect)
+
+    with pytest.raises(UnreachableError):
+        await Link(Tcp("fe80::1%1")).connect()
+
+    assert connect.call_args.args[1:] == ("fe80::1%1", 502)

@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices over a client of pymodbus that the program goes on using.
+"""Devices that borrow the application's pymodbus client.
 
-Run with an older pymodbus first in PYTHONPATH, it holds for that one.
+To test an older pymodbus, put it first in PYTHONPATH.
 """
 
 from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from inspect import signature
 from typing import Any
 
@@ -17,27 +17,31 @@ from pymodbus.client import AsyncModbusTcpClient, ModbusTcpClient
 
 from heliograph.modboss import (
     AsyncDevice,
+    DesyncError,
     Device,
     IllegalDataAddressError,
     Link,
+    LinkLostError,
     OptionError,
     ReplyTimeoutError,
     Schema,
     UnreachableError,
+    WriteMismatchError,
     coil,
     discrete_input,
     holding_register,
     input_register,
 )
-from heliograph.modboss.virtual import Refuse, Silence, VirtualDevice, VirtualServer
+from heliograph.modboss.virtual import Refuse, Reset, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
+from tests.modboss.links.support import mbap_frame, raw_server
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
-_known = signature(ModbusTcpClient.read_coils).parameters
-UNIT: dict[str, Any] = {"device_id" if "device_id" in _known else "slave": 1}
+_parameters = signature(ModbusTcpClient.read_coils).parameters
+UNIT: dict[str, Any] = {"device_id" if "device_id" in _parameters else "slave": 1}
 
 
 class Thermostat(Schema):
@@ -74,7 +78,7 @@ def client(server: VirtualServer) -> Iterator[ModbusTcpClient]:
         yield connected
 
 
-def test_a_program_reads_and_writes_by_name_on_the_connection_it_has(
+def test_device_reads_and_writes_through_a_borrowed_client(
     server: VirtualServer, client: ModbusTcpClient
 ) -> None:
     with Device(Thermostat, client) as thermostat:
@@ -85,7 +89,7 @@ def test_a_program_reads_and_writes_by_name_on_the_connection_it_has(
         assert thermostat.read("setpoint") == 27
         with pytest.raises(IllegalDataAddressError, match="address 500"):
             thermostat.read("lacking")
-        # The same names as with a connection of heliograph's own, so that metrics go on.
+        # The name is the same as with a transport, so that metric series continue.
         assert thermostat.name == f"{server.url}/1"
 
     assert client.connected
@@ -93,7 +97,7 @@ def test_a_program_reads_and_writes_by_name_on_the_connection_it_has(
 
 
 @real_time
-async def test_requests_of_the_program_run_beside_those_by_name() -> None:
+async def test_tasks_share_the_connection_with_a_device() -> None:
     async with VirtualServer(VirtualDevice(Thermostat, VALUES)) as server:
         client = AsyncModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)
         assert await client.connect()
@@ -108,8 +112,8 @@ async def test_requests_of_the_program_run_beside_those_by_name() -> None:
                 for _ in range(50)
             ]
 
-        found = await asyncio.gather(by_name(), by_address(), by_name(), by_address())
-        assert found == [[-7] * 50, [[20, 2]] * 50] * 2
+        results = await asyncio.gather(by_name(), by_address(), by_name(), by_address())
+        assert results == [[-7] * 50, [[20, 2]] * 50] * 2
 
         await thermostat.write(CHANGED, verify=True)
         await thermostat.change_bits("setpoint", clear_bits=0b1000)
@@ -120,10 +124,10 @@ async def test_requests_of_the_program_run_beside_those_by_name() -> None:
 
 
 def test_threads_share_the_connection_with_a_device(client: ModbusTcpClient) -> None:
-    found: list[Any] = []
+    results: list[Any] = []
 
     def by_address() -> None:
-        found.extend(
+        results.extend(
             client.read_holding_registers(10, count=2, **UNIT).registers for _ in range(50)
         )
 
@@ -132,7 +136,7 @@ def test_threads_share_the_connection_with_a_device(client: ModbusTcpClient) -> 
     thermostat = Device(Thermostat, client)
     assert [thermostat.read("outdoor_temp") for _ in range(50)] == [-7] * 50
     thread.join()
-    assert found == [[20, 2]] * 50
+    assert results == [[20, 2]] * 50
 
 
 def test_request_retried_by_pymodbus_is_not_retried_again(server: VirtualServer) -> None:
@@ -151,30 +155,30 @@ def test_request_retried_by_pymodbus_is_not_retried_again(server: VirtualServer)
         ModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S) as client,
         capture("modboss.read_callback.start") as requests,
     ):
-        # For the client, an answer of a busy device is an answer.
+        # pymodbus doesn't retry exception responses, so heliograph does.
         assert Device(Thermostat, client).read("setpoint") == 20
         assert len(requests) == 2
 
 
 @real_time
-async def test_a_cancelled_caller_is_cancelled() -> None:
+async def test_cancellation_propagates_to_the_caller() -> None:
     device = VirtualDevice(Thermostat, VALUES)
     async with VirtualServer(device) as server:
         server.inject(Silence())
-        for asked, kind in enumerate((AsyncModbusTcpClient, ModbusTcpClient), 1):
+        for request_count, kind in enumerate((AsyncModbusTcpClient, ModbusTcpClient), 1):
             client: Any = kind("127.0.0.1", port=server.port, timeout=3, retries=0)
             if kind is AsyncModbusTcpClient:
                 await client.connect()
             thermostat = AsyncDevice(Thermostat, client)
             reading = asyncio.ensure_future(thermostat.read("setpoint"))
-            await device.await_requests(asked)
+            await device.await_requests(request_count)
             reading.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await reading
             client.close()
 
 
-def test_a_client_without_a_connection_says_so(server: VirtualServer) -> None:
+def test_failed_connect_raises_unreachable(server: VirtualServer) -> None:
     client = ModbusTcpClient("127.0.0.1", port=server.port)
     server.stop_thread()
     with pytest.raises(UnreachableError, match="Failed to connect"):
@@ -182,7 +186,7 @@ def test_a_client_without_a_connection_says_so(server: VirtualServer) -> None:
 
 
 @real_time
-async def test_a_device_refuses_what_its_client_decides() -> None:
+async def test_device_rejects_an_async_client_and_client_options() -> None:
     client = AsyncModbusTcpClient("127.0.0.1", port=5020)
     with pytest.raises(OptionError, match="pass the Device a ModbusTcpClient"):
         Device(Thermostat, client)
@@ -190,3 +194,57 @@ async def test_a_device_refuses_what_its_client_decides() -> None:
         Device(Thermostat, Link(client))
     with pytest.raises(OptionError, match="timeout and close_after: your pymodbus client"):
         AsyncDevice(Thermostat, client, timeout=1, close_after=5)
+
+
+def test_connection_reset_raises_link_lost(server: VirtualServer, client: ModbusTcpClient) -> None:
+    server.inject(Reset())
+
+    with pytest.raises(LinkLostError):
+        Device(Thermostat, client).read("setpoint")
+
+
+def test_clamped_write_raises_write_mismatch() -> None:
+    class ClampingDevice(VirtualDevice):
+        def store(self, object_type: Any, address: int, values: Sequence[int]) -> None:
+            maximum = 0 if object_type == "coil" else 30
+            super().store(object_type, address, [min(value, maximum) for value in values])
+
+    with (
+        VirtualServer(ClampingDevice(Thermostat)) as server,
+        ModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S) as client,
+    ):
+        thermostat = Device(Thermostat, client)
+        thermostat.write({"setpoint": 25, "heating": False})
+        for name, value, confirmed in (("setpoint", 70, 30), ("heating", True, 0)):
+            with pytest.raises(WriteMismatchError) as raised:
+                thermostat.write({name: value})
+            assert (raised.value.requested, raised.value.confirmed) == (value, confirmed)
+
+
+@pytest.mark.medium
+@pytest.mark.skipif("no_response_expected" not in _parameters, reason="needs a newer pymodbus")
+@pytest.mark.parametrize("kind", [AsyncModbusTcpClient, ModbusTcpClient])
+@real_time
+async def test_broadcast_is_sent_once_and_not_confirmed(kind: Any) -> None:
+    device = VirtualDevice(Thermostat)
+    async with VirtualServer(device, over="rtu+tcp") as server:
+        client = kind("127.0.0.1", port=server.port, framer="rtu")
+        if kind is AsyncModbusTcpClient:
+            await client.connect()
+        await AsyncDevice(Thermostat, client, 0).write({"setpoint": 5, "hysteresis": 1})
+        await device.await_requests(1)
+        client.close()
+    assert device.written == [("setpoint", 5), ("hysteresis", 1)]
+
+
+@pytest.mark.parametrize(
+    ("pdu", "problem"), [("10000a0001", "confirmed 1"), ("06000a0005", "for function 6")]
+)
+@real_time
+async def test_mismatched_confirmation_raises_desync(pdu: str, problem: str) -> None:
+    async with raw_server(lambda request: [mbap_frame(request, bytes.fromhex(pdu))]) as port:
+        with (
+            ModbusTcpClient("127.0.0.1", port=port, timeout=WAIT_TIMEOUT_S) as client,
+            pytest.raises(DesyncError, match=problem),
+        ):
+            await Link(client).unit().write("holding_register", 10, [5, 1])

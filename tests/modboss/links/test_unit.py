@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Units: what a device behind a link says, and what it is not even asked."""
+"""`Unit`: exception responses, argument validation and the choice of function codes."""
 
 from __future__ import annotations
 
+from array import array
+from collections import deque
+from collections.abc import Sequence
 from typing import Any
 
 import pytest
 
 from heliograph.modboss import (
+    DesyncError,
     DeviceBusyError,
     DeviceError,
     DeviceFailureError,
@@ -19,9 +23,7 @@ from heliograph.modboss import (
     Tcp,
 )
 from heliograph.modboss.faults import exception_reply
-from heliograph.modboss.virtual import (
-    Refuse,
-)
+from heliograph.modboss.virtual import Refuse, WrongCount
 from tests.support.modbus import FakeModbusServer, ScriptedDevice
 from tests.support.virtual_time import virtual_time
 
@@ -57,11 +59,11 @@ async def test_exception_codes_map_to_their_classes(
         assert error.details == {"exception_code": code}
         assert isinstance(error, DeviceError)
         assert f"exception {code}" in str(error)
-        assert link.connected  # a refusal is an answer
+        assert link.connected  # an exception response keeps the connection open
         assert await unit.read("holding_register", 0, 1) == [0]
 
 
-def test_refusals_are_those_of_addresses_and_values() -> None:
+def test_only_exception_codes_2_and_3_are_refusals() -> None:
     refusing = [code for code in range(1, 256) if exception_reply(code, "reading").refusal]
 
     assert refusing == [2, 3]
@@ -92,7 +94,7 @@ def test_invalid_write_is_rejected(object_type: Any) -> None:
 
 
 @virtual_time
-async def test_functions_for_one_value_can_be_done_without() -> None:
+async def test_single_writes_option_selects_the_function_code() -> None:
     device = ScriptedDevice()
     async with FakeModbusServer(device) as server, Link(server.transport) as link:
         for unit in (link.unit(), link.unit(single_writes=False)):
@@ -101,11 +103,11 @@ async def test_functions_for_one_value_can_be_done_without() -> None:
             await unit.write("coil", 5, 1)
             await unit.write("holding_register", 5, [3, 4])
 
-    assert [each.function for each in device.requests] == [6, 6, 5, 16, 16, 16, 15, 16]
+    assert [request.function for request in device.requests] == [6, 6, 5, 16, 16, 16, 15, 16]
 
 
 @virtual_time
-async def test_bits_are_changed_without_function_22_too() -> None:
+async def test_change_bits_falls_back_to_read_modify_write() -> None:
     device = ScriptedDevice()
     device.set_raw("holding_register", 5, [0b1010])
     async with FakeModbusServer(device) as server, Link(server.transport) as link:
@@ -114,17 +116,36 @@ async def test_bits_are_changed_without_function_22_too() -> None:
         await unit.change_bits(5, set_bits=0b100, clear_bits=0b10)
         await unit.change_bits(5, set_bits=0b1)
         await unit.change_bits(5, set_bits=0b1)
-        found = await unit.read("holding_register", 5, 1)
+        values = await unit.read("holding_register", 5, 1)
 
-    assert found == [0b1101]
-    # What the device lacks is asked for once; what is there already is not written.
-    assert [each.function for each in device.requests] == [22, 3, 6, 3, 6, 3, 3]
+    assert values == [0b1101]
+    # Function 22 is only tried once, and an unchanged value is not written.
+    assert [request.function for request in device.requests] == [22, 3, 6, 3, 6, 3, 3]
 
 
 @pytest.mark.parametrize(("set_bits", "clear_bits"), [(-1, 0), (0, 0x10000), (6, 12)])
 @virtual_time
-async def test_masks_that_are_none_are_refused(set_bits: int, clear_bits: int) -> None:
+async def test_invalid_masks_are_rejected(set_bits: int, clear_bits: int) -> None:
     unit = Link(Tcp("127.0.0.1")).unit()
 
     with pytest.raises(ValueError, match=r"mask|both"):
         await unit.change_bits(0, set_bits=set_bits, clear_bits=clear_bits)
+
+
+@pytest.mark.parametrize("values", [range(7, 9), array("H", [7, 8]), deque([7, 8])], ids=repr)
+@virtual_time
+async def test_write_accepts_any_sequence(values: Sequence[int]) -> None:
+    async with FakeModbusServer() as server, Link(server.transport) as link:
+        await link.unit().write("holding_register", 0, values)
+
+        assert await link.unit().read("holding_register", 0, 2) == [7, 8]
+
+
+@virtual_time
+async def test_change_bits_reports_a_wrong_count_as_a_device_error() -> None:
+    async with FakeModbusServer() as server, Link(server.transport) as link:
+        server.inject(Refuse(1), only="write")
+        server.inject(WrongCount(2), only="read")
+
+        with pytest.raises(DesyncError, match="2 values"):
+            await link.unit().change_bits(5, set_bits=2)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Right device files are never doubted, and those with a mistake are, with what mends them."""
+"""Correct device files cause no warning, and incorrect ones get the right correction."""
 
 from __future__ import annotations
 
@@ -45,22 +45,22 @@ DUMPS = Path("tests/data/devices")
 
 @pytest.mark.medium
 @pytest.mark.parametrize("name", [each.name for each in profiles()])
-def test_a_right_device_file_is_not_doubted_in_a_week(name: str) -> None:
-    found = profile(name)
-    for site in supported_sites(found):
-        assert simulate_week(found, found.schema, site, 15000) == (41, [])
+def test_correct_device_file_causes_no_warning_in_a_week(name: str) -> None:
+    device_profile = profile(name)
+    for site in supported_sites(device_profile):
+        assert simulate_week(device_profile, device_profile.schema, site, 15000) == (41, [])
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("implicit_units", IMPLICIT_UNIT_FACTORS)
 @pytest.mark.parametrize("name", ["eastron/sdm630", "huawei/sun2000", "victron/gx"])
-def test_a_right_device_file_without_units_is_not_doubted(
+def test_correct_device_file_without_units_causes_no_warning(
     name: str, implicit_units: str, tmp_path: Path
 ) -> None:
-    found = profile(name)
-    schema = schema_with_mistake(found, None, tmp_path, implicit_units)
-    for site in supported_sites(found):
-        assert simulate_week(found, schema, site, 15000) == (41, [])
+    device_profile = profile(name)
+    schema = schema_with_mistake(device_profile, None, tmp_path, implicit_units)
+    for site in supported_sites(device_profile):
+        assert simulate_week(device_profile, schema, site, 15000) == (41, [])
 
 
 # Mistakes that a minute of readings can't reveal: only the energy counters have two words, no value
@@ -76,12 +76,16 @@ NOT_DETECTED_IN_A_MINUTE = {
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [each.name for each in profiles()])
 def test_mistakes_are_detected_within_a_minute(name: str, tmp_path: Path) -> None:
-    found = profile(name)
+    device_profile = profile(name)
     skipped = {"energy times 10", *NOT_DETECTED_IN_A_MINUTE.get(name, ())}
     for mistake in MISTAKES:
         if mistake not in skipped:
             changes = suggested_changes(
-                found, schema_with_mistake(found, mistake, tmp_path), START_HOURS[1], 60, 10
+                device_profile,
+                schema_with_mistake(device_profile, mistake, tmp_path),
+                START_HOURS[1],
+                60,
+                10,
             )
             assert corrects_mistake(changes, mistake), (mistake, changes)
 
@@ -95,13 +99,13 @@ def test_mistakes_are_detected_within_a_minute(name: str, tmp_path: Path) -> Non
     ],
 )
 @pytest.mark.parametrize("implicit_units", [None, "kWh"])
-def test_a_counter_shows_a_mistake_within_hours(
+def test_energy_counter_reveals_a_mistake_within_hours(
     name: str, mistake: str, doubted: str, implicit_units: str | None, tmp_path: Path
 ) -> None:
-    found = profile(name)
+    device_profile = profile(name)
     schema, registers = (
-        schema_with_mistake(found, mistake, tmp_path, implicit_units),
-        SimulatedRegisters(found),
+        schema_with_mistake(device_profile, mistake, tmp_path, implicit_units),
+        SimulatedRegisters(device_profile),
     )
     watch, plant = (
         Watch(schema.mappings),
@@ -118,7 +122,7 @@ def test_a_counter_shows_a_mistake_within_hours(
 
 @pytest.mark.medium
 @pytest.mark.parametrize("path", sorted(DUMPS.glob("*.expected.json")), ids=lambda each: each.name)
-def test_registers_of_real_devices_are_not_doubted(path: Path) -> None:
+def test_real_device_dumps_cause_no_warning(path: Path) -> None:
     about = json.loads(path.read_text("utf-8"))
     virtual = Snapshot.load(path.with_name(path.name.replace(".expected", ""))).virtual()
     schema = SunSpec if about["schema"] == "sunspec" else profile(about["schema"]).schema
@@ -132,7 +136,7 @@ def test_registers_of_real_devices_are_not_doubted(path: Path) -> None:
     assert doubts(mappings, values) == []
 
 
-def test_a_doubt_names_the_change_that_makes_the_value_right() -> None:
+def test_warning_names_the_correction() -> None:
     values = {**METER_VALUES, "active_power": 2300000.0}
 
     (doubt,) = doubts(meter_schema().mappings, values)
@@ -152,23 +156,23 @@ def test_summary_lists_all_values_with_the_same_mistake() -> None:
     assert text.endswith("V (`scale: 0.01`). The same is true of active_power, current, frequency")
 
 
-def test_a_broken_sensor_is_doubted_without_a_change() -> None:
+def test_broken_sensor_warns_without_a_correction() -> None:
     (doubt,) = doubts(meter_schema().mappings, {**METER_VALUES, "temperature": 2000.0})
 
     assert (doubt.name, doubt.change, doubt.fitting) == ("temperature", "", None)
 
 
-def test_a_meaning_ends_a_doubt_or_makes_one_possible() -> None:
+def test_meaning_option_disables_or_enables_a_check() -> None:
     values = {**METER_VALUES, "frequency": 5.0}
 
-    assert [each.name for each in doubts(meter_schema().mappings, values)] == ["frequency"]
+    assert [warning.name for warning in doubts(meter_schema().mappings, values)] == ["frequency"]
     assert not doubts(meter_schema(frequency={"meaning": "other"}).mappings, values)
 
     mappings = meter_schema(frequency={"name": "f", "meaning": "grid_frequency"}).mappings
-    assert [each.name for each in doubts(mappings, {**METER_VALUES, "f": 5.0})] == ["f"]
+    assert [warning.name for warning in doubts(mappings, {**METER_VALUES, "f": 5.0})] == ["f"]
 
 
-def test_a_doubt_has_to_last_and_comes_once() -> None:
+def test_warning_needs_three_readings_and_is_reported_once() -> None:
     watch, wrong = Watch(meter_schema().mappings), {**METER_VALUES, "frequency": 500.0}
 
     assert [len(watch.take(wrong if n else METER_VALUES, 10.0 * n)) for n in range(8)] == [
@@ -178,29 +182,29 @@ def test_a_doubt_has_to_last_and_comes_once() -> None:
     assert [*watch.doubts] == ["frequency"]
 
 
-def test_a_moment_in_which_a_motor_starts_is_no_doubt() -> None:
+def test_transient_inconsistency_causes_no_warning() -> None:
     watch = Watch(meter_schema().mappings)
     started = {**METER_VALUES, "current": 0.5}
 
     assert not any(watch.take(started if n % 3 else METER_VALUES, 10.0 * n) for n in range(50))
 
 
-def test_a_power_is_not_compared_with_an_old_current() -> None:
+def test_power_is_not_compared_with_a_stale_current() -> None:
     watch, risen = Watch(meter_schema().mappings), {**METER_VALUES, "current": 1.0}
 
     assert not any(watch.take(risen, 10.0 * n, {"current"}) for n in range(10))
 
 
-def test_a_doubt_lasts_through_readings_that_lack_its_slow_values() -> None:
+def test_pending_warning_survives_readings_with_stale_values() -> None:
     watch, wrong = Watch(meter_schema().mappings), {**METER_VALUES, "frequency": 500.0}
 
-    found = [watch.take(wrong, 10.0 * n, {"frequency"} if n % 3 else set()) for n in range(7)]
+    warnings = [watch.take(wrong, 10.0 * n, {"frequency"} if n % 3 else set()) for n in range(7)]
 
-    assert [len(each) for each in found] == [0, 0, 0, 0, 0, 0, 1]
+    assert [len(new) for new in warnings] == [0, 0, 0, 0, 0, 0, 1]
 
 
 @pytest.mark.parametrize(("codec", "bits"), [("uint32", 32), ("uint16", 16)])
-def test_feed_in_that_is_read_without_a_sign_needs_a_signed_codec(codec: str, bits: int) -> None:
+def test_unsigned_export_power_needs_a_signed_codec(codec: str, bits: int) -> None:
     mappings = meter_schema(active_power={"codec": codec, "scale": 1}).mappings
 
     (doubt,) = doubts(mappings, {**METER_VALUES, "active_power": (1 << bits) - 2300})
@@ -215,19 +219,19 @@ def test_feed_in_that_is_read_without_a_sign_needs_a_signed_codec(codec: str, bi
         (2300.0, "nor the power and current; with a scale 10 times smaller"),
     ],
 )
-def test_a_voltage_alone_has_a_wrong_scale(voltage: float, text: str) -> None:
+def test_wrong_voltage_scale_is_corrected(voltage: float, text: str) -> None:
     (doubt,) = doubts(meter_schema().mappings, {**METER_VALUES, "voltage": voltage})
 
     assert f"{text} it would be 230 V (`scale: " in str(doubt)
 
 
-def test_units_say_what_values_of_any_name_are() -> None:
+def test_units_identify_values_with_nonstandard_names() -> None:
     names = {name: f"wert_{place}" for place, name in enumerate(METER_VALUES)}
     mappings = meter_schema(**{name: {"name": other} for name, other in names.items()}).mappings
 
     def changes(**values: float) -> list[str]:
         read = {names[name]: value for name, value in (METER_VALUES | values).items()}
-        return [each.change for each in doubts(mappings, read)]
+        return [warning.change for warning in doubts(mappings, read)]
 
     assert changes(frequency=500.0) == ["a scale 10 times smaller"]
     assert changes(active_power=2300.0 * 65536)[0].startswith("swapped words")
@@ -242,7 +246,7 @@ def test_units_say_what_values_of_any_name_are() -> None:
         unitless_mappings(p="active_power", u="voltage", i="current"),
     ],
 )
-def test_a_name_or_a_meaning_is_enough_and_no_unit_is_made_up(mappings: Any) -> None:
+def test_name_or_meaning_identifies_a_value_without_a_unit(mappings: Any) -> None:
     (doubt,) = doubts(mappings, dict(zip(mappings, (2.3e6, 230.0, 10.0), strict=True)))
 
     assert str(doubt) == (
@@ -251,13 +255,13 @@ def test_a_name_or_a_meaning_is_enough_and_no_unit_is_made_up(mappings: Any) -> 
     )
 
 
-def test_a_unit_is_enough() -> None:
+def test_magnitude_is_checked_by_unit_alone() -> None:
     mappings = meter_schema(
         **{name: {"name": f"x{name}", "unit": "A"} for name in METER_VALUES}
     ).mappings
 
     assert Plausibility(mappings)
-    assert [each.name for each in doubts(mappings, {"xcurrent": 2e8})] == ["xcurrent"]
+    assert [warning.name for warning in doubts(mappings, {"xcurrent": 2e8})] == ["xcurrent"]
 
 
 @pytest.mark.parametrize(
@@ -273,7 +277,7 @@ def test_a_unit_is_enough() -> None:
         {"voltage": -48, "current": 10, "power": 480},
     ],
 )
-def test_a_value_without_a_unit_may_have_any_usual_one(values: dict[str, float]) -> None:
+def test_unitless_value_may_have_any_common_unit(values: dict[str, float]) -> None:
     assert doubts(unitless_mappings(*values), values) == []
 
 
@@ -287,8 +291,11 @@ def test_a_value_without_a_unit_may_have_any_usual_one(values: dict[str, float])
 def test_warning_names_both_changes_if_two_fit(
     name: str, mistake: str, end: str, tmp_path: Path
 ) -> None:
-    found = profile(name)
-    schema, registers = schema_with_mistake(found, mistake, tmp_path), SimulatedRegisters(found)
+    device_profile = profile(name)
+    schema, registers = (
+        schema_with_mistake(device_profile, mistake, tmp_path),
+        SimulatedRegisters(device_profile),
+    )
     watch, plant = Watch(schema.mappings), SimulatedPlant(Site(load=3.0), time_s=20 * 3600)
     for _ in range(6):
         plant.advance(10)
@@ -300,7 +307,7 @@ def test_warning_names_both_changes_if_two_fit(
     assert str(doubt).endswith(end)
 
 
-def test_a_power_or_its_factor_is_wrong_by_1000() -> None:
+def test_thousandfold_mismatch_names_both_power_and_power_factor() -> None:
     mappings = meter_schema(
         temperature={"name": "power_factor", "unit": "1", "scale": 1e-6}
     ).mappings
@@ -310,35 +317,35 @@ def test_a_power_or_its_factor_is_wrong_by_1000() -> None:
     assert "2.07 W (`scale: 0.0001`), or power_factor needs a scale 1000 times larger" in str(doubt)
 
 
-def test_a_broken_charge_with_a_usual_scale_gets_no_change() -> None:
+def test_implausible_charge_with_a_common_scale_gets_no_correction() -> None:
     (doubt,) = doubts(profile("solaredge/battery").schema.mappings, {"battery_charge": 5.5})
 
     assert doubt.change == ""
 
 
-def test_a_misspelt_meaning_does_not_end_the_checks_in_silence() -> None:
+def test_misspelled_meaning_is_reported() -> None:
     (doubt,) = doubts(meter_schema(voltage={"meaning": "voltag"}).mappings, METER_VALUES)
 
     assert "its `meaning` is not a standard name" in doubt.reason
 
 
 @pytest.mark.parametrize("stuck", [[0x7FFF, 0xFFFF], [0x8000, 0], [0xFFFF, 0xFFFF], [0, 0]])
-def test_no_change_is_proposed_for_a_sensor_at_the_end_of_its_range(stuck: list[int]) -> None:
+def test_saturated_sensor_gets_no_correction(stuck: list[int]) -> None:
     mappings = meter_schema().mappings
     for name, mapping in mappings.items():
-        found = doubts(mappings, {**METER_VALUES, name: mapping.decode(stuck)})
+        warnings = doubts(mappings, {**METER_VALUES, name: mapping.decode(stuck)})
 
-        assert [each.change for each in found if each.change] == [], name
+        assert [warning.change for warning in warnings if warning.change] == [], name
 
 
-def test_a_power_whose_last_register_is_empty_by_chance_needs_no_scale(tmp_path: Path) -> None:
+def test_coincidentally_empty_low_word_causes_no_warning(tmp_path: Path) -> None:
     mappings = schema_with_mistake(profile("abb/b23"), None, tmp_path, "kW").mappings
     phases = {"active_power_l1": 2.62144, "active_power_l2": 0.2, "active_power_l3": 2.6}
 
     assert doubts(mappings, {"active_power": 5.42144, **phases}) == []
 
 
-def test_a_dead_phase_does_not_prove_a_scale_of_the_total() -> None:
+def test_dead_phase_causes_no_warning_about_the_total() -> None:
     values = {
         "active_power": 3.0,
         "active_power_l1": 1500.0,
@@ -349,15 +356,15 @@ def test_a_dead_phase_does_not_prove_a_scale_of_the_total() -> None:
     assert doubts(profile("abb/b23").schema.mappings, values) == []
 
 
-def test_a_stuck_voltage_does_not_prove_a_scale_of_all_powers() -> None:
+def test_saturated_voltage_does_not_rescale_the_powers() -> None:
     mappings = profile("growatt/sph").schema.mappings
     values = {"active_power": 191.4, "load_power": 150.0, "voltage_l1": 3276.7, "current_l1": 0.7}
 
-    assert [each.change for each in doubts(mappings, values) if each.change] == []
+    assert [warning.change for warning in doubts(mappings, values) if warning.change] == []
 
 
 @pytest.mark.parametrize("factor", [0.1, 10, 1000])
-def test_a_right_power_is_not_blamed_alone_for_the_scale_of_a_current(factor: float) -> None:
+def test_wrong_current_scale_is_offered_as_an_alternative(factor: float) -> None:
     mappings = meter_schema(temperature={"name": "power_factor", "unit": "1"}).mappings
     values = {**METER_VALUES, "active_power": 2070.0, "power_factor": 0.9, "current": 10 * factor}
 
@@ -367,10 +374,10 @@ def test_a_right_power_is_not_blamed_alone_for_the_scale_of_a_current(factor: fl
     assert f", or current needs a scale {size}" in str(doubt)
 
 
-def test_a_scale_is_not_proposed_for_values_that_fit_without_it() -> None:
+def test_consistent_value_is_not_rescaled_with_the_others() -> None:
     values = {"frequency": 500.0, "power_factor": 1000.0, "active_power": 5700.0}
 
-    assert {each.name for each in doubts(unitless_mappings(*values), values)} == {
+    assert {warning.name for warning in doubts(unitless_mappings(*values), values)} == {
         "frequency",
         "power_factor",
     }
@@ -378,9 +385,7 @@ def test_a_scale_is_not_proposed_for_values_that_fit_without_it() -> None:
 
 @pytest.mark.parametrize("shift", [-1, 1])
 @pytest.mark.parametrize("order", ["big", "little"])
-def test_an_address_is_named_beside_swapped_words_that_give_the_next_phase(
-    shift: int, order: str
-) -> None:
+def test_shifted_address_is_suggested_alongside_swapped_words(shift: int, order: str) -> None:
     right, wrong = (
         three_phase_mappings("int32", 4 + by, word_order=order, scale=0.1) for by in (0, shift)
     )
@@ -391,79 +396,85 @@ def test_an_address_is_named_beside_swapped_words_that_give_the_next_phase(
     assert text.endswith("Check the other values for it, too")
 
 
-def test_no_address_below_0_is_proposed() -> None:
-    found = doubts_after_misreading(
+def test_negative_address_is_never_suggested() -> None:
+    warnings = doubts_after_misreading(
         three_phase_mappings("float32"), three_phase_mappings("float32", word_order="little")
     )
 
-    assert found[0].change.startswith("swapped words")
-    assert "lower" not in found[0].change
+    assert warnings[0].change.startswith("swapped words")
+    assert "lower" not in warnings[0].change
 
 
 @pytest.mark.parametrize(
     ("right", "wrong", "scale"), [("float32", "uint32", 1), ("int32", "float32", 0.1)]
 )
-def test_floats_and_integers_that_are_mixed_up_need_the_other_codec(
+def test_confused_float_and_integer_need_the_other_codec(
     right: str, wrong: str, scale: float
 ) -> None:
-    found = doubts_after_misreading(
+    warnings = doubts_after_misreading(
         three_phase_mappings(right, scale=scale), three_phase_mappings(wrong, scale=scale)
     )
 
-    assert {each.change for each in found} == {f"the codec {right}"}
-    assert found[0].fitting == pytest.approx(230.4)
+    assert {warning.change for warning in warnings} == {f"the codec {right}"}
+    assert warnings[0].fitting == pytest.approx(230.4)
 
 
-def advice(**values: tuple[float, str]) -> dict[str, str]:
-    """Give the texts of the doubts about values with these units, by name."""
+def warning_messages(**values: tuple[float, str]) -> dict[str, str]:
+    """Return the warning messages by name, for values that are passed as `(value, unit)`."""
     mappings = [
         {"name": name, "type": "input_register", "address": 2 * at, "codec": "float32", "unit": u}
         for at, (name, (_, u)) in enumerate(values.items())
     ]
     read = {name: value for name, (value, _) in values.items()}
-    found = doubts(Schema.from_mappings("Meter", mappings).mappings, read)
-    return {each.name: str(each) for each in found}
+    warnings = doubts(Schema.from_mappings("Meter", mappings).mappings, read)
+    return {warning.name: str(warning) for warning in warnings}
 
 
 @pytest.mark.parametrize("other", ["heat_output", "pv_power"])
-def test_a_scale_is_not_proposed_for_a_value_that_only_has_the_same_unit(other: str) -> None:
-    given = {"power": (14500, "W"), "voltage": (231, "V"), "current": (6.5, "A")}
+def test_unrelated_value_with_the_same_unit_is_not_rescaled(other: str) -> None:
+    values = {"power": (14500, "W"), "voltage": (231, "V"), "current": (6.5, "A")}
 
-    assert [*advice(**given, **{other: (5510, "W")})] == ["power"]
+    assert [*warning_messages(**values, **{other: (5510, "W")})] == ["power"]
 
 
 @pytest.mark.parametrize("total", ["power", "total_power"])
-def test_a_right_total_keeps_its_scale_if_that_of_the_phases_is_wrong(total: str) -> None:
+def test_correct_total_is_not_rescaled_with_its_phases(total: str) -> None:
     phase = {"power": (2200, "kW"), "voltage": (230, "V"), "current": (10, "A")}
-    given = {f"{name}_l{n}": each for name, each in phase.items() for n in (1, 2, 3)}
+    values = {f"{name}_l{n}": value for name, value in phase.items() for n in (1, 2, 3)}
 
-    assert [*advice(**given, **{total: (6600, "W")})] == ["power_l1", "power_l2", "power_l3"]
+    assert [*warning_messages(**values, **{total: (6600, "W")})] == [
+        "power_l1",
+        "power_l2",
+        "power_l3",
+    ]
 
 
 @pytest.mark.parametrize("volts", [23.1, 2310])
-def test_a_wrong_voltage_does_not_change_the_scale_of_power_and_current(volts: float) -> None:
-    found = advice(power=(1450, "W"), voltage=(volts, "V"), current=(6.5, "A"))
+def test_wrong_voltage_does_not_rescale_power_and_current(volts: float) -> None:
+    warnings = warning_messages(power=(1450, "W"), voltage=(volts, "V"), current=(6.5, "A"))
 
-    assert [*found] == ["voltage"]
-    assert "it would be 231 V" in found["voltage"]
-    assert found["voltage"].endswith(", or all values need that scale")
+    assert [*warnings] == ["voltage"]
+    assert "it would be 231 V" in warnings["voltage"]
+    assert warnings["voltage"].endswith(", or all values need that scale")
 
 
 @pytest.mark.parametrize(("volts", "size"), [(31.86, "larger"), (3186, "smaller")])
-def test_the_voltage_of_a_battery_may_have_the_wrong_scale(volts: float, size: str) -> None:
+def test_battery_voltage_scale_is_offered_as_an_alternative(volts: float, size: str) -> None:
     battery = {"power": (-2500, "W"), "voltage": (volts, "V"), "current": (-7.8, "A")}
     own = {"power": (2200, "W"), "voltage": (230, "V"), "current": (10, "A")}
 
-    [text] = advice(**own, **{f"battery_{name}": each for name, each in battery.items()}).values()
+    [text] = warning_messages(
+        **own, **{f"battery_{name}": value for name, value in battery.items()}
+    ).values()
 
     needs = f"needs a scale 10 times {size}"
     assert text.endswith(f", or battery_current {needs}, or battery_voltage {needs}")
 
 
-def watched(broken: dict[str, float], first: int = 0) -> dict[str, Doubt]:
-    """Watch a meter whose values move; from one reading on, some are multiplied or stand still.
+def watch_meter(broken: dict[str, float], first: int = 0) -> dict[str, Doubt]:
+    """Return the warnings for a fluctuating meter whose `broken` values start at reading `first`.
 
-    A name that ends with `*` has a factor, any other one its value.
+    A value is multiplied if its name ends with `*`, and frozen otherwise.
     """
     watch = Watch(
         unitless_mappings(*(names := ("active_power", "voltage", "current", "grid_frequency")))
@@ -477,8 +488,10 @@ def watched(broken: dict[str, float], first: int = 0) -> dict[str, Doubt]:
     return watch.doubts
 
 
-def test_a_value_that_moves_with_a_wrong_scale_gets_its_change() -> None:
-    assert watched({"grid_frequency*": 10})["grid_frequency"].change == "a scale 10 times smaller"
+def test_fluctuating_value_with_a_wrong_scale_gets_a_correction() -> None:
+    assert (
+        watch_meter({"grid_frequency*": 10})["grid_frequency"].change == "a scale 10 times smaller"
+    )
 
 
 @pytest.mark.medium
@@ -486,34 +499,32 @@ def test_a_value_that_moves_with_a_wrong_scale_gets_its_change() -> None:
 @pytest.mark.parametrize(
     ("name", "value"), [("grid_frequency", 499.65), ("grid_frequency", 712.3), ("current", 1.0123)]
 )
-def test_a_sensor_that_stands_still_is_doubted_and_no_change_proposed(
-    name: str, value: float, first: int
-) -> None:
-    [doubt] = watched({name: value}, first).values()
+def test_frozen_sensor_warns_without_a_correction(name: str, value: float, first: int) -> None:
+    [doubt] = watch_meter({name: value}, first).values()
 
     assert (doubt.name, doubt.change) == (name, "")
     assert str(doubt).endswith("and it is frozen, so its sensor may be broken")
 
 
 @pytest.mark.parametrize("name", ["grid_frequency", "active_power"])
-def test_no_change_is_proposed_for_a_device_file_that_has_fitted(name: str) -> None:
-    [doubt] = watched({f"{name}*": 10}, first=2).values()
+def test_previously_plausible_file_gets_no_correction(name: str) -> None:
+    [doubt] = watch_meter({f"{name}*": 10}, first=2).values()
 
     assert (doubt.name, doubt.change) == (name, "")
     assert "earlier readings were plausible" in doubt.reason
 
 
 @pytest.mark.medium
-def test_a_value_that_stands_still_among_other_wrong_ones_is_no_broken_sensor(
+def test_frozen_value_among_other_wrong_values_gets_a_correction(
     tmp_path: Path,
 ) -> None:
-    found = profile("carlo-gavazzi/em340")
-    schema = schema_with_mistake(found, "bytes swapped", tmp_path, "W")
+    device_profile = profile("carlo-gavazzi/em340")
+    schema = schema_with_mistake(device_profile, "bytes swapped", tmp_path, "W")
 
-    assert suggested_changes(found, schema, START_HOURS[0], 60, 10) == {"swapped bytes"}
+    assert suggested_changes(device_profile, schema, START_HOURS[0], 60, 10) == {"swapped bytes"}
 
 
-def test_a_sign_that_shows_only_with_feed_in_gets_its_change() -> None:
+def test_sign_error_that_appears_later_gets_a_correction() -> None:
     watch = Watch(meter_schema(active_power={"codec": "uint16", "scale": 1}).mappings)
 
     for n in range(8):
@@ -525,7 +536,7 @@ def test_a_sign_that_shows_only_with_feed_in_gets_its_change() -> None:
 @pytest.mark.parametrize(
     ("first", "stuck", "doubted"), [(80, False, "energy_import"), (0, True, "active_power")]
 )
-def test_a_broken_power_does_not_change_the_scale_of_its_counter(
+def test_broken_power_sensor_does_not_rescale_its_counter(
     first: int, stuck: bool, doubted: str
 ) -> None:
     watch, energy = Watch(unitless_mappings("active_power", "energy_import", "voltage")), 1e5
@@ -540,7 +551,7 @@ def test_a_broken_power_does_not_change_the_scale_of_its_counter(
 
 
 @pytest.mark.medium
-def test_no_broken_sensor_of_a_small_meter_gets_a_change() -> None:
+def test_simulated_sensor_failures_get_no_correction() -> None:
     said = {each for _, each in simulate_sensor_failures(profile("eastron/sdm120"), START_HOURS[1])}
 
     assert said == {"doubted", "quiet"}
@@ -549,11 +560,11 @@ def test_no_broken_sensor_of_a_small_meter_gets_a_change() -> None:
 def test_single_value_is_not_shifted_into_its_neighbor() -> None:
     mappings = profile("victron/gx-grid-meter").schema.mappings
     phase = {"active_power": -139, "voltage": 230.0, "current": 0.7}
-    values = {f"{name}_l{n}": each for name, each in phase.items() for n in (1, 2, 3)}
+    values = {f"{name}_l{n}": value for name, value in phase.items() for n in (1, 2, 3)}
 
-    found = doubts(mappings, values | {"active_power": -417, "active_power_l2": 24216})
+    warnings = doubts(mappings, values | {"active_power": -417, "active_power_l2": 24216})
 
-    assert [each.change for each in found if "address" in each.change] == []
+    assert [warning.change for warning in warnings if "address" in warning.change] == []
 
 
 @pytest.mark.parametrize(
@@ -567,7 +578,7 @@ def test_single_value_is_not_shifted_into_its_neighbor() -> None:
         ("Shed Battery Power", "Shed Battery Voltage", "Shed Battery Current"),
     ],
 )
-def test_names_as_people_write_them_are_compared(names: tuple[str, ...]) -> None:
+def test_vendor_style_names_are_compared(names: tuple[str, ...]) -> None:
     (doubt,) = doubts(
         unitless_mappings(*names), dict(zip(names, (2.3e6, 230.0, 10.0), strict=True))
     )
@@ -588,66 +599,66 @@ def test_names_as_people_write_them_are_compared(names: tuple[str, ...]) -> None
         ("Total power", "Power sum", "Voltage", "Current"),
     ],
 )
-def test_names_that_may_mean_something_else_are_not_compared(names: tuple[str, ...]) -> None:
+def test_ambiguous_names_are_not_compared(names: tuple[str, ...]) -> None:
     values = dict(zip(names[::-1], (10.0, 230.0, 23000.0, 23000.0), strict=False))
 
     assert doubts(unitless_mappings(*names), values) == []
 
 
-def test_a_state_of_charge_is_a_share_and_a_setting_for_charging_is_none() -> None:
+def test_state_of_charge_is_checked_but_charge_settings_are_not() -> None:
     values = {"Shed Battery SOC": 643.0, "Shed Grid Charge": 643.0, "Shed Min SOC": 643.0}
 
-    assert [each.name for each in doubts(unitless_mappings(*values), values)] == [
+    assert [warning.name for warning in doubts(unitless_mappings(*values), values)] == [
         "Shed Battery SOC"
     ]
 
 
 def phases(**wrong: float) -> dict[str, tuple[float, str]]:
-    """A meter whose names are of both kinds: those of profiles, and those that people write."""
+    """Return a three-phase meter's values, with standard and vendor-style names."""
     phase = {"power": (2200.0, "W"), "voltage": (230.0, "V"), "current": (10.0, "A")}
-    given = {f"{name}_l{n}": each for name, each in phase.items() for n in (1, 2, 3)}
-    given["total_power"] = (6600.0, "W")
-    return {name: (wrong.get(name, value), unit) for name, (value, unit) in given.items()}
+    values = {f"{name}_l{n}": value for name, value in phase.items() for n in (1, 2, 3)}
+    values["total_power"] = (6600.0, "W")
+    return {name: (wrong.get(name, value), unit) for name, (value, unit) in values.items()}
 
 
-def test_phases_add_up_to_their_total_however_both_are_called() -> None:
-    [text] = advice(**phases(total_power=66000)).values()
+def test_total_is_compared_with_phases_across_naming_styles() -> None:
+    [text] = warning_messages(**phases(total_power=66000)).values()
 
     assert text.startswith("total_power is 66000 W: the phases do not add up to it; with a scale")
 
 
-def test_the_total_shows_that_the_current_of_one_phase_is_wrong() -> None:
-    assert advice(**phases(current_l2=1)) == {
+def test_total_reveals_a_wrong_phase_current() -> None:
+    assert warning_messages(**phases(current_l2=1)) == {
         "current_l2": "current_l2 is 1 A: it does not fit power_l2; with a scale 10 times larger "
         "it would be 10 A (`scale: 10`)"
     }
 
 
-def test_the_current_of_one_string_may_have_the_wrong_scale() -> None:
+def test_pv_string_current_scale_is_offered_as_an_alternative() -> None:
     string = {"power": (2660, "W"), "voltage": (380, "V"), "current": (7, "A")}
-    given = {f"pv{n}_{name}": each for name, each in string.items() for n in (1, 2)}
+    values = {f"pv{n}_{name}": value for name, value in string.items() for n in (1, 2)}
 
-    [text] = advice(**given | {"pv1_current": (0.7, "A")}).values()
+    [text] = warning_messages(**values | {"pv1_current": (0.7, "A")}).values()
 
     assert ", or pv1_current needs a scale 10 times larger" in text
 
 
-def test_a_factor_of_10_is_not_called_one_of_1000_for_lack_of_units() -> None:
+def test_unitless_tenfold_error_is_not_reported_as_thousandfold() -> None:
     phase = {"power": 3136.0, "voltage": 231.0, "current": 14.0, "power_factor": 0.97}
     values = {f"{at}_l1_{name}": each for at in ("house", "barn") for name, each in phase.items()}
-    values |= {name.replace("l1", "l2"): each for name, each in values.items()}
+    values |= {name.replace("l1", "l2"): value for name, value in values.items()}
     values |= {"barn_l1_current": 1.4, "barn_l2_current": 1.4}
 
-    assert {each.change for each in doubts(unitless_mappings(*values), values)} == {
+    assert {warning.change for warning in doubts(unitless_mappings(*values), values)} == {
         "a scale 10 times smaller"
     }
 
 
-def test_a_wallbox_may_give_the_power_of_three_phases_and_the_current_of_one() -> None:
-    assert advice(power=(11300, "W"), voltage=(230, "V"), current=(16, "A")) == {}
+def test_ev_charger_may_report_three_phase_power_with_one_current() -> None:
+    assert warning_messages(power=(11300, "W"), voltage=(230, "V"), current=(16, "A")) == {}
 
 
-def test_the_pilot_signal_of_a_wallbox_is_no_grid() -> None:
+def test_ev_charger_pilot_frequency_is_plausible() -> None:
     rules = Plausibility(meter_schema(frequency={"name": "cp_frequency"}).mappings)
 
     assert not rules.verdict({"cp_frequency": 1000}).problems
@@ -655,7 +666,7 @@ def test_the_pilot_signal_of_a_wallbox_is_no_grid() -> None:
 
 
 @pytest.mark.parametrize("device", ["EVSE", "Garage Wallbox", "Charger", "Charging"])
-def test_the_one_current_of_a_wallbox_may_be_its_limit(device: str) -> None:
+def test_ev_charger_current_may_be_a_limit(device: str) -> None:
     values = {f"{device} Power": 8148.0, f"{device} Voltage": 230.0, f"{device} Current": 6.0}
 
     assert doubts(unitless_mappings(*values), values) == []
@@ -669,28 +680,28 @@ def test_the_one_current_of_a_wallbox_may_be_its_limit(device: str) -> None:
         unitless_mappings("EVSE Power", "EVSE Voltage", **{"EVSE Current": "current"}),
     ],
 )
-def test_a_phase_a_part_or_a_meaning_says_that_a_charger_measures_a_current(mappings: Any) -> None:
+def test_ev_charger_current_with_a_phase_part_or_meaning_is_compared(mappings: Any) -> None:
     (doubt,) = doubts(mappings, dict(zip(mappings, (2.3e6, 230.0, 10.0), strict=True)))
 
     assert doubt.change == "a scale 1000 times smaller"
 
 
-def test_a_charge_without_a_unit_may_be_in_ampere_hours() -> None:
+def test_unitless_charge_may_be_in_ampere_hours() -> None:
     assert doubts(unitless_mappings("battery_charge"), {"battery_charge": 187.0}) == []
     assert doubts(unitless_mappings("BatteryStateOfCharge"), {"BatteryStateOfCharge": 187.0})
     assert doubts(unitless_mappings(level="battery_charge"), {"level": 187.0})
-    assert advice(battery_charge=(187, "%"))
+    assert warning_messages(battery_charge=(187, "%"))
 
 
-def test_the_current_of_a_phase_is_not_blamed_for_its_voltage() -> None:
-    assert advice(**phases(voltage_l2=23)) == {
+def test_wrong_phase_voltage_is_not_blamed_on_its_current() -> None:
+    assert warning_messages(**phases(voltage_l2=23)) == {
         "voltage_l2": "voltage_l2 is 23 V: it does not fit power_l2; with a scale 10 times larger "
         "it would be 230 V (`scale: 10`)"
     }
 
 
-def test_the_voltage_of_a_battery_is_not_blamed_alone_for_its_current() -> None:
-    [text] = advice(
+def test_battery_mismatch_names_current_and_power_as_alternatives() -> None:
+    [text] = warning_messages(
         battery_voltage=(52.8, "V"), battery_current=(267, "A"), battery_power=(1410, "W")
     ).values()
 
@@ -706,16 +717,16 @@ def test_the_voltage_of_a_battery_is_not_blamed_alone_for_its_current() -> None:
         {"power": 36.0, "power_l1": 1100.0, "power_l2": 1200.0, "power_l3": 1300.0},
     ],
 )
-def test_a_factor_of_100_is_not_called_one_of_10_for_lack_of_units(
+def test_unitless_hundredfold_error_is_not_reported_as_tenfold(
     values: dict[str, float],
 ) -> None:
     assert doubts(unitless_mappings(*values), values) == []
 
 
-def test_a_right_string_keeps_its_scale_though_it_would_fit_in_kilowatts() -> None:
+def test_correct_pv_string_is_not_rescaled_with_a_wrong_one() -> None:
     string = {"power": 2660.0, "voltage": 380.0, "current": 7.0}
-    values = {f"pv{n}_{name}": each for name, each in string.items() for n in (1, 2)}
+    values = {f"pv{n}_{name}": value for name, value in string.items() for n in (1, 2)}
 
-    found = doubts(unitless_mappings(*values), values | {"pv1_power": 2.66e6})
+    warnings = doubts(unitless_mappings(*values), values | {"pv1_power": 2.66e6})
 
-    assert [(each.name, each.fitting) for each in found] == [("pv1_power", 2660)]
+    assert [(warning.name, warning.fitting) for warning in warnings] == [("pv1_power", 2660)]

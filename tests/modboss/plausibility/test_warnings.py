@@ -178,3 +178,11 @@ def test_swapped_words_are_named_even_if_a_shifted_address_hides_another_error()
 
     assert first.change.startswith("an address one higher or swapped words")
     assert first.options.startswith("`address` +1 or `word_order: big`")
+
+
+def test_integer_with_the_bits_of_an_infinite_float_is_checked():
+    schema = meter_schema(frequency={"scale": 1})
+
+    warnings = doubts(schema.mappings, {**METER_VALUES, "frequency": 0x7F80_0000})
+
+    assert [warning.name for warning in warnings] == ["frequency"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The dashboard, the alerts and OpenTelemetry's names for hardware go by the vocabulary."""
+"""The dashboard, alerts and hardware metrics that rely on the profiles' standard names."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.support.processes import REPOSITORY, background_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
-FOLDER = REPOSITORY / "catalogs" / "devices"
+DIRECTORY = REPOSITORY / "catalogs" / "devices"
 KNOWN = {name for each in profiles() for name in each.schema.mappings} | {*SunSpec.mappings}
 
 
@@ -33,8 +33,8 @@ def selected(expression: str) -> list[str]:
     return re.findall(r'gateway_device_mapping=~?"([^"]+)"', expression)
 
 
-def test_every_panel_shows_values_that_devices_have():
-    dashboard = json.loads((FOLDER / "dashboard.json").read_text("utf-8"))
+def test_panels_query_known_mappings():
+    dashboard = json.loads((DIRECTORY / "dashboard.json").read_text("utf-8"))
     expressions = [panel["targets"][0]["expr"] for panel in dashboard["panels"]]
     found = [selected(each) for each in expressions if "gateway_device_value" in each]
 
@@ -43,10 +43,10 @@ def test_every_panel_shows_values_that_devices_have():
         assert any(re.fullmatch(pattern, name) for name in KNOWN), pattern
 
 
-def test_the_dashboard_for_victoriametrics_is_the_same():
-    dashboard = (FOLDER / "dashboard.json").read_text("utf-8")
+def test_vmui_dashboard_is_up_to_date():
+    dashboard = (DIRECTORY / "dashboard.json").read_text("utf-8")
 
-    assert (FOLDER / "vmui.json").read_text("utf-8") == convert_dashboard(dashboard), (
+    assert (DIRECTORY / "vmui.json").read_text("utf-8") == convert_dashboard(dashboard), (
         "run: make generated"
     )
 
@@ -58,20 +58,20 @@ def database(monkeypatch, foreign_tool, tmp_path):
     monkeypatch.syspath_prepend(str(REPOSITORY))
     from benchmarks.gateway.database import Database
 
-    options = ("-opentelemetry.usePrometheusNaming", f"-vmui.customDashboardsPath={FOLDER}")
+    options = ("-opentelemetry.usePrometheusNaming", f"-vmui.customDashboardsPath={DIRECTORY}")
     with Database(tmp_path / "data", *options, "-search.latencyOffset=1ms") as running:
         yield running
 
 
 @pytest.mark.slow
-def test_every_panel_has_data_of_devices_of_three_makers(database, tmp_path):
+def test_every_panel_has_data_from_three_vendors_devices(database, tmp_path):
     def answer(path, **arguments):
         url = f"http://127.0.0.1:{database.port}{path}?{urllib.parse.urlencode(arguments)}"
         with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as found:
             return json.load(found)
 
     def lines(expression):
-        # The energy of a day is taken from a point every 5 minutes, for which no test waits.
+        # The daily energy is sampled every 5 minutes, which is too long for a test.
         expression = expression.replace("[1d:5m]", "[1d:1s]")
         found = answer("/api/v1/query", query=expression)["data"]["result"]
         return {each["metric"]["gateway_device_name"] for each in found}
@@ -109,15 +109,15 @@ def test_every_panel_has_data_of_devices_of_three_makers(database, tmp_path):
         wait_until(lambda: lines(ours["Alarms that devices report"]) == {"roof"})
         for query in ours.values():
             wait_until(lambda query=query: lines(query))
-        for panel in json.loads((FOLDER / "dashboard.json").read_text("utf-8"))["panels"]:
+        for panel in json.loads((DIRECTORY / "dashboard.json").read_text("utf-8"))["panels"]:
             query = panel["targets"][0]["expr"].replace("$device", ".*")
             wait_until(lambda query=query: lines(query))
 
     assert len(ours) == 11
 
 
-def test_every_alert_is_about_values_that_devices_have():
-    [group] = yaml.safe_load((FOLDER / "alerts.yaml").read_text("utf-8"))["groups"]
+def test_alerts_query_known_mappings():
+    [group] = yaml.safe_load((DIRECTORY / "alerts.yaml").read_text("utf-8"))["groups"]
 
     for rule in group["rules"]:
         patterns = selected(rule["expr"])
@@ -125,7 +125,7 @@ def test_every_alert_is_about_values_that_devices_have():
         assert all(any(re.fullmatch(each, name) for name in KNOWN) for each in patterns)
 
 
-def test_the_alerts_fire_where_they_should(foreign_tool, tmp_path):
+def test_alerts_fire_on_out_of_range_values(foreign_tool, tmp_path):
     def series(mapping, *values):
         labels = f'gateway_device_name="roof", gateway_device_mapping="{mapping}"'
         return {"series": f"gateway_device_value{{{labels}}}", "values": " ".join(values)}
@@ -150,7 +150,7 @@ def test_the_alerts_fire_where_they_should(foreign_tool, tmp_path):
         }
 
     rule_tests = {
-        "rule_files": [str(FOLDER / "alerts.yaml")],
+        "rule_files": [str(DIRECTORY / "alerts.yaml")],
         "tests": [
             {
                 "interval": "1m",
@@ -231,8 +231,8 @@ def test_the_alerts_fire_where_they_should(foreign_tool, tmp_path):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_a_total_that_is_0_at_night_adds_the_energy_of_the_day_alone(foreign_tool, tmp_path):
-    panels = json.loads((FOLDER / "dashboard.json").read_text("utf-8"))["panels"]
+def test_daily_energy_ignores_a_counter_that_reads_zero_at_night(foreign_tool, tmp_path):
+    panels = json.loads((DIRECTORY / "dashboard.json").read_text("utf-8"))["panels"]
     [energy] = [each for each in panels if each["title"] == "Energy of the last 24 hours"]
     # 10 Wh a minute until the evening, nothing and then 0 at night, and the same in the morning.
     labels = '{gateway_device_name="roof", gateway_device_mapping="energy_produced"}'
@@ -281,7 +281,7 @@ def value(name, number):
     report("gateway.device.value", {"value": number}, {"device": "roof", "mapping": name}, None)
 
 
-def test_a_value_has_the_name_of_the_conventions_for_hardware(seen):
+def test_standard_name_emits_its_hardware_event(seen):
     value("grid_active_power", 58)
     value("frequency", 50)
     value("103.Evt1", 0)
@@ -295,15 +295,15 @@ def test_a_value_has_the_name_of_the_conventions_for_hardware(seen):
     assert seen == [("hw.power", {"power": 58}, about)]
 
 
-def test_energy_is_counted_in_joules_from_the_second_value_on(seen):
-    for number in (1000, 1002, 1002, 0, 1003):  # and at night it says 0
+def test_hardware_energy_is_the_increase_in_joules(seen):
+    for number in (1000, 1002, 1002, 0, 1003):  # 0 is reported at night
         value("battery_energy_charged", number)
 
     assert [measurements for _, measurements, _ in seen] == [{"energy": 7200}, {"energy": 3600}]
     assert seen[0][2]["type"] == "battery"
 
 
-def test_a_value_that_ends_ends_here_too(seen):
+def test_ended_value_emits_hardware_ended(seen):
     report("gateway.value.ended", {}, {"device": "roof", "mapping": "active_power"}, None)
     report("gateway.value.ended", {}, {"device": "roof"}, None)
 
@@ -311,3 +311,19 @@ def test_a_value_that_ends_ends_here_too(seen):
         {"parent": "roof", "name": "active_power"},
         {"parent": "roof"},
     ]
+
+
+@pytest.mark.parametrize(
+    ("name", "unit", "expected"),
+    [
+        ("active_power", "kW", [{"power": 1000}, {"power": 2000}]),
+        ("energy_export", "kW.h", [{"energy": 3_600_000}]),
+        ("active_power", "hp", []),
+    ],
+)
+def test_hardware_metrics_convert_the_unit(name, unit, expected, seen):
+    for number in (1, 2):
+        metadata = {"device": "garage", "mapping": name, "unit": unit}
+        report("gateway.device.value", {"value": number}, metadata, None)
+
+    assert [measurements for _, measurements, _ in seen] == expected

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every profile, on the registers of a real device where there are some, else on made-up ones."""
+"""Every profile is tested on synthetic registers, and on a real device's dump if there is one."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ DUMPS = {
     path.name.removesuffix(".expected.json"): json.loads(path.read_text("utf-8"))
     for path in DATA.glob("*.expected.json")
 }
-AT_ONCE = {"connect_delay": 0.0, "message_spacing": 0.0}
+NO_DELAYS = {"connect_delay": 0.0, "message_spacing": 0.0}
 NAMES = [each.name for each in profiles()]
 
 
 @pytest.mark.parametrize("dump", sorted(DUMPS.keys() - {"sunspec-solaredge"}))
-def test_a_real_device_has_the_values_that_its_owner_saw(dump):
+def test_real_device_dump_decodes_to_the_reported_values(dump):
     description = DUMPS[dump]
     taken = Snapshot.load(DATA / f"{dump}.json")
     for object_type, (first, last) in description.get("not_recorded", {}).items():
-        # The device has them, and its owner did not write them down.
+        # The device has these registers, but the dump omits them.
         taken.objects[object_type] = {
             **dict.fromkeys(range(first, last + 1), 0),
             **taken.objects[object_type],
@@ -42,7 +42,7 @@ def test_a_real_device_has_the_values_that_its_owner_saw(dump):
             server.transport,
             virtual.unit,
             on_refusal="split",
-            **AT_ONCE,
+            **NO_DELAYS,
         ) as device,
     ):
         values = device.read(list(description["expected"]))
@@ -51,7 +51,7 @@ def test_a_real_device_has_the_values_that_its_owner_saw(dump):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_profile_reads_what_its_registers_hold(name):
+def test_profile_reads_every_mapping_within_its_limits(name):
     schema = profile(name).schema
     held = {
         mapping.name: 1 + number
@@ -68,7 +68,7 @@ def test_a_profile_reads_what_its_registers_hold(name):
         virtual.set_raw(found.object_type, found.starting_address, registers)
     with (
         VirtualServer(virtual) as server,
-        Device(schema, server.transport, 1, **AT_ONCE) as device,
+        Device(schema, server.transport, 1, **NO_DELAYS) as device,
     ):
         values = device.read()
 
@@ -93,11 +93,11 @@ def test_missing_value_sentinel_is_not_a_number(name):
         count = mapping.address_count
         if mapping.codec_name.startswith("uint"):
             assert mapping.decode([0xFFFF] * count) is None, mapping.name
-        if mapping.unit == "W.h":  # since it was installed; many devices say 0 while they sleep
+        if mapping.unit == "W.h":  # a lifetime counter, which many devices report as 0 in standby
             assert mapping.decode([0] * count) is None, mapping.name
 
 
-def test_a_meter_has_no_numbers_beyond_its_range():
+def test_em340_overflow_sentinel_is_missing():
     schema = profile("carlo-gavazzi/em340").schema
     for mapping in schema.mappings.values():
         full = [0x1234, 0x7FFF][-mapping.address_count :]  # the low word first
@@ -105,7 +105,7 @@ def test_a_meter_has_no_numbers_beyond_its_range():
         assert taken.reading(schema).get(mapping.name) is None, mapping.name
 
 
-def test_a_battery_that_is_away_has_no_power():
+def test_disconnected_solaredge_battery_has_missing_values():
     battery = profile("solaredge/battery").schema.mappings
 
     assert battery["battery_power"].decode([0xFFFF, 0xFF7F]) is None
@@ -113,7 +113,7 @@ def test_a_battery_that_is_away_has_no_power():
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_names_and_units_are_those_of_the_vocabulary(name):
+def test_profile_uses_standard_names_and_units(name):
     for mapping in profile(name).schema.mappings.values():
         found = meaning(mapping.name)
 
@@ -121,7 +121,7 @@ def test_names_and_units_are_those_of_the_vocabulary(name):
         assert mapping.unit == QUANTITIES[found.quantity].unit, mapping.name
 
 
-def test_sunspec_has_the_same_vocabulary():
+def test_sunspec_uses_standard_names_and_units():
     for name, mapping in SunSpec.mappings.items():
         if "." in name:
             continue
@@ -132,24 +132,24 @@ def test_sunspec_has_the_same_vocabulary():
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_profile_names_its_sources_and_what_it_was_tried_on(name):
+def test_profile_declares_its_sources_and_tested_device(name):
     found = profile(name)
 
     assert found.sources
     assert all(each.startswith("https://") for each in found.sources)
-    # A colon makes a mapping of what stands without quotation marks.
+    # An unquoted colon would turn a YAML string into a mapping.
     assert all(isinstance(each, str) for each in (*found.doubts, *found.sources, *found.aliases))
     assert found.kind in {"meter", "inverter", "battery", "system"}
     assert (found.tried_on is not None) == any(each["schema"] == name for each in DUMPS.values())
 
 
-def test_the_page_of_the_profiles_is_up_to_date():
+def test_profiles_page_is_up_to_date():
     page = Path(__file__).parents[3] / "docs" / "reference" / "profiles.md"
 
-    assert page.read_text("utf-8") == format_reference(), "write it again: make generated"
+    assert page.read_text("utf-8") == format_reference(), "run: make generated"
 
 
-def test_a_profile_is_found_by_its_names_and_its_kind():
+def test_profile_is_found_by_name_alias_or_kind():
     assert profile("eastron/sdm230").name == "eastron/sdm120"
     assert [each.name for each in profiles("SDM630")] == ["eastron/sdm630"]
     assert {each.kind for each in profiles("meter")} == {"meter"}
@@ -167,12 +167,12 @@ def test_profile_aliases_are_read_from_the_current_and_the_former_key(key, tmp_p
     assert Profile("acme/m1", path).aliases == ("acme/m2",)
 
 
-def test_a_name_that_is_nearly_right_is_suggested():
+def test_misspelled_profile_name_gets_a_suggestion():
     with pytest.raises(LookupError, match="did you mean 'eastron/sdm630'"):
         named_schema("eastron/sdm360")
 
 
-def test_a_victron_system_without_a_battery_has_its_other_values():
+def test_victron_system_without_a_battery_reads_its_other_values():
     schema = profile("victron/gx").schema
     virtual = VirtualDevice(schema, {"pv_power_l1": 700}, unit=100)
     virtual.inject(Refuse(10), addresses=range(840, 845))

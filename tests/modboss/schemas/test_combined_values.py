@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that share registers, and values that are made of several."""
+"""Mappings that share registers, and derived values."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from heliograph.modboss import (
     input_register,
     read,
 )
+from heliograph.modboss.codecs import Choice
 from heliograph.modboss.snapshot import Snapshot, dump
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.modboss.support import write_file
@@ -126,7 +127,7 @@ VALUES = {
 
 
 def device(held: dict[int, int]) -> tuple[Any, list[tuple[int, int]]]:
-    """A device that notes what it is asked for."""
+    """Return a read function and the list in which it records its requests."""
     asked: list[tuple[int, int]] = []
 
     def answer(_type: str, start: int, count: int) -> list[int]:
@@ -144,25 +145,25 @@ def test_schema_formats_yield_the_same_values(inverter: type[Schema]) -> None:
 
 
 @pytest.mark.parametrize("name", VALUES)
-def test_a_value_is_read_alone_in_one_request(name: str) -> None:
+def test_single_value_is_read_in_one_request(name: str) -> None:
     answer, asked = device(HELD)
 
     assert read(Inverter, name, answer) == VALUES[name]
     assert len(asked) == 1
 
 
-def test_types_of_values_are_known() -> None:
+def test_derived_value_type_follows_its_inputs() -> None:
     assert type(VALUES["power"]) is type(read(Inverter, "power", device(HELD)[0]))
     assert type(read(Inverter, "total", device(HELD)[0])) is int
     assert type(read(Inverter, "current", device(HELD)[0])) is float
 
 
-def test_a_value_is_missing_if_a_part_is() -> None:
+def test_derived_value_is_none_if_an_input_is_missing() -> None:
     assert read(Inverter, "total", device({**HELD, 16: 0xFFFF})[0]) is None
     assert read(Inverter, "power", device({**HELD, 20: 0x8000})[0]) is None
 
 
-def test_a_scale_factor_that_cannot_be_is_refused() -> None:
+def test_scale_factor_out_of_range_fails_to_decode() -> None:
     with pytest.raises(DecodeError, match="its scale factor is 300, which is not a power of ten"):
         read(Inverter, "power", device({**HELD, 20: 300})[0])
 
@@ -181,7 +182,7 @@ def test_sums_are_exact() -> None:
     }
 
 
-def test_a_simulated_device_is_given_such_values() -> None:
+def test_virtual_device_accepts_derived_and_bit_values() -> None:
     held = VirtualDevice(Inverter, raw={"input_register": {20: 0xFFFF, 12: 2, 21: 10, 14: 2}})
     for name in ("running", "mode", "level", "power", "current", "battery", "far", "power_in"):
         held[name] = VALUES[name]
@@ -194,13 +195,13 @@ def test_a_simulated_device_is_given_such_values() -> None:
         held["total"] = 5
     with pytest.raises(EncodeError, match="'x' is not an integer"):
         held["far"] = "x"
-    with pytest.raises(EncodeError, match="cannot be split into the parts of a computed value"):
+    with pytest.raises(EncodeError, match="cannot be split"):
         encode(Inverter, {"total": 5})
     with pytest.raises(EncodeError, match="it is 16, which is not an integer from 0 to 15"):
         held["level"] = 16
 
 
-def test_a_simulated_register_can_be_written_where_one_of_its_mappings_can() -> None:
+def test_virtual_register_is_writable_if_any_mapping_is() -> None:
     schema = Schema.from_mappings(
         "x",
         [
@@ -216,13 +217,13 @@ def test_a_simulated_register_can_be_written_where_one_of_its_mappings_can() -> 
     assert held.written == [("control", 1)]
 
 
-def test_a_dump_holds_what_such_values_are_made_of() -> None:
+def test_dump_includes_the_inputs_of_derived_values() -> None:
     taken = dump(Inverter, device(HELD)[0])
 
     assert taken.values(Inverter) == VALUES
 
 
-def test_a_snapshot_refuses_an_object_type_that_there_is_not() -> None:
+def test_snapshot_rejects_an_unknown_object_type() -> None:
     with pytest.raises(ValueError, match="'holding_registers' is not an object type; did you mean"):
         Snapshot({"holding_registers": {0: 1}})  # type: ignore[dict-item]
 
@@ -280,22 +281,44 @@ def test_invalid_computed_value_is_rejected(mappings: list[dict[str, Any]], text
     assert text in str(caught.value)
 
 
-def test_a_text_is_no_part_of_a_sum() -> None:
+def test_sum_with_a_string_fails_to_decode() -> None:
     schema = Schema.from_mappings("x", [row("a", 0, codec="ascii"), row("b", 1, add="a")])
 
     with pytest.raises(DecodeError, match="'A' is not a number, so it cannot be summed"):
         read(schema, "b", device({0: 0x4100})[0])
 
 
-def test_a_register_that_is_not_safe_to_read_is_so_for_all_that_share_it() -> None:
+def test_gap_safe_false_applies_to_overlapping_mappings() -> None:
     schema = Schema.from_mappings("x", [row("a", 0, gap_safe=False), row("b", 0, bit=1)])
 
-    assert [each.gap_safe for each in schema.mappings.values()] == [False, False]
+    assert [mapping.gap_safe for mapping in schema.mappings.values()] == [False, False]
 
 
-def test_addresses_in_options_are_counted_as_the_manual_does() -> None:
+def test_first_address_applies_to_factor_addresses() -> None:
     schema = Schema.from_mappings(
         "x", [row("a", 40011, codec="int16", scale_factor=40012)], first_address=40001
     )
 
     assert schema.mappings["a"].addresses == range(10, 12)
+
+
+@pytest.mark.parametrize(
+    "sign",
+    [
+        {"address": 1, "count": 2},
+        {"address": 1, "codec": "direction"},
+        {"address": [1], "enum": {0: "forward", 1: "reverse"}},
+    ],
+    ids=["raw list", "registered enum", "enum with an address list"],
+)
+def test_negative_if_only_negates_for_a_nonzero_sign(sign: dict[str, Any]) -> None:
+    rows = [{"name": "flow", "address": 0, "negative_if": "sign"}, {"name": "sign", **sign}]
+    schema = Schema.from_mappings(
+        "Meter",
+        [{"type": "input_register", **row} for row in rows],
+        codecs={"direction": Choice({0: "forward", 1: "reverse"})},
+    )
+    flow = schema.mappings["flow"]
+
+    assert flow.decode([5, 0, 0][: flow.address_count]) == 5
+    assert flow.decode([5, 1, 0][: flow.address_count]) == -5

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Device files in CSV as spreadsheets save them: the schema of the clean file, or the cause."""
+"""CSV device files as spreadsheets save them: each yields the intended schema or a clear error."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ hours,holding_register,11..12,uint32,,h,,,1500
 
 
 def german(text: str) -> str:
-    """As Excel saves it where the comma is the decimal sign."""
+    """Convert a file to what Excel saves in a locale with a decimal comma."""
     text = text.replace("0=off;1=on", '"0=off;1=on"')
     return text.replace(",", ";").replace("0.1", "0,1").replace("75.5", "75,5")
 
@@ -67,7 +67,7 @@ def faults_of(folder: Path, text: str | bytes) -> list[str]:
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_however_a_spreadsheet_saves_it_the_schema_is_the_same(change: str, tmp_path: Path) -> None:
+def test_spreadsheet_dialects_yield_the_same_schema(change: str, tmp_path: Path) -> None:
     mappings = schema_of(tmp_path, CHANGES[change](CLEAN)).mappings
 
     flow, state, hours = mappings.values()
@@ -111,12 +111,12 @@ HEAD = "name,type,address,codec,scale,enum,bits\n"
 def test_ambiguous_or_mangled_csv_is_rejected_with_its_cause(
     row: str, fault: str, tmp_path: Path
 ) -> None:
-    (found,) = faults_of(tmp_path, HEAD + row)
+    (error,) = faults_of(tmp_path, HEAD + row)
 
-    assert fault in found
+    assert fault in error
 
 
-def test_points_are_no_decimals_beside_decimal_commas(tmp_path: Path) -> None:
+def test_period_is_ambiguous_in_a_file_with_decimal_commas(tmp_path: Path) -> None:
     text = "name;type;address;codec;scale;alarm_above\na;holding_register;1;int16;{};1.500"
 
     assert "alarm_above: '1.500' may be 1500 or 1.5" in faults_of(tmp_path, text.format("0,1"))[0]
@@ -137,11 +137,13 @@ def test_points_are_no_decimals_beside_decimal_commas(tmp_path: Path) -> None:
         ("name,type,address,,codec\na,coil,1,checked", "2: 'checked' is in an unnamed"),
     ],
 )
-def test_a_file_that_is_none_names_the_cause(text: str | bytes, fault: str, tmp_path: Path) -> None:
+def test_unusable_csv_is_rejected_with_its_cause(
+    text: str | bytes, fault: str, tmp_path: Path
+) -> None:
     assert fault in faults_of(tmp_path, text)[0]
 
 
-def test_a_forgotten_quote_swallows_no_other_row(tmp_path: Path) -> None:
+def test_unclosed_quote_does_not_swallow_other_rows(tmp_path: Path) -> None:
     text = HEAD + 'a,coil,1,"boolean\nb,coil,2,"boolean"\nc,coil,x\n"d,coil,3'
 
     assert [each.partition(";")[0] for each in faults_of(tmp_path, text)] == [
@@ -151,7 +153,7 @@ def test_a_forgotten_quote_swallows_no_other_row(tmp_path: Path) -> None:
     ]
 
 
-def test_a_cell_may_have_quotes_over_several_lines(tmp_path: Path) -> None:
+def test_quoted_cell_may_span_lines(tmp_path: Path) -> None:
     text = (
         'name,type,address,description\na,coil,1,"first\nthe ""second"" one\nand a last"\nb,coil,2'
     )
@@ -160,14 +162,14 @@ def test_a_cell_may_have_quotes_over_several_lines(tmp_path: Path) -> None:
     assert (a.description, b.name) == ('first\nthe "second" one\nand a last', "b")
 
 
-def test_a_name_may_have_a_line_break(tmp_path: Path) -> None:
+def test_name_may_contain_a_line_break(tmp_path: Path) -> None:
     text = HEAD + '"flow\nof the boiler",coil,1\nb,coil,2'
 
     assert [*schema_of(tmp_path, text).mappings] == ["flow\nof the boiler", "b"]
 
 
 @pytest.mark.thorough
-def test_many_forgotten_quotes_take_no_time(tmp_path: Path) -> None:
+def test_unclosed_quotes_are_parsed_quickly(tmp_path: Path) -> None:
     began = time.process_time()
 
     assert len(faults_of(tmp_path, HEAD + '"a""\n' * 10_000)) == 10_000
@@ -175,7 +177,7 @@ def test_many_forgotten_quotes_take_no_time(tmp_path: Path) -> None:
     assert time.process_time() - began < 20
 
 
-def test_parts_of_bits_may_be_divided_by_bars_and_commas(tmp_path: Path) -> None:
+def test_bit_fields_may_be_separated_by_pipes_and_commas(tmp_path: Path) -> None:
     text = HEAD + 'a,holding_register,1,,,,run=0|stage=1-3\nb,holding_register,2,,,,"x=0, y=1"'
     a, b = schema_of(tmp_path, text).mappings.values()
 
@@ -184,7 +186,7 @@ def test_parts_of_bits_may_be_divided_by_bars_and_commas(tmp_path: Path) -> None
     assert "the list in bits continues" in faults_of(tmp_path, cut)[0]
 
 
-def test_names_may_have_commas(tmp_path: Path) -> None:
+def test_enum_names_may_contain_commas_and_pipes(tmp_path: Path) -> None:
     text = HEAD + 'a,holding_register,1,,,"0=off, for good;1=on | ready"'
     a = schema_of(tmp_path, text).mappings["a"]
 
@@ -192,10 +194,31 @@ def test_names_may_have_commas(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_a_header_takes_time_by_its_length_alone(tmp_path: Path) -> None:
+def test_huge_header_is_rejected_quickly(tmp_path: Path) -> None:
     began = time.process_time()
     found = faults_of(tmp_path, ",".join(f"c{each}" for each in range(100_000)))
 
     assert len(found) == 21
     assert "there may be more errors" in found[-1]
     assert time.process_time() - began < 10
+
+
+@pytest.mark.parametrize(
+    ("title", "scale", "warning"),
+    [
+        ("Word order: little", "1", "write word_order;VALUE"),
+        ("WordOrder;little", "1", "write word_order;VALUE"),
+        ("byte_order = little # see the manual, page 12", "1", "write byte_order;VALUE"),
+        ("Connection box", "30.000", "30.000 is read as 30"),
+        ("Connection box", "0.001", None),
+    ],
+)
+def test_ambiguous_title_or_number_logs_a_warning(
+    title: str, scale: str, warning: str | None, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    path = tmp_path / "meter.csv"
+    path.write_text(f"{title}\nname;type;address;codec;scale\nv;input_register;1;uint32;{scale}\n")
+
+    Schema.from_file(path)
+
+    assert (warning in caplog.text) if warning else not caplog.messages

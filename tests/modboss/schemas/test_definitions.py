@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The original's definitions, right and wrong: every recorded one, and what ours refuse beyond."""
+"""Recorded ModBoss definitions, valid and invalid, and those that only heliograph rejects."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DEMANDED = [each for each in ROWS if each["demand"] == "strict"]
 SchemaBuilder = Callable[[dict[str, Any]], type[Schema]]
 
 
-def test_the_recording_is_whole() -> None:
+def test_recording_is_complete() -> None:
     assert (len(ROWS), len(DEMANDED)) == (93, 86)
 
 
@@ -38,18 +38,18 @@ def test_extra_rejections_are_definitions_the_original_accepted_by_accident() ->
 @pytest.mark.thorough
 @pytest.mark.parametrize("build", SCHEMA_BUILDERS, ids=lambda build: build.__name__)
 @pytest.mark.parametrize("row", DEMANDED, ids=lambda row: row["id"])
-def test_a_definition_is_taken_or_refused_as_recorded(
+def test_definition_is_accepted_or_rejected_as_recorded(
     row: dict[str, Any], build: SchemaBuilder
 ) -> None:
     assert check_definition(row, build) is None
 
 
-def test_the_runner_counts_what_passes(capsys: pytest.CaptureFixture[str]) -> None:
+def test_runner_counts_passing_definitions(capsys: pytest.CaptureFixture[str]) -> None:
     assert main([str(RECORDED)]) == 0
     assert capsys.readouterr().out.startswith("86 passed, 0 failed")
 
 
-def test_the_runner_sees_another_outcome(
+def test_runner_detects_a_different_outcome(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     right = {each["id"]: each for each in DEMANDED}

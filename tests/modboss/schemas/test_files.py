@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Device files: schemas of YAML and CSV, and what is wrong with them, line by line."""
+"""YAML and CSV device files, and their errors by line."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ pump,coil,01h,,,,,,,,,,,,,
 
 
 def faults(folder: Path, name: str, text: str | bytes) -> list[str]:
-    """The faults of a file, its path cut off."""
+    """Return a file's errors without its directory."""
     path = write_file(folder, name, text)
     with pytest.raises(SchemaError) as caught:
         Schema.from_file(path)
@@ -67,7 +67,7 @@ def faults(folder: Path, name: str, text: str | bytes) -> list[str]:
 # -- YAML -----------------------------------------------------------------------------------------
 
 
-def test_a_yaml_file_makes_a_schema(tmp_path: Path) -> None:
+def test_yaml_file_defines_a_schema(tmp_path: Path) -> None:
     schema = Schema.from_file(write_file(tmp_path, "pump.yaml", YAML))
 
     assert schema.schema_name == "Heat pump"
@@ -94,14 +94,14 @@ def test_a_yaml_file_makes_a_schema(tmp_path: Path) -> None:
     assert schema.mappings["serial"].description == "On the plate: four"
 
 
-def test_a_file_gives_a_schema_its_name_unless_it_is_named(tmp_path: Path) -> None:
+def test_schema_name_defaults_to_the_file_name(tmp_path: Path) -> None:
     path = write_file(tmp_path, "pump.yml", "coils: {pump: 1}")
 
     assert Schema.from_file(path).schema_name == "pump"
     assert Schema.from_file(str(path), name="Pump 2").schema_name == "Pump 2"
 
 
-def test_a_file_may_ask_for_codecs_of_your_own(tmp_path: Path) -> None:
+def test_file_may_use_custom_codecs(tmp_path: Path) -> None:
     class Toggle:
         def decode(self, value: int) -> int:
             return 1 - value
@@ -113,7 +113,7 @@ def test_a_file_may_ask_for_codecs_of_your_own(tmp_path: Path) -> None:
     assert schema.mappings["pump"].decode([0]) == 1
 
 
-def test_a_file_may_add_to_a_schema(tmp_path: Path) -> None:
+def test_file_may_extend_a_schema(tmp_path: Path) -> None:
     base = Schema.from_mappings("Base", [{"name": "a", "type": "coil", "address": 1}])
 
     assert list(base.from_file(write_file(tmp_path, "b.yaml", "coils: {b: 2}")).mappings) == [
@@ -122,7 +122,7 @@ def test_a_file_may_add_to_a_schema(tmp_path: Path) -> None:
     ]
 
 
-def test_everything_wrong_with_a_yaml_file_is_told_by_line(tmp_path: Path) -> None:
+def test_yaml_errors_are_all_reported_by_line(tmp_path: Path) -> None:
     text = """\
 schema: 5
 wrod_order: little
@@ -196,10 +196,10 @@ coils: 4
         (b"coils: {a: 1}\n\xff", "bad.yaml:2: byte 0xff is not UTF-8; save it as UTF-8"),
     ],
 )
-def test_a_file_that_is_no_yaml_is_refused(tmp_path: Path, text: str | bytes, fault: str) -> None:
-    (found,) = faults(tmp_path, "bad.yaml", text)
+def test_malformed_yaml_is_rejected(tmp_path: Path, text: str | bytes, fault: str) -> None:
+    (error,) = faults(tmp_path, "bad.yaml", text)
 
-    assert found.startswith(fault)
+    assert error.startswith(fault)
 
 
 def test_yaml_needs_the_extra(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -210,7 +210,7 @@ def test_yaml_needs_the_extra(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
         Schema.from_file(path)
 
 
-def test_a_number_of_an_enum_stands_once(tmp_path: Path) -> None:
+def test_duplicate_enum_number_is_rejected(tmp_path: Path) -> None:
     text = "coils: {a: 1}\nholding_registers:\n  b: {address: 1, enum: {1: off, 0x1: on}}\n"
 
     assert faults(tmp_path, "x.yaml", text) == [
@@ -218,14 +218,14 @@ def test_a_number_of_an_enum_stands_once(tmp_path: Path) -> None:
     ]
 
 
-def test_units_and_descriptions_are_texts_as_they_are_written(tmp_path: Path) -> None:
+def test_units_and_descriptions_keep_their_source_text(tmp_path: Path) -> None:
     text = "coils:\n  a: {address: 1, unit: 1, description: 007}\n  b: {address: 2, unit: }"
     a, b = Schema.from_file(write_file(tmp_path, "x.yaml", text)).mappings.values()
 
     assert (a.unit, a.description, b.unit) == ("1", "007", None)
 
 
-def test_mappings_keep_the_order_of_the_file_and_remarks_are_left_out(tmp_path: Path) -> None:
+def test_mappings_keep_file_order_and_comment_keys_are_ignored(tmp_path: Path) -> None:
     text = "_by: Ann\nnotes: [x]\ncoils: {b: 2}\ninput_registers:\nholding_registers: {a: 1}\n"
     path = write_file(tmp_path, "x.yaml", text)
 
@@ -233,7 +233,7 @@ def test_mappings_keep_the_order_of_the_file_and_remarks_are_left_out(tmp_path: 
     jsonschema.validate(yaml.safe_load(text), files._FILE.schema())
 
 
-def test_a_file_of_another_kind_is_refused_after_a_hundred_unknown_keys(tmp_path: Path) -> None:
+def test_validation_stops_after_100_unknown_keys(tmp_path: Path) -> None:
     found = faults(tmp_path, "x.yaml", "".join([f"key{each}: 1\n" for each in range(1000)]))
 
     assert len(found) == 101
@@ -253,7 +253,7 @@ def test_a_file_of_another_kind_is_refused_after_a_hundred_unknown_keys(tmp_path
     ],
     ids=["LF", "CRLF", "BOM", "tabs"],
 )
-def test_a_csv_file_makes_a_schema(tmp_path: Path, change: Any) -> None:
+def test_csv_file_defines_a_schema(tmp_path: Path, change: Any) -> None:
     schema = Schema.from_file(write_file(tmp_path, "pump.CSV", change(CSV)))
 
     assert schema.schema_name == "pump"
@@ -278,7 +278,7 @@ def test_a_csv_file_makes_a_schema(tmp_path: Path, change: Any) -> None:
     assert schema.mappings["serial"].description == 'On the plate: "four" digits'
 
 
-def test_cells_may_be_divided_by_semicolons(tmp_path: Path) -> None:
+def test_csv_delimiter_may_be_a_semicolon(tmp_path: Path) -> None:
     text = 'name;type;address;enum\nmode;holding_register;1;"0=off;1=on"\n'
 
     schema = Schema.from_file(write_file(tmp_path, "pump.csv", text))
@@ -286,7 +286,7 @@ def test_cells_may_be_divided_by_semicolons(tmp_path: Path) -> None:
     assert schema.mappings["mode"].decode([1]) == "on"
 
 
-def test_everything_wrong_with_a_csv_file_is_told_by_line(tmp_path: Path) -> None:
+def test_csv_errors_are_all_reported_by_line(tmp_path: Path) -> None:
     text = """\
 name,type,address,codec,scale,gap_safe,missing,count,enum
 a,holding_register,1,int16,x
@@ -362,17 +362,15 @@ k,coil,9-x
     ],
     ids=["empty", "comments", "columns", "quote", "latin-1", "long", "large"],
 )
-def test_a_file_that_cannot_be_read_is_refused(
-    tmp_path: Path, text: str | bytes, expected: list[str]
-) -> None:
-    found = faults(tmp_path, "bad.csv", text)
+def test_unreadable_csv_is_rejected(tmp_path: Path, text: str | bytes, expected: list[str]) -> None:
+    errors = faults(tmp_path, "bad.csv", text)
 
-    assert len(found) == len(expected)
-    for fault, start in zip(found, expected, strict=True):
+    assert len(errors) == len(expected)
+    for fault, start in zip(errors, expected, strict=True):
         assert fault.startswith(start)
 
 
-def test_every_column_may_be_there(tmp_path: Path) -> None:
+def test_csv_accepts_all_columns(tmp_path: Path) -> None:
     values = {"name": "x", "type": "holding_register", "address": "1", "codec": "uint16"}
     text = ",".join(COLUMNS) + "\n" + ",".join([values.get(column, "") for column in COLUMNS])
 
@@ -397,17 +395,17 @@ def test_arbitrary_file_yields_a_schema_or_one_error(
         Schema.from_file(path)
 
 
-# -- Either ---------------------------------------------------------------------------------------
+# -- Both formats ----------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("ending", ["", ".json", ".csv.gz"])
-def test_a_file_is_told_by_its_ending(tmp_path: Path, ending: str) -> None:
+def test_unsupported_extension_is_rejected(tmp_path: Path, ending: str) -> None:
     with pytest.raises(SchemaError, match=r"expected \.yaml, \.toml or \.csv"):
         Schema.from_file(write_file(tmp_path, f"pump{ending}", YAML))
 
 
 @pytest.mark.parametrize("ending", ["yaml", "csv"])
-def test_a_file_that_is_not_there_is_refused(tmp_path: Path, ending: str) -> None:
+def test_missing_file_is_rejected(tmp_path: Path, ending: str) -> None:
     with pytest.raises(SchemaError, match="cannot be read: No such file or directory"):
         Schema.from_file(tmp_path / f"pump.{ending}")
 
@@ -425,9 +423,7 @@ def test_a_file_that_is_not_there_is_refused(tmp_path: Path, ending: str) -> Non
         ),
     ],
 )
-def test_limits_of_alarms_are_kept_for_whoever_watches(
-    tmp_path: Path, name: str, text: str
-) -> None:
+def test_alarm_thresholds_are_stored_on_the_mapping(tmp_path: Path, name: str, text: str) -> None:
     (tmp_path / name).write_text(text)
 
     mapping = Schema.from_file(tmp_path / name).mappings["flow_temp"]

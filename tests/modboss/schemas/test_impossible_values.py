@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that a device cannot have are left out, wherever it is read; nothing is unless asked."""
+"""Impossible values are dropped on every read path, but only if the schema has rules for them."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Pump(Schema):
     energy = holding_register(1, "uint32", unit="W.h", counter=12_000)
 
 
-def held(*registers: int) -> Any:
+def serve_registers(*registers: int) -> Any:
     return lambda _type, start, count: list(registers[start : start + count])
 
 
@@ -55,9 +55,9 @@ def held(*registers: int) -> Any:
         (True, [5000, 4000], [5000]),
         (True, [5000, 5_000_000], [5000, 5_000_000]),
         (12_000, [5000, 5_000_000, 5001], [5000, 5001]),
-        # A device may count in large steps, as long as an hour would do for them.
+        # A device may count in large steps, up to one hour's increase.
         (12_000, [5000, 16_900], [5000, 16_900]),
-        # It was away for ten hours.
+        # The device was unreachable for ten hours.
         (12_000, [5000, timedelta(hours=10), 125_000], [5000, 125_000]),
         (12_000, [5000, timedelta(hours=9), 125_000], [5000]),
         # A device that sleeps, before the first value and for long after it.
@@ -65,14 +65,14 @@ def held(*registers: int) -> Any:
         # Another meter, with a lower and with a higher total.
         (True, [5000, 7, 8, 8, 9, 9, 10], [5000, 9, 10]),
         (12_000, [5000, *[800_000] * 6], [5000, 800_000, 800_000]),
-        # What jumps to and fro is no new level.
+        # Alternating readings are not a new level.
         (12_000, [5000, 9, 70_000, 9, 70_000, 9, 70_000, 9, 5001], [5000, 5001]),
-        # It has lost its latest energy: as a new level, all of it would count once more.
+        # A small dip is not a new level, because the whole total would be counted again.
         (True, [5000, *[4990] * 20, 5001], [5000, 5001]),
         (True, [Decimal("5.1"), Decimal("5.0"), Decimal("5.2")], [Decimal("5.1"), Decimal("5.2")]),
     ],
 )
-def test_a_counter_only_grows_until_it_stays_elsewhere(
+def test_counter_drops_jumps_until_a_new_level_persists(
     counter: float | bool, readings: list[Any], accepted: list[Any]
 ) -> None:
     now = 0.0
@@ -92,12 +92,12 @@ def test_a_counter_only_grows_until_it_stays_elsewhere(
 # -- Reads -----------------------------------------------------------------------------------------
 
 
-def test_an_impossible_value_is_missing_and_says_why() -> None:
+def test_impossible_value_is_omitted_with_a_reason() -> None:
     with capture("modboss.value.*") as events:
-        found = read(Pump, "all", held(0x7FFF, 0, 5000), on_decode_error="omit")
+        reading = read(Pump, "all", serve_registers(0x7FFF, 0, 5000), on_decode_error="omit")
 
-    assert found == {"energy": 5000}
-    assert str(found.missing["temp"]) == (
+    assert reading == {"energy": 5000}
+    assert str(reading.missing["temp"]) == (
         "temp (holding_register 0) has an impossible value: 3276.7 is above 120"
     )
     (event,) = events
@@ -106,13 +106,15 @@ def test_an_impossible_value_is_missing_and_says_why() -> None:
     assert event.metadata == {"schema": "Pump", "mapping": "temp"}
 
 
-def test_a_read_that_raises_raises_for_it_too() -> None:
+def test_impossible_value_raises_by_default() -> None:
     for names in ("temp", "all"):
         with pytest.raises(ImpossibleValueError, match=r"-50.0 is below -40"):
-            read(Pump, names, held(0x10000 - 500, 0, 5000))
-    described = read(Pump, "all", held(0x7FFF, 0, 5000), on_decode_error="omit", debug=True)
+            read(Pump, names, serve_registers(0x10000 - 500, 0, 5000))
+    described = read(
+        Pump, "all", serve_registers(0x7FFF, 0, 5000), on_decode_error="omit", debug=True
+    )
     assert list(described) == ["energy"]
-    assert read(Pump, "temp", held(0x7FFF, 0, 0), decode=False) == 0x7FFF
+    assert read(Pump, "temp", serve_registers(0x7FFF, 0, 0), decode=False) == 0x7FFF
 
 
 def test_values_are_not_dropped_without_ignore_options() -> None:
@@ -127,7 +129,7 @@ def test_values_are_not_dropped_without_ignore_options() -> None:
         assert device.read() == {"temp": 0.0, "energy": 0}
 
 
-def test_a_device_remembers_its_counters() -> None:
+def test_device_keeps_counter_history_between_reads() -> None:
     virtual = VirtualDevice(raw={"holding_register": {0: [200, 0, 5000]}})
     with VirtualServer(virtual) as server, Device(Pump, server.transport) as device:
         assert device.read("energy") == 5000
@@ -140,7 +142,7 @@ def test_a_device_remembers_its_counters() -> None:
     assert [event.metadata["unit_id"] for event in events] == [1, 1]
 
 
-def test_a_device_may_know_better_than_its_schema() -> None:
+def test_device_ignore_rules_override_the_schema() -> None:
     ignore = {"temp": Ignore(above=250), "energy": Ignore()}
     virtual = VirtualDevice(raw={"holding_register": {0: [2000, 0, 0]}})
     with (
@@ -151,7 +153,7 @@ def test_a_device_may_know_better_than_its_schema() -> None:
 
 
 @real_time
-async def test_a_sunspec_device_leaves_out_what_it_is_told_to() -> None:
+async def test_sunspec_device_applies_ignore_rules() -> None:
     virtual = sunspec(
         model_block(1, **COMMON_MODEL), model_block(103, W=9000, W_SF=0, Hz=50, Hz_SF=0)
     )
@@ -161,36 +163,68 @@ async def test_a_sunspec_device_leaves_out_what_it_is_told_to() -> None:
             SunSpec, server.transport, ignore={"active_power": Ignore(above=5000)}
         ) as inverter,
     ):
-        found = await inverter.read(["active_power", "frequency"])
+        reading = await inverter.read(["active_power", "frequency"])
 
-    assert dict(found) == {"frequency": 50}
-    assert "9000 is above 5000" in str(found.missing["active_power"])
+    assert dict(reading) == {"frequency": 50}
+    assert "9000 is above 5000" in str(reading.missing["active_power"])
 
 
-def test_a_value_that_is_made_of_an_impossible_one_is_missing() -> None:
+def test_value_derived_from_an_impossible_one_is_missing() -> None:
     class Inverter(Schema):
         first = input_register(0, "uint16", ignore_above=9000)
         second = input_register(1, "uint16")
         total = input_register(add=[first, second], ignore_above=12_000)
-        # The limit is that of the value, and not of the number in its register.
+        # The limit applies to the scaled value, not to the raw register.
         voltage = input_register(2, "uint16", scale_factor=3, ignore_above=260)
 
-    found = read(Inverter, "all", held(0xFFFF, 5000, 2301, 0xFFFF), on_decode_error="omit")
-    assert found == {"second": 5000, "total": None, "voltage": 230.1}
-    found = read(Inverter, "all", held(8000, 5000, 2301, 0), on_decode_error="omit")
-    assert found == {"first": 8000, "second": 5000}
+    reading = read(
+        Inverter, "all", serve_registers(0xFFFF, 5000, 2301, 0xFFFF), on_decode_error="omit"
+    )
+    assert reading == {"second": 5000, "total": None, "voltage": 230.1}
+    reading = read(Inverter, "all", serve_registers(8000, 5000, 2301, 0), on_decode_error="omit")
+    assert reading == {"first": 8000, "second": 5000}
 
 
 def test_list_with_an_impossible_element_is_impossible() -> None:
     class Cells(Schema):
         cells = holding_register(0, "int16[3]", ignore_above=100)
 
-    assert read(Cells, "cells", held(20, 30, 40)) == [20, 30, 40]
+    assert read(Cells, "cells", serve_registers(20, 30, 40)) == [20, 30, 40]
     with pytest.raises(ImpossibleValueError, match="30000 is above 100"):
-        read(Cells, "cells", held(20, 30_000, 40))
+        read(Cells, "cells", serve_registers(20, 30_000, 40))
 
 
-def test_a_snapshot_has_the_same_values() -> None:
+@pytest.mark.parametrize(
+    ("readings", "accepted"),
+    [
+        ([[900, 900], [0, 0], [901, 900]], [[900, 900], [901, 900]]),
+        ([[900, 900], [901, 5]], [[900, 900]]),
+        ([[900, 900], [900, 5000]], [[900, 900]]),
+        ([[900, 0], [901, 0]], [[900, 0], [901, 0]]),
+        ([[900, 900], [None, 901]], [[900, 900], [None, 901]]),
+        ([[900, 900], *5 * [[900, 5]]], [[900, 900], [900, 5]]),
+        ([[900, 900], *9 * [[900, 890]]], [[900, 900]]),
+    ],
+    ids=["asleep", "fall", "jump", "unused", "missing", "replaced", "dip"],
+)
+def test_counter_checks_every_element_of_an_array(readings: list[Any], accepted: list[Any]) -> None:
+    value_filter = ImpossibleValueFilter("S", {"totals": Ignore(counter=100)})
+
+    errors = [value_filter.refuse("totals", "input_register", 0, totals) for totals in readings]
+
+    assert [totals for totals, error in zip(readings, errors, strict=True) if not error] == accepted
+
+
+def test_decimal_at_a_float_limit_is_kept() -> None:
+    rules = Ignore(below=0.1, above=2.3, counter=0.3)
+
+    assert not rules.reason(Decimal("0.1"))
+    assert not rules.reason(Decimal("2.3"))
+    assert not rules.jump(Decimal("1.0"), Decimal("1.3"), 1)
+    assert "above" in rules.reason(Decimal("2.31"))
+
+
+def test_snapshot_applies_ignore_rules() -> None:
     taken = Snapshot({"holding_register": {0: 0x7FFF, 1: 0, 2: 5000}})
 
     assert taken.reading(Pump) == {"energy": 5000}
@@ -246,7 +280,7 @@ def test_invalid_ignore_option_is_reported(options: dict[str, Any], text: str) -
     assert [text in str(fault) for fault in caught.value.faults] == [True]
 
 
-def test_files_of_each_kind_have_the_options(tmp_path: Path) -> None:
+def test_device_files_support_ignore_options(tmp_path: Path) -> None:
     table = tmp_path / "pump.csv"
     table.write_text(
         "name;type;address;codec;scale;ignore below;ignore above;counter\n"
@@ -266,10 +300,10 @@ def test_files_of_each_kind_have_the_options(tmp_path: Path) -> None:
     wanted = [Ignore(-40.5, 120), Ignore(counter=12_000), Ignore(counter=True)]
 
     for file in (table, tree):
-        assert [each.ignore for each in Schema.from_file(file).mappings.values()] == wanted
+        assert [mapping.ignore for mapping in Schema.from_file(file).mappings.values()] == wanted
 
 
-def test_a_plain_program_sees_it_too() -> None:
+def test_record_attribute_reports_why_a_value_was_dropped() -> None:
     async def main() -> Any:
         with VirtualServer(VirtualDevice(raw={"holding_register": {0: [1300, 0, 1]}})) as server:
             async with AsyncDevice(Pump, server.transport, on_decode_error="omit") as device:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Mappings: values encoded and decoded, and errors that say whose they are."""
+"""Mappings: encoding, decoding, and errors that identify the mapping."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from heliograph.modboss import (
     ModbossError,
     Schema,
 )
+from heliograph.modboss.codecs import Choice, integer
 
 
 def mapping(**options: Any) -> Mapping:
@@ -40,7 +41,7 @@ class Twice:
 
 
 class Told:
-    """Gives what it was told."""
+    """A codec that returns its arguments."""
 
     def encode(self, value: Any, metadata: Metadata) -> list[Any]:
         return [value, metadata]
@@ -60,26 +61,28 @@ class Raising:
         raise self.error
 
 
-def test_a_mapping_knows_its_place() -> None:
-    each = mapping(address=range(10, 14), mode="rw")
+def test_mapping_exposes_its_addresses() -> None:
+    subject = mapping(address=range(10, 14), mode="rw")
 
-    assert (each.starting_address, each.address_count, each.end_address) == (10, 4, 14)
-    assert each.addresses == range(10, 14)
-    assert (each.readable, each.writable) == (True, True)
-    assert repr(each) == "<Mapping x: holding_register 10 to 13, raw, rw>"
+    assert (subject.starting_address, subject.address_count, subject.end_address) == (10, 4, 14)
+    assert subject.addresses == range(10, 14)
+    assert (subject.readable, subject.writable) == (True, True)
+    assert repr(subject) == "<Mapping x: holding_register 10 to 13, raw, rw>"
     assert repr(mapping()) == "<Mapping x: holding_register 7, raw, r>"
 
 
 @pytest.mark.parametrize(
     ("mode", "readable", "writable"), [("r", True, False), ("rw", True, True), ("w", False, True)]
 )
-def test_a_mode_says_what_may_be_done(mode: str, readable: bool, writable: bool) -> None:
-    each = mapping(mode=mode)
+def test_mode_determines_readable_writable_and_gap_safe(
+    mode: str, readable: bool, writable: bool
+) -> None:
+    subject = mapping(mode=mode)
 
-    assert (each.readable, each.writable, each.gap_safe) == (readable, writable, readable)
+    assert (subject.readable, subject.writable, subject.gap_safe) == (readable, writable, readable)
 
 
-def test_a_mapping_does_not_change() -> None:
+def test_mapping_is_immutable() -> None:
     with pytest.raises(AttributeError):
         mapping().name = "y"  # type: ignore[misc]  # on purpose
 
@@ -93,7 +96,7 @@ def test_raw_mapping_is_a_number_or_a_list_by_register_count() -> None:
     assert mapping(count=2).encode((5, 6)) == [5, 6]
 
 
-def test_raw_values_pass_as_they_are() -> None:
+def test_raw_values_are_not_converted() -> None:
     for value in (-1, 70000, "text", 1.5, {"a": 1}):
         assert mapping().encode(value) == [value]
         assert mapping().decode([value]) == value
@@ -103,9 +106,7 @@ def test_raw_values_pass_as_they_are() -> None:
     ("count", "value", "received"),
     [(1, None, 0), (1, [1, 2], 2), (1, [], 0), (3, 5, 1), (3, [1, 2], 2), (3, (1, 2, 3, 4), 4)],
 )
-def test_the_number_of_values_must_be_that_of_the_addresses(
-    count: int, value: Any, received: int
-) -> None:
+def test_encode_rejects_a_value_count_mismatch(count: int, value: Any, received: int) -> None:
     with pytest.raises(EncodeError, match=f"the codec returned {received} values") as caught:
         mapping(count=count).encode(value)
 
@@ -115,39 +116,39 @@ def test_the_number_of_values_must_be_that_of_the_addresses(
 
 @pytest.mark.parametrize(("count", "values"), [(1, []), (1, [1, 2]), (2, [1]), (2, [1, 2, 3])])
 @pytest.mark.parametrize("codec", ["raw", "int16[]"])
-def test_so_must_that_of_what_is_decoded(count: int, values: list[int], codec: str) -> None:
+def test_decode_rejects_a_value_count_mismatch(count: int, values: list[int], codec: str) -> None:
     with pytest.raises(BadValueError, match=f"has {count} addresses, not {len(values)}"):
         mapping(count=count, codec=codec).decode(values)
 
 
-# -- Codecs of one's own --------------------------------------------------------------------------
+# -- Custom codecs ---------------------------------------------------------------------------------
 
 
-def test_a_codec_of_your_own_encodes_and_decodes() -> None:
-    each = mapping(codec=Twice())
+def test_custom_codec_encodes_and_decodes() -> None:
+    subject = mapping(codec=Twice())
 
-    assert (each.encode(10), each.decode([5])) == ([5], 10)
-    assert (each.codec_name, each.struct_code, each.finish) == ("Twice", None, None)
+    assert (subject.encode(10), subject.decode([5])) == ([5], 10)
+    assert (subject.codec_name, subject.struct_code, subject.finish) == ("Twice", None, None)
 
 
-def test_a_codec_may_ask_for_metadata() -> None:
-    each = mapping(codec=Told(), count=2)
+def test_custom_codec_may_accept_metadata() -> None:
+    subject = mapping(codec=Told(), count=2)
     context = {"unit": 5}
     metadata = Metadata("x", "holding_register", 2, context)
 
-    assert each.encode(1, context) == [1, metadata]
-    assert each.decode([3, 4], context) == ([3, 4], metadata)
-    assert each.encode(1) == [1, metadata._replace(context={})]
+    assert subject.encode(1, context) == [1, metadata]
+    assert subject.decode([3, 4], context) == ([3, 4], metadata)
+    assert subject.encode(1) == [1, metadata._replace(context={})]
 
 
-def test_a_codec_error_says_whose_it_is() -> None:
+def test_codec_error_identifies_the_mapping() -> None:
     error = CodecError("not today", "closed", day="Sunday")
-    each = mapping(codec=Raising(error))
+    subject = mapping(codec=Raising(error))
 
     with pytest.raises(EncodeError) as encoding:
-        each.encode("v")
+        subject.encode("v")
     with pytest.raises(DecodeError) as decoding:
-        each.decode([5])
+        subject.decode([5])
 
     assert str(encoding.value) == "x (holding_register 7) cannot encode 'v': not today"
     assert str(decoding.value) == "x (holding_register 7) cannot decode 5: not today"
@@ -162,23 +163,23 @@ def test_a_codec_error_says_whose_it_is() -> None:
         assert isinstance(caught, ValueError)
 
 
-def test_any_other_exception_of_a_codec_flies_as_it_is() -> None:
+def test_other_codec_exceptions_propagate_unchanged() -> None:
     error = ZeroDivisionError("none left")
-    each = mapping(codec=Raising(error))
+    subject = mapping(codec=Raising(error))
 
-    for call in (each.encode, each.decode):
+    for call in (subject.encode, subject.decode):
         with pytest.raises(ZeroDivisionError) as caught:
             call([1])
         assert caught.value is error
 
 
-def test_a_codec_error_without_text_is_a_fault_of_the_codec(
+def test_codec_error_with_a_non_string_detail_is_reported(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    each = mapping(codec=Raising(CodecError(5)))  # type: ignore[arg-type]  # on purpose
+    subject = mapping(codec=Raising(CodecError(5)))  # type: ignore[arg-type]  # on purpose
 
     with pytest.raises(DecodeError, match=r"raised CodecError\(5\)") as caught:
-        each.decode([1])
+        subject.decode([1])
 
     assert caught.value.code == "bad_codec_return"
     assert caplog.record_tuples == [
@@ -190,7 +191,7 @@ def test_a_codec_error_without_text_is_a_fault_of_the_codec(
     ]
 
 
-def test_half_a_codec_does_what_it_can() -> None:
+def test_one_way_codec_rejects_the_other_direction() -> None:
     class Encoding:
         def encode(self, value: int) -> int:
             return value
@@ -241,7 +242,7 @@ def test_half_a_codec_does_what_it_can() -> None:
         ),
     ],
 )
-def test_a_value_that_does_not_fit_is_one_clear_error(
+def test_encode_error_message_explains_the_problem(
     options: dict[str, Any], value: Any, text: str
 ) -> None:
     with pytest.raises(EncodeError) as caught:
@@ -251,12 +252,12 @@ def test_a_value_that_does_not_fit_is_one_clear_error(
 
 
 def test_value_of_the_wrong_kind_is_a_type_error() -> None:
-    each = mapping(codec="boolean")
+    subject = mapping(codec="boolean")
 
     with pytest.raises(BadValueError) as encoding:
-        each.encode(5)
+        subject.encode(5)
     with pytest.raises(BadValueError) as decoding:
-        each.decode([2])
+        subject.decode([2])
 
     assert str(encoding.value) == (
         "x (holding_register 7) cannot take 5: a boolean is encoded from True or False, not 5"
@@ -266,7 +267,7 @@ def test_value_of_the_wrong_kind_is_a_type_error() -> None:
     assert not isinstance(decoding.value, ValueError)
 
 
-def test_long_values_are_cut_in_messages() -> None:
+def test_long_values_are_truncated_in_messages() -> None:
     with pytest.raises(EncodeError) as caught:
         mapping(codec="ascii").encode("A" * 100_000)
 
@@ -285,7 +286,7 @@ def test_errors_can_be_pickled() -> None:
     )
 
 
-# -- For whole batches ----------------------------------------------------------------------------
+# -- Batch decoding --------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -305,14 +306,14 @@ def test_errors_can_be_pickled() -> None:
 def test_built_in_codecs_can_be_decoded_by_struct(
     options: dict[str, Any], registers: list[int], code: str
 ) -> None:
-    each = mapping(**options)
-    assert each.struct_code == code
+    subject = mapping(**options)
+    assert subject.struct_code == code
 
     (value,) = struct.unpack(f">{code}", struct.pack(f">{len(registers)}H", *registers))
-    value = value if each.finish is None else each.finish(value)
+    value = value if subject.finish is None else subject.finish(value)
 
-    assert value == each.decode(registers)
-    assert type(value) is type(each.decode(registers))
+    assert value == subject.decode(registers)
+    assert type(value) is type(subject.decode(registers))
 
 
 @pytest.mark.parametrize(
@@ -326,12 +327,35 @@ def test_built_in_codecs_can_be_decoded_by_struct(
         {"codec": Twice()},
         {"codec": "own", "own": Twice()},
     ],
-    # Without the objects' addresses, which every worker has its own of.
+    # Omit object addresses, which differ between test workers.
     ids=lambda options: "-".join(
         f"{key}={str(value)[:30].split(' at ')[0]}" for key, value in options.items()
     ),
 )
 def test_other_mappings_have_no_struct_code(options: dict[str, Any]) -> None:
-    each = mapping(**options)
+    subject = mapping(**options)
 
-    assert (each.struct_code, each.finish) == (None, None)
+    assert (subject.struct_code, subject.finish) == (None, None)
+
+
+@pytest.mark.parametrize("object_type", ["coil", "discrete_input"])
+@pytest.mark.parametrize("codec_name", ["boolean", "unsigned_int"])
+def test_bits_can_be_read_as_booleans(object_type: str, codec_name: str) -> None:
+    bit = mapping(type=object_type, codec=codec_name)
+
+    assert (bit.decode([True]), bit.decode([False])) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("codec_object", "size", "value"),
+    [(integer("uint32"), {}, 0x10002), (Choice({0x10002: "on"}), {"count": 2}, "on")],
+    ids=["fixed", "fitted"],
+)
+def test_registered_codec_object_keeps_its_size(codec_object: Any, size: Any, value: Any) -> None:
+    row = {"name": "x", "type": "holding_register", "address": 0, "codec": "custom", **size}
+
+    custom = Schema.from_mappings("S", [row], codecs={"custom": codec_object}).mappings["x"]
+
+    assert (custom.address_count, custom.codec_name) == (2, "custom")
+    assert custom.decode([1, 2]) == value
+    assert custom.encode(value) == [1, 2]

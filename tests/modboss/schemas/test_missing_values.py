@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A value without meaning costs only itself: the others arrive, and it says why it is missing."""
+"""An undecodable value is omitted with its reason, and the other values are still returned."""
 
 from __future__ import annotations
 
@@ -38,31 +38,31 @@ pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
 
 class Inverter(Schema):
-    """A state beside what it must not hide."""
+    """An enum that can fail to decode, next to a valid number."""
 
     state = holding_register(0, enum={0: "off", 1: "standby"})
     voltage = holding_register(1, "uint16", scale="0.1", unit="V")
 
 
-def held(*registers: int) -> Any:
+def serve_registers(*registers: int) -> Any:
     return lambda _type, start, count: list(registers[start : start + count])
 
 
 class Faulty:
-    """A codec of somebody's own, with a fault."""
+    """A custom codec with a bug."""
 
     def decode(self, value: int) -> float:
         return 1 / value
 
 
 class Picky:
-    """A codec of somebody's own that says what is wrong."""
+    """A custom codec that raises `CodecError`."""
 
     def decode(self, value: int) -> int:
         raise CodecError(f"{value} is unlucky")
 
 
-# All codecs that can refuse what a register holds, and a content that each refuses.
+# Every codec that can fail to decode, with registers that it rejects.
 REFUSING: dict[str, tuple[dict[str, Any], list[int]]] = {
     "enum": ({"enum": {0: "off"}}, [7]),
     "bcd": ({"codec": "bcd"}, [0xFFFF]),
@@ -97,35 +97,35 @@ def test_decode_error_does_not_affect_other_values(kind: str, first: bool) -> No
         ],
     )
     heat = list(struct.unpack(">2H", struct.pack(">f", 90.5)))
-    there = held(*registers, *heat) if first else held(*heat, *registers)
+    there = serve_registers(*registers, *heat) if first else serve_registers(*heat, *registers)
 
-    found = read(schema, "all", there, on_decode_error="omit")
+    reading = read(schema, "all", there, on_decode_error="omit")
 
-    assert found == {"heat": 90.5}
-    assert list(found.undecoded) == list(found.missing) == ["odd"]
-    assert "odd" in str(found.missing["odd"])
-    with pytest.raises(type(found.undecoded["odd"])):
+    assert reading == {"heat": 90.5}
+    assert list(reading.undecoded) == list(reading.missing) == ["odd"]
+    assert "odd" in str(reading.missing["odd"])
+    with pytest.raises(type(reading.undecoded["odd"])):
         read(schema, "all", there)
 
 
-def test_a_missing_value_says_why_when_it_is_looked_up() -> None:
-    found = read(Inverter, ["voltage", "state"], held(7, 2301), on_decode_error="omit")
+def test_missing_value_lookup_raises_with_the_reason() -> None:
+    reading = read(Inverter, ["voltage", "state"], serve_registers(7, 2301), on_decode_error="omit")
 
-    assert found == {"voltage": 230.1}
-    assert "state" not in found
+    assert reading == {"voltage": 230.1}
+    assert "state" not in reading
     with pytest.raises(UndecodedError, match=r"state .holding_register 0. cannot decode 7") as why:
-        found["state"]
+        reading["state"]
     assert why.value.name == "state"
     assert isinstance(why.value.reason, DecodeError)
-    assert "undecoded={'state': " in repr(found)
-    for same in (copy.copy(found), pickle.loads(pickle.dumps(found))):
-        assert (same, str(same.missing["state"])) == (found, str(found.missing["state"]))
+    assert "undecoded={'state': " in repr(reading)
+    for same in (copy.copy(reading), pickle.loads(pickle.dumps(reading))):
+        assert (same, str(same.missing["state"])) == (reading, str(reading.missing["state"]))
     with pytest.raises(AttributeError, match=r"has no state: .* cannot decode 7"):
-        _ = Inverter.record(found).state
-    assert Inverter.record(found).voltage == 230.1
+        _ = Inverter.record(reading).state
+    assert Inverter.record(reading).voltage == 230.1
 
 
-def test_a_codec_that_fails_is_named() -> None:
+def test_codec_exception_is_reported_with_the_mapping() -> None:
     schema = Schema.from_mappings(
         "S",
         [
@@ -133,31 +133,31 @@ def test_a_codec_that_fails_is_named() -> None:
             {"name": "level", "type": "input_register", "address": 1},
         ],
     )
-    found = read(schema, "all", held(0, 3), on_decode_error="omit")
+    reading = read(schema, "all", serve_registers(0, 3), on_decode_error="omit")
 
-    assert str(found.missing["ratio"]) == (
+    assert str(reading.missing["ratio"]) == (
         "the codec of ratio raised ZeroDivisionError: division by zero"
     )
 
 
-def test_a_single_name_is_read_or_raises() -> None:
-    assert read(Inverter, "state", held(1), on_decode_error="omit") == "standby"
+def test_single_name_read_raises_even_with_omit() -> None:
+    assert read(Inverter, "state", serve_registers(1), on_decode_error="omit") == "standby"
     with pytest.raises(DecodeError):
-        read(Inverter, "state", held(7), on_decode_error="omit")
+        read(Inverter, "state", serve_registers(7), on_decode_error="omit")
 
 
 def test_reading_may_have_only_undecodable_values() -> None:
-    found = read(Inverter, ["state"], held(7), on_decode_error="omit")
+    reading = read(Inverter, ["state"], serve_registers(7), on_decode_error="omit")
 
-    assert (found, list(found.missing)) == ({}, ["state"])
+    assert (reading, list(reading.missing)) == ({}, ["state"])
 
 
-def test_registers_are_described_as_far_as_they_are_decoded() -> None:
-    found = read(Inverter, "all", held(7, 2301), on_decode_error="omit", debug=True)
+def test_omit_combines_with_debug_and_raw_reads() -> None:
+    reading = read(Inverter, "all", serve_registers(7, 2301), on_decode_error="omit", debug=True)
 
-    assert list(found) == ["voltage"]
-    assert found["voltage"]["value"] == 230.1
-    raw = read(Inverter, "all", held(7, 2301), on_decode_error="omit", decode=False)
+    assert list(reading) == ["voltage"]
+    assert reading["voltage"]["value"] == 230.1
+    raw = read(Inverter, "all", serve_registers(7, 2301), on_decode_error="omit", decode=False)
     assert raw == {"state": 7, "voltage": 2301}
 
 
@@ -173,26 +173,26 @@ def test_refused_and_undecodable_values_are_both_missing() -> None:
     class Wider(Inverter):
         current = holding_register(2, "uint16")
 
-    found = read(Wider, "all", there, on_refusal="split", on_decode_error="omit")
+    reading = read(Wider, "all", there, on_refusal="split", on_decode_error="omit")
 
-    assert found == {"voltage": 230.1}
-    assert {name: type(why) for name, why in found.missing.items()} == {
+    assert reading == {"voltage": 230.1}
+    assert {name: type(why) for name, why in reading.missing.items()} == {
         "current": RefusedError,
         "state": UndecodedError,
     }
     with pytest.raises(KeyError, match="other"):
-        found["other"]
+        reading["other"]
 
 
-def test_an_option_that_is_none_is_refused() -> None:
+def test_unknown_on_decode_error_is_rejected() -> None:
     with pytest.raises(OptionError, match="on_decode_error is 'skip'; it must be 'raise' or"):
-        read(Inverter, "all", held(0, 0), on_decode_error="skip")  # type: ignore[call-overload]
+        read(Inverter, "all", serve_registers(0, 0), on_decode_error="skip")  # type: ignore[call-overload]
 
 
 def test_missing_value_emits_an_event() -> None:
     with capture("modboss.value.undecoded") as captured:
-        read(Inverter, "all", held(7, 2301), on_decode_error="omit")
-        read(Inverter, "all", held(1, 2301), on_decode_error="omit")
+        read(Inverter, "all", serve_registers(7, 2301), on_decode_error="omit")
+        read(Inverter, "all", serve_registers(1, 2301), on_decode_error="omit")
 
     (event,) = captured
     failure = event.metadata.pop("failure")
@@ -205,7 +205,7 @@ def test_missing_value_emits_an_event() -> None:
     }
 
 
-def test_a_snapshot_gives_what_has_a_meaning() -> None:
+def test_snapshot_reading_omits_undecodable_values() -> None:
     taken = Snapshot({"holding_register": {0: 7, 1: 2301}})
 
     with pytest.raises(DecodeError):
@@ -214,10 +214,10 @@ def test_a_snapshot_gives_what_has_a_meaning() -> None:
     assert (found, list(found.missing)) == ({"voltage": 230.1}, ["state"])
 
 
-def test_devices_leave_out_what_has_no_meaning_if_they_are_told_to() -> None:
+def test_device_omits_undecodable_values_on_request() -> None:
     with VirtualServer(VirtualDevice(raw={"holding_register": {0: [7, 2301]}})) as server:
         with Device(Inverter, server.transport, on_decode_error="omit") as device:
-            found = device.read()
+            reading = device.read()
             with pytest.raises(DecodeError):
                 device.read(on_decode_error="raise")
             with pytest.raises(DecodeError):
@@ -229,13 +229,13 @@ def test_devices_leave_out_what_has_no_meaning_if_they_are_told_to() -> None:
                     return await device.read(), captured[0].metadata
 
         again, metadata = asyncio.run(usual())
-    assert isinstance(found, Reading)
-    assert found == again == {"voltage": 230.1}
+    assert isinstance(reading, Reading)
+    assert reading == again == {"voltage": 230.1}
     assert (metadata["unit_id"], metadata["server_address"]) == (1, "127.0.0.1")
 
 
 @real_time
-async def test_coroutines_do_the_same() -> None:
+async def test_aread_omits_undecodable_values() -> None:
     async def there(_type: str, start: int, count: int) -> list[int]:
         return [5, 2301][start : start + count]
 
@@ -243,9 +243,9 @@ async def test_coroutines_do_the_same() -> None:
         running = input_register(0, "boolean")
         speed = input_register(1, "uint16")
 
-    found = await aread(Pump, "all", there, on_decode_error="omit")
+    reading = await aread(Pump, "all", there, on_decode_error="omit")
 
-    assert (found, type(found.undecoded["running"])) == ({"speed": 2301}, BadValueError)
+    assert (reading, type(reading.undecoded["running"])) == ({"speed": 2301}, BadValueError)
 
 
 # -- Polling ---------------------------------------------------------------------------------------
@@ -257,7 +257,7 @@ def polled(client: GatedClient) -> AsyncDevice[Inverter]:
 
 
 @virtual_time
-async def test_a_polled_value_goes_missing_and_returns() -> None:
+async def test_polled_value_goes_missing_and_returns() -> None:
     client = GatedClient()
     polling = await aligned_polling()
     group = polling.add(polled(client), every=1.0, dead_bands={"voltage": 5.0})
@@ -269,7 +269,7 @@ async def test_a_polled_value_goes_missing_and_returns() -> None:
             await advance(1)
             assert (group.values, str(group.missing["state"])[:5]) == ({"voltage": 230.1}, "state")
             assert group.failure is None
-            # It stays away without another word, and does not keep the others from changing.
+            # It stays missing without further events, while the other values still change.
             client.registers = {0: 8, 1: 2400}
             await advance(1)
             client.registers = {0: 9, 1: 2400}
@@ -295,7 +295,7 @@ async def test_a_polled_value_goes_missing_and_returns() -> None:
 
 
 @virtual_time
-async def test_a_slow_reader_is_not_told_values_that_went_missing_since() -> None:
+async def test_slow_reader_skips_values_that_have_gone_missing() -> None:
     client = GatedClient()
     polling = await aligned_polling()
     polling.add(polled(client), every=1.0)
@@ -338,7 +338,7 @@ async def test_read_once_value_is_retried_until_it_decodes() -> None:
 
 
 @virtual_time
-async def test_a_group_may_still_fail_as_a_whole() -> None:
+async def test_poll_group_fails_with_on_decode_error_raise() -> None:
     client = GatedClient()
     polling = await aligned_polling()
     group = polling.add(polled(client), every=1.0, on_decode_error="raise")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The reference of schemas names what there is, and nothing else."""
+"""The schema reference lists exactly the codecs, options and error codes that exist."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ SOURCE: Final = ROOT / "src" / "heliograph" / "modboss"
 
 
 def section(title: str) -> str:
-    """The text under a heading, up to the next one of any level."""
+    """Return the text under a heading, up to the next heading of any level."""
     return re.split(r"(?m)^#+ ", PAGE.split(f"# {title}\n", 1)[1])[0]
 
 
 def named(title: str) -> set[str]:
-    """What stands in code in the first column of a section's tables."""
+    """Return the code spans in the first column of a section's tables."""
     rows = re.findall(r"(?m)^\| (`.*?) \|", section(title))
     return {name for row in rows for name in re.findall(r"`(\w+)`", row)}
 
@@ -33,17 +33,17 @@ def sources(*names: str) -> str:
     )
 
 
-def test_every_codec_is_there() -> None:
+def test_reference_lists_all_codecs() -> None:
     assert named("Codecs") == set(codecs.NAMES)
 
 
-def test_type_checkers_know_the_values_of_every_codec() -> None:
+def test_overloads_cover_all_codecs() -> None:
     named = set(re.findall(r'"(\w+)"', sources("schemas/field.py", "schemas/register_fields.py")))
 
     assert set(codecs.NAMES) <= named | {*get_args(codecs.IntName), *get_args(codecs.FloatName)}
 
 
-def test_every_option_is_there() -> None:
+def test_reference_lists_all_options() -> None:
     options = set(mapping_options.OPTIONS) - codecs.CODEC_OPTIONS
     assert named("Mappings") | named("Derived values") == options | {
         "name",
@@ -54,15 +54,15 @@ def test_every_option_is_there() -> None:
     assert named("Codec options") | {"enum", "flags", "bits", "bit"} == codecs.CODEC_OPTIONS
 
 
-def test_every_fault_of_a_definition_is_there() -> None:
+def test_reference_lists_all_validation_errors() -> None:
     text = sources("schemas/*.py")
     given = set(re.findall(r"""(?:\bfault|_record_error|Fault)\(\s*(?:check, )?"(\w+)",""", text))
 
     assert named("Validation errors") == given
 
 
-def test_every_code_of_a_refused_value_is_there() -> None:
-    given = {"bad_codec_return", "not_a_date", "not_a_datetime"}  # which are put together elsewhere
+def test_reference_lists_all_codec_errors() -> None:
+    given = {"bad_codec_return", "not_a_date", "not_a_datetime"}  # not literals in the source
     for call in ast.walk(ast.parse(sources("codecs/*.py", "schemas/mapping.py"))):
         if isinstance(call, ast.Call) and ast.unparse(call.func) in RAISING:
             codes = [str(arg.value) for arg in call.args if isinstance(arg, ast.Constant)]
@@ -74,7 +74,7 @@ def test_every_code_of_a_refused_value_is_there() -> None:
 RAISING: Final = ("CodecError", "EncodeError", "DecodeError", "self._codec_error")
 
 
-def test_every_key_and_column_of_a_file_is_there() -> None:
+def test_reference_lists_all_file_keys_and_columns() -> None:
     keys = set(re.findall(r"`(\w+)`", section("YAML and TOML")))
     options = named("Mappings") | named("Derived values") | codecs.CODEC_OPTIONS
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Schemas: definitions taken and refused, derived schemas, records."""
+"""Schemas: valid and invalid definitions, subclasses and records."""
 
 from __future__ import annotations
 
@@ -74,18 +74,18 @@ def faults(make: Callable[[], object]) -> list[Fault]:
 
 
 def faults_of(*mappings: Any, **options: Any) -> list[Fault]:
-    """The faults of mappings that are named and typed, and lie apart, unless they say otherwise."""
-    given = [
+    """Return the errors of mappings, with defaults for their names, types and addresses."""
+    rows = [
         {"name": f"m{at}", "type": "holding_register", "address": 100 * at, **each}
         for at, each in enumerate(mappings)
     ]
-    return faults(lambda: Schema.from_mappings("Device", given, **options))
+    return faults(lambda: Schema.from_mappings("Device", rows, **options))
 
 
 # -- Definitions ----------------------------------------------------------------------------------
 
 
-def test_a_schema_has_its_mappings_in_the_order_of_definition() -> None:
+def test_mappings_are_in_definition_order() -> None:
     assert list(Thermostat.mappings) == ["outdoor_temp", "setpoint", "heating", "fan"]
     assert Thermostat.schema_name == "Thermostat"
     outdoor = Thermostat.mappings["outdoor_temp"]
@@ -100,8 +100,8 @@ def test_a_schema_has_its_mappings_in_the_order_of_definition() -> None:
     assert Thermostat.mappings["fan"].encode(Fan.ON) == [1]
 
 
-def test_gap_safety_follows_the_mode_unless_it_is_said() -> None:
-    assert {name: each.gap_safe for name, each in Thermostat.mappings.items()} == {
+def test_gap_safe_defaults_to_the_mode() -> None:
+    assert {name: mapping.gap_safe for name, mapping in Thermostat.mappings.items()} == {
         "outdoor_temp": True,
         "setpoint": False,
         "heating": True,
@@ -109,7 +109,7 @@ def test_gap_safety_follows_the_mode_unless_it_is_said() -> None:
     }
 
 
-def test_limits_are_those_of_the_protocol_unless_they_are_set() -> None:
+def test_request_limits_default_to_the_protocol_limits() -> None:
     assert Thermostat.read_limits == {
         "holding_register": 64,
         "input_register": 125,
@@ -119,7 +119,7 @@ def test_limits_are_those_of_the_protocol_unless_they_are_set() -> None:
     assert Thermostat.write_limits == {"holding_register": 123, "coil": 1968}
 
 
-def test_limits_may_lie_above_those_of_the_protocol() -> None:
+def test_request_limits_may_exceed_the_protocol_limits() -> None:
     schema = Schema.from_mappings("Device", [], max_batch_writes={"holding_registers": 1000})
 
     assert schema.write_limits["holding_register"] == 1000
@@ -140,7 +140,7 @@ def test_methods_of_the_schema_can_be_codecs() -> None:
     assert (heating.encoder_takes_metadata, heating.decoder_takes_metadata) == (False, True)
 
 
-def test_methods_of_the_schema_come_before_built_in_codecs() -> None:
+def test_schema_methods_override_built_in_codecs() -> None:
     class Odd(Schema):
         on = holding_register(1, "boolean")
 
@@ -167,7 +167,7 @@ def test_class_methods_and_plain_functions_can_be_codecs() -> None:
     assert Device.mappings["b"].decode([1]) == -1
 
 
-def test_a_builtin_function_that_tells_nothing_takes_one_argument() -> None:
+def test_builtin_without_a_signature_gets_one_argument() -> None:
     class Device(Schema):
         length = holding_register(1, "own", count=3)
         decode_own = staticmethod(max)
@@ -175,17 +175,17 @@ def test_a_builtin_function_that_tells_nothing_takes_one_argument() -> None:
     assert Device.mappings["length"].decode([1, 3, 2]) == 3
 
 
-def test_the_number_of_registers_may_be_left_to_the_codec() -> None:
+def test_count_defaults_to_the_codec_size() -> None:
     class Device(Schema):
         power = holding_register(1, "float32")
         address = holding_register(3, "ipv6")
         curve = holding_register(20, "int32[5]")
         names = holding_register(40, "utf8", count=4)
 
-    assert [each.address_count for each in Device.mappings.values()] == [2, 8, 10, 4]
+    assert [mapping.address_count for mapping in Device.mappings.values()] == [2, 8, 10, 4]
 
 
-def test_orders_of_the_schema_hold_where_fields_do_not_say_otherwise() -> None:
+def test_schema_orders_apply_unless_a_field_overrides_them() -> None:
     class Device(Schema, word_order="little", byte_order="little"):
         a = holding_register(1, "uint32")
         b = holding_register(3, "uint32", word_order="big")
@@ -193,14 +193,14 @@ def test_orders_of_the_schema_hold_where_fields_do_not_say_otherwise() -> None:
         d = holding_register(6, "raw")
         e = holding_register(7, enum={1: "one"}, byte_order="big")
 
-    registers = {name: each.encode(1) for name, each in list(Device.mappings.items())[:2]}
+    registers = {name: mapping.encode(1) for name, mapping in list(Device.mappings.items())[:2]}
     assert registers == {"a": [0x0100, 0], "b": [0, 0x0100]}
     assert Device.mappings["c"].encode("A") == [0x0041]
     assert Device.mappings["d"].encode(1) == [1]
     assert Device.mappings["e"].encode("one") == [1]
 
 
-def test_a_mapping_may_be_called_otherwise_than_its_attribute() -> None:
+def test_mapping_name_may_differ_from_its_attribute() -> None:
     class Device(Schema):
         first = holding_register(1, name="1st value")
 
@@ -209,7 +209,7 @@ def test_a_mapping_may_be_called_otherwise_than_its_attribute() -> None:
     assert Device.record({"1st value": 5}).first == 5
 
 
-def test_a_schema_may_be_empty() -> None:
+def test_schema_may_be_empty() -> None:
     class Nothing(Schema):
         pass
 
@@ -220,8 +220,8 @@ def test_a_schema_may_be_empty() -> None:
 # -- From data ------------------------------------------------------------------------------------
 
 
-def test_a_schema_of_data_is_like_one_of_a_class() -> None:
-    made = Schema.from_mappings(
+def test_from_mappings_matches_a_class_definition() -> None:
+    generated = Schema.from_mappings(
         "Thermostat",
         [
             {
@@ -249,29 +249,31 @@ def test_a_schema_of_data_is_like_one_of_a_class() -> None:
         max_batch_reads={"holding_registers": 64},
     )
 
-    assert list(map(repr, made.mappings.values())) == list(map(repr, Thermostat.mappings.values()))
-    assert made.read_limits == Thermostat.read_limits
-    assert made.mappings["heating"].decode([0]) is True
-    assert made.record({"outdoor_temp": 21.5})["outdoor_temp"] == 21.5
+    assert list(map(repr, generated.mappings.values())) == list(
+        map(repr, Thermostat.mappings.values())
+    )
+    assert generated.read_limits == Thermostat.read_limits
+    assert generated.mappings["heating"].decode([0]) is True
+    assert generated.record({"outdoor_temp": 21.5})["outdoor_temp"] == 21.5
 
 
-def test_a_schema_of_data_has_attributes_where_they_can_be() -> None:
+def test_from_mappings_creates_attributes_for_free_identifiers() -> None:
     names = ["plain", "not a name", "mappings"]
-    made = Schema.from_mappings(
+    generated = Schema.from_mappings(
         "Device", [{"name": name, "type": "coil", "address": at} for at, name in enumerate(names)]
     )
-    record = made.record(dict.fromkeys(names, 1))
+    record = generated.record(dict.fromkeys(names, 1))
 
     assert record.plain == 1  # type: ignore[attr-defined]  # which no checker can know
-    assert isinstance(made.plain, Field)  # type: ignore[attr-defined]  # as above
+    assert isinstance(generated.plain, Field)  # type: ignore[attr-defined]  # as above
     assert [record[name] for name in names] == [1, 1, 1]
-    assert list(made.mappings) == names
+    assert list(generated.mappings) == names
 
 
-def test_a_schema_of_data_may_be_derived_from() -> None:
-    made = Schema.from_mappings("Base", [{"name": "a", "type": "coil", "address": 1}])
+def test_from_mappings_result_can_be_subclassed() -> None:
+    generated = Schema.from_mappings("Base", [{"name": "a", "type": "coil", "address": 1}])
 
-    class Device(made):  # type: ignore[valid-type,misc]  # a checker cannot follow
+    class Device(generated):  # type: ignore[valid-type,misc]  # a checker cannot follow
         b = coil(2)
 
     assert list(Device.mappings) == ["a", "b"]
@@ -279,7 +281,7 @@ def test_a_schema_of_data_may_be_derived_from() -> None:
     assert list(more.mappings) == ["a", "b", "c"]
 
 
-# -- Derived schemas ------------------------------------------------------------------------------
+# -- Subclasses ------------------------------------------------------------------------------------
 
 
 def _updated(body: dict[str, Any]) -> Any:
@@ -303,23 +305,27 @@ def _joined(body: dict[str, Any]) -> Any:
     [
         lambda body: type("Made", (Schema,), body),
         lambda body: type(Schema)("Made", (Schema,), body),
-        lambda body: types.new_class("Made", (Schema,), {}, lambda made: made.update(body)),
+        lambda body: types.new_class(
+            "Made", (Schema,), {}, lambda generated: generated.update(body)
+        ),
         _updated,
         _joined,
     ],
     ids=["type", "metaclass", "new_class", "locals", "joined"],
 )
-def test_classes_made_of_a_table_have_its_mappings(make: Callable[[Any], type[Schema]]) -> None:
-    made = make({"voltage": holding_register(10, "uint16"), "running": coil(1)})
+def test_generated_class_has_the_fields_of_its_namespace(
+    make: Callable[[Any], type[Schema]],
+) -> None:
+    generated = make({"voltage": holding_register(10, "uint16"), "running": coil(1)})
 
-    assert {name: each.starting_address for name, each in made.mappings.items()} == {
+    assert {name: mapping.starting_address for name, mapping in generated.mappings.items()} == {
         "voltage": 10,
         "running": 1,
     }
-    assert made.record({"voltage": 230}).voltage == 230  # type: ignore[attr-defined]
+    assert generated.record({"voltage": 230}).voltage == 230  # type: ignore[attr-defined]
 
 
-def test_a_field_may_be_used_in_several_schemas() -> None:
+def test_field_may_be_used_in_several_schemas() -> None:
     level = input_register(7, "uint16")
     one: Any = type("One", (Schema,), {"left": level})
     other: Any = type("Other", (Schema,), {"right": level})
@@ -329,19 +335,19 @@ def test_a_field_may_be_used_in_several_schemas() -> None:
 
 
 def test_existing_schema_cannot_be_extended() -> None:
-    made: Any = type("Made", (Schema,), {"voltage": holding_register(10, "uint16")})
+    generated: Any = type("Made", (Schema,), {"voltage": holding_register(10, "uint16")})
 
     with pytest.raises(
         TypeError, match=r"Made: current cannot be added to an existing schema; define it"
     ):
-        made.current = holding_register(11, "uint16")
+        generated.current = holding_register(11, "uint16")
     with pytest.raises(TypeError, match="remove @dataclass"):
-        dataclasses.dataclass(made)
-    made.remark = "in the cellar"
-    assert made.remark == "in the cellar"
+        dataclasses.dataclass(generated)
+    generated.remark = "in the cellar"
+    assert generated.remark == "in the cellar"
 
 
-def test_names_of_several_numbers_can_be_read_and_not_written() -> None:
+def test_ambiguous_names_require_a_read_only_mapping() -> None:
     doubled = {"enum": {0: "off", 1: "off", 2: "heating"}}
     flags = {"flags": {0: "hot", 4: "hot"}}
     schema = Schema.from_mappings(
@@ -358,7 +364,7 @@ def test_names_of_several_numbers_can_be_read_and_not_written() -> None:
     assert texts[1].startswith("flags has 'hot' for 0, 4, so writes")
 
 
-def test_a_derived_schema_adds_replaces_and_takes_out() -> None:
+def test_subclass_adds_replaces_and_removes_mappings() -> None:
     class Better(Thermostat, max_batch_writes={"coils": 8}, word_order="little"):
         setpoint = holding_register(12, "float32", mode="rw")  # type: ignore[assignment]
         fan = None  # type: ignore[assignment]  # checkers are right: it is no Thermostat any more
@@ -378,7 +384,7 @@ def test_a_derived_schema_adds_replaces_and_takes_out() -> None:
     assert Best.mappings["setpoint"].encode(1.5) == [0, 0x3FC0]
 
 
-def test_schemas_can_be_put_together() -> None:
+def test_several_bases_combine_their_mappings() -> None:
     class Clock(Schema):
         now = holding_register(50, "timestamp", count=2)
 
@@ -388,7 +394,7 @@ def test_schemas_can_be_put_together() -> None:
     assert set(Both.mappings) == {*Thermostat.mappings, *Clock.mappings}
 
 
-def test_codec_methods_may_come_from_a_class_that_is_no_schema() -> None:
+def test_codec_methods_may_come_from_a_plain_mixin() -> None:
     class Codecs:
         @staticmethod
         def decode_half(value: int) -> float:
@@ -414,7 +420,7 @@ def test_inherited_mappings_are_checked_for_conflicts() -> None:
     assert str(fault) == "addresses mapped more than once: holding_register 2 (setpoint, other)"
 
 
-# -- Faults ---------------------------------------------------------------------------------------
+# -- Validation errors -----------------------------------------------------------------------------
 
 
 def test_schema_errors_are_raised_together() -> None:
@@ -526,13 +532,20 @@ def test_invalid_mapping_is_reported(mapping: dict[Any, Any], code: str, text: s
         raise AssertionError(fault.text)
 
 
-def test_every_wrong_option_of_a_codec_is_told() -> None:
-    found = faults_of({"codec": "int16", "scale": 0, "offset": "x", "word_order": "up", "pad": "x"})
+def test_invalid_codec_options_are_all_reported() -> None:
+    errors = faults_of(
+        {"codec": "int16", "scale": 0, "offset": "x", "word_order": "up", "pad": "x"}
+    )
 
-    assert [each.parameters["option"] for each in found] == ["pad", "scale", "offset", "word_order"]
+    assert [each.parameters["option"] for each in errors] == [
+        "pad",
+        "scale",
+        "offset",
+        "word_order",
+    ]
 
 
-def test_options_that_are_wrong_together_are_told() -> None:
+def test_incompatible_codec_options_are_reported() -> None:
     (fault,) = faults_of({"codec": "float32", "scale": Decimal(1), "offset": 1})
 
     assert fault.code == "invalid_codec_option"
@@ -580,7 +593,7 @@ def test_non_mapping_entry_is_reported() -> None:
     ],
     ids=["self", "none", "three", "number"],
 )
-def test_a_codec_method_takes_a_value_and_perhaps_metadata(function: Any, text: str) -> None:
+def test_codec_method_with_an_invalid_signature_is_rejected(function: Any, text: str) -> None:
     def define() -> None:
         class Device(Schema):
             x = holding_register(1, "own")
@@ -592,7 +605,7 @@ def test_a_codec_method_takes_a_value_and_perhaps_metadata(function: Any, text: 
     assert text in fault.text
 
 
-def test_codecs_of_your_own_take_no_options() -> None:
+def test_custom_codec_rejects_codec_options() -> None:
     def define() -> None:
         class Device(Schema):
             x = holding_register(1, "own", word_order="little")
@@ -606,7 +619,7 @@ def test_codecs_of_your_own_take_no_options() -> None:
     assert fault.text == "codec own is the schema's own codec, which takes no word_order"
 
 
-def test_names_that_every_schema_has_are_taken() -> None:
+def test_schema_attribute_names_are_reserved() -> None:
     def define() -> None:
         class Device(Schema):
             mappings = holding_register(1)  # type: ignore[assignment]  # on purpose
@@ -617,34 +630,34 @@ def test_names_that_every_schema_has_are_taken() -> None:
     assert fault.text.endswith("rename yours, and give the field name='mappings'")
 
 
-def test_many_doubled_addresses_are_counted() -> None:
+def test_error_truncates_a_long_list_of_duplicate_addresses() -> None:
     (fault,) = faults_of({"address": range(50)}, {"address": range(50)})
 
     assert len(fault.parameters["addresses"]) == 50
     assert fault.text.endswith("holding_register 7 (m0, m1) and 42 more")
 
 
-def test_no_more_faults_are_looked_for_than_anybody_mends() -> None:
+def test_validation_stops_after_1000_errors() -> None:
     names = [f"m{at}" for at in range(5000)]
-    found = faults(
+    errors = faults(
         lambda: Schema.from_mappings(
             "Device",
             [{"name": each, "type": "coil", "address": 1, "codec": each} for each in names],
         )
     )
 
-    assert len(found) == 1001
-    assert (found[-1].code, found[-1].text) == (
+    assert len(errors) == 1001
+    assert (errors[-1].code, errors[-1].text) == (
         "too_many_faults",
         "4000 more mappings were not validated; fix these first",
     )
 
 
-def test_spans_that_overlap_in_many_ways_are_told_address_by_address() -> None:
+def test_overlapping_spans_report_each_address_once() -> None:
     spans = [range(10), range(2, 4), range(3, 6), range(12, 14), range(13, 20), range(5, 6)]
-    found = faults_of(*[{"address": span} for span in spans])
+    errors = faults_of(*[{"address": span} for span in spans])
 
-    (fault,) = found
+    (fault,) = errors
     counted = Counter([address for span in spans for address in span])
     assert fault.parameters["addresses"] == [
         ("holding_register", address) for address in sorted(counted) if counted[address] > 1
@@ -652,7 +665,7 @@ def test_spans_that_overlap_in_many_ways_are_told_address_by_address() -> None:
     assert fault.text.endswith("holding_register 13 (m3, m4)")
 
 
-def test_large_spans_take_no_longer_than_small_ones() -> None:
+def test_overlap_check_handles_many_large_spans() -> None:
     everything = {"address": range(65536)}
 
     (fault,) = faults_of(*[everything] * 3000)
@@ -660,7 +673,7 @@ def test_large_spans_take_no_longer_than_small_ones() -> None:
     assert len(fault.parameters["addresses"]) == 65536
 
 
-def test_a_field_belongs_into_a_schema() -> None:
+def test_field_outside_a_schema_is_rejected() -> None:
     with pytest.raises(
         (RuntimeError, SchemaError)
     ) as caught:  # 3.11 wraps what __set_name__ raises
@@ -727,7 +740,7 @@ def test_arbitrary_data_yields_a_schema_or_one_error(
 # -- Records --------------------------------------------------------------------------------------
 
 
-def test_a_record_has_values_as_attributes() -> None:
+def test_record_exposes_values_as_attributes() -> None:
     record = Thermostat.record({"outdoor_temp": 21.5, "heating": True})
 
     assert record.outdoor_temp == 21.5
@@ -739,7 +752,7 @@ def test_a_record_has_values_as_attributes() -> None:
     assert repr(record) == "Thermostat(outdoor_temp=21.5, heating=True)"
 
 
-def test_a_value_that_was_not_read_is_no_attribute() -> None:
+def test_unread_value_raises_on_access() -> None:
     record = Thermostat.record({"outdoor_temp": 21.5})
 
     with pytest.raises(AttributeError, match="this record of Thermostat has no setpoint"):
@@ -748,12 +761,12 @@ def test_a_value_that_was_not_read_is_no_attribute() -> None:
         _ = record["setpoint"]
 
 
-def test_a_record_has_no_values_of_other_names() -> None:
+def test_record_rejects_unknown_names() -> None:
     with pytest.raises(UnknownNamesError, match="Thermostat has no mappings with these names: 'x'"):
         Thermostat.record({"outdoor_temp": 21.5, "x": 1})
 
 
-def test_a_record_does_not_change() -> None:
+def test_record_is_immutable() -> None:
     values = {"outdoor_temp": 21.5}
     record = Thermostat.record(values)
     values["outdoor_temp"] = 5.0
@@ -765,7 +778,7 @@ def test_a_record_does_not_change() -> None:
     assert record.outdoor_temp == 21.5
 
 
-def test_records_are_equal_by_their_values() -> None:
+def test_records_compare_by_value() -> None:
     record = Thermostat.record({"outdoor_temp": 21.5})
 
     assert record == Thermostat.record({"outdoor_temp": 21.5})
@@ -782,6 +795,6 @@ def test_records_can_be_pickled_and_copied() -> None:
     assert copy.copy(record) == record
 
 
-def test_a_field_of_the_class_is_itself() -> None:
+def test_class_attribute_returns_the_field() -> None:
     assert Thermostat.outdoor_temp.name == "outdoor_temp"
     assert repr(Thermostat.outdoor_temp) == "<Field outdoor_temp>"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a schema says of its device as a whole, in a class and in each kind of file."""
+"""Device-wide schema settings, in a class and in each file format."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def meter(request: pytest.FixtureRequest, tmp_path: Path) -> type[Schema]:
     return Schema.from_file(write_file(tmp_path, f"x.{request.param}", text))
 
 
-def test_a_class_and_every_file_say_the_same(meter: type[Schema]) -> None:
+def test_class_and_file_formats_yield_the_same_settings(meter: type[Schema]) -> None:
     settings, mappings = meter.schema_settings, meter.mappings
 
     assert meter.schema_name == "Meter"
@@ -145,7 +145,7 @@ def test_a_class_and_every_file_say_the_same(meter: type[Schema]) -> None:
     ]
 
 
-def test_a_device_goes_by_its_schema_unless_told_otherwise(meter: type[Schema]) -> None:
+def test_device_arguments_override_connection_defaults(meter: type[Schema]) -> None:
     usual = AsyncDevice(meter, Tcp("127.0.0.1"))
     other = AsyncDevice(meter, Tcp("127.0.0.1"), 7, connect_delay=0, close_after=0)
 
@@ -153,7 +153,7 @@ def test_a_device_goes_by_its_schema_unless_told_otherwise(meter: type[Schema]) 
     assert (other.unit.device_id, other.link.connect_delay, other.link.close_after) == (7, 0, 0)
 
 
-def test_a_device_is_found_by_the_id_of_its_schema() -> None:
+def test_device_uses_the_unit_id_of_its_schema() -> None:
     schema = Schema.from_mappings(
         "Meter", [{"name": "a", "type": "coil", "address": 1}], connection={"unit": 3}
     )
@@ -164,7 +164,7 @@ def test_a_device_is_found_by_the_id_of_its_schema() -> None:
         assert device.read("a") == 1
 
 
-def test_the_pause_after_connecting_is_that_of_a_shared_link() -> None:
+def test_connect_delay_belongs_to_a_shared_link() -> None:
     link = AsyncDevice(Meter, Tcp("127.0.0.1")).link
 
     assert AsyncDevice(Meter, link).link.connect_delay == 1
@@ -172,20 +172,20 @@ def test_the_pause_after_connecting_is_that_of_a_shared_link() -> None:
         AsyncDevice(Meter, link, connect_delay=2)
 
 
-def test_a_derived_schema_keeps_what_it_does_not_change() -> None:
+def test_subclass_inherits_settings_except_first_address() -> None:
     class Newer(Meter, connection={"unit": 4}):
         factor = holding_register(10, "float32")
 
     connection = Newer.schema_settings.connection
     assert (connection.unit, connection.port) == (4, 1502)
-    # How the other's addresses are written is no matter of this one.
+    # The base's address numbering doesn't apply to new fields.
     assert (Newer.mappings["power"].starting_address, Newer.mappings["factor"].addresses) == (
         0,
         range(10, 12),
     )
 
 
-def test_a_url_may_leave_the_port_to_the_schema() -> None:
+def test_tcp_url_without_a_port_uses_the_default() -> None:
     ports = [
         transport_from_url(url, 1502).port  # type: ignore[union-attr]
         for url in ("127.0.0.1", "127.0.0.1:502", "tls://127.0.0.1")
@@ -197,16 +197,16 @@ def test_a_url_may_leave_the_port_to_the_schema() -> None:
 @pytest.mark.parametrize(
     ("first", "address"), [(0, 10), (1, 11), (40001, 40011), (400001, 400011), (None, 10)]
 )
-def test_addresses_are_written_as_the_manual_has_them(first: int | None, address: int) -> None:
-    given = [
+def test_first_address_converts_to_protocol_addresses(first: int | None, address: int) -> None:
+    rows = [
         {"name": "a", "type": "holding_register", "address": address},
         {"name": "b", "type": "holding_register", "address": range(address + 1, address + 3)},
         {"name": "c", "type": "holding_register", "address": [address + 4, address + 3]},
     ]
 
-    schema = Schema.from_mappings("x", given, first_address=first)
+    schema = Schema.from_mappings("x", rows, first_address=first)
 
-    assert [each.addresses for each in schema.mappings.values()] == [
+    assert [mapping.addresses for mapping in schema.mappings.values()] == [
         range(10, 11),
         range(11, 13),
         range(13, 15),
@@ -223,10 +223,10 @@ def test_first_address_can_differ_by_object_type() -> None:
         first_address={"holding_registers": 40000},
     )
 
-    assert [each.starting_address for each in schema.mappings.values()] == [0, 5]
+    assert [mapping.starting_address for mapping in schema.mappings.values()] == [0, 5]
 
 
-def test_hexadecimal_addresses_are_taken_as_printed(tmp_path: Path) -> None:
+def test_hex_address_column_needs_no_prefix(tmp_path: Path) -> None:
     text = """\
 name,type,Address (hex),codec
 a,holding_register,0010,uint16
@@ -237,7 +237,7 @@ d,holding_register,5h,uint16
 
     schema = Schema.from_file(write_file(tmp_path, "x.csv", text))
 
-    assert [each.starting_address for each in schema.mappings.values()] == [0x10, 0x1F, 10, 5]
+    assert [mapping.starting_address for mapping in schema.mappings.values()] == [0x10, 0x1F, 10, 5]
 
 
 @pytest.mark.parametrize(
@@ -255,17 +255,17 @@ d,holding_register,5h,uint16
     ],
     ids=repr,
 )
-def test_a_setting_that_cannot_be_is_refused(options: dict[str, Any], text: str) -> None:
+def test_invalid_setting_is_rejected(options: dict[str, Any], text: str) -> None:
     with pytest.raises(SchemaError) as caught:
         Schema.from_mappings("x", [], **options)
 
     assert text in str(caught.value)
 
 
-def test_an_address_below_the_first_one_is_refused() -> None:
-    given = [{"name": "a", "type": "holding_register", "address": 5}]
+def test_address_below_first_address_is_rejected() -> None:
+    rows = [{"name": "a", "type": "holding_register", "address": 5}]
     with pytest.raises(SchemaError, match="start at first_address"):
-        Schema.from_mappings("x", given, first_address=40001)
+        Schema.from_mappings("x", rows, first_address=40001)
 
 
 def test_invalid_setting_is_reported_by_line(tmp_path: Path) -> None:
@@ -279,7 +279,7 @@ def test_invalid_setting_is_reported_by_line(tmp_path: Path) -> None:
         Schema.from_file(write_file(tmp_path, "x.csv", table))
 
 
-def test_a_misspelt_option_of_a_table_is_no_title(tmp_path: Path) -> None:
+def test_misspelled_csv_option_is_not_taken_for_a_title(tmp_path: Path) -> None:
     table = "word oder of our meter,little\nwrod_order,little\nname,type,address\na,coil,1\n"
 
     with pytest.raises(SchemaError, match=r"x\.csv:2: there is no option 'wrod_order'; did you"):
@@ -294,13 +294,13 @@ def test_a_misspelt_option_of_a_table_is_no_title(tmp_path: Path) -> None:
         ("[coils]\na = {address = 70000}", "mapping 'a': address 70000 is outside"),
     ],
 )
-def test_a_toml_file_is_refused_with_its_cause(text: str, fault: str, tmp_path: Path) -> None:
+def test_invalid_toml_is_rejected_with_its_cause(text: str, fault: str, tmp_path: Path) -> None:
     with pytest.raises(SchemaError) as caught:
         Schema.from_file(write_file(tmp_path, "x.toml", text))
 
     assert fault in str(caught.value)
 
 
-def test_a_toml_file_that_is_not_there_is_refused(tmp_path: Path) -> None:
+def test_missing_toml_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(SchemaError, match="cannot be read: No such file"):
         Schema.from_file(tmp_path / "x.toml")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What SunSpec devices that are sold get wrong, each on a virtual device that does the same."""
+"""Quirks of real SunSpec devices, reproduced on virtual devices."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ DATA = Path(__file__).parents[2] / "data" / "devices"
 async def read(virtual: VirtualDevice, names="all"):
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, virtual.unit) as found,
+        AsyncDevice(SunSpec, server.transport, virtual.unit) as device,
     ):
-        return await found.read(names)
+        return await device.read(names)
 
 
 @pytest.mark.parametrize("base", [0, 40000, 50000, 40001])
 @virtual_time
-async def test_the_marker_is_found_at_each_base(base):
+async def test_marker_is_found_at_any_supported_base_address(base):
     values = await read(
         sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), base=base)
     )
@@ -57,7 +57,7 @@ async def test_the_marker_is_found_at_each_base(base):
 
 
 @virtual_time
-async def test_values_have_the_time_of_their_own_request():
+async def test_values_are_timestamped_per_request():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL),
         model_block(103, **INVERTER),
@@ -71,7 +71,7 @@ async def test_values_have_the_time_of_their_own_request():
 
 @pytest.mark.parametrize("length", [65, 66, 15])
 @virtual_time
-async def test_the_first_model_may_have_any_length(length):
+async def test_common_model_may_have_any_length(length):
     values = await read(
         sunspec_device(model_block(1, length, **COMMON_MODEL), model_block(103, **INVERTER))
     )
@@ -82,28 +82,30 @@ async def test_the_first_model_may_have_any_length(length):
 
 
 @virtual_time
-async def test_registers_that_a_new_firmware_has_moved_are_found_again():
+async def test_models_moved_by_a_firmware_update_are_rediscovered():
     virtual = sunspec_device(model_block(1, 65, **COMMON_MODEL), model_block(103, **INVERTER))
     moved = model_chain(
         model_block(1, 66, **COMMON_MODEL), model_block(103, **{**INVERTER, "W": 1600})
     )
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        assert await found.read("active_power") == 1500
+        assert await device.read("active_power") == 1500
         virtual.set_raw("holding_register", 40000, moved[:-2])
-        before = await found.read("active_power")
+        before = await device.read("active_power")
         server.drop_connections()
-        after = await found.read("active_power")
+        after = await device.read("active_power")
 
     assert (before, after) == (1600, 1600)
 
 
 @virtual_time
-async def test_models_that_appear_while_it_was_away_are_found():
-    room = [0xFFFF, *[0] * 120]
-    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), end=room)
+async def test_new_models_are_discovered_after_a_reconnect():
+    end_with_padding = [0xFFFF, *[0] * 120]
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), end=end_with_padding
+    )
     more = model_chain(
         model_block(1, **COMMON_MODEL),
         model_block(103, **INVERTER),
@@ -111,29 +113,29 @@ async def test_models_that_appear_while_it_was_away_are_found():
     )
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        assert "grid_active_power" not in await found.read()
+        assert "grid_active_power" not in await device.read()
         virtual.set_raw("holding_register", 40000, more)
-        await found.link.disconnect()
+        await device.link.disconnect()
 
-        assert (await found.read())["grid_active_power"] == -20
+        assert (await device.read())["grid_active_power"] == -20
 
 
 @pytest.mark.parametrize("end", [[0xFFFF, 0], [0xFFFF], [0, 0], []])
 @virtual_time
-async def test_the_chain_may_end_with_zeros_or_with_an_error(end):
+async def test_chain_may_end_with_zeros_or_an_exception_response(end):
     async with (
         VirtualServer(sunspec_device(model_block(103, **INVERTER), end=end)) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        assert await found.read("active_power") == 1500
+        assert await device.read("active_power") == 1500
 
-    assert list(found.notes) == ([] if end else ["end"])
+    assert list(device.notes) == ([] if end else ["end"])
 
 
 @virtual_time
-async def test_a_model_that_does_not_fit_its_length_is_left_out():
+async def test_model_shorter_than_its_points_is_skipped():
     values = await read(
         sunspec_device(model_block(803, 6), model_block(103, **INVERTER), model_block(64999, 8))
     )
@@ -144,7 +146,7 @@ async def test_a_model_that_does_not_fit_its_length_is_left_out():
 
 
 @virtual_time
-async def test_why_a_model_cannot_be_read_is_said_for_its_number():
+async def test_points_of_unreadable_models_report_the_reason():
     virtual = sunspec_device(
         model_block(803, 6), model_block(103, **INVERTER), model_block(64999, 8)
     )
@@ -163,64 +165,64 @@ DC = {"NPrt": 1, "DCW": 900, "DCW_SF": 0, "Prt": [{"DCW": 900}]}
     [Refuse(2), WrongCount(1), Refuse(1), Refuse(4), Refuse(11), Silence(), Close(), Reset()],
 )
 @virtual_time
-async def test_a_model_that_the_device_refuses_does_not_hide_the_others(fault):
+async def test_failing_model_does_not_hide_the_others(fault):
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(701, W=1500, W_SF=0), model_block(714, **DC)
     )
-    place = 40000 + 2 + 68 + 155
-    virtual.inject(fault, addresses=range(place + 4, place + 45))
+    model_address = 40000 + 2 + 68 + 155
+    virtual.inject(fault, addresses=range(model_address + 4, model_address + 45))
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as device,
     ):
-        values = await found.read()
-        await found.read()  # it may have closed the connection, so that the models are looked up
+        values = await device.read()
+        await device.read()  # a closed connection triggers another discovery
         virtual.clear_log()
-        again = await found.read()
+        repeated = await device.read()
 
-    assert values["active_power"] == again["active_power"] == 1500
+    assert values["active_power"] == repeated["active_power"] == 1500
     assert any(name.startswith("714") for name in values.missing)
-    assert values.missing.keys() == again.missing.keys()
+    assert values.missing.keys() == repeated.missing.keys()
     assert len(virtual.requests) == 2
 
 
 @virtual_time
-async def test_an_answer_that_is_lost_hides_a_model_for_a_minute_at_most():
+async def test_failing_model_is_retried_after_a_minute():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), model_block(203, W=5, W_SF=0)
     )
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as device,
     ):
-        await found.read()
+        await device.read()
         with virtual.inject(Refuse(4), addresses=range(40072, 40120), times=1):
-            assert await found.read("active_power") == 1500  # asked again
+            assert await device.read("active_power") == 1500  # the request is retried
         with virtual.inject(Refuse(4), addresses=range(40072, 40120)):
-            assert "active_power" not in await found.read(["active_power", "grid_active_power"])
+            assert "active_power" not in await device.read(["active_power", "grid_active_power"])
         await asyncio.sleep(61)
-        assert await found.read("active_power") == 1500
+        assert await device.read("active_power") == 1500
 
 
 @pytest.mark.parametrize("fault", [Refuse(4), Close(), Silence()])
 @virtual_time
-async def test_the_chain_may_end_with_any_failure(fault):
+async def test_chain_may_end_with_a_failure_disconnect_or_timeout(fault):
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), end=[])
     virtual.inject(fault, addresses=range(40002 + 68 + 52, 65536))
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as device,
     ):
-        assert await found.read("active_power") == 1500
+        assert await device.read("active_power") == 1500
 
 
 @virtual_time
-async def test_a_model_is_read_without_its_number_where_the_device_wants_that():
+async def test_model_is_read_without_its_header_if_the_device_requires_it():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(701, W=1500, W_SF=0), model_block(714, **DC)
     )
-    place = 40000 + 2 + 68 + 155
-    virtual.inject(Refuse(2), addresses=place, count=range(3, 126))
+    model_address = 40000 + 2 + 68 + 155
+    virtual.inject(Refuse(2), addresses=model_address, count=range(3, 126))
     values = await read(virtual)
 
     assert values["714.DCW"] == 900
@@ -229,7 +231,7 @@ async def test_a_model_is_read_without_its_number_where_the_device_wants_that():
 
 
 @virtual_time
-async def test_a_value_always_has_the_scale_factor_of_its_own_request():
+async def test_value_and_scale_factor_come_from_one_request():
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
     virtual.clear_log()
     power, factor = 40000 + 2 + 68 + 14, 40000 + 2 + 68 + 15
@@ -242,13 +244,13 @@ async def test_a_value_always_has_the_scale_factor_of_its_own_request():
     virtual.on_request = change
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        assert {await found.read("active_power") for _ in range(20)} == {1500}
+        assert {await device.read("active_power") for _ in range(20)} == {1500}
 
 
 @virtual_time
-async def test_a_factor_that_is_far_from_its_value_is_looked_at_again():
+async def test_distant_scale_factor_is_rechecked():
     modules = [{"DCW": 100 + number} for number in range(8)]
     virtual = sunspec_device(model_block(160, DCW_SF=0, N=8, module=modules))
     changes = []
@@ -273,13 +275,13 @@ async def test_a_factor_that_is_far_from_its_value_is_looked_at_again():
     [
         (0x80000000, None),
         (0xFFFFFFFF, None),
-        (0, None),  # the specification has no other sign for none
+        (0, None),  # the specification's sentinel
         (3_000_000_000, 3_000_000_000),
         (4_200_000_000, 4_200_000_000),
     ],
 )
 @virtual_time
-async def test_counters_go_up_to_their_end_and_may_have_other_signs_for_none(counter, value):
+async def test_counters_use_their_full_range_except_for_sentinels(counter, value):
     values = await read(
         sunspec_device(
             model_block(1, **COMMON_MODEL),
@@ -292,7 +294,7 @@ async def test_counters_go_up_to_their_end_and_may_have_other_signs_for_none(cou
 
 
 @virtual_time
-async def test_kostals_meter_counts_exported_energy_down_from_0():
+async def test_kostal_meter_counts_exported_energy_down_from_zero():
     common = model_block(1, **{**COMMON_MODEL, "Mn": "KOSTAL"})
     meter = model_block(203, TotWhExp=-5000, TotWhImp=4_200_000_000, TotWh_SF=0)
     values = await read(sunspec_device(common, meter))
@@ -311,7 +313,7 @@ async def test_kostals_meter_counts_exported_energy_down_from_0():
     ],
 )
 @virtual_time
-async def test_energy_that_means_nothing_is_none_in_each_type(model, points):
+async def test_invalid_energy_is_none_for_every_point_type(model, points):
     values = await read(
         sunspec_device(model_block(1, **COMMON_MODEL), model_block(model, **points))
     )
@@ -321,18 +323,18 @@ async def test_energy_that_means_nothing_is_none_in_each_type(model, points):
 
 @pytest.mark.parametrize("filler", [[0x8000], [0xFFFF], [0x8000, 0xFFFF]])
 @virtual_time
-async def test_a_device_that_starts_has_no_values(filler):
+async def test_models_filled_with_sentinels_at_startup_read_as_none(filler):
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), model_block(203, W=5, W_SF=0)
     )
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        working = await found.read()
-        for at, length in ((40072, 50), (40124, 105)):
-            virtual.set_raw("holding_register", at, [*filler * length][:length])
-        starting = await found.read()
+        working = await device.read()
+        for address, length in ((40072, 50), (40124, 105)):
+            virtual.set_raw("holding_register", address, [*filler * length][:length])
+        starting = await device.read()
 
     assert working["state"] == "MPPT"
     assert not starting.missing
@@ -345,7 +347,7 @@ async def test_a_device_that_starts_has_no_values(filler):
 
 
 @virtual_time
-async def test_a_bit_field_whose_highest_bit_is_set_says_nothing():
+async def test_bit_field_with_its_highest_bit_set_is_none():
     values = await read(sunspec_device(model_block(103, Evt1=0x80000002)), ["103.Evt1"])
 
     assert values == {"103.Evt1": None}
@@ -359,41 +361,45 @@ async def test_identity_reported_during_startup_is_not_cached():
     name = virtual.raw("holding_register", 40004, 16)
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as device,
     ):
         virtual.set_raw("holding_register", 40004, [0x8000] * 16)
         with pytest.raises(DeviceError, match="is starting"):
-            await found.read()
+            await device.read()
         virtual.set_raw("holding_register", 40004, name)
 
-        # Only of this maker it is known which sign the power has.
-        assert await found.read("active_power") == 300
+        # The sign is only inverted if the vendor is known.
+        assert await device.read("active_power") == 300
 
 
 @virtual_time
-async def test_parts_that_a_device_does_not_know_while_it_starts_are_there_a_minute_later():
+async def test_repeat_count_missing_at_startup_is_retried_after_a_minute():
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(714, **DC))
     count = 40002 + 68 + 4
     assert virtual.raw("holding_register", count) == [DC["NPrt"]]
     virtual.set_raw("holding_register", count, 0x8000)
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        assert "714" in (await found.read()).missing
+        assert "714" in (await device.read()).missing
         virtual.set_raw("holding_register", count, DC["NPrt"])
         await asyncio.sleep(61)
 
-        assert (await found.read())["714.DCW"] == 900
+        assert (await device.read())["714.DCW"] == 900
 
 
 @pytest.mark.parametrize(
-    ("held", "text"), [(b"\xff" * 32, None), (b"Maker\xff\xff\xff", "Maker"), (b" " * 32, None)]
+    ("raw_bytes", "text"),
+    [(b"\xff" * 32, None), (b"Maker\xff\xff\xff", "Maker"), (b" " * 32, None)],
 )
 @virtual_time
-async def test_a_text_may_be_filled_up_with_anything(held, text):
+async def test_string_padding_is_stripped(raw_bytes, text):
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
-    words = [int.from_bytes(held[at : at + 2], "big") for at in range(0, len(held), 2)]
+    words = [
+        int.from_bytes(raw_bytes[address : address + 2], "big")
+        for address in range(0, len(raw_bytes), 2)
+    ]
     virtual.set_raw("holding_register", 40004, words)
 
     assert await read(virtual, "manufacturer") == text
@@ -401,14 +407,14 @@ async def test_a_text_may_be_filled_up_with_anything(held, text):
 
 @pytest.mark.parametrize(("number", "factor"), [(9850, -2), (985, -3), (-985, -3)])
 @virtual_time
-async def test_power_factors_are_shares_whether_or_not_the_device_has_percents(number, factor):
+async def test_power_factor_in_percent_is_normalized(number, factor):
     values = await read(sunspec_device(model_block(103, PF=number, PF_SF=factor)))
 
     assert abs(values["power_factor"]) == 0.985
 
 
 @virtual_time
-async def test_the_same_model_twice_has_two_names():
+async def test_repeated_models_have_distinct_names():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL),
         model_block(103, **INVERTER),
@@ -424,49 +430,53 @@ async def test_the_same_model_twice_has_two_names():
     assert values["meter_2_active_power"] == 50
     assert values["1#3.Md"] == "Meter 2"
     assert dict(await read(virtual, ["203.W", "203#2.W"])) == {"203.W": -100, "203#2.W": 50}
+    assert await read(virtual, "203#2.W") == 50
+    assert (await read(virtual, "203#2"))["203#2.W"] == 50
 
 
 @pytest.mark.parametrize("integers", [True, False])
 @virtual_time
-async def test_an_inverter_has_integers_or_floats_or_both_by_its_settings(integers):
-    whole = model_block(103, **INVERTER) if integers else model_block(103)
+async def test_standard_name_uses_the_populated_integer_or_float_model(integers):
+    integer_model = model_block(103, **INVERTER) if integers else model_block(103)
     values = await read(
-        sunspec_device(whole, model_block(113, W=1500.0) if not integers else model_block(113))
+        sunspec_device(
+            integer_model, model_block(113, W=1500.0) if not integers else model_block(113)
+        )
     )
 
     assert values["active_power"] == 1500
     assert not any(name.endswith(".W") for name in values)
 
 
-@pytest.mark.parametrize(("maker", "power"), [("SolarEdge", 300), ("Fronius", -300)])
+@pytest.mark.parametrize(("vendor", "power"), [("SolarEdge", 300), ("Fronius", -300)])
 @virtual_time
-async def test_import_from_the_grid_is_positive_whichever_way_the_maker_counts(maker, power):
-    common = model_block(1, **{**COMMON_MODEL, "Mn": maker})
+async def test_grid_import_is_positive_for_either_sign_convention(vendor, power):
+    common = model_block(1, **{**COMMON_MODEL, "Mn": vendor})
     values = await read(sunspec_device(common, model_block(203, W=-300, W_SF=0)))
 
     assert values["active_power"] == power
 
 
 @virtual_time
-async def test_a_device_without_a_marker_says_where_else_to_look():
+async def test_missing_marker_suggests_another_unit_id():
     with pytest.raises(NotSunSpecError, match="another unit ID"):
         await read(VirtualDevice(raw={"holding_register": {0: [1, 2, 3]}}))
 
 
 @virtual_time
-async def test_a_device_that_is_silent_has_timed_out():
+async def test_unresponsive_device_raises_a_timeout():
     virtual = sunspec_device(model_block(103, **INVERTER))
     virtual.inject(Silence())
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as device,
     ):
         with pytest.raises(ReplyTimeoutError):
-            await found.read()
+            await device.read()
 
 
 @virtual_time
-async def test_a_scale_factor_beyond_the_specification_is_a_value_without_meaning():
+async def test_out_of_range_scale_factor_makes_the_value_missing():
     values = await read(
         sunspec_device(model_block(103, **{**INVERTER, "W_SF": 77})), ["active_power", "current"]
     )
@@ -476,22 +486,22 @@ async def test_a_scale_factor_beyond_the_specification_is_a_value_without_meanin
 
 
 @virtual_time
-async def test_an_inverter_and_its_meter_take_two_requests_a_second():
+async def test_inverter_with_a_meter_takes_two_requests_per_read():
     virtual = Snapshot.load(DATA / "sunspec-solaredge.json").virtual()
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        await found.read()
+        await device.read()
         virtual.clear_log()
-        await found.read()
+        await device.read()
 
     assert len(virtual.requests) == 2
     assert not any(request.values for request in virtual.requests)
 
 
 @virtual_time
-async def test_a_real_inverter_has_the_values_that_another_client_read():
+async def test_solaredge_dump_decodes_to_the_reference_values():
     expected = json.loads((DATA / "sunspec-solaredge.expected.json").read_text("utf-8"))
     virtual = Snapshot.load(DATA / "sunspec-solaredge.json").virtual()
     values = await read(virtual, list(expected["expected"]))
@@ -499,16 +509,16 @@ async def test_a_real_inverter_has_the_values_that_another_client_read():
     assert dict(values) == expected["expected"]
 
 
-def test_a_program_without_asyncio_reads_it_too():
+def test_synchronous_device_reads_values():
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
-    with VirtualServer(virtual) as server, Device(SunSpec, server.transport) as found:
-        assert found.read("active_power") == 1500
-        assert found.read()["state"] == "MPPT"
-        assert found.schema.mappings["active_power"].unit == "W"
+    with VirtualServer(virtual) as server, Device(SunSpec, server.transport) as device:
+        assert device.read("active_power") == 1500
+        assert device.read()["state"] == "MPPT"
+        assert device.schema.mappings["active_power"].unit == "W"
 
 
 @virtual_time
-async def test_a_group_that_is_polled_follows_what_the_device_has():
+async def test_poll_group_follows_the_discovered_names():
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
     async with VirtualServer(virtual) as server, Link(server.transport) as link:
         polling = Polling()
@@ -523,7 +533,7 @@ async def test_a_group_that_is_polled_follows_what_the_device_has():
     assert "grid_active_power" not in group.names
 
 
-def test_a_file_may_name_what_a_device_has_in_groups_and_further_models():
+def test_static_schema_includes_repeated_groups_and_models():
     for name in (
         "meter_2_active_power",
         "203#2.W",
@@ -534,12 +544,12 @@ def test_a_file_may_name_what_a_device_has_in_groups_and_further_models():
         assert name in SunSpec.mappings, name
 
 
-def test_a_device_has_time_for_its_answers():
+def test_default_timeout_is_five_seconds():
     with Device(SunSpec, Tcp("127.0.0.1", 1)) as device:
         assert device.unit.timeout == 5
 
 
-def test_an_alarm_bit_is_a_number_for_limits():
+def test_flags_and_states_convert_back_to_numbers():
     codec = SunSpec.mappings["103.Evt1"].codec
 
     assert codec.to_number(frozenset({"GROUND_FAULT", "bit31"})) == 1 + (1 << 31)
@@ -548,25 +558,25 @@ def test_an_alarm_bit_is_a_number_for_limits():
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize(("most", "requests"), [(100, 8), (60, 11)])
+@pytest.mark.parametrize(("max_count", "requests"), [(100, 8), (60, 11)])
 @virtual_time
-async def test_a_device_that_gives_fewer_registers_at_once_is_asked_for_fewer(most, requests):
+async def test_request_size_adapts_to_the_device_limit(max_count, requests):
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL),
         model_block(103, **INVERTER),
         model_block(701, W=1, W_SF=0),
         model_block(203, W=-5, W_SF=0),
     )
-    virtual.inject(Refuse(3), count=range(most + 1, 126))
+    virtual.inject(Refuse(3), count=range(max_count + 1, 126))
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        values = await found.read()
+        values = await device.read()
         virtual.clear_log()
-        again = await found.read()
+        repeated = await device.read()
 
-    assert values == again
+    assert values == repeated
     assert values["active_power"] == 1500
     assert values["grid_active_power"] == -5
     assert not values.missing
@@ -575,36 +585,36 @@ async def test_a_device_that_gives_fewer_registers_at_once_is_asked_for_fewer(mo
 
 @pytest.mark.parametrize("fault", [Silence(), Close()])
 @virtual_time
-async def test_the_marker_is_found_where_the_device_is_silent_elsewhere(fault):
+async def test_marker_is_found_if_another_base_address_does_not_respond(fault):
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), base=0)
     virtual.inject(fault, addresses=range(30000, 65536))
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as device,
     ):
-        assert await found.read("active_power") == 1500
+        assert await device.read("active_power") == 1500
 
 
 @virtual_time
-async def test_a_model_that_is_refused_at_night_is_there_again_in_the_morning():
+async def test_rejected_model_is_retried_after_ten_minutes():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(701, W=1500, W_SF=0), model_block(714, **DC)
     )
     rule = virtual.inject(Refuse(2), addresses=range(40225 + 5, 40225 + 45))
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        assert "714.DCW" not in await found.read()
+        assert "714.DCW" not in await device.read()
         rule.lift()
-        assert "714.DCW" not in await found.read()
+        assert "714.DCW" not in await device.read()
         await asyncio.sleep(700)
 
-        assert (await found.read())["714.DCW"] == 900
+        assert (await device.read())["714.DCW"] == 900
 
 
 @virtual_time
-async def test_an_inverter_with_many_models_has_one_name_for_each_value():
+async def test_inverter_with_many_models_has_one_name_per_value():
     # The models and lengths of a Kostal PLENTICORE: https://github.com/evcc-io/evcc/issues/15726
     virtual = sunspec_device(
         model_block(1, 66, **COMMON_MODEL),
@@ -639,18 +649,131 @@ async def test_an_inverter_with_many_models_has_one_name_for_each_value():
 
 
 @virtual_time
-async def test_a_device_that_closes_each_connection_is_not_walked_again_and_again():
+async def test_discovery_is_not_repeated_if_every_response_closes_the_connection():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), model_block(203, W=-5, W_SF=0)
     )
     virtual.inject(Close(answered=True))
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport) as found,
+        AsyncDevice(SunSpec, server.transport) as device,
     ):
-        await found.read()
-        await found.read()
+        await device.read()
+        await device.read()
         virtual.clear_log()
 
-        assert (await found.read())["active_power"] == 1500
+        assert (await device.read())["active_power"] == 1500
     assert len(virtual.requests) == 2
+
+
+SOLAREDGE = model_block(1, **{**COMMON_MODEL, "Mn": "SolarEdge"})
+METER = model_block(203, W=-300, W_SF=0)
+MANUFACTURER_ADDRESS = 40004
+METER_ADDRESS = 40122
+
+
+@pytest.mark.parametrize("fault", [Refuse(4), Refuse(11), Silence()])
+@virtual_time
+async def test_failed_read_of_the_manufacturer_does_not_invert_the_power(fault):
+    virtual = sunspec_device(SOLAREDGE, METER)
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(SunSpec, server.transport, retry=None) as device,
+    ):
+        with virtual.inject(fault, addresses=MANUFACTURER_ADDRESS), pytest.raises(DeviceError):
+            await device.read("active_power")
+
+        assert await device.read("active_power") == 300
+
+
+@pytest.mark.parametrize("fault", [Refuse(2), Refuse(4), Refuse(11), Silence()])
+@virtual_time
+async def test_interrupted_discovery_is_repeated_after_a_minute(fault):
+    virtual = sunspec_device(SOLAREDGE, model_block(103, **INVERTER), METER)
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(SunSpec, server.transport, retry=None) as device,
+    ):
+        with virtual.inject(fault, addresses=METER_ADDRESS):
+            assert "grid_active_power" not in await device.read()
+        await asyncio.sleep(61)
+
+        assert (await device.read())["grid_active_power"] == 300
+
+
+@virtual_time
+async def test_discovery_backs_off_if_the_chain_always_ends_with_a_failure():
+    virtual = sunspec_device(SOLAREDGE, model_block(103, **INVERTER), end=[])
+    virtual.inject(Refuse(4), addresses=METER_ADDRESS)
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(SunSpec, server.transport, retry=None) as device,
+    ):
+        schemas = set()
+        for _ in range(20):
+            await device.read("active_power")
+            schemas.add(device.schema)
+            await asyncio.sleep(61)
+
+    assert sum(request.address == METER_ADDRESS for request in virtual.requests) == 3
+    assert len(schemas) == 1
+
+
+@virtual_time
+async def test_model_replaced_by_a_shorter_one_is_rediscovered():
+    virtual = sunspec_device(SOLAREDGE, model_block(113, W=5.0))
+    shorter = model_chain(SOLAREDGE, model_block(103, **INVERTER))
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(SunSpec, server.transport) as device,
+    ):
+        await device.read()
+        virtual.set_raw("holding_register", 40000, shorter)
+        virtual.remove("holding_register", range(40000 + len(shorter), 40134))
+
+        assert (await device.read())["active_power"] == 1500
+
+
+@virtual_time
+async def test_model_whose_old_addresses_no_longer_exist_is_rediscovered():
+    virtual = sunspec_device(SOLAREDGE, model_block(701), METER)
+    shorter = model_chain(SOLAREDGE, METER)
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(SunSpec, server.transport) as device,
+    ):
+        await device.read("203.W")
+        virtual.set_raw("holding_register", 40000, shorter)
+        virtual.remove("holding_register", range(40000 + len(shorter), 40334))
+        with pytest.raises(DeviceError):
+            await device.read("203.W")
+
+        assert await device.read("203.W") == -300
+
+
+@virtual_time
+async def test_model_rejected_with_its_header_stays_missing_until_it_returns():
+    virtual = sunspec_device(SOLAREDGE, model_block(103, **INVERTER), METER)
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(SunSpec, server.transport) as device,
+    ):
+        await device.read()
+        with virtual.inject(Refuse(2), addresses=range(METER_ADDRESS, 41000)):
+            for _ in range(3):
+                assert "grid_active_power" in (await device.read()).missing
+        await asyncio.sleep(601)
+
+        assert (await device.read())["grid_active_power"] == 300
+
+
+@virtual_time
+async def test_written_device_address_is_not_read_from_the_cache():
+    async with (
+        VirtualServer(sunspec_device(SOLAREDGE, METER)) as server,
+        AsyncDevice(SunSpec, server.transport) as device,
+    ):
+        await device.read()
+        await device.write({"1.DA": 7})
+
+        assert (await device.read(["1.DA", "active_power"]))["1.DA"] == 7

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Points written by name, as another client reads them afterwards."""
+"""Writing SunSpec points by name, checked by reading them back with `pysunspec2`."""
 
 from __future__ import annotations
 
@@ -40,28 +40,28 @@ def server() -> Iterator[VirtualServer]:
         yield running
 
 
-def elsewhere(server: VirtualServer) -> SunSpecModbusClientDeviceTCP:
-    """What another client reads."""
+def scan_with_pysunspec2(server: VirtualServer) -> SunSpecModbusClientDeviceTCP:
+    """Return a `pysunspec2` client that has read all models."""
     host, port = server.transport.address
-    other = SunSpecModbusClientDeviceTCP(
+    reference = SunSpecModbusClientDeviceTCP(
         slave_id=1, ipaddr=host, ipport=port, timeout=WAIT_TIMEOUT_S
     )
-    other.scan()
-    other.close()
-    return other
+    reference.scan()
+    reference.close()
+    return reference
 
 
-def test_a_limit_of_power_is_written_with_its_scale_factor(server: VirtualServer) -> None:
+def test_power_limit_is_written_with_its_scale_factor(server: VirtualServer) -> None:
     with Device(SunSpec, server.transport) as inverter:
         inverter.write({"123.WMaxLimPct": 62.5, "123.WMaxLim_Ena": "ENABLED"}, verify=True)
 
-    controls = elsewhere(server).models[123][0]
+    controls = scan_with_pysunspec2(server).models[123][0]
     assert controls.WMaxLimPct.cvalue == 62.5
     assert controls.WMaxLim_Ena.value == 1
 
 
 @real_time
-async def test_the_factor_is_the_one_that_the_device_has_now(server: VirtualServer) -> None:
+async def test_write_uses_the_current_scale_factor(server: VirtualServer) -> None:
     async with AsyncDevice(SunSpec, server.transport) as inverter:
         await inverter.write({"123.WMaxLimPct": 50})
         factor = inverter._reader.layout.places["123.WMaxLimPct"].factor
@@ -69,21 +69,22 @@ async def test_the_factor_is_the_one_that_the_device_has_now(server: VirtualServ
         server.devices[0].set_raw("holding_register", factor, 0xFFFE)
         await inverter.write([("123.WMaxLimPct", 50)])
 
-    assert elsewhere(server).models[123][0].WMaxLimPct.cvalue == 50
+    assert scan_with_pysunspec2(server).models[123][0].WMaxLimPct.cvalue == 50
 
 
-def test_write_requires_the_scale_factor(server: VirtualServer) -> None:
+@pytest.mark.parametrize("register", [0x8000, 77], ids=["unimplemented", "invalid"])
+def test_write_requires_the_scale_factor(server: VirtualServer, register: int) -> None:
     with Device(SunSpec, server.transport) as inverter:
         inverter.read("123.WMaxLimPct")
         factor = inverter._reader.layout.places["123.WMaxLimPct"].factor
-        server.devices[0].set_raw("holding_register", factor, 0x8000)
-        with pytest.raises(DeviceError, match=r"no scale factor for 123\.WMaxLimPct"):
+        server.devices[0].set_raw("holding_register", factor, register)
+        with pytest.raises(DeviceError, match=r"scale factor for 123\.WMaxLimPct"):
             inverter.write({"123.WMaxLimPct": 50})
 
     assert not server.devices[0].written
 
 
-def test_registers_that_have_moved_are_found_before_the_write(server: VirtualServer) -> None:
+def test_moved_models_are_rediscovered_before_a_write(server: VirtualServer) -> None:
     with Device(SunSpec, server.transport) as inverter:
         inverter.read("123.WMaxLimPct")
         old = inverter.schema.mappings["123.WMaxLimPct"].starting_address
@@ -109,11 +110,11 @@ def test_unwritable_point_is_rejected_before_any_write(server: VirtualServer) ->
         with pytest.raises(OptionError, match="use write"):
             inverter.change_bits("123.WMaxLim_Ena", set_bits=1)
 
-    assert elsewhere(server).models[123][0].WMaxLimPct.cvalue == 100
+    assert scan_with_pysunspec2(server).models[123][0].WMaxLimPct.cvalue == 100
 
 
-def another(point: Point, held: Any, rng: random.Random) -> Any:
-    """A value that a point can have, whatever its scale factor."""
+def new_value(point: Point, current: Any, rng: random.Random) -> Any:
+    """Return a new value that is valid for a point, whatever its scale factor."""
     match point.type.rstrip("0123468"):
         case "string":
             return "zyxwvutsrqponmlkjihgfedcba"[: rng.randint(1, 2 * point.size)]
@@ -124,43 +125,44 @@ def another(point: Point, held: Any, rng: random.Random) -> Any:
         case "ipaddr":
             return f"10.0.0.{rng.randint(1, 9)}"
         case _:
-            return 2 * (held or 0)
+            return 2 * (current or 0)
 
 
-@pytest.mark.parametrize("part", range(4))
+@pytest.mark.parametrize("shard", range(4))
 @pytest.mark.thorough
-def test_every_point_that_can_be_written_is_what_another_client_reads(part: int) -> None:
-    rng = random.Random(part)
-    chosen = [each for each in numbers() if each != 1][part::4]
+def test_written_points_read_back_in_pysunspec2(shard: int) -> None:
+    rng = random.Random(shard)
+    model_ids = [number for number in numbers() if number != 1][shard::4]
     blocks = []
-    for number in chosen:
+    for number in model_ids:
         group = model(number).group
         blocks.append(model_block(number, **random_values(group, rng)))
     with VirtualServer(sunspec_device(model_block(1, Mn="Maker"), *blocks)) as server:
-        with Device(SunSpec, server.transport) as ours:
-            held = ours.read([str(number) for number in chosen])
-            layout = ours._reader.layout
+        with Device(SunSpec, server.transport) as device:
+            current = device.read([str(number) for number in model_ids])
+            layout = device._reader.layout
             places = {
                 name: layout.places[name].point
-                for name in held
+                for name in current
                 if layout.places[name].point.writable
             }
-            wanted = {name: another(point, held[name], rng) for name, point in places.items()}
-            ours.write(wanted, verify=True)
-        other = elsewhere(server)
+            written = {name: new_value(point, current[name], rng) for name, point in places.items()}
+            device.write(written, verify=True)
+        reference = scan_with_pysunspec2(server)
 
     compared = 0
-    for number in chosen:
-        for name, point in flatten_points(other.models[number][0], str(number)).items():
-            if name not in wanted:
+    for number in model_ids:
+        for name, point in flatten_points(reference.models[number][0], str(number)).items():
+            if name not in written:
                 continue
-            theirs, found = point.cvalue, wanted[name]
+            actual = point.cvalue
+            expected = written[name]
             symbols = places[name].symbols
-            if isinstance(found, set):
-                found = sum(1 << symbols[each] for each in found)
-            if isinstance(theirs, float):
-                assert math.isclose(found, theirs, rel_tol=1e-6), name
+            if isinstance(expected, set):
+                expected = sum(1 << symbols[flag] for flag in expected)
+            if isinstance(actual, float):
+                assert math.isclose(expected, actual, rel_tol=1e-6), name
             elif point.pdef["type"] != "ipaddr":
-                assert symbols.get(found, found) == theirs, name
+                assert symbols.get(expected, expected) == actual, name
             compared += 1
     assert compared > 100

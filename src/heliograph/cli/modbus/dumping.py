@@ -72,10 +72,10 @@ def dump(
         raise click.UsageError("specify what to read: either ranges or a --schema", ctx)
     from heliograph.modboss import AsyncDevice, Schema
 
-    found = load_schema(schema) if schema is not None else Schema
-    transport, device_id = resolve_device(ctx, url, found, unit, timeout)
-    device = AsyncDevice(found, transport, device_id, timeout=timeout, **link)
-    selection: Any = found if schema is not None else parse_ranges(ranges)
+    schema_type = load_schema(schema) if schema is not None else Schema
+    transport, device_id = resolve_device(ctx, url, schema_type, unit, timeout)
+    device = AsyncDevice(schema_type, transport, device_id, timeout=timeout, **link)
+    selection: Any = schema_type if schema is not None else parse_ranges(ranges)
     snapshot = asyncio.run(_take_snapshot(selection, device, str(transport), attempts))
     if path is not None:
         snapshot.save(path)
@@ -125,23 +125,23 @@ def diff(ctx: click.Context, before: str, after: str, schema: str | None, output
     from heliograph.modboss.snapshot import diff as differences
     from heliograph.plain import plain
 
-    found = load_schema(schema) if schema is not None else None
-    changes = differences(Snapshot.load(before), Snapshot.load(after), found)
+    schema_type = load_schema(schema) if schema is not None else None
+    changes = differences(Snapshot.load(before), Snapshot.load(after), schema_type)
     if output.json:
         output.document(
             {
                 "changes": [
                     {
-                        "name": each.name,
-                        "object_type": each.object_type,
-                        "address": each.addresses.start,
-                        "count": len(each.addresses),
-                        "before": list(each.before),
-                        "after": list(each.after),
-                        "value_before": plain(each.value_before),
-                        "value_after": plain(each.value_after),
+                        "name": change.name,
+                        "object_type": change.object_type,
+                        "address": change.addresses.start,
+                        "count": len(change.addresses),
+                        "before": list(change.before),
+                        "after": list(change.after),
+                        "value_before": plain(change.value_before),
+                        "value_after": plain(change.value_after),
                     }
-                    for each in changes
+                    for change in changes
                 ]
             }
         )
@@ -150,19 +150,19 @@ def diff(ctx: click.Context, before: str, after: str, schema: str | None, output
         def format_side(value: Any, integers: tuple[int | None, ...]) -> str:
             if value is not None:
                 return format_value(value)
-            return " ".join("missing" if each is None else str(each) for each in integers)
+            return " ".join("missing" if raw is None else str(raw) for raw in integers)
 
         output.table(
             ("name", "where", "before", "after"),
             [
                 (
-                    each.name or "",
-                    f"{each.object_type}:{each.addresses.start}"
-                    + (f"-{each.addresses.stop - 1}" if len(each.addresses) > 1 else ""),
-                    format_side(each.value_before, each.before),
-                    format_side(each.value_after, each.after),
+                    change.name or "",
+                    f"{change.object_type}:{change.addresses.start}"
+                    + (f"-{change.addresses.stop - 1}" if len(change.addresses) > 1 else ""),
+                    format_side(change.value_before, change.before),
+                    format_side(change.value_after, change.after),
                 )
-                for each in changes
+                for change in changes
             ],
         )
     if changes:

@@ -55,26 +55,32 @@ def identify(
     from heliograph.modboss.faults import GatewayPathError, GatewayTargetError
     from heliograph.modboss.transports import full_url
 
-    found: list[Identification] = []
+    results: list[Identification] = []
     try:
-        transport, found = asyncio.run(_identify(transport, unit, link))
+        transport, results = asyncio.run(_identify(transport, unit, link))
     except (GatewayPathError, GatewayTargetError):
         if unit is not None:
             raise
     if output.json:
-        output.document({"url": str(transport), "identified": [_as_json(each) for each in found]})
-    for each in found if not output.json else ():
-        output.table(("unit", "finding", "about"), _rows(each))
+        output.document(
+            {"url": str(transport), "identified": [_as_json(result) for result in results]}
+        )
+    else:
+        for result in results:
+            output.table(("unit", "finding", "about"), _rows(result))
     url = quote(full_url(transport))
-    known = [each for each in found if each.known]
-    for each in known:
-        output.note(f"Read it: heliograph modbus read {url} --unit {each.unit} -s {_schema(each)}")
-    if known:
+    identified = [result for result in results if result.known]
+    for result in identified:
+        output.note(
+            f"Read it: heliograph modbus read {url} --unit {result.unit} -s {_schema(result)}"
+        )
+    if identified:
         return
-    if not found:
+    if not results:
         output.note(f"No common unit ID responds; scan for it: heliograph modbus scan {url}")
-    elif found[-1].candidates:
-        last, name = found[-1], found[-1].candidates[0].profile.name
+    elif results[-1].candidates:
+        last = results[-1]
+        name = last.candidates[0].profile.name
         output.note(
             f"Not sure. Compare with the device's display: heliograph modbus read {url} "
             f"--unit {last.unit} -s {name}"
@@ -87,13 +93,13 @@ def identify(
 async def _identify(
     transport: Any, unit: int | None, options: Any
 ) -> tuple[Any, list[Identification]]:
-    """Identify a device, trying the other framing on a timeout. Also return the transport used."""
-    from heliograph.modboss import DeviceError, ReplyTimeoutError
+    """Identify a device, in the other framing if necessary. Also return the transport used."""
+    from heliograph.modboss import CorruptReplyError, DeviceError, LinkLostError, ReplyTimeoutError
     from heliograph.modboss.transports import with_other_framing
 
     try:
         return transport, await _probe(transport, unit, options)
-    except ReplyTimeoutError:
+    except (ReplyTimeoutError, LinkLostError, CorruptReplyError):
         if (other := with_other_framing(transport)) is None:
             raise
         with suppress(DeviceError):
@@ -107,49 +113,51 @@ async def _probe(transport: Any, unit: int | None, options: Any) -> list[Identif
     from heliograph.modboss.profiles import identify as identify_units
 
     units = [unit] if unit is not None else UNITS
-    if transport.network == "serial":
-        units = [each for each in units if each]  # 0 is the broadcast address on a serial line
     specified = {name: value for name, value in options.items() if value is not None}
     async with Link(transport, **specified) as link:
         return await identify_units(link, units)
 
 
-def _schema(found: Identification) -> str:
-    return "sunspec" if found.sunspec is not None else found.candidates[0].profile.name
+def _schema(result: Identification) -> str:
+    return "sunspec" if result.sunspec is not None else result.candidates[0].profile.name
 
 
-def _rows(found: Identification) -> list[tuple[str, str, str]]:
+def _rows(result: Identification) -> list[tuple[str, str, str]]:
     rows = []
-    if found.sunspec is not None:
-        about = {**found.sunspec, "models": " ".join(found.sunspec["models"])}
+    if result.sunspec is not None:
+        about = {**result.sunspec, "models": " ".join(result.sunspec["models"])}
         rows.append(("sunspec", _format_values(about)))
-    if found.device_identification:
-        rows.append(("identification", _format_values(found.device_identification)))
-    for each in found.candidates:
-        word = "likely" if each.likely else "possible"
+    if result.device_identification:
+        rows.append(("identification", _format_values(result.device_identification)))
+    for candidate in result.candidates:
+        word = "likely" if candidate.likely else "possible"
         rows.append(
             (
-                f"{word}: {each.profile.name}",
-                _format_values(each.evidence, each.profile.schema.mappings),
+                f"{word}: {candidate.profile.name}",
+                _format_values(candidate.evidence, candidate.profile.schema.mappings),
             )
         )
-    return [(str(found.unit), *row) for row in rows or [("responds", "unknown device")]]
+    return [(str(result.unit), *row) for row in rows or [("responds", "unknown device")]]
 
 
 def _format_values(values: dict[str, Any], mappings: Mapping[str, Any] | None = None) -> str:
-    found = (
+    texts = (
         (name, format_value(value, (mappings or {}).get(name))) for name, value in values.items()
     )
-    return ", ".join(f"{name} {text}" for name, text in found)
+    return ", ".join(f"{name} {text}" for name, text in texts)
 
 
-def _as_json(found: Identification) -> dict[str, Any]:
+def _as_json(result: Identification) -> dict[str, Any]:
     return {
-        "unit": found.unit,
-        "sunspec": found.sunspec,
-        "says": found.device_identification,
+        "unit": result.unit,
+        "sunspec": result.sunspec,
+        "says": result.device_identification,
         "candidates": [
-            {"profile": each.profile.name, "likely": each.likely, "evidence": each.evidence}
-            for each in found.candidates
+            {
+                "profile": candidate.profile.name,
+                "likely": candidate.likely,
+                "evidence": candidate.evidence,
+            }
+            for candidate in result.candidates
         ],
     }

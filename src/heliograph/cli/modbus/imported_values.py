@@ -22,7 +22,7 @@ NO_RULES_REASON: Final = (
 
 
 class CheckResult(NamedTuple):
-    """The implausible values of a device, or the reason why it was not checked."""
+    """The implausible values of a device, and the reason why any were not checked."""
 
     implausible: list[str]
     unchecked: str = ""
@@ -47,14 +47,22 @@ def check(
         device = AsyncDevice(
             schema, *resolve_device(ctx, url, schema, unit, link["timeout"]), **link
         )
-        implausible = [text for _, text in summaries(asyncio.run(_inspect_device(device)))]
-        return CheckResult(implausible, compared=f"{compared} of {len(schema.mappings)}")
+        warnings, unread = asyncio.run(_inspect_device(device))
     except (click.ClickException, ModbossError, OSError) as error:
         return CheckResult([], str(error))
+    return CheckResult(
+        [text for _, text in summaries(warnings)],
+        f"{', '.join(unread)} could not be read; only the others were checked" if unread else "",
+        f"{compared} of {len(schema.mappings)}",
+    )
 
 
-async def _inspect_device(device: AsyncDevice[Any]) -> list[Doubt]:
-    from heliograph.modboss.plausibility import inspect
+async def _inspect_device(device: AsyncDevice[Any]) -> tuple[list[Doubt], list[str]]:
+    """Return the plausibility warnings, and the names of the values that could not be read."""
+    from heliograph.modboss.plausibility import lasting
 
     async with device:
-        return await inspect(device)
+        values = await device.read("all", on_refusal="split", on_decode_error="omit")
+        readable = [name for name, mapping in device.schema.mappings.items() if mapping.readable]
+        unread = [name for name in readable if name not in values]
+        return await lasting(device, values, values), unread

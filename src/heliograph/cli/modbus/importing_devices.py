@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import dataclasses
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
@@ -22,7 +22,7 @@ from heliograph.cli.modbus.target import resolve_device
 from heliograph.cli.output import plural
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from heliograph.cli.output import Output
     from heliograph.modboss import Schema
@@ -31,6 +31,14 @@ if TYPE_CHECKING:
 _MAX_LISTED: Final = 20
 """The maximum number of messages of one kind to print."""
 _GATEWAY_FILE: Final = "gateway.yaml"
+
+
+class _GatewayEntry(NamedTuple):
+    """A device in an existing gateway file."""
+
+    endpoint: tuple[str, int]
+    """Its address and unit ID."""
+    value_names: Collection[str]
 
 
 def import_devices(
@@ -50,22 +58,26 @@ def import_devices(
     file may point to any host.
     """
     directory = None if path is None or _is_file(path) else Path(path)
-    devices = _with_unique_names(ctx, _with_defaults(ctx, devices, url, unit), directory)
-    described = [each for each in devices if each.mappings]
+    entries = {} if directory is None else _existing_entries(directory / _GATEWAY_FILE)
+    devices = _with_unique_names(ctx, _with_defaults(ctx, devices, url, unit), directory, entries)
+    devices = [_with_duplicate_remarks(device, entries) for device in devices]
+    described = [device for device in devices if device.mappings]
     files: dict[str, Path] = {}
     if directory is not None:
-        files = {each.name: directory / f"{each.name}.yaml" for each in described}
+        files = {device.name: directory / f"{device.name}.yaml" for device in described}
     elif path is not None and len(described) == 1:
-        devices = described = [dataclasses.replace(described[0], name=Path(path).stem)]
-        files = {described[0].name: Path(path)}
-    elif path is not None:
+        renamed = dataclasses.replace(described[0], name=Path(path).stem)
+        devices = [renamed if device.mappings else device for device in devices]
+        described = [renamed]
+        files = {renamed.name: Path(path)}
+    elif path is not None and described:
         text = f"{plural(len(described), 'device')} need a directory; specify one, such as plant"
         raise click.BadParameter(text, ctx, param_hint="--output")
-    checked = {each.name: _check(ctx, each, link) for each in described if link is not None}
-    for each in described:
-        if each.name in files:
-            files[each.name].parent.mkdir(parents=True, exist_ok=True)
-            write_bytes(files[each.name], each.dumps().encode())
+    checked = {device.name: _check(ctx, device, link) for device in described if link is not None}
+    for device in described:
+        if device.name in files:
+            files[device.name].parent.mkdir(parents=True, exist_ok=True)
+            write_bytes(files[device.name], device.dumps().encode())
     if output.json:
         output.document(
             {
@@ -73,39 +85,39 @@ def import_devices(
                 "gateway": None if directory is None else str(directory / _GATEWAY_FILE),
                 "devices": [
                     {
-                        "name": each.name,
-                        "path": str(files[each.name]) if each.name in files else None,
-                        "address": each.address,
-                        "unit": each.unit,
-                        "mappings": len(each.mappings),
-                        "to_check": list(each.remarks),
-                        "left_out": list(each.left_out),
-                        **_as_json(checked.get(each.name)),
-                        "file": each.dumps(),
+                        "name": device.name,
+                        "path": str(files[device.name]) if device.name in files else None,
+                        "address": device.address,
+                        "unit": device.unit,
+                        "mappings": len(device.mappings),
+                        "to_check": list(device.remarks),
+                        "left_out": list(device.left_out),
+                        **_as_json(checked.get(device.name)),
+                        "file": device.dumps(),
                     }
-                    for each in devices
+                    for device in devices
                 ],
             }
         )
     elif path is None:
-        output.line("---\n".join(each.dumps() for each in described).rstrip("\n"))
-    for each in devices:
-        print_truncated(output, f"{each.name}: to check", each.remarks)
-        print_truncated(output, f"{each.name}: omitted", each.left_out)
-        where = f" in {files[each.name]}" if each.name in files else ""
-        output.note(f"{each.name}: {plural(len(each.mappings), 'value')}{where}")
-    if directory is not None and described:
+        output.line("---\n".join(device.dumps() for device in described).rstrip("\n"))
+    for device in devices:
+        print_truncated(output, f"{device.name}: to check", device.remarks)
+        print_truncated(output, f"{device.name}: omitted", device.left_out)
+        where = f" in {files[device.name]}" if device.name in files else ""
+        output.note(f"{device.name}: {plural(len(device.mappings), 'value')}{where}")
+    if not described:
+        output.note("No values could be imported, so nothing was written.")
+        ctx.exit(1)
+    if directory is not None:
         _add_to_gateway(ctx, directory / _GATEWAY_FILE, described, output)
     for name, (implausible, unchecked, compared) in checked.items():
         print_truncated(output, f"{name}: {IMPLAUSIBLE_PREFIX}", implausible)
-        if not implausible:
-            success_message = f"{compared}. All values are plausible"
-            output.note(
-                f"{name}: {UNCHECKED_PREFIX}: {unchecked}"
-                if unchecked
-                else f"{name}: {success_message}"
-            )
-    if link is None and described:
+        if unchecked:
+            output.note(f"{name}: {UNCHECKED_PREFIX}: {unchecked}")
+        elif not implausible:
+            output.note(f"{name}: {compared}. All values are plausible")
+    if link is None:
         _print_check_hint(
             None if directory is None else directory / _GATEWAY_FILE, described, output
         )
@@ -143,37 +155,85 @@ def _with_defaults(
     from heliograph.modboss.transports import full_url
 
     result = []
-    for each in devices:
-        device = each
+    for original in devices:
+        device = original
         if device.unit is None and unit is not None:
             device = device.completed(unit=unit)
         if device.address is None and url is not None:
             transport, _ = resolve_device(ctx, url, Schema, device.unit, None)
             device = device.completed(address=full_url(transport))
         result.append(device)
+
+    # A default applies to every device that needs it, even if they are on different hosts or buses.
+    for index, (original, device) in enumerate(zip(devices, result, strict=True)):
+        if _endpoint(device) is None or _endpoint(original) is not None:
+            continue
+        if others := [
+            other.name
+            for other in result
+            if other is not device and _endpoint(other) == _endpoint(device)
+        ]:
+            remark = (
+                f"URL or --unit gives it the same address and unit ID as {', '.join(others)}; "
+                f"if it is a different device, correct its entry in {_GATEWAY_FILE}"
+            )
+            result[index] = _with_remark(device, remark)
     return result
 
 
+def _endpoint(device: ConfiguredDevice) -> tuple[str, int] | None:
+    """Return a device's address and unit ID, or None if either is unknown."""
+    if device.address is None or device.unit is None:
+        return None
+    return device.address, device.unit
+
+
+def _with_remark(device: ConfiguredDevice, remark: str) -> ConfiguredDevice:
+    return dataclasses.replace(device, remarks=[*device.remarks, remark])
+
+
+def _shares_values(device: ConfiguredDevice, names: Collection[str]) -> bool:
+    return any(mapping["name"] in names for mapping in device.mappings)
+
+
+def _with_duplicate_remarks(
+    device: ConfiguredDevice, entries: Mapping[str, _GatewayEntry]
+) -> ConfiguredDevice:
+    """Add a remark for each gateway entry that reads this device's values under another name."""
+    for name, entry in entries.items():
+        if entry.endpoint == _endpoint(device) and _shares_values(device, entry.value_names):
+            remark = (
+                f"the gateway's device {name} already reads values with these names at this "
+                "address and unit ID; remove one of the two, or they are exported twice"
+            )
+            device = _with_remark(device, remark)
+    return device
+
+
 def _with_unique_names(
-    ctx: click.Context, devices: Sequence[ConfiguredDevice], directory: Path | None
+    ctx: click.Context,
+    devices: Sequence[ConfiguredDevice],
+    directory: Path | None,
+    entries: Mapping[str, _GatewayEntry],
 ) -> list[ConfiguredDevice]:
     """Append a number to device names that clash with each other or with the directory's files.
 
     A device that was already imported is rejected, since a gateway would export its values twice.
     """
-    entries = {} if directory is None else _existing_entries(directory / _GATEWAY_FILE)
-    files = {} if directory is None else {each.stem: each for each in directory.glob("*.yaml")}
+    files = {} if directory is None else {file.stem: file for file in directory.glob("*.yaml")}
     taken = {Path(_GATEWAY_FILE).stem, *entries, *files}
-    result, duplicates = [], []
-    for each in devices:
-        name, number = each.name, 1
+    result = []
+    duplicates = []
+    for device in devices:
+        name = device.name
+        number = 1
         while name in taken:
-            if name in files and _is_import_of(each, files[name], entries.get(name)):
+            if name in files and _is_import_of(device, files[name], entries.get(name)):
                 duplicates.append(str(files[name]))
             number += 1
-            name = f"{each.name}-{number}"
+            name = f"{device.name}-{number}"
         taken.add(name)
-        result.append(dataclasses.replace(each, name=name))
+        result.append(dataclasses.replace(device, name=name))
     if duplicates:
         text = (
             f"{', '.join(dict.fromkeys(duplicates))}: already imported; remove what you don't need"
@@ -182,29 +242,37 @@ def _with_unique_names(
     return result
 
 
-def _existing_entries(file: Path) -> Mapping[str, tuple[str, int]]:
-    """Return the address and unit ID of each device in a gateway file, if the file exists."""
+def _existing_entries(file: Path) -> Mapping[str, _GatewayEntry]:
+    """Return the devices in a gateway file by name, if the file exists."""
     from heliograph.modboss.transports import full_url
 
     try:
         from heliograph.apps.gateway import load
     except ImportError:
         return {}  # reported by `_add_to_gateway`
-    found = load(file).devices if file.exists() else {}
-    return {name: (full_url(each.transport), each.unit) for name, each in found.items()}
+    configured = load(file).devices if file.exists() else {}
+    return {
+        name: _GatewayEntry((full_url(device.transport), device.unit), device.schema.mappings)
+        for name, device in configured.items()
+    }
 
 
-def _is_import_of(device: ConfiguredDevice, file: Path, place: tuple[str, int] | None) -> bool:
-    """Return whether a file shares values with the device and is not used at another address."""
+def _is_import_of(device: ConfiguredDevice, file: Path, entry: _GatewayEntry | None) -> bool:
+    """Return whether a file shares values with the device, and has no other address or unit ID."""
     from heliograph.modboss import Schema, SchemaError
 
-    if device.address is not None and place not in {None, (device.address, device.unit)}:
-        return False
     try:
-        names = Schema.from_file(file).mappings
+        schema = Schema.from_file(file)
     except SchemaError:
         return False  # not a device file
-    return any(each["name"] in names for each in device.mappings)
+    if entry is None:
+        has_other_address = False
+        unit = schema.schema_settings.connection.unit
+    else:
+        address, unit = entry.endpoint
+        has_other_address = device.address not in {None, address}
+    has_other_unit = unit is not None and device.unit not in {None, unit}
+    return not (has_other_address or has_other_unit) and _shares_values(device, schema.mappings)
 
 
 def _add_to_gateway(
@@ -219,18 +287,18 @@ def _add_to_gateway(
     except ImportError as error:
         output.note(f"{file} is not written: {error}")
         return
-    found = imported_entries(devices)
+    entries = imported_entries(devices)
     if not file.exists():
-        write_bytes(file, new_file(found).encode())
-    elif found.devices:
-        add_devices(ctx, str(file), found.devices, output)
-    for line in found.blanks:
+        write_bytes(file, new_file(entries).encode())
+    elif entries.devices:
+        add_devices(ctx, str(file), entries.devices, output)
+    for line in entries.blanks:
         output.note(line)
-    for each in devices:
-        if names := names_with_capped_interval(each):
+    for device in devices:
+        if names := names_with_capped_interval(device):
             reason = "read once a day, which is a gateway's longest interval"
-            output.note(f"{each.name}: to check: {', '.join(names)}: {reason}")
-    output.note(f"{file}: {plural(len(found.devices), 'new device')}")
+            output.note(f"{device.name}: to check: {', '.join(names)}: {reason}")
+    output.note(f"{file}: {plural(len(entries.devices), 'new device')}")
 
 
 def _print_check_hint(
@@ -241,13 +309,13 @@ def _print_check_hint(
 
     later = "" if file is None else f" To check them now: heliograph doctor {file}"
     output.note(f"No device was read; with --read, an import checks the values.{later}")
-    if unknown := [each.name for each in devices if not Plausibility(_schema(each).mappings)]:
+    if unknown := [device.name for device in devices if not Plausibility(_schema(device).mappings)]:
         output.note(f"{', '.join(unknown)} cannot be checked: {NO_RULES_REASON}")
 
 
 def print_truncated(output: Output, heading: str, lines: Sequence[str]) -> None:
     """Print the first few messages and the number of remaining ones."""
-    for each in lines[:_MAX_LISTED]:
-        output.note(f"{heading}: {each}")
+    for line in lines[:_MAX_LISTED]:
+        output.note(f"{heading}: {line}")
     if (omitted_count := len(lines) - _MAX_LISTED) > 0:
         output.note(f"{heading}: {omitted_count} more; --json lists all")

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from heliograph.cli.output import Output
     from heliograph.modboss.profiles import Profile
 
-_UNTRIED = "not tested on a device"
+_UNTESTED = "not tested on a device"
 _EPILOG = """\b
 Examples:
   heliograph modbus profiles meter
@@ -36,18 +36,18 @@ def profiles(ctx: click.Context, word: str, output: Output) -> None:
     from heliograph.modboss.profiles import profiles as find
     from heliograph.modboss.profiles.lookup import nearest
 
-    found = find(word)
+    matches = find(word)
     if output.json:
-        output.document({"profiles": [_as_json(each) for each in found]})
-    elif len(found) == 1:
-        _show(output, found[0])
+        output.document({"profiles": [_as_json(profile) for profile in matches]})
+    elif len(matches) == 1:
+        _show(output, matches[0])
     else:
         rows = [
-            (each.name, each.device, each.tried_on or "not tested on a device") for each in found
+            (profile.name, profile.device, profile.tried_on or _UNTESTED) for profile in matches
         ]
         output.table(("profile", "device", "tried on"), rows)
-    if found:
-        count = plural(len(found), "profile")
+    if matches:
+        count = plural(len(matches), "profile")
         output.note(f"{count}; devices with SunSpec need none: use -s sunspec")
     else:
         fix = nearest(word) or (
@@ -64,15 +64,15 @@ def _connection(profile: Profile) -> dict[str, Any]:
 
 
 def _show(output: Output, profile: Profile) -> None:
-    needs = ", ".join(f"{name} {value}" for name, value in _connection(profile).items())
+    connection = ", ".join(f"{name} {value}" for name, value in _connection(profile).items())
     rows = [
         ("profile", profile.name),
         *[("alias", name) for name in profile.aliases],
         ("device", profile.device),
-        ("tried on", profile.tried_on or _UNTRIED),
-        ("connection", needs or "as usual"),
-        *[("doubt", each) for each in profile.doubts],
-        *[("source", each) for each in profile.sources],
+        ("tried on", profile.tried_on or _UNTESTED),
+        ("connection", connection or "as usual"),
+        *[("doubt", text) for text in profile.doubts],
+        *[("source", text) for text in profile.sources],
     ]
     output.table(("about", ""), rows)
     output.line()

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from heliograph.cli.output import Output
-    from heliograph.modboss import Reading, Schema
+    from heliograph.modboss import Reading
     from heliograph.modboss.plausibility import Doubt
 
 _EPILOG = """\b
@@ -66,9 +66,9 @@ def read(
     from heliograph.modboss.transports import redact_password, with_other_framing
 
     url = redact_password(url)  # from here on, it is only used in hints
-    search = schema == "sunspec" and unit is None
+    search = (schema or "").lower() == "sunspec" and unit is None
     try:
-        reading, found, notes, implausible = asyncio.run(
+        reading, responder, notes, implausible = asyncio.run(
             _read(target, max_gap=max_gap, partial=partial, search=search)
         )
     except DecodeError as error:
@@ -82,18 +82,19 @@ def read(
             fix = f"`heliograph modbus scan {quote(url)}` finds the unit IDs on a line"
             text = f"{error}. Check --unit: {fix}. Or the server may use {scheme}: {other}"
             output.fail(ctx, ExitCode.TIMEOUT, text)
-        known = bool(target.schema.schema_settings.about)
-        if not (known and (error.refusal or error.reason == "illegal_function")):
+        is_profile = bool(target.schema.schema_settings.about)
+        if not (is_profile and (error.refusal or error.reason == "illegal_function")):
             raise
         fix = f"Is it another model? `heliograph modbus identify {url}` suggests a profile"
         output.fail(ctx, ExitCode.FINDINGS, f"{error}. {fix}")
     wanted = (*reading, *reading.missing)
-    if found is target.schema:
-        wanted = names or tuple(n for n, each in found.mappings.items() if each.readable)
+    if responder.schema is target.schema:
+        mappings = target.schema.mappings
+        wanted = names or tuple(name for name, mapping in mappings.items() if mapping.readable)
     elif not names:
         # A device implements only a few of the values that SunSpec defines.
         wanted = tuple(name for name in wanted if reading.get(name, "") is not None)
-    target = replace(target, schema=found)
+    target = responder
     if output.json:
         _print_json(output, target, wanted, reading, implausible)
     else:
@@ -103,11 +104,9 @@ def read(
     for _, text in summaries(implausible):
         output.note(f"Plausibility warning: {text}")
     if target.schema.schema_settings.about:
-        _warn_if_implausible(
-            output,
-            {n: v for n, v in reading.items() if n not in {d.name for d in implausible}},
-            url,
-        )
+        reported = {warning.name for warning in implausible}
+        unreported = {name: value for name, value in reading.items() if name not in reported}
+        _warn_if_implausible(output, unreported, url)
     if reading.refused:
         output.note(f"{plural(len(reading.refused), 'value')} refused by the device")
     if reading.undecoded:
@@ -129,14 +128,15 @@ def _warn_if_implausible(output: Output, reading: Mapping[str, Any], url: str) -
 
 async def _read(
     target: Target, *, max_gap: int, partial: bool, search: bool
-) -> tuple[Reading, type[Schema], Mapping[str, str], list[Doubt]]:
-    """Return the reading, the schema, notes and plausibility warnings.
+) -> tuple[Reading, Target, Mapping[str, str], list[Doubt]]:
+    """Return the reading, the device that responded, notes and plausibility warnings.
 
     For a SunSpec device, the schema is the discovered one and the notes list what it lacks.
     Implausible values are read again to rule out a change between two requests. With `search`,
     other unit IDs are tried if a SunSpec device does not respond.
     """
     from heliograph.modboss import AsyncDevice, BadValueError, DecodeError, DeviceError
+    from heliograph.modboss.faults import UnreachableError
     from heliograph.modboss.plausibility import lasting
     from heliograph.modboss.sunspec import find_unit
 
@@ -148,7 +148,8 @@ async def _read(
         except BadValueError as error:  # caused by the device, so not a usage error
             raise DecodeError(*error.args) from None
         except DeviceError as error:
-            if not search or isinstance(error, ConnectionError):
+            # Some converters close the connection if the unit is absent.
+            if not search or isinstance(error, UnreachableError):
                 raise
             unit = await find_unit(device.link)
             if unit is None:
@@ -161,7 +162,8 @@ async def _read(
                 f"Its SunSpec registers are at unit {responder.unit.device_id}: pass --unit"
             )
         implausible = await lasting(responder, reading, reading)
-        return reading, responder.schema, notes, implausible
+        actual = replace(target, schema=responder.schema, device_id=responder.unit.device_id)
+        return reading, actual, notes, implausible
 
 
 def _print_json(
@@ -190,7 +192,11 @@ def _print_json(
                 }
                 for name, mapping in ((name, target.schema.mappings.get(name)) for name in names)
             ],
-            **({"doubts": [asdict(each) for each in implausible]} if implausible else {}),
+            **(
+                {"doubts": [plain(asdict(warning)) for warning in implausible]}
+                if implausible
+                else {}
+            ),
         }
     )
 

@@ -49,30 +49,32 @@ def load_schema(source: str) -> type[Schema]:
     from heliograph.modboss.profiles import named_schema
 
     try:
-        known = None if Path(source).exists() else named_schema(source)
+        builtin = None if Path(source).is_file() else named_schema(source)
     except LookupError as error:
         raise click.UsageError(f"--schema {source}: {error}") from None
-    if known is not None:
-        return known
+    if builtin is not None:
+        return builtin
     module, separator, name = source.partition(":")
-    if not separator or Path(source).exists():
+    if not separator or Path(source).is_file():
         return Schema.from_file(source)
+    if not module or module.startswith("."):
+        raise click.UsageError(f"--schema {source}: expected package.module:Class")
     directory = str(Path.cwd())
     if directory not in sys.path:
         sys.path.insert(0, directory)
     try:
-        found: Any = importlib.import_module(module)
+        attribute: Any = importlib.import_module(module)
         for part in name.split("."):
-            found = getattr(found, part)
+            attribute = getattr(attribute, part)
     except ModuleNotFoundError as error:
         if not module.startswith(error.name or "?"):
             raise
         raise click.UsageError(f"--schema {source}: there is no module {error.name!r}") from None
     except AttributeError as error:
         raise click.UsageError(f"--schema {source}: {error}") from None
-    if not (isinstance(found, type) and issubclass(found, Schema)):
+    if not (isinstance(attribute, type) and issubclass(attribute, Schema)):
         raise click.UsageError(f"--schema {source}: {name} is not a schema; derive it from Schema")
-    return found
+    return attribute
 
 
 def schema_of_addresses(specs: Sequence[str]) -> type[Schema]:
@@ -90,10 +92,10 @@ def _parse_mapping(spec: str) -> dict[str, Any]:
     kind, *rest = spec.split(":")
     object_type = parse_type(spec, kind)
     mapping: dict[str, Any] = {"name": spec, "type": object_type}
-    found = _ADDRESSES.fullmatch(rest.pop(0)) if rest else None
-    if found is None:
+    match = _ADDRESSES.fullmatch(rest.pop(0)) if rest else None
+    if match is None:
         raise _invalid_address(spec)
-    first, dash, last = found.groups()
+    first, dash, last = match.groups()
     start = _parse_number(spec, first)
     mapping["address"] = range(start, _parse_number(spec, last) + 1) if dash else start
     if rest and _NUMBER.fullmatch(rest[0]):

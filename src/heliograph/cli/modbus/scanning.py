@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -23,6 +24,10 @@ if TYPE_CHECKING:
 
     from heliograph.cli.output import Output
     from heliograph.modboss import ObjectType
+    from heliograph.modboss.links.unit import Unit
+
+_MAX_RECONNECTS = 2
+"""Maximum number of retries per unit after the server has closed the connection."""
 
 _EPILOG = """\b
 Examples:
@@ -62,25 +67,25 @@ def scan(
     """
     ids = parse_units(ctx, units)
     transport = transport_of(ctx, url, timeout)
-    for each in ids:
-        check_unit(ctx, transport, each)
+    for device_id in ids:
+        check_unit(ctx, transport, device_id)
     ((object_type, (addresses, *_)),) = parse_ranges([probe]).items()
     output.note(f"Trying {plural(len(ids), 'unit')} at {transport}, {timeout:g} s each at most.")
-    found: list[dict[str, Any]] = []
+    results: list[dict[str, Any]] = []
 
     async def run() -> None:
-        async for each in _probe_units(transport, ids, object_type, addresses, link):
-            found.append(each)
+        async for result in _probe_units(transport, ids, object_type, addresses, link):
+            results.append(result)
             if not (output.json or output.rich):
-                output.line(_format_result(each))
+                output.line(_format_result(result))
 
     asyncio.run(run())
     if output.json:
-        output.document({"url": str(transport), "asked": len(ids), "units": found})
+        output.document({"url": str(transport), "asked": len(ids), "units": results})
     elif output.rich:
-        output.table(("unit", "answer"), [_format_result(each).split("\t") for each in found])
-    output.note(f"{plural(len(found), 'unit')} responded")
-    if not found:
+        output.table(("unit", "answer"), [_format_result(result).split("\t") for result in results])
+    output.note(f"{plural(len(results), 'unit')} responded")
+    if not results:
         from heliograph.modboss.transports import with_other_framing
 
         if (other := with_other_framing(transport)) is not None:
@@ -95,19 +100,29 @@ def parse_units(ctx: click.Context, text: str) -> list[int]:
     for part in text.split(","):
         first, dash, last = part.strip().partition("-")
         try:
-            begin, end = (UNIT_ID.convert(each, None, ctx) for each in (first, last or first))
+            start, end = (UNIT_ID.convert(bound, None, ctx) for bound in (first, last or first))
         except click.BadParameter:
-            begin, end = 1, 0
-        if begin > end or (dash and not last):
+            start, end = 1, 0
+        if start > end or (dash and not last):
             text = f"{part!r} is not a valid unit ID or range; use a value like 1-32,100"
             raise click.BadParameter(text, ctx, param_hint="--units") from None
-        ids.update(range(begin, end + 1))
+        ids.update(range(start, end + 1))
     return sorted(ids)
 
 
-def _format_result(found: dict[str, Any]) -> str:
-    result = found["error"] if found["error"] is not None else f"value {found['values']}"
-    return f"{found['unit']}\t{result}"
+def _format_result(result: dict[str, Any]) -> str:
+    text = result["error"] if result["error"] is not None else f"value {result['values']}"
+    return f"{result['unit']}\t{text}"
+
+
+async def _read_probe(unit: Unit, object_type: ObjectType, addresses: range) -> list[int]:
+    """Read from a unit, retrying after a disconnect, which doesn't prove that it is absent."""
+    from heliograph.modboss import LinkLostError
+
+    for _ in range(_MAX_RECONNECTS):
+        with suppress(LinkLostError):
+            return await unit.read(object_type, addresses.start, len(addresses))
+    return await unit.read(object_type, addresses.start, len(addresses))
 
 
 async def _probe_units(
@@ -133,9 +148,7 @@ async def _probe_units(
         await link.connect()
         for device_id in ids:
             try:
-                values = await link.unit(device_id).read(
-                    object_type, addresses.start, len(addresses)
-                )
+                values = await _read_probe(link.unit(device_id), object_type, addresses)
             except (
                 GatewayPathError,
                 GatewayTargetError,

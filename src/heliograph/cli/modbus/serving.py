@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.virtual import Fault, Request, VirtualDevice, VirtualServer
 
 _PORT: Final = click.IntRange(0, 65535)
+_PEM_FILE: Final = click.Path(exists=True, dir_okay=False)
 _TRANSPORTS: Final = ("tcp", "tls", "udp", "rtu+tcp", "ascii+tcp", "rtu", "ascii")
 
 _EPILOG: Final = """\b
@@ -49,9 +50,11 @@ Examples:
 @click.option("--host", default="127.0.0.1", show_default=True, help="Listen address.")
 @click.option("--port", type=_PORT, default=1502, show_default=True, help="Port; 0 for any.")
 @click.option("--line", metavar="PATH", help="A serial port instead of a virtual one.")
-@click.option("--cert", metavar="FILE", help="TLS certificate chain.")
-@click.option("--key", metavar="FILE", help="TLS private key.")
-@click.option("--ca", metavar="FILE", help="CA certificate for verifying TLS clients.")
+@click.option("--cert", metavar="FILE", type=_PEM_FILE, help="TLS certificate chain.")
+@click.option("--key", metavar="FILE", type=_PEM_FILE, help="TLS private key.")
+@click.option(
+    "--ca", metavar="FILE", type=_PEM_FILE, help="CA certificate for verifying TLS clients."
+)
 @click.option("--duration", metavar="SECONDS", type=SECONDS, help="Exit after this time.")
 @json_option
 @click.pass_context
@@ -106,24 +109,29 @@ def _create_device(
     from heliograph.modboss.schemas.value_parsing import parse_for_mapping
     from heliograph.modboss.snapshot import Snapshot
     from heliograph.modboss.virtual import VirtualDevice
+    from heliograph.modboss.virtual.virtual_device import dependency_rank
 
-    found = load_schema(schema) if schema is not None else None
-    if schema == "sunspec":
+    schema_type = load_schema(schema) if schema is not None else None
+    if (schema or "").lower() == "sunspec":
         msg = "a SunSpec device is simulated from a dump: pass its file, without --schema"
         raise click.UsageError(msg, ctx)
     if snapshot is not None:
-        taken = Snapshot.load(snapshot)
-        device = taken.virtual(found, unit=taken.device_id if unit is None else unit)
-    elif found is not None:
+        dump = Snapshot.load(snapshot)
+        device = dump.virtual(schema_type, unit=dump.device_id if unit is None else unit)
+    elif schema_type is not None:
         # Use the same default unit ID as `modbus read` does for this schema.
-        default_unit = found.schema_settings.connection.unit
-        device = VirtualDevice(found, unit=(default_unit or 1) if unit is None else unit)
+        if unit is None:
+            unit = schema_type.schema_settings.connection.unit
+        device = VirtualDevice(schema_type, unit=1 if unit is None else unit)
     else:
         raise click.UsageError("specify what to simulate: a dump's file, a --schema, or both", ctx)
-    for name, text in assignments(values, addresses=False):
+    mappings = {} if schema_type is None else schema_type.mappings
+    ranks = {name: dependency_rank(mapping) for name, mapping in mappings.items()}
+    pairs = assignments(values, addresses=False)
+    for name, text in sorted(pairs, key=lambda pair: ranks.get(pair[0], 0)):
         script = parse_script(text)
-        if script is None and found is not None and name in found.mappings:
-            device[name] = parse_for_mapping(found.mappings[name], text)
+        if script is None and name in mappings:
+            device[name] = parse_for_mapping(mappings[name], text)
             continue
         try:
             device[name] = script
@@ -153,19 +161,23 @@ class _ServingSession:
         self._counts: Counter[str] = Counter()
 
     async def run(self, duration: float | None) -> None:
-        device, output = self._server.device, self._output
+        device = self._server.device
+        output = self._output
         requests: asyncio.Queue[Request] = asyncio.Queue()
         device.on_request = requests.put_nowait
-        with shutdown_event() as ended:
+        with shutdown_event() as stopped:
             async with self._server:
                 self._announce(device)
                 print_task = asyncio.create_task(self._show(requests))
+                # This task only stops early if it fails, as when its pipe is closed.
+                print_task.add_done_callback(lambda _: stopped.set())
                 try:
                     async with asyncio.timeout(duration):
-                        await ended.wait()
+                        await stopped.wait()
                 except TimeoutError:
                     pass
-                print_task.cancel()
+                if not print_task.cancel():
+                    print_task.result()
         while not requests.empty():
             self._count_request(requests.get_nowait())
         if output.json:
@@ -179,7 +191,8 @@ class _ServingSession:
             )
 
     def _announce(self, device: VirtualDevice) -> None:
-        server, output = self._server, self._output
+        server = self._server
+        output = self._output
         name = device.schema.schema_name if device.schema is not None else "a dump"
         if output.json:
             self._print_object(
@@ -198,8 +211,9 @@ class _ServingSession:
 
     def _count_request(self, request: Request) -> None:
         self._counts["requests"] += 1
-        self._counts["writes"] += request.values is not None
-        self._counts["faults"] += bool(request.faults)
+        # Adding 0 still creates the key, which the JSON summary includes.
+        self._counts["writes"] += 0 if request.values is None else 1
+        self._counts["faults"] += 1 if request.faults else 0
         if self._output.json:
             self._print_object(
                 "request",
@@ -238,21 +252,21 @@ _EXCEPTION_CODES: Final = {
     "gateway_target": 11,
 }
 
-_CLAUSE: Final = re.compile(r"\s+(for|on|at|every|times)\s+(\S+)")
+_CLAUSE: Final = re.compile(r"\s+(for|on|at|every|times|if)\s+(\S+)")
 
 
 def parse_fault(text: str) -> tuple[tuple[Fault, ...], dict[str, Any]]:
     """Parse a `--fault` value into the arguments of `VirtualDevice.inject`.
 
     The syntax is `KIND[=VALUE][+KIND...]`, followed by any of `for NAME,...`, `on reads`,
-    `on writes`, `at 3-5,9`, `every 10` and `times 2`.
+    `on writes`, `at 3-5,9`, `every 10`, `times 2` and `if partial`.
     """
     kinds, *rest = re.split(r"\s", text.strip(), maxsplit=1)
     conditions: dict[str, Any] = {}
     clauses = f" {rest[0].strip()}" if rest else ""
-    read = ""
+    parsed = ""
     for match in _CLAUSE.finditer(clauses):
-        read += match[0]
+        parsed += match[0]
         word, value = match[1], match[2]
         if word == "for":
             conditions["names"] = value.split(",")
@@ -265,11 +279,12 @@ def parse_fault(text: str) -> tuple[tuple[Fault, ...], dict[str, Any]]:
             conditions["calls"] = range(step, sys.maxsize, step)
         elif word == "times":
             conditions["times"] = _parse_number(text, value, int)
+        elif word == "if" and value == "partial":
+            conditions["partial"] = True
         else:
-            raise _invalid_fault(
-                text, f"invalid clause '{word} {value}'; use on reads or on writes"
-            )
-    if read != clauses:
+            fix = "use if partial" if word == "if" else "use on reads or on writes"
+            raise _invalid_fault(text, f"invalid clause '{word} {value}'; {fix}")
+    if parsed != clauses:
         raise _invalid_fault(text, f"invalid clause {clauses.strip()!r}")
     return tuple(_parse_kind(text, kind) for kind in kinds.split("+")), conditions
 
@@ -299,6 +314,9 @@ def _parse_kind(text: str, kind: str) -> Fault:
         "answer-and-close": (lambda: virtual.Close(answered=True), None),
         "early": (virtual.Early, lambda seconds: _parse_number(text, seconds, float)),
         "reset": (virtual.Reset, None),
+        "apply-after": (virtual.ApplyAfter, lambda seconds: _parse_number(text, seconds, float)),
+        "round": (virtual.Round, lambda step: _parse_number(text, step, float)),
+        "revert-after": (virtual.RevertAfter, lambda seconds: _parse_number(text, seconds, float)),
     }
     if name not in factories:
         raise _invalid_fault(text, f"{name!r} is not a fault; choose from {', '.join(factories)}")
@@ -317,10 +335,13 @@ def _parse_calls(text: str, value: str) -> set[int]:
     calls: set[int] = set()
     for part in value.split(","):
         first, _, last = part.partition("-")
-        begin, end = _parse_number(text, first, int), _parse_number(text, last or first, int)
-        if end - begin > 1_000_000:
+        start = _parse_number(text, first, int)
+        end = _parse_number(text, last or first, int)
+        if end - start > 1_000_000:
             raise _invalid_fault(text, f"the range {part} is too large")
-        calls.update(range(begin, end + 1))
+        if end < start:
+            raise _invalid_fault(text, f"the range {part} is empty; use an ascending one")
+        calls.update(range(start, end + 1))
     return calls
 
 

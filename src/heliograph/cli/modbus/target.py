@@ -143,18 +143,18 @@ class Target:
         **link: Any,
     ) -> Target:
         if schema is not None:
-            found = _with_parts(load_schema(schema), names)
+            schema_type = _with_parts(load_schema(schema), names)
         elif names:
-            found = schema_of_addresses(names)
+            schema_type = schema_of_addresses(names)
         else:
             msg = (
                 "specify what to read: addresses such as holding:100:float32, or names with "
                 "--schema; `heliograph modbus identify URL` suggests a schema"
             )
             raise click.UsageError(msg, ctx)
-        transport, device_id = resolve_device(ctx, url, found, unit, timeout)
+        transport, device_id = resolve_device(ctx, url, schema_type, unit, timeout)
         return cls(
-            transport, device_id, attempts, found, tuple(names), {"timeout": timeout, **link}
+            transport, device_id, attempts, schema_type, tuple(names), {"timeout": timeout, **link}
         )
 
     def device(self, **options: Any) -> AsyncDevice[Any]:
@@ -192,7 +192,7 @@ def _with_parts(schema: type[Schema], names: Sequence[str]) -> type[Schema]:
             raise click.UsageError(f"{parent} has no part {part!r}; {fix}")
         place = {"type": mapping.object_type, "address": mapping.addresses, "mode": mapping.mode}
         added.append({"name": name, **place, **definition})
-    return schema.from_mappings(schema.schema_name, added) if added else schema
+    return schema.from_mappings(schema.schema_name, added, first_address=0) if added else schema
 
 
 def resolve_device(
@@ -201,7 +201,8 @@ def resolve_device(
     """Return the transport and unit ID, using the schema's port and unit ID as defaults."""
     defaults = schema.schema_settings.connection
     transport = transport_of(ctx, url, timeout, defaults.port)
-    device_id = unit if unit is not None else 1 if defaults.unit is None else defaults.unit
+    default_unit = 1 if defaults.unit is None else defaults.unit
+    device_id = default_unit if unit is None else unit
     check_unit(ctx, transport, device_id)
     return transport, device_id
 
@@ -231,5 +232,6 @@ def check_unit(ctx: click.Context, transport: Transport, unit: int) -> None:
 
 def format_location(mapping: Mapping) -> str:
     """Format a mapping's location, such as `holding_register:100-101`."""
-    first, last = mapping.starting_address, mapping.end_address - 1
+    first = mapping.starting_address
+    last = mapping.end_address - 1
     return f"{mapping.object_type}:{first}" + (f"-{last}" if last > first else "")

@@ -41,8 +41,10 @@ def parse_script(text: str) -> Script | None:
         call = ast.parse(text, mode="eval").body
         if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name):
             raise TypeError("there is more than one call")
-        positional = [ast.literal_eval(each) for each in call.args]
-        keywords = {str(each.arg): ast.literal_eval(each.value) for each in call.keywords}
+        positional = [ast.literal_eval(argument) for argument in call.args]
+        keywords = {
+            str(argument.arg): ast.literal_eval(argument.value) for argument in call.keywords
+        }
         return scripts[name](*positional, **keywords)
     except (SyntaxError, TypeError, ValueError, RecursionError, MemoryError) as error:
         raise click.UsageError(f"{text!r} is not a script: {error}") from None
@@ -57,6 +59,6 @@ def format_value(value: Any, mapping: Mapping | None = None) -> str:
     return rendered(plain(value))
 
 
-def format_time_of_day(at: float) -> str:
+def format_time_of_day(timestamp: float) -> str:
     """Format a timestamp as local time of day, with milliseconds."""
-    return time.strftime("%H:%M:%S", time.localtime(at)) + f".{int(at % 1 * 1000):03}"
+    return time.strftime("%H:%M:%S", time.localtime(timestamp)) + f".{int(timestamp % 1 * 1000):03}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
@@ -92,16 +93,17 @@ class _WatchSession:
         # No retries within a cycle: the next cycle is the retry, and every failure stays visible.
         group = polling.add(device, names, every=self._every, group="watch")
         view = _View(group) if self._output.rich else None
-        limit_reached = asyncio.Event()
+        finished = asyncio.Event()
 
         def count(_event: str, _measurements: Any, metadata: Any, _config: Any) -> None:
             # Count cycles rather than updates, because a device that is unreachable or whose
             # values don't change produces no updates.
             self._counts["readings"] += 1
-            self._counts["failures"] += isinstance(metadata["outcome"], heliograph.Error)
+            if isinstance(metadata["outcome"], heliograph.Error):
+                self._counts["failures"] += 1
             if self._counts["readings"] == self._max_readings:
                 polling.remove(group)
-                limit_reached.set()
+                finished.set()
 
         heliograph.attach("heliograph modbus watch", "modboss.poll.cycle", count)
         try:
@@ -110,8 +112,10 @@ class _WatchSession:
                     async with polling:
                         self._announce(group)
                         watching = asyncio.create_task(self._follow(polling, view))
+                        # This task only stops early if it fails, as when its pipe is closed.
+                        watching.add_done_callback(lambda _: finished.set())
                         drawing = asyncio.create_task(view.draw(self._every)) if view else None
-                        await _wait_for_any(interrupted, limit_reached, seconds=duration)
+                        await _wait_for_any(interrupted, finished, seconds=duration)
                     await watching  # print the remaining updates
                     if drawing is not None:
                         drawing.cancel()
@@ -119,7 +123,7 @@ class _WatchSession:
         finally:
             heliograph.detach("heliograph modbus watch")
         self._print_summary()
-        if not interrupted.is_set() and self._counts["failures"] == self._counts["readings"] > 0:
+        if not interrupted.is_set() and self._counts["failures"] == self._counts["readings"]:
             raise group.failure or TimeoutError("no reading succeeded")
 
     async def _follow(self, polling: Any, view: _View | None) -> None:
@@ -129,21 +133,22 @@ class _WatchSession:
     def _handle_update(self, update: Update, *, quiet: bool) -> None:
         self._counts["updates"] += 1
         self._counts["changes"] += len(update.changed)
-        before, self._failure = self._failure, update.failure
+        previous_failure = self._failure
+        self._failure = update.failure
         if self._output.json:
             self._document(update)
             return
         if quiet:
             return
-        at = format_time_of_day(update.at)
+        time_of_day = format_time_of_day(update.at)
         if update.failure is not None:
-            self._output.line(f"{at}\t\t{type(update.failure).__name__}: {update.failure}")
+            self._output.line(f"{time_of_day}\t\t{type(update.failure).__name__}: {update.failure}")
             return
-        if before is not None:
-            self._output.line(f"{at}\t\tresponding again")
+        if previous_failure is not None:
+            self._output.line(f"{time_of_day}\t\tresponding again")
         for name, reason in update.missing.items():
             if name not in self._missing:
-                self._output.line(f"{at}\t{name}\tmissing: {reason}")
+                self._output.line(f"{time_of_day}\t{name}\tmissing: {reason}")
         self._missing = frozenset(update.missing)
         for name, value in update.changed.items():
             if value is None and update.group.follows and name not in self._seen:
@@ -151,7 +156,7 @@ class _WatchSession:
             self._seen.add(name)
             mapping = update.device.schema.mappings[name]
             unit = f" {mapping.unit}" if mapping.unit else ""
-            self._output.line(f"{at}\t{name}\t{format_value(value, mapping)}{unit}")
+            self._output.line(f"{time_of_day}\t{name}\t{format_value(value, mapping)}{unit}")
 
     def _document(self, update: Update) -> None:
         from heliograph.plain import plain
@@ -243,22 +248,24 @@ class _View:
         from rich.table import Table
         from rich.text import Text
 
-        group, mappings = self._group, self._group.device.schema.mappings
+        group = self._group
+        mappings = group.device.schema.mappings
         table = Table(box=SIMPLE_HEAD, pad_edge=False)
         for column in ("name", "value", "unit", "last readings"):
             table.add_column(column, no_wrap=True)
         for name, samples in self._samples.items():
+            mapping = mappings.get(name)  # a SunSpec device may lack a requested name
             if name in group.missing:
                 value = Text("missing", style="yellow")
             else:
-                known = name in group.values
+                has_value = name in group.values
                 value = Text(
-                    format_value(group.values[name], mappings[name]) if known else "", style="bold"
+                    format_value(group.values[name], mapping) if has_value else "", style="bold"
                 )
             table.add_row(
                 Text(name, style="cyan"),
                 value,
-                mappings[name].unit or "",
+                (mapping and mapping.unit) or "",
                 Text(sparkline(samples), style="green"),
             )
         status = Text(no_wrap=True, overflow="ellipsis")
@@ -274,16 +281,17 @@ class _View:
 def sparkline(samples: Any) -> str:
     """Draw samples as bars scaled to their range, with a gap for each non-numeric sample."""
     numbers = [
-        float(each) if isinstance(each, int | float) and each - each == 0 else None
-        for each in samples
+        float(sample) if isinstance(sample, int | float) and math.isfinite(sample) else None
+        for sample in samples
     ]
-    known = [each for each in numbers if each is not None]
-    if not known:
+    finite = [sample for sample in numbers if sample is not None]
+    if not finite:
         return _GAP * len(numbers)
-    lowest, span = min(known), max(known) - min(known)
+    lowest = min(finite)
+    span = max(finite) - lowest
     return "".join(
         _GAP
-        if each is None
-        else _BARS[round((each - lowest) / span * (len(_BARS) - 1)) if span else 0]
-        for each in numbers
+        if sample is None
+        else _BARS[round((sample - lowest) / span * (len(_BARS) - 1)) if span else 0]
+        for sample in numbers
     )

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from heliograph.cli.modbus.target import Target, format_location, target_options
+from heliograph.cli.modbus.target import SECONDS, Target, format_location, target_options
 from heliograph.cli.modbus.values import assignments, format_value
 from heliograph.cli.output import json_option
 
@@ -31,6 +31,12 @@ Examples:
 @click.argument("values", metavar="NAME=VALUE...", nargs=-1, required=True)
 @target_options
 @click.option("--verify", is_flag=True, help="Read back and compare.")
+@click.option(
+    "--settling-time",
+    metavar="SECONDS",
+    type=SECONDS,
+    help="With --verify, how long the device may take to apply the write.",
+)
 @click.option("--partial", is_flag=True, help="Continue if the device rejects some values.")
 @click.option(
     "--no-single-writes",
@@ -47,6 +53,7 @@ def write(
     url: str,
     values: tuple[str, ...],
     verify: bool,
+    settling_time: float | None,
     partial: bool,
     single_writes: bool,
     output: Output,
@@ -58,13 +65,17 @@ def write(
     '["alarm"]' for flags or '{"speed": 3}' for bit fields), or a string. To change one flag or bit
     field and preserve the others, use status.alarm=on or holding:14:bit=3=on.
     """
+    if settling_time is not None and not verify:
+        raise click.UsageError("--settling-time requires --verify", ctx)
     pairs = assignments(values, addresses=options["schema"] is None)
     target = Target.of(ctx, url, [name for name, _ in pairs], **options)
     from heliograph.modboss import ModbossError
 
     device = target.device(single_writes=single_writes, on_refusal="split" if partial else "raise")
     try:
-        mappings, wanted = asyncio.run(_write(device, pairs, verify=verify))
+        mappings, parsed_values = asyncio.run(
+            _write(device, pairs, verify=verify, settling_time=settling_time or 0.0)
+        )
     except ModbossError:
         raise
     except ValueError as error:  # the raw codec passes on values that don't fit a register
@@ -90,7 +101,7 @@ def write(
             mappings[name].unit or "",
             format_location(mappings[name]),
         )
-        for name, value in wanted.items()
+        for name, value in parsed_values.items()
     ]
     output.table(("name", "written", "unit", "where"), rows)
 
@@ -102,7 +113,7 @@ def _as_written(mapping: Mapping, value: Any) -> str:
 
 
 async def _write(
-    device: AsyncDevice[Any], pairs: list[tuple[str, str]], *, verify: bool
+    device: AsyncDevice[Any], pairs: list[tuple[str, str]], *, verify: bool, settling_time: float
 ) -> tuple[MappingOf[str, Mapping], dict[str, Any]]:
     """Parse and write the values. Return the mappings and the parsed values."""
     from heliograph.modboss.schemas.value_parsing import parse_for_mapping
@@ -118,5 +129,5 @@ async def _write(
             name: parse_for_mapping(mappings[name], text) if name in mappings else text
             for name, text in pairs
         }
-        await device.write(values, verify=verify)
+        await device.write(values, verify=verify, settling_time=settling_time)
         return mappings, values

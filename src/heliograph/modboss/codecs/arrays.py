@@ -32,6 +32,8 @@ class Array(RegisterCodec[list[_T]]):
             )
         if length is not None and (type(length) is not int or length < 1):
             raise ValueError(f"the length of an array is {shown(length)}; it must be at least 1")
+        self.unspecified_orders: frozenset[str] = frozenset()
+        """The order options that affect the elements, but that `array` was called without."""
         self._element: RegisterCodec[Any] = element
         self._size = 2 * element.registers
         self.name: str = f"{element.name}[{'' if length is None else length}]"
@@ -39,8 +41,8 @@ class Array(RegisterCodec[list[_T]]):
 
     def fitted(self, count: int) -> Codec[list[_T]]:
         if 2 * count % self._size:
-            each = self._size // 2
-            raise ValueError(f"{self.name} takes multiples of {each} registers, not {count}")
+            per_element = self._size // 2
+            raise ValueError(f"{self.name} takes multiples of {per_element} registers, not {count}")
         return super().fitted(count)
 
     def to_bytes(self, value: Any, size: int, /) -> bytes:
@@ -51,20 +53,20 @@ class Array(RegisterCodec[list[_T]]):
             text = f"{len(value)} elements were given, but the registers hold {length}"
             raise CodecError(text, "wrong_length", expected=length, received=len(value))
         parts = []
-        for at, each in enumerate(value):
+        for index, element in enumerate(value):
             try:
-                parts.append(self._element.to_bytes(each, self._size))
+                parts.append(self._element.to_bytes(element, self._size))
             except CodecError as error:
-                raise _with_element_index(at, error) from None
+                raise _with_element_index(index, error) from None
         return b"".join(parts)
 
     def from_bytes(self, data: bytes, /) -> list[_T]:
         values = []
-        for at in range(0, len(data), self._size):
+        for offset in range(0, len(data), self._size):
             try:
-                values.append(self._element.from_bytes(data[at : at + self._size]))
+                values.append(self._element.from_bytes(data[offset : offset + self._size]))
             except CodecError as error:
-                raise _with_element_index(at // self._size, error) from None
+                raise _with_element_index(offset // self._size, error) from None
         return values
 
 

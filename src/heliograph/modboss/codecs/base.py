@@ -19,6 +19,7 @@ from typing import (
 )
 
 from heliograph.modboss.errors import CodecInputError, shown
+from heliograph.modboss.object_types import BITS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -48,6 +49,11 @@ class Metadata(NamedTuple):
     """The mapping's number of registers or bits."""
     context: Mapping[str, Any]
     """The `context` that the caller passed to the operation."""
+
+
+def is_boolean_bit(value: object, metadata: Metadata) -> bool:
+    """Return whether `value` is a coil or discrete input as a `bool`, as pymodbus returns them."""
+    return type(value) is bool and metadata.object_type in BITS
 
 
 class Codec(ABC, Generic[_T]):

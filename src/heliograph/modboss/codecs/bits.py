@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping as MappingOf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from heliograph.modboss.codecs.base import Codec
+from heliograph.modboss.codecs.base import Codec, is_boolean_bit
 from heliograph.modboss.codecs.enums_and_flags import Choice, IntegerBackedCodec
 from heliograph.modboss.codecs.numbers import integer
 from heliograph.modboss.errors import CodecError, CodecInputError, listed, shown
@@ -41,6 +41,7 @@ class Part(IntegerBackedCodec[Any]):
     """
 
     name = "bit"
+    _is_bit_pattern = True
 
     def __init__(
         self,
@@ -69,6 +70,13 @@ class Part(IntegerBackedCodec[Any]):
     def numbers(self) -> Iterable[int]:
         return [self._mask << self._first_bit]
 
+    def bit_masks(self) -> list[int]:
+        return self._to_registers(self._mask << self._first_bit)
+
+    def shared(self) -> dict[str, list[int]]:
+        """Return the names that have several numbers, and are therefore ambiguous to write."""
+        return {} if self._names is None else self._names.shared()
+
     def labels(self) -> tuple[str, ...]:
         return () if self._names is None else self._names.labels()
 
@@ -88,12 +96,12 @@ class Part(IntegerBackedCodec[Any]):
 
     def put(self, value: Any, held: list[int]) -> list[int]:
         """Return the registers `held` with this part set to `value` and other bits unchanged."""
-        size = 2 * len(held)
-        data = b"".join([each.to_bytes(2, "big") for each in held])
-        integer_codec = self.plain(len(held))
-        others = integer_codec.from_bytes(data) & ~(self._mask << self._first_bit)
-        data = integer_codec.to_bytes(others | self.to_number(value), size)
-        return [int.from_bytes(data[at : at + 2], "big") for at in range(0, size, 2)]
+        # Merge whole registers, because the underlying integer may not fill them.
+        encoded = self._to_registers(self.to_number(value))
+        return [
+            (register & ~mask) | bits
+            for register, mask, bits in zip(held, self.bit_masks(), encoded, strict=True)
+        ]
 
 
 class Raw(Codec[Any]):
@@ -123,7 +131,7 @@ class Boolean(Codec[bool]):
         raise CodecInputError(f"a boolean is encoded from True or False, not {shown(value)}")
 
     def decode(self, value: Any, _metadata: Metadata, /) -> bool:
-        if type(value) is int:
+        if type(value) is int or is_boolean_bit(value, _metadata):
             if value == 1:
                 return True
             if value == 0:
@@ -153,16 +161,18 @@ class Bits(Codec[list[bool]]):
             text = f"got {len(value)} bits, but the mapping has {expected}"
             raise CodecError(text, "wrong_length", expected=expected, received=len(value))
         return [
-            sum(bit << at for at, bit in enumerate(value[first : first + per_address]))
+            sum(bit << position for position, bit in enumerate(value[first : first + per_address]))
             for first in range(0, expected, per_address)
         ]
 
     def decode(self, value: Any, metadata: Any, /) -> list[bool]:
         addresses = value if isinstance(value, list) else [value]
-        if not all(isinstance(each, int) for each in addresses):
+        if not all(isinstance(number, int) for number in addresses):
             raise CodecInputError(f"bits are decoded from integers, not {shown(value)}")
         per_address = 16 if metadata.object_type.endswith("register") else 1
-        return [bool(each >> at & 1) for each in addresses for at in range(per_address)]
+        return [
+            bool(number >> position & 1) for number in addresses for position in range(per_address)
+        ]
 
 
 class BitField(IntegerBackedCodec[dict[str, int]]):
@@ -183,6 +193,7 @@ class BitField(IntegerBackedCodec[dict[str, int]]):
     """
 
     name = "bitfield"
+    _is_bit_pattern = True
 
     def __init__(
         self,
@@ -209,6 +220,9 @@ class BitField(IntegerBackedCodec[dict[str, int]]):
 
     def numbers(self) -> Iterable[int]:
         return [self._used_bits]
+
+    def bit_masks(self) -> list[int]:
+        return self._to_registers(self._used_bits)
 
     def parts(self) -> dict[str, tuple[int, int]]:
         return {

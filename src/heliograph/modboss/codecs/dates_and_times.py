@@ -6,6 +6,7 @@ from __future__ import annotations
 import datetime as dt
 import struct
 from contextlib import suppress
+from copy import copy
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from heliograph.modboss.codecs.base import RegisterCodec
@@ -42,22 +43,29 @@ class _Calendar(RegisterCodec[_T]):
         raw_parts: Any = self._components if parts is None else parts
         texts = raw_parts if isinstance(raw_parts, list | tuple) else [raw_parts]
         registers = " ".join(map(str, texts)).replace(",", " ").replace(";", " ").split()
-        halves = [each.split("/") for each in registers]
-        self._names = [
-            "yy" if part == "year" and len(each) == 2 else part for each in halves for part in each
-        ]
-        known, found = self._components.split(), [each for each in self._names if each != "-"]
-        needed = {*known[:3]} - {"year" if each == "yy" else each for each in found}
-        unknown = {*found} - {*known, "yy", "weekday"}
-        if needed or unknown or len({*found}) < len(found) or any(len(each) > 2 for each in halves):
+        layout = [register.split("/") for register in registers]
+        self._names: list[str] = []
+        for names in layout:
+            is_packed = len(names) == 2
+            self._names += ["yy" if is_packed and name == "year" else name for name in names]
+        if any(len(names) > 2 for names in layout) or not self._has_valid_names():
+            components = ", ".join(self._components.split())
             raise ValueError(
                 f"parts are {shown(parts)}; specify what each register holds, such as "
-                f"'year/month day/hour minute/second': {', '.join(known)}, yy, weekday or -"
+                f"'year/month day/hour minute/second': {components}, yy, weekday or -"
             )
-        self.registers: int | None = len(halves)
+        self.registers: int | None = len(layout)
         self._struct = struct.Struct(
-            ">" + "".join("H" if len(each) == 1 else "BB" for each in halves)
+            ">" + "".join("H" if len(names) == 1 else "BB" for names in layout)
         )
+
+    def _has_valid_names(self) -> bool:
+        """Return whether the layout has a whole date, and no unknown or repeated components."""
+        names = [name for name in self._names if name != "-"]
+        unique = set(names)
+        has_date = {"month", "day"} <= unique and not unique.isdisjoint({"year", "yy"})
+        allowed = {*self._components.split(), "yy", "weekday"}
+        return has_date and unique <= allowed and len(unique) == len(names)
 
     def _pack_components(self, moment: dt.date) -> bytes:
         """Encode a date or date-time into register bytes."""
@@ -65,10 +73,10 @@ class _Calendar(RegisterCodec[_T]):
             moment.isoweekday() if name == "weekday" else getattr(moment, name, 0)
             for name in self._names
         ]
-        for at, name in enumerate(self._names):
+        for index, name in enumerate(self._names):
             if name == "yy":
-                numbers[at] = moment.year - 2000
-                if not 0 <= numbers[at] < 100:
+                numbers[index] = moment.year - 2000
+                if not 0 <= numbers[index] < 100:
                     text = f"{moment} is not between 2000 and 2099"
                     raise CodecError(text, "out_of_range", codec=self.name, value=moment)
         if self._bcd:
@@ -77,18 +85,18 @@ class _Calendar(RegisterCodec[_T]):
 
     def _unpack_components(self, data: bytes) -> tuple[int, ...]:
         """Return the components in the argument order of the `date` or `datetime` constructor."""
-        numbers = list(self._struct.unpack(data))
+        components = dict(zip(self._names, self._struct.unpack(data), strict=True))
+        components.pop("-", None)  # an unused part may hold anything
         if self._bcd:
             try:
-                numbers = [int(f"{number:x}") for number in numbers]
+                components = {name: int(f"{number:x}") for name, number in components.items()}
             except ValueError:
                 text = f"{data.hex(' ', 2)} has digits above 9"
                 raise CodecError(text, "not_decimal", codec=self.name) from None
-        found = dict(zip(self._names, numbers, strict=True))
-        if (year := found.get("yy")) is not None:
+        if (year := components.get("yy")) is not None:
             # Some devices return the full year, but expect the years since 2000 when written.
-            found["year"] = year + 2000 if year < 100 else year
-        return tuple([found.get(name, 0) for name in self._components.split()])
+            components["year"] = year + 2000 if year < 100 else year
+        return tuple([components.get(name, 0) for name in self._components.split()])
 
 
 class Date(_Calendar[dt.date]):
@@ -177,7 +185,7 @@ class Timestamp(RegisterCodec[dt.datetime]):
     def fitted(self, count: int) -> Codec[dt.datetime]:
         if count not in _BASES:
             raise ValueError(f"{self.name} takes 2 or 4 registers, not {count}")
-        resized = Timestamp(*self._order)
+        resized = copy(self)
         resized._seconds = integer(_BASES[count], *self._order)
         return resized
 

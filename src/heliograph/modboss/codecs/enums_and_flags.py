@@ -4,11 +4,12 @@
 from __future__ import annotations
 
 import enum
+import struct
 from abc import abstractmethod
 from collections.abc import Iterable
 from collections.abc import Mapping as MappingOf
 from copy import copy
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias, TypeVar
 
 from heliograph.modboss.codecs.base import RegisterCodec
 from heliograph.modboss.codecs.numbers import integer
@@ -35,6 +36,9 @@ class IntegerBackedCodec(RegisterCodec[_T]):
         missing: One or more sentinel values that decode to None.
     """
 
+    _is_bit_pattern: ClassVar[bool] = False
+    """Whether the integer is a set of bits, in which a sign bit is like any other."""
+
     def __init__(
         self,
         base: IntName | None = None,
@@ -47,6 +51,8 @@ class IntegerBackedCodec(RegisterCodec[_T]):
         # Without a base, `missing` is validated in `fitted`, once the size is known.
         checked = missing if base is not None else None
         self._base = integer(base or "uint16", word_order, byte_order, missing=checked)
+        if self._is_bit_pattern and self._base.name.startswith("int"):
+            self._base = _unsigned_equivalent(self._base, missing)
         self.registers: int | None = self._base.registers if base is not None else None
 
     @abstractmethod
@@ -84,6 +90,15 @@ class IntegerBackedCodec(RegisterCodec[_T]):
         name = _UNSIGNED[count] if self.registers is None else self._base.name
         return integer(name, *self._order)  # type: ignore[arg-type]  # the name is an IntName
 
+    def bit_masks(self) -> list[int]:
+        """Return the bits of each register that hold the value."""
+        return self._base.bit_masks()
+
+    def _to_registers(self, number: int) -> list[int]:
+        """Convert an integer to registers, even if it is a `missing` sentinel."""
+        count = self._base.registers or 1
+        return list(struct.unpack(f">{count}H", self.plain(count).to_bytes(number, 2 * count)))
+
     def labels(self) -> tuple[str, ...]:
         """Return the names of the states or bits, if they have any."""
         return ()
@@ -98,12 +113,15 @@ class IntegerBackedCodec(RegisterCodec[_T]):
         if bits is None:
             return None
         word_order, byte_order = self._order
-        return {
+        options: dict[str, Any] = {
             "codec": self._base.name,
             "bit": bits[0] if bits[0] == bits[1] else bits,
             "word_order": word_order,
             "byte_order": byte_order,
         }
+        if self._base.sentinels:
+            options["missing"] = self._base.sentinels
+        return options
 
     def to_bytes(self, value: _T, size: int, /) -> bytes:
         absent = value is None and self._missing is not None
@@ -171,12 +189,16 @@ class Enumeration(IntegerBackedCodec[_E]):
         return self._numbers
 
     def labels(self) -> tuple[str, ...]:
-        return tuple([each.name for each in self._members])
+        return tuple([member.name for member in self._members])
+
+    def member(self, name: str) -> _E:
+        """Return the member with one of the names in `labels`."""
+        return self._members[name]
 
     def parts(self) -> dict[str, tuple[int, int]]:
         if not issubclass(self._members, enum.Flag):
             return {}
-        bits = [(str(each.name), each.value.bit_length() - 1) for each in self._members]
+        bits = [(str(member.name), member.value.bit_length() - 1) for member in self._members]
         return {name: (bit, bit) for name, bit in bits}
 
     def to_number(self, value: Any, /) -> int:
@@ -291,6 +313,7 @@ class NamedFlags(_Named[frozenset[str]]):
     """
 
     name = "flags"
+    _is_bit_pattern = True
 
     def __init__(
         self,
@@ -326,13 +349,23 @@ class NamedFlags(_Named[frozenset[str]]):
         return number
 
     def from_number(self, number: int, /) -> frozenset[str]:
-        names, found = self._names, []
+        names = self._names
+        set_names = []
         while number:
             lowest = number & -number
             bit = lowest.bit_length() - 1
-            found.append(names.get(bit) or f"bit{bit}")
+            set_names.append(names.get(bit) or f"bit{bit}")
             number ^= lowest
-        return frozenset(found)
+        return frozenset(set_names)
+
+
+def _unsigned_equivalent(signed: Number, missing: Any) -> Number:
+    """Return the unsigned codec that has the same width, order and sentinel bit patterns."""
+    name: Any = f"u{signed.name}"
+    modulus = 1 << int(signed.name.removeprefix("int"))
+    sentinels = missing if isinstance(missing, list | tuple) else [missing]
+    patterns = [sentinel % modulus for sentinel in sentinels if sentinel is not None]
+    return integer(name, signed.order.word_order, signed.order.byte_order, missing=patterns)
 
 
 def _validate_unlisted(unlisted: Any) -> bool:

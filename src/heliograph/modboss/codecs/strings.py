@@ -33,7 +33,8 @@ def text_in(data: bytes) -> tuple[bytes, bool]:
     This layout is not assumed for a single register, or for only two characters in the high bytes,
     because leftovers after a shorter string look the same.
     """
-    high, low = data[::2], data[1::2]
+    high = data[::2]
+    low = data[1::2]
     if not any(high) and len(low) > 1 and low[0]:
         return low.partition(b"\0")[0], True
     if not any(low) and len(text := high.partition(b"\0")[0]) > 2:
@@ -85,7 +86,7 @@ class _PaddedText(_Ordered[str]):
             registers = size // 2
             text = f"its {len(data)} {self._byte_label} do not fit {registers} registers of 2 bytes"
             raise CodecError(text, "text_too_long", registers=registers, max_bytes=size)
-        return data.ljust(size, self._pad)
+        return (data + size * self._pad)[:size]
 
     def _encode_text(self, value: str) -> bytes:
         if not isinstance(value, str):
@@ -127,6 +128,8 @@ class Ascii(_PaddedText):
         return super().encode(value, metadata)
 
     def encode_bytes(self, value: str, size: int, /) -> bytes:
+        if not isinstance(value, str):
+            raise CodecInputError(f"text is encoded from a string, not {shown(value)}")
         # DEL (0x7F) is rejected too, as in ModBoss.
         if any(character >= "\x7f" for character in value):
             raise CodecError(f"{shown(value)} has characters that are not ASCII", "not_ascii")
@@ -191,8 +194,15 @@ class Text(_PaddedText):
             text = f"encoding is {shown(encoding)}; expected a character set such as 'latin-1'"
             raise ValueError(text) from None
         self._encoding = encoding
+        self._has_wide_units = b"\0" in "A".encode(encoding)
+        if self._has_wide_units:
+            # Take the second of two characters, because the first may follow a byte order mark.
+            character = self._pad.decode()
+            self._pad = (2 * character).encode(encoding)[len(character.encode(encoding)) :]
 
     def decode_bytes(self, data: bytes, /) -> str:
+        if self._has_wide_units:  # in UTF-16 and UTF-32, a NUL byte doesn't end the string
+            return data.decode(self._encoding, "replace").partition("\0")[0].rstrip(" ")
         text, _ = text_in(data)
         return text.decode(self._encoding, "replace").rstrip(" ")
 
@@ -207,7 +217,8 @@ class Utf16(_PaddedText):
     _encoding = "utf-16-be"
 
     def encode_bytes(self, value: str, size: int, /) -> bytes:
-        data, registers = self._encode_text(value), size // 2
+        data = self._encode_text(value)
+        registers = size // 2
         if len(data) > size:
             text = f"its {len(data) // 2} characters do not fit {registers} registers"
             raise CodecError(text, "text_too_long", registers=registers, max_chars=registers)

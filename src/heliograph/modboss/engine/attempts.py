@@ -13,7 +13,7 @@ from collections.abc import Generator
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
-from heliograph.modboss.engine.operation_events import request_of
+from heliograph.modboss.engine.operation_events import build_request_metadata
 from heliograph.modboss.engine.retrying import is_final
 from heliograph.modboss.errors import DeviceError, listed
 from heliograph.modboss.events import READ_CALLBACK, WRITE_CALLBACK
@@ -39,8 +39,8 @@ def run_without_loop(coroutine: Coroutine[Any, Any, _T]) -> _T:
     """Run a coroutine to completion without an event loop. It may block but must never suspend."""
     try:
         coroutine.send(None)
-    except StopIteration as ended:
-        result: _T = ended.value
+    except StopIteration as stop:
+        result: _T = stop.value
         return result
     raise RuntimeError(f"{coroutine!r} requires a running event loop")
 
@@ -58,6 +58,13 @@ class Raised:
         error, self._error = self._error, None
         assert error is not None, "take() may only be called once"
         return error
+
+
+def to_device_error(result: Error[Any]) -> DeviceError:
+    """Convert an `Error` that a read or write function returned to the equivalent exception."""
+    if isinstance(result.reason, DeviceError):
+        return result.reason
+    return DeviceError(result.reason)
 
 
 NO_HANDLERS: Final = nullcontext()
@@ -99,7 +106,7 @@ class Calls:
         self.attempts: int = 0
         self.batches: int = 0
 
-    def make(
+    def request_with_retries(
         self, batch: Batch, value: Any, raised: Raised | None = None, *, once: bool = False
     ) -> Steps:
         """Request a batch, retrying as allowed. `value` is the count to read or values to write.
@@ -126,7 +133,7 @@ class Calls:
                     failure = error
                 raised = None
             else:
-                metadata = request_of(self.metadata, batch, attempt, limit)
+                metadata = build_request_metadata(self.metadata, batch, attempt, limit)
                 if origin is not None:
                     metadata.update(_request_metadata(origin, span, batch))
                 with span.opened(metadata) as call:
@@ -145,9 +152,9 @@ class Calls:
                 break
             delay_s = 0.0 if policy is None else policy.pause(attempt)
             if delay_s:
-                waited = yield delay_s
-                if type(waited) is Raised:
-                    raise waited.take()
+                sleep_result = yield delay_s
+                if type(sleep_result) is Raised:
+                    raise sleep_result.take()
         if failure.doubt and span is WRITE_CALLBACK:
             failure.unknown = batch.names
         try:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 from heliograph.modboss.errors import BatchTooLargeError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
     from collections.abc import Mapping as MappingOf
 
     from heliograph.modboss.object_types import ObjectType
@@ -86,9 +86,8 @@ class SafeAddresses:
 
     def __init__(self, mappings: Iterable[Mapping]) -> None:
         self._runs: dict[ObjectType, tuple[list[int], list[int]]] = {}
-        for object_type, group in _group_by_type(
-            [each for each in mappings if each.gap_safe]
-        ).items():
+        safe_mappings = [mapping for mapping in mappings if mapping.gap_safe]
+        for object_type, group in _group_by_type(safe_mappings).items():
             group.sort(key=_START)
             end = -1
             run_starts: list[int] = []
@@ -106,8 +105,8 @@ class SafeAddresses:
     def cover(self, object_type: ObjectType, first: int, end: int) -> bool:
         """Return whether every address in `range(first, end)` is safe to read."""
         run_starts, run_ends = self._runs.get(object_type, ((), ()))
-        at = bisect_right(run_starts, first) - 1
-        return at >= 0 and run_ends[at] >= end
+        run_index = bisect_right(run_starts, first) - 1
+        return run_index >= 0 and run_ends[run_index] >= end
 
 
 def plan(
@@ -126,50 +125,62 @@ def plan(
     only bridged if `safe` covers it.
     """
     batches: list[Batch] = []
-    for object_type, found in _group_by_type(mappings).items():
-        found.sort(key=_START)
-        group = tuple(found)
-        names = tuple(map(_NAME, group))
-        limit = limits[object_type]
-        max_bridged_gap = max_gap.get(object_type, 0) if max_gap and safe is not None else 0
-        fenced = fences.get(object_type, ())
-        begin = first = end = gaps = largest = 0
-        for at, mapping in enumerate(group):
+    for object_type, group in _group_by_type(mappings).items():
+        group.sort(key=_START)
+        batches += _plan_object_type(
+            tuple(group),
+            limits[object_type],
+            operation,
+            max_gap=max_gap.get(object_type, 0) if max_gap else 0,
+            safe=safe,
+            fences=fences.get(object_type, ()),
+        )
+    return batches
+
+
+def _plan_object_type(
+    group: tuple[Mapping, ...],
+    limit: int,
+    operation: str,
+    *,
+    max_gap: int,
+    safe: SafeAddresses | None,
+    fences: Sequence[int],
+) -> Iterator[Batch]:
+    """Yield the batches for mappings that have one object type and are sorted by address.
+
+    Batches are measured in the same pass instead of by `batch_of`, to keep large plans fast.
+    """
+    object_type = group[0].object_type
+    names = tuple(map(_NAME, group))
+    begin = 0
+    while begin < len(group):
+        # Start a batch at `begin`, and extend it up to the first mapping that cannot join.
+        batch_start = batch_end = group[begin].starting_address
+        gap_addresses = largest_gap = 0
+        end = begin
+        while end < len(group):
+            mapping = group[end]
             start, count = mapping.starting_address, mapping.address_count
             if count > limit:
                 raise BatchTooLargeError(mapping.name, operation, object_type, count, limit)
-            gap = max(start - end, 0)
-            last = max(end, start + count) if at else start + count
-            if (
-                at
-                and last - first <= limit
-                and (
-                    not gap
-                    or (
-                        gap <= max_bridged_gap
-                        and safe is not None
-                        and safe.cover(object_type, end, start)
-                    )
-                )
-                and not (fenced and _crosses_fence(fenced, end, start))
-            ):
-                if gap:
-                    gaps += gap
-                    largest = max(largest, gap)
-            else:
-                if at:
-                    batches.append(
-                        Batch(
-                            object_type, first, end - first, gaps, largest, group, names, begin, at
-                        )
-                    )
-                begin, first, gaps, largest = at, start, 0, 0
-                last = start + count
-            end = last
-        batches.append(
-            Batch(object_type, first, end - first, gaps, largest, group, names, begin, len(group))
+            if start + count - batch_start > limit:
+                break
+            if fences and end > begin and _crosses_fence(fences, batch_end, start):
+                break
+            gap = start - batch_end  # negative if the mapping overlaps the batch
+            if gap > 0:
+                if gap > max_gap or safe is None or not safe.cover(object_type, batch_end, start):
+                    break
+                gap_addresses += gap
+                largest_gap = max(largest_gap, gap)
+            batch_end = max(batch_end, start + count)
+            end += 1
+        size = batch_end - batch_start
+        yield Batch(
+            object_type, batch_start, size, gap_addresses, largest_gap, group, names, begin, end
         )
-    return batches
+        begin = end
 
 
 def batch_of(mappings: Sequence[Mapping]) -> Batch:
@@ -199,7 +210,7 @@ def _group_by_type(mappings: Iterable[Mapping]) -> dict[ObjectType, list[Mapping
     return groups
 
 
-def _crosses_fence(fenced: Sequence[int], end: int, start: int) -> bool:
+def _crosses_fence(fences: Sequence[int], end: int, start: int) -> bool:
     """Return whether a fence lies between a batch's `end` and the next mapping's `start`."""
-    at = bisect_left(fenced, end)
-    return at < len(fenced) and fenced[at] <= start
+    index = bisect_left(fences, end)
+    return index < len(fences) and fences[index] <= start

@@ -28,6 +28,67 @@ _NEEDS_CODEC: Final = -2
 """The mapping must be decoded by calling its codec."""
 
 
+class _Layout:
+    """Where the mappings of a plan are in its responses. The lists start out in batch order.
+
+    Attributes:
+        structs: For each batch, its compiled format, or None if it has nothing to unpack.
+        offsets: For each mapping, the index of its first raw value in the joined responses.
+        positions: For each mapping, its index among the unpacked values, or a sentinel.
+        unpacked_count: The number of values that the formats unpack.
+    """
+
+    def __init__(self) -> None:
+        self.structs: list[_CompiledStruct | None] = []
+        self.offsets: list[int] = []
+        self.positions: list[int] = []
+        self.unpacked_count: int = 0
+        self._names: list[str] = []
+        self._raw_count = 0
+
+    def add_batch(self, batch: Batch) -> None:
+        """Append a batch's mappings, and compile its `struct` format."""
+        has_registers = batch.object_type in REGISTERS
+        base_offset = self._raw_count - batch.starting_address
+        codes: list[str] = []
+        format_end = batch.starting_address  # the address after the last one that `codes` covers
+        for mapping in batch.mappings:
+            address, code = mapping.starting_address, mapping.struct_code
+            self._names.append(mapping.name)
+            self.offsets.append(base_offset + address)
+            # `struct` can only unpack a shared register for one of its mappings.
+            if code is None or not has_registers or address < format_end:
+                self.positions.append(_NO_CODEC if type(mapping.codec) is Raw else _NEEDS_CODEC)
+                continue
+            if address > format_end:
+                codes.append(_padding(address - format_end))
+            codes.append(code)
+            format_end = address + mapping.address_count
+            self.positions.append(self.unpacked_count)
+            self.unpacked_count += 1
+        if codes:
+            codes.append(_padding(batch.starting_address + batch.address_count - format_end))
+            self.structs.append(_compile_struct(batch.address_count, "".join(codes)))
+        else:
+            self.structs.append(None)
+        self._raw_count += batch.address_count
+
+    def reorder(self, names: tuple[str, ...]) -> None:
+        """Rearrange the offsets and positions into the order of `names`."""
+        if names == tuple(self._names):
+            return
+        index_by_name = {name: index for index, name in enumerate(self._names)}
+        order = [index_by_name[name] for name in names]
+        self._names = list(names)
+        self.offsets = [self.offsets[index] for index in order]
+        self.positions = [self.positions[index] for index in order]
+
+
+def _padding(register_count: int) -> str:
+    """Return the `struct` format that skips registers."""
+    return f"{2 * register_count}x"
+
+
 class Decoder:
     """Decodes the responses to the batches of a read plan.
 
@@ -46,76 +107,36 @@ class Decoder:
         "_mappings",
         "_offsets",
         "_order",
-        "_plain",
         "_positions",
+        "_unpacks_final_values",
     )
 
     def __init__(
         self, mappings: tuple[Mapping, ...], names: tuple[str, ...], batches: Sequence[Batch]
     ) -> None:
         self._mappings = mappings
-        compiled: list[_CompiledStruct | None] = []
-        # These lists are built in batch order, and rearranged into request order below.
-        found: list[str] = []
-        offsets: list[int] = []
-        places: list[int] = []
-        offset = place = 0
-        plain = True
+        layout = _Layout()
         for batch in batches:
-            codes = []
-            skipped = 0
-            end = start = batch.starting_address
-            registers = batch.object_type in REGISTERS
-            for mapping in batch.mappings:
-                address, count = mapping.starting_address, mapping.address_count
-                found.append(mapping.name)
-                offsets.append(offset + address - start)
-                code = mapping.struct_code
-                if address < end:  # `struct` can only unpack shared registers for the first mapping
-                    added_count = max(address + count - end, 0)
-                    skipped += added_count
-                    end += added_count
-                    places.append(_NO_CODEC if type(mapping.codec) is Raw else _NEEDS_CODEC)
-                    plain = False
-                    continue
-                skipped += address - end
-                end = address + count
-                if code is not None and registers:
-                    codes.append(f"{2 * skipped}x{code}" if skipped else code)
-                    skipped = 0
-                    places.append(place)
-                    place += 1
-                    plain = plain and mapping.finish is None
-                else:
-                    skipped += count
-                    places.append(_NO_CODEC if type(mapping.codec) is Raw else _NEEDS_CODEC)
-                    plain = False
-            if codes:
-                if skipped:
-                    codes.append(f"{2 * skipped}x")
-                compiled.append(_compile_struct(batch.address_count, "".join(codes)))
-            else:
-                compiled.append(None)
-            offset += batch.address_count
-        if names != tuple(found):
-            index = {name: at for at, name in enumerate(found)}
-            order = [index[name] for name in names]
-            offsets = [offsets[at] for at in order]
-            places = [places[at] for at in order]
-        self._compiled = tuple(compiled)
-        self._offsets = tuple(offsets)
-        self._positions = tuple(places)
+            layout.add_batch(batch)
+        layout.reorder(names)
+        self._compiled = tuple(layout.structs)
+        self._offsets = tuple(layout.offsets)
+        self._positions = tuple(layout.positions)
+
+        unpacks_all_values = layout.unpacked_count == len(mappings)
+        finishers = tuple([mapping.finish for mapping in mappings]) if unpacks_all_values else ()
         # If `struct` produces all the final values, they only need to be reordered.
-        self._plain = plain
+        self._unpacks_final_values = unpacks_all_values and not any(finishers)
         # Scaled numbers only need one more call each, which is the next most common case.
-        needs_finishing = not plain and all(each >= 0 for each in places)
-        self._finishers = tuple([each.finish for each in mappings]) if needs_finishing else ()
+        self._finishers = () if self._unpacks_final_values else finishers
         self._order: Callable[[Sequence[Any]], Sequence[Any]] | None = None
-        if plain and self._positions != tuple(range(place)):
-            self._order = itemgetter(*self._positions)
-        # Most reads are a single batch of such values that is already in request order.
-        fast_path = plain and len(compiled) == 1 and self._order is None
-        self._fast_path = compiled[0] if fast_path else None
+        self._fast_path: _CompiledStruct | None = None
+        if self._unpacks_final_values:
+            if self._positions != tuple(range(len(mappings))):
+                self._order = itemgetter(*self._positions)
+            elif len(batches) == 1:
+                # Most reads are a single batch of such values that is already in request order.
+                self._fast_path = self._compiled[0]
 
     def encoded(self, replies: Sequence[list[Any]]) -> list[Any]:
         """Return each mapping's raw value or list of raw values, in request order."""
@@ -143,29 +164,29 @@ class Decoder:
             try:
                 return unpack(pack(*replies[0]))
             except struct.error:
-                return self._decode_each(replies, [], context, undecoded)
+                return self._decode_individually(replies, [], context, undecoded)
         unpacked: list[Any] = []
         try:
-            for program, reply in zip(self._compiled, replies, strict=True):
-                if program is not None:
-                    pack, unpack = program
+            for compiled, reply in zip(self._compiled, replies, strict=True):
+                if compiled is not None:
+                    pack, unpack = compiled
                     unpacked += unpack(pack(*reply))
         except struct.error:
             unpacked = []
         else:
-            if self._plain:
+            if self._unpacks_final_values:
                 return unpacked if self._order is None else self._order(unpacked)
             if self._finishers:
                 try:
                     return [
-                        unpacked[place] if finish is None else finish(unpacked[place])
-                        for place, finish in zip(self._positions, self._finishers, strict=True)
+                        unpacked[position] if finish is None else finish(unpacked[position])
+                        for position, finish in zip(self._positions, self._finishers, strict=True)
                     ]
-                except Exception:  # noqa: BLE001, S110 - `_decode_each` finds the mapping at fault
+                except Exception:  # noqa: BLE001, S110 - the fallback finds the failing mapping
                     pass
-        return self._decode_each(replies, unpacked, context, undecoded)
+        return self._decode_individually(replies, unpacked, context, undecoded)
 
-    def _decode_each(
+    def _decode_individually(
         self,
         replies: Sequence[list[Any]],
         unpacked: list[Any],
@@ -175,15 +196,15 @@ class Decoder:
         """Decode the mappings one by one. `unpacked` is empty if bulk unpacking failed."""
         raw = _join_responses(replies)
         values = []
-        for mapping, place, offset in zip(
+        for mapping, position, offset in zip(
             self._mappings, self._positions, self._offsets, strict=True
         ):
             count = mapping.address_count
-            if place == _NO_CODEC:
+            if position == _NO_CODEC:
                 values.append(raw[offset] if count == 1 else raw[offset : offset + count])
                 continue
-            if place >= 0 and unpacked:
-                value = unpacked[place]
+            if position >= 0 and unpacked:
+                value = unpacked[position]
                 finish = mapping.finish
                 if finish is None:
                     values.append(value)

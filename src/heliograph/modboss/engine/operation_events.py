@@ -52,17 +52,17 @@ class Prepared:
         batches: Iterable[Batch],
         origin: Origin | None,
     ) -> None:
-        self.operation: dict[str, Any] = operation_of(schema_name, names, None, origin)
+        self.operation: dict[str, Any] = build_operation_metadata(schema_name, names, None, origin)
         requests = []
         for batch in batches:
-            metadata = request_of(self.operation, batch, 1, 1)
+            metadata = build_request_metadata(self.operation, batch, 1, 1)
             if origin is not None:
                 metadata.update(origin.read_request(batch.object_type, batch.address_count))
             requests.append((metadata, batch.measured))
         self.requests: tuple[tuple[dict[str, Any], dict[str, int]], ...] = tuple(requests)
 
 
-def operation_of(
+def build_operation_metadata(
     schema_name: str, names: tuple[str, ...], context: Any, origin: Origin | None
 ) -> dict[str, Any]:
     """Return the metadata shared by the events of an operation and of its callbacks."""
@@ -72,7 +72,7 @@ def operation_of(
     return metadata
 
 
-def request_of(
+def build_request_metadata(
     operation: Mapping[str, Any], batch: Batch, attempt: int, max_attempts: int
 ) -> dict[str, Any]:
     """Return the metadata of a batch's callback, without the device's function code fields."""

@@ -103,7 +103,7 @@ def check_gaps(max_gap: Any) -> Gaps:
                 f"max_gap is {shown(max_gap)}; a list must contain (type, gap) pairs"
             )
     if isinstance(max_gap, MappingOf):
-        unknown = [each for each in max_gap if each not in OBJECT_TYPES]
+        unknown = [object_type for object_type in max_gap if object_type not in OBJECT_TYPES]
         if unknown:
             types, unknown_names = ", ".join(OBJECT_TYPES), ", ".join(map(shown, unknown))
             _raise_invalid_gap(
@@ -114,7 +114,7 @@ def check_gaps(max_gap: Any) -> Gaps:
                 _raise_invalid_gap(
                     f"max_gap of {object_type} is {shown(gap)}; it must be a non-negative integer"
                 )
-        return tuple([max_gap.get(each, 0) for each in OBJECT_TYPES])
+        return tuple([max_gap.get(object_type, 0) for object_type in OBJECT_TYPES])
     if not _is_int_at_least(max_gap, 0):
         _raise_invalid_gap(
             f"max_gap is {shown(max_gap)}; it must be a non-negative integer, or one per "

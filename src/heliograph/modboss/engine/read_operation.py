@@ -14,15 +14,16 @@ from heliograph.modboss.engine.attempts import (
     has_handlers,
     record_failure,
 )
-from heliograph.modboss.engine.operation_events import Prepared, operation_of
-from heliograph.modboss.engine.refusals import Refusals
-from heliograph.modboss.engine.refused_batches import Splitter
-from heliograph.modboss.engine.requested_names import (
+from heliograph.modboss.engine.operation_events import Prepared, build_operation_metadata
+from heliograph.modboss.engine.planner import (
     IDENTITY_LOOKUP_THRESHOLD,
     ReadPlan,
     planner_of,
     read_measurements,
 )
+from heliograph.modboss.engine.refusals import Refusals
+from heliograph.modboss.engine.refused_batches import Splitter
+from heliograph.modboss.engine.value_filtering import ReadingFilter
 from heliograph.modboss.errors import (
     DecodeError,
     DeviceError,
@@ -32,6 +33,7 @@ from heliograph.modboss.errors import (
     shown,
 )
 from heliograph.modboss.events import READ, READ_CALLBACK, VALUE_UNDECODED
+from heliograph.modboss.schemas.combined_values import CombinedCodec
 from heliograph.modboss.schemas.device_values import Reading
 from heliograph.modboss.schemas.field import Field
 from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
@@ -45,7 +47,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.engine.batches import Batch
     from heliograph.modboss.engine.operation_events import Origin
     from heliograph.modboss.engine.operation_options import Gaps, Options
-    from heliograph.modboss.engine.requested_names import Planner
+    from heliograph.modboss.engine.planner import Planner
     from heliograph.modboss.schemas.schema import Schema
 
 
@@ -58,7 +60,7 @@ def read_steps(
     plan = _cached_plan(planner, key, options.gaps)
     # Validate the names before emitting any event.
     mappings = planner.readable(key) if plan is None else plan.mappings
-    mapping_names = tuple([each.name for each in mappings]) if plan is None else plan.names
+    mapping_names = tuple([mapping.name for mapping in mappings]) if plan is None else plan.names
 
     # Build events only if a handler is attached when the read starts.
     emits_events = (
@@ -72,10 +74,10 @@ def read_steps(
     state = _ReadState(schema, planner, mapping_names, options)
     failure: DeviceError | DecodeError | None = None
     value: Any = None
-    with READ.opened(state.operation(plan)) if emits_events else NO_HANDLERS as span:
+    with READ.opened(state.build_metadata(plan)) if emits_events else NO_HANDLERS as span:
         if plan is None:
             plan = planner.reads.put((key, options.gaps), planner.read_plan(mappings, options.gaps))
-        state.plan = state.taken = plan
+        state.plan = state.effective_plan = plan
         try:
             try:
                 if options.splits_on_refusal:
@@ -86,16 +88,16 @@ def read_steps(
                 failure = error
             else:
                 try:
-                    value = state.value(replies, single)
+                    value = state.decode_result(replies, single)
                 except DecodeError as error:
                     failure = error
         except BaseException:
             if span is not None:
-                span.fill(state.measured())
+                span.fill(state.measure())
             raise
         if span is not None and READ.stop.handlers:
             reason = failure.reason if isinstance(failure, DeviceError) else failure
-            span.fill(state.measured(), {"result": Ok(value) if failure is None else Error(reason)})
+            span.fill(state.measure(), {"result": Ok(value) if failure is None else Error(reason)})
     if failure is None:
         return value
     try:
@@ -132,7 +134,7 @@ def _cached_plan(planner: Planner, key: Any, gaps: Gaps) -> ReadPlan | None:
 class _ReadState:
     """The state of one read in progress.
 
-    `taken` is the plan that was actually read, without the mappings that the device rejected.
+    `effective_plan` is what was actually read: the plan without the rejected mappings.
     """
 
     __slots__ = (
@@ -144,8 +146,8 @@ class _ReadState:
         "_refused",
         "_schema",
         "_times",
+        "effective_plan",
         "plan",
-        "taken",
     )
 
     def __init__(
@@ -157,25 +159,24 @@ class _ReadState:
         self._options = options
         self._refused: dict[str, object] = {}
         self.plan: ReadPlan
-        self.taken: ReadPlan
+        self.effective_plan: ReadPlan
         self._batches_started = 0
         self._calls: Calls | None = None
         self._times: list[float] = []  # when each response arrived, if there are several
 
-    def operation(self, plan: ReadPlan | None) -> dict[str, Any]:
+    def build_metadata(self, plan: ReadPlan | None) -> dict[str, Any]:
         """Return the metadata of the read's own events."""
         options = self._options
         if plan is None:
-            return operation_of(
+            return build_operation_metadata(
                 self._schema.schema_name, self._names, options.context, options.origin
             )
-        event_metadata = _prepare_plan(
-            self._schema.schema_name, plan, options.origin
-        ).operation.copy()
+        prepared = _prepare_plan(self._schema.schema_name, plan, options.origin)
+        event_metadata = prepared.operation.copy()
         event_metadata["context"] = options.context
         return event_metadata
 
-    def measured(self) -> dict[str, int]:
+    def measure(self) -> dict[str, int]:
         """Return the measurements of the batches attempted so far.
 
         `request` makes the first attempt at each batch itself and hands failures to `_calls`, which
@@ -195,19 +196,24 @@ class _ReadState:
     # -- Requests ---------------------------------------------------------------------------------
 
     def request(self, emits_events: object) -> Generator[Effect, Any, list[list[Any]]]:
-        """Perform the plan's requests and return the responses."""
+        """Perform the plan's requests and return the responses.
+
+        This is a hot path, so the first attempt at each batch is made here, with precomputed
+        metadata. Only a failure is handed to `Calls`.
+        """
         plan, options = self.plan, self._options
-        prepared = (
-            _prepare_plan(self._schema.schema_name, plan, options.origin) if emits_events else None
-        )
+        prepared = None
+        if emits_events:
+            prepared = _prepare_plan(self._schema.schema_name, plan, options.origin)
         # A read function may reuse its list, so copy responses unless there is only one.
         has_multiple_requests = len(plan.requests) > 1
         replies: list[list[Any]] = []
         for request in plan.requests:
-            batch = self._batches_started
+            _, _, count = request
+            index = self._batches_started
             self._batches_started += 1
             if prepared is not None and has_handlers(READ_CALLBACK):
-                metadata, measurements = prepared.requests[batch]
+                metadata, measurements = prepared.requests[index]
                 metadata = metadata.copy()
                 metadata["context"] = options.context
                 metadata["max_attempts"] = options.attempts
@@ -215,7 +221,7 @@ class _ReadState:
                     reply = yield request
                     if type(reply) is Raised:
                         reply = Raised(
-                            record_failure(call, READ_CALLBACK, plan.batches[batch], reply)
+                            record_failure(call, READ_CALLBACK, plan.batches[index], reply)
                         )
                     elif READ_CALLBACK.stop.handlers:
                         call.fill(measurements, {"result": Ok(reply)})
@@ -224,9 +230,9 @@ class _ReadState:
             if type(reply) is Raised:
                 calls = self._ensure_calls()
                 calls.batches += 1
-                reply = yield from calls.make(plan.batches[batch], request[2], reply)
-            if type(reply) is not list or len(reply) != request[2]:
-                reply = _validate_response(plan.batches[batch], reply)
+                reply = yield from calls.request_with_retries(plan.batches[index], count, reply)
+            if type(reply) is not list or len(reply) != count:
+                reply = _validate_response(plan.batches[index], reply)
             if has_multiple_requests:
                 reply = reply.copy()
                 self._times.append(time.time())
@@ -240,26 +246,30 @@ class _ReadState:
         plan, self._refused = _plan_around_refusals(
             refusals, self._planner, self.plan, key, options.gaps
         )
-        self.plan = self.taken = plan
+        self.plan = self.effective_plan = plan
         replies: list[list[Any]] = []
 
-        def take(batch: Batch, reply: Any) -> None:
+        def store_response(batch: Batch, reply: Any) -> None:
             replies.append(_validate_response(batch, reply).copy())
             self._times.append(time.time())
 
         calls = self._ensure_calls()
-        splitter = Splitter(calls, "read", lambda batch: batch.address_count, take, refusals)
+        splitter = Splitter(
+            calls, "read", lambda batch: batch.address_count, store_response, refusals
+        )
         yield from splitter.run(plan.batches)
         if splitter.was_split:
-            self._refused |= {each.name: error.reason for each, error in splitter.refused.items()}
-            remaining = [each for each in plan.mappings if each not in splitter.refused]
-            self.taken = ReadPlan(remaining, splitter.accepted)
+            self._refused |= {
+                mapping.name: error.reason for mapping, error in splitter.refused.items()
+            }
+            remaining = [mapping for mapping in plan.mappings if mapping not in splitter.refused]
+            self.effective_plan = ReadPlan(remaining, splitter.accepted)
         return replies
 
     def _ensure_calls(self) -> Calls:
         if self._calls is None:
             options = self._options
-            event_metadata = operation_of(
+            event_metadata = build_operation_metadata(
                 self._schema.schema_name, self._names, options.context, options.origin
             )
             self._calls = Calls(READ_CALLBACK, event_metadata, options)
@@ -267,7 +277,7 @@ class _ReadState:
 
     # -- Values -----------------------------------------------------------------------------------
 
-    def value(self, replies: list[list[Any]], single: bool) -> Any:
+    def decode_result(self, replies: list[list[Any]], single: bool) -> Any:
         """Decode the responses into a bare value for a single name, or into a `Reading`."""
         # A single name always raises its decode error, since there are no other values to return.
         undecoded: dict[str, Exception] | None = (
@@ -281,9 +291,9 @@ class _ReadState:
             refused = {name: refused[name] for name in self._names if name in refused}
         times: dict[str, float] = {}
         if len(self._times) > 1:
-            for batch, at in zip(self.taken.batches, self._times, strict=True):
-                times.update(dict.fromkeys(batch.names, at))
-        pairs: Any = zip(self.taken.names, values, strict=True)  # saves copying a dict
+            for batch, received_at in zip(self.effective_plan.batches, self._times, strict=True):
+                times.update(dict.fromkeys(batch.names, received_at))
+        pairs: Any = zip(self.effective_plan.names, values, strict=True)  # saves copying a dict
         reading = Reading(pairs, refused, undecoded or {}, times)
         if undecoded:
             self._omit_undecoded(undecoded, reading)
@@ -293,7 +303,7 @@ class _ReadState:
         self, replies: list[list[Any]], undecoded: dict[str, Exception] | None
     ) -> Sequence[Any]:
         """Return each mapping's result (decoded, raw or debug), in request order."""
-        options, plan = self._options, self.taken
+        options, plan = self._options, self.effective_plan
         if not options.debug:
             if not options.decode:
                 return plan.decoder.encoded(replies)
@@ -319,21 +329,27 @@ class _ReadState:
         self, replies: list[list[Any]], undecoded: dict[str, Exception] | None
     ) -> Sequence[Any]:
         """Decode the responses and filter out impossible values."""
-        plan, value_filter = self.taken, self._options.judge
+        plan, value_filter = self.effective_plan, self._options.judge
         values = plan.decoder.decoded(replies, self._options.context, undecoded)
         if value_filter is None and self._schema._ignored:
             value_filter = ImpossibleValueFilter(self._schema.schema_name, self._schema._ignored)
         if not value_filter:
             return values
+        reading_filter = ReadingFilter(value_filter, self._options.context)
         filtered = list(values)
-        for at, mapping in enumerate(plan.mappings):
-            place = mapping.object_type, mapping.starting_address
-            error = value_filter.refuse(mapping.name, *place, values[at])
+        raw_values: list[Any] = []
+        for index, mapping in enumerate(plan.mappings):
+            if type(mapping.codec) is CombinedCodec and values[index] is not None:
+                raw_values = raw_values or plan.decoder.encoded(replies)
+                if reading_filter.has_dropped_input(mapping, raw_values[index]):
+                    filtered[index] = None
+                    continue
+            error = reading_filter.check(mapping, values[index])
             if error is not None:
                 if undecoded is None:
                     raise error
                 undecoded[mapping.name] = error
-                filtered[at] = None
+                filtered[index] = None
         return filtered
 
     def _omit_undecoded(self, undecoded: dict[str, Exception], values: dict[str, Any]) -> None:
@@ -393,12 +409,12 @@ def _plan_around_refusals(
     """Replan a read to skip known refusals. Also return the skipped names with their reasons."""
     if not refusals.heeds("read"):
         return plan, {}
-    cached = (refusals.version, planner, key, gaps)
-    reduced_plan = refusals.plans.get(cached)
+    cache_key = (refusals.version, planner, key, gaps)
+    reduced_plan = refusals.plans.get(cache_key)
     if reduced_plan is None:
         skipped = refusals.left_out(plan.mappings)
-        remaining = [each for each in plan.mappings if each.name not in skipped]
+        remaining = [mapping for mapping in plan.mappings if mapping.name not in skipped]
         reduced_plan = planner.read_plan(remaining, gaps, refusals.fences("read")), skipped
-        refusals.plans.put(cached, reduced_plan)
-    around, skipped = reduced_plan
-    return around, dict(skipped)
+        refusals.plans.put(cache_key, reduced_plan)
+    plan_without_refusals, skipped = reduced_plan
+    return plan_without_refusals, dict(skipped)

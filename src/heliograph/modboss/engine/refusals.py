@@ -72,8 +72,9 @@ class Refusals:
 
     def __repr__(self) -> str:
         refused = ", ".join(
-            f"{each.operation} {each.object_type} {each.starting_address}x{each.address_count}"
-            for each in self
+            f"{refusal.operation} {refusal.object_type} "
+            f"{refusal.starting_address}x{refusal.address_count}"
+            for refusal in self
         )
         return f"<Refusals: {refused or 'none'}>"
 
@@ -84,9 +85,11 @@ class Refusals:
             silent: Whether to also clear the registers for which the device does not respond.
                 Finding them again takes many timeouts.
         """
-        kept = {} if silent else self._refused
+        candidates = {} if silent else self._refused
         self._refused = {
-            key: each for key, each in kept.items() if each.reason in NO_RESPONSE_REASONS
+            key: refusal
+            for key, refusal in candidates.items()
+            if refusal.reason in NO_RESPONSE_REASONS
         }
         self._fences = {"read": {}, "write": {}}
         self._invalidate_plans()
@@ -109,10 +112,12 @@ class Refusals:
 
     def left_out(self, mappings: Sequence[Mapping]) -> dict[str, object]:
         """Return the mappings that a read should skip, as a dict of reasons by name."""
-        known = {each.name: self.of("read", each) for each in mappings}
-        refused = {name: refusal.reason for name, refusal in known.items() if refusal is not None}
+        refusals = {mapping.name: self.of("read", mapping) for mapping in mappings}
+        refused = {
+            name: refusal.reason for name, refusal in refusals.items() if refusal is not None
+        }
         # If every requested mapping is refused, skip none, to find out whether that still holds.
-        return {} if len(refused) == len(known) else refused
+        return {} if len(refused) == len(refusals) else refused
 
     def fences(self, operation: Operation) -> Fences:
         """Return the sorted addresses at which a new request must start, by object type."""
@@ -124,7 +129,7 @@ class Refusals:
                 # Fence off the refused range, since it may lie in a gap or be requested again.
                 first, count = refusal.starting_address, refusal.address_count
                 fences.setdefault(refusal.object_type, []).extend((first, first + count))
-        return {each: sorted(found) for each, found in fences.items()}
+        return {object_type: sorted(addresses) for object_type, addresses in fences.items()}
 
     def refuse(self, operation: Operation, mapping: Mapping, reason: object) -> None:
         """Record that the device rejects a mapping."""

@@ -81,6 +81,7 @@ class Splitter:
     Some devices don't respond at all to requests for certain registers. Those are searched for only
     if the device still responds to a known-good mapping, the *witness*. A device that is down costs
     one failed request per read: first the batch, then a different single mapping each time.
+    Because a witness's value is discarded, only a `gap_safe` mapping can be one.
     """
 
     __slots__ = (
@@ -100,18 +101,17 @@ class Splitter:
         self,
         calls: Calls,
         operation: Operation,
-        value: Callable[[Batch], Any],
-        take: Callable[[Batch, Any], None],
+        payload_of: Callable[[Batch], Any],
+        on_response: Callable[[Batch, Any], None],
         refusals: Refusals,
     ) -> None:
         self._calls = calls
         self._operation: Operation = operation
-        self._payload_of = value
-        self._on_response = take
+        self._payload_of = payload_of
+        self._on_response = on_response
         self._refusals = refusals
-        self._confirmed_responsive = (
-            False  # the device responded to the witness after ignoring a batch
-        )
+        # Whether the device responded to the witness after ignoring a batch.
+        self._confirmed_responsive = False
         self._fences: list[Batch] = []
         self.accepted: list[Batch] = []
         self.refused: dict[Mapping, DeviceError] = {}
@@ -120,8 +120,8 @@ class Splitter:
     def run(self, batches: Sequence[Batch]) -> Generator[Effect, Any, None]:
         """Request all batches and record the findings in the device's `Refusals`."""
         refusals = self._refusals
-        dead = refusals.silences and refusals.witness is None and not refusals.weak
-        if self._operation == "read" and dead:
+        is_down = refusals.silences and refusals.witness is None and not refusals.weak
+        if self._operation == "read" and is_down:
             yield from self._find_witness(batches)
         try:
             for batch in batches:
@@ -136,7 +136,7 @@ class Splitter:
         """Request a batch, splitting it if necessary, and return whether it was accepted whole."""
         attempts = self._calls.attempts
         try:
-            reply = yield from self._calls.make(batch, self._payload_of(batch))
+            reply = yield from self._calls.request_with_retries(batch, self._payload_of(batch))
         except DeviceError as error:
             unanswered = self._operation == "read" and error.reason in NO_RESPONSE_REASONS
             if not (unanswered or error.refusal or self._is_partial(error)):
@@ -156,8 +156,9 @@ class Splitter:
         if len(batch.mappings) == 1:
             self.refused[batch.mappings[0]] = refusal
             return False
-        at = _split_index(batch)
-        first, second = batch_of(batch.mappings[:at]), batch_of(batch.mappings[at:])
+        split_index = _split_index(batch)
+        first = batch_of(batch.mappings[:split_index])
+        second = batch_of(batch.mappings[split_index:])
         halves_accepted = [
             (yield from self._request_batch(first)),
             (yield from self._request_batch(second)),
@@ -171,14 +172,19 @@ class Splitter:
         self._on_response(batch, reply)
         self.accepted.append(batch)
         if self._operation == "read":
-            self._refusals.witness = batch.mappings[0]
+            for mapping in batch.mappings:
+                if mapping.gap_safe:
+                    self._refusals.witness = mapping
+                    break
 
     # -- Unanswered batches -----------------------------------------------------------------------
 
     def _find_witness(self, batches: Sequence[Batch]) -> Generator[Effect, Any, None]:
         """Probe an unresponsive device with a single mapping, and raise if it is still down."""
         refusals = self._refusals
-        mappings = [each for batch in batches for each in batch.mappings]
+        mappings = [mapping for batch in batches for mapping in batch.mappings if mapping.gap_safe]
+        if not mappings:
+            return
         chosen = mappings[int(refusals.silences * _GOLDEN_RATIO_CONJUGATE % 1 * len(mappings))]
         # Don't retry: while a unit is down, every attempt blocks the other units on its line.
         yield from self._check_responsive(chosen, once=True)
@@ -190,7 +196,7 @@ class Splitter:
         """Read the witness, and raise unless the device returns its value or rejects it."""
         batch = batch_of((witness,))
         try:
-            yield from self._calls.make(batch, self._payload_of(batch), once=once)
+            yield from self._calls.request_with_retries(batch, self._payload_of(batch), once=once)
         except DeviceError as error:
             if not error.refusal:
                 self._refusals.note_silence()
@@ -205,17 +211,17 @@ class Splitter:
         if witness is None:
             refusals.note_silence()
             raise no_response
-        if all(refusals.of("read", each) for each in batch.mappings):
+        if all(refusals.of("read", mapping) for mapping in batch.mappings):
             raise no_response
         yield from self._check_responsive(witness, once=not refusals.weak)
-        for _ in range(_LOSSY_REREADS if refusals.weak else 0):
-            if (yield from self._probe_responds(batch.mappings)):
-                return
+        if refusals.weak:
+            for _ in range(_LOSSY_REREADS):
+                if (yield from self._probe_responds(batch.mappings)):
+                    return
         unanswered = yield from find_unanswered_range(batch.mappings, self._probe_responds)
         if unanswered:
-            yield from self._check_responsive(
-                witness, once=not refusals.weak
-            )  # it may have gone down meanwhile
+            # The device may have gone down during the search.
+            yield from self._check_responsive(witness, once=not refusals.weak)
         else:
             refusals.weak = _LOSSY_RESPONSE_WINDOW
         self.was_split = self._confirmed_responsive = True
@@ -225,7 +231,9 @@ class Splitter:
         """Read part of an unanswered batch once, and return whether the device sent values."""
         batch = batch_of(mappings)
         try:
-            reply = yield from self._calls.make(batch, self._payload_of(batch), once=True)
+            reply = yield from self._calls.request_with_retries(
+                batch, self._payload_of(batch), once=True
+            )
         except DeviceError as error:
             if error.refusal or error.reason in NO_RESPONSE_REASONS:
                 return False
@@ -250,9 +258,10 @@ class Splitter:
                 refusals.refuse(self._operation, mapping, error.reason)
         for batch in self._fences:
             refusals.fence(self._operation, batch.object_type, batch.starting_address)
-        for batch in self.accepted if refusals else ():
-            for mapping in batch.mappings:
-                refusals.accept(self._operation, mapping)
+        if refusals:
+            for batch in self.accepted:
+                for mapping in batch.mappings:
+                    refusals.accept(self._operation, mapping)
 
 
 def _split_index(batch: Batch) -> int:
@@ -260,8 +269,8 @@ def _split_index(batch: Batch) -> int:
     mappings = batch.mappings
     middle = len(mappings) / 2
     gaps = [
-        at
-        for at in range(1, len(mappings))
-        if mappings[at].starting_address > mappings[at - 1].end_address
+        index
+        for index in range(1, len(mappings))
+        if mappings[index].starting_address > mappings[index - 1].end_address
     ]
-    return min(gaps, key=lambda at: abs(at - middle), default=len(mappings) // 2)
+    return min(gaps, key=lambda index: abs(index - middle), default=len(mappings) // 2)

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 from heliograph.modboss.codecs.bits import BitChange
 from heliograph.modboss.engine.attempts import NO_HANDLERS, Calls, annotate, has_handlers
-from heliograph.modboss.engine.operation_events import operation_of
+from heliograph.modboss.engine.operation_events import build_operation_metadata
 from heliograph.modboss.engine.operation_options import check_context
+from heliograph.modboss.engine.planner import planner_of
 from heliograph.modboss.engine.refusals import Refusals
 from heliograph.modboss.engine.refused_batches import Splitter
-from heliograph.modboss.engine.requested_names import planner_of
 from heliograph.modboss.errors import DeviceError, OptionError, listed, shown
 from heliograph.modboss.events import WRITE, WRITE_CALLBACK
 from heliograph.modboss.object_types import OBJECT_TYPES
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.engine.attempts import Effect, Steps
     from heliograph.modboss.engine.batches import Batch
     from heliograph.modboss.engine.operation_options import Options
-    from heliograph.modboss.engine.requested_names import Planner, WritePlan
+    from heliograph.modboss.engine.planner import Planner, WritePlan
     from heliograph.modboss.object_types import ObjectType
     from heliograph.modboss.schemas.mapping import Mapping
     from heliograph.modboss.schemas.schema import Schema
@@ -37,7 +37,7 @@ def write_steps(
     options: Options,
 ) -> Steps:
     """Write values by name. See `heliograph.modboss.write` for the arguments."""
-    names, given_values = _to_pairs(values)
+    names, input_values = _to_pairs(values)
     planner = planner_of(schema)
     plan: WritePlan | None
     try:
@@ -45,17 +45,16 @@ def write_steps(
     except TypeError:  # one of the names is unhashable
         plan = None
     mappings = planner.writable(names) if plan is None else plan.mappings
-    if options.origin is None and (bits := [each.name for each in mappings if each.shares]):
-        text = f"{listed(bits)}: write single bits with a Device or an AsyncDevice"
-        raise OptionError(f"{text}, which leave the others as they are", options=("values",))
+    if options.origin is None:
+        _reject_bit_writes(mappings)
     encoded = {
         mapping.name: _bit_changes(mapping, value, options.context)
         if mapping.shares
         else mapping.encode(value, options.context)
-        for mapping, value in zip(mappings, given_values, strict=True)
+        for mapping, value in zip(mappings, input_values, strict=True)
     }
 
-    metadata = operation_of(schema.schema_name, names, options.context, options.origin)
+    metadata = build_operation_metadata(schema.schema_name, names, options.context, options.origin)
     failure: DeviceError | None = None
     with WRITE(metadata) if has_handlers(WRITE) else NO_HANDLERS as span:
         if plan is None:
@@ -63,19 +62,19 @@ def write_steps(
         calls = Calls(WRITE_CALLBACK, metadata, options)
         written: dict[str, None] = {}  # an ordered set of names
 
-        def take(batch: Batch, _reply: Any) -> None:
+        def record_written(batch: Batch, _reply: Any) -> None:
             written.update(dict.fromkeys(batch.names))
 
         try:
             if options.splits_on_refusal:
                 refusals = Refusals() if options.refusals is None else options.refusals
                 plan = _plan_around_refusals(refusals, planner, plan)
-                yield from _write_in_parts(refusals, plan, calls, encoded, take)
+                yield from _write_in_parts(refusals, plan, calls, encoded, record_written)
             else:
                 for batch in plan.batches:
                     calls.batches += 1
-                    yield from calls.make(batch, _build_payload(batch, encoded))
-                    take(batch, None)
+                    yield from calls.request_with_retries(batch, _build_payload(batch, encoded))
+                    record_written(batch, None)
         except DeviceError as error:
             failure = error
             failure.written = tuple([name for name in names if name in written])
@@ -112,14 +111,14 @@ def encode_steps(
 ) -> dict[tuple[ObjectType, int], Any]:
     """Encode values by name. See `heliograph.modboss.encode` for the arguments."""
     check_context(context)
-    names, given_values = _to_pairs(values)
+    names, input_values = _to_pairs(values)
     mappings = planner_of(schema).encodable_mappings(names)
     encoded: dict[tuple[ObjectType, int], Any] = {}
-    for mapping, value in zip(mappings, given_values, strict=True):
-        registers = mapping.encode(value, context)
-        for address, register in zip(mapping.addresses, registers, strict=True):
-            encoded[mapping.object_type, address] = register
-    order = {object_type: at for at, object_type in enumerate(OBJECT_TYPES)}
+    for mapping, value in zip(mappings, input_values, strict=True):
+        keys = [(mapping.object_type, address) for address in mapping.addresses]
+        registers = mapping.put(value, [encoded.get(key, 0) for key in keys], context)
+        encoded.update(zip(keys, registers, strict=True))
+    order = {object_type: index for index, object_type in enumerate(OBJECT_TYPES)}
     return {key: encoded[key] for key in sorted(encoded, key=lambda key: (order[key[0]], key[1]))}
 
 
@@ -136,6 +135,17 @@ def _to_pairs(values: Any) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
         ) from None
 
 
+def _reject_bit_writes(mappings: Iterable[Mapping]) -> None:
+    """Raise `OptionError` for parts of registers, which a plain write function would overwrite."""
+    names = [mapping.name for mapping in mappings if mapping.shares]
+    if names:
+        raise OptionError(
+            f"{listed(names)}: write single bits with a Device or an AsyncDevice, which leave the "
+            "others as they are",
+            options=("values",),
+        )
+
+
 def _bit_changes(mapping: Mapping, value: Any, context: MappingOf[str, Any]) -> list[BitChange]:
     """Return which bits of its registers a value sets and clears."""
     count = mapping.address_count
@@ -150,8 +160,8 @@ def _build_payload(batch: Batch, encoded: MappingOf[str, list[Any]]) -> Any:
         changes = batch.address_count * [BitChange(0, 0)]
         for mapping in batch.mappings:
             begin = mapping.starting_address - batch.starting_address
-            for at, each in enumerate(encoded[mapping.name], begin):
-                changes[at] = changes[at].then(each)
+            for offset, change in enumerate(encoded[mapping.name], begin):
+                changes[offset] = changes[offset].then(change)
         return changes
     values: list[Any] = []
     for name in batch.names:
@@ -163,12 +173,12 @@ def _plan_around_refusals(refusals: Refusals, planner: Planner, plan: WritePlan)
     """Replan a write so that mappings known to be rejected get separate requests."""
     if not refusals.heeds("write"):
         return plan
-    cached = (refusals.version, planner, plan.names)
-    around: WritePlan | None = refusals.plans.get(cached)
-    if around is None:
-        around = planner.write_plan(plan.mappings, refusals.fences("write"))
-        refusals.plans.put(cached, around)
-    return around
+    cache_key = (refusals.version, planner, plan.names)
+    fenced_plan: WritePlan | None = refusals.plans.get(cache_key)
+    if fenced_plan is None:
+        fenced_plan = planner.write_plan(plan.mappings, refusals.fences("write"))
+        refusals.plans.put(cache_key, fenced_plan)
+    return fenced_plan
 
 
 def _write_in_parts(

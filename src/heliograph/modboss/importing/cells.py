@@ -16,9 +16,9 @@ _ADDRESS: Final = re.compile(
     rf"(?:reg(?:ister)?\.? *)?({_NUMBER})(?:(?: *{_SEP} *{_NUMBER})* *{_SEP} *({_NUMBER}))?\.?",
     re.IGNORECASE,
 )
+_HEX_NUMBER: Final = "[0-9a-f]{1,5}h?"
 _HEXADECIMAL: Final = re.compile(
-    rf"([0-9a-f]{{2,5}})(?:(?: *{_SEP} *[0-9a-f]{{2,5}})* *{_SEP} *([0-9a-f]{{2,5}}))?",
-    re.IGNORECASE,
+    rf"({_HEX_NUMBER})(?:(?: *{_SEP} *{_HEX_NUMBER})* *{_SEP} *({_HEX_NUMBER}))?", re.IGNORECASE
 )
 _GROUPED_DIGITS: Final = re.compile(
     r"(?<![\w.,'’])([1-9][0-9]{0,2})[,.'’ ]([0-9]{3})(?!\w|[.,'’][0-9])"
@@ -31,9 +31,9 @@ def without_thousands_separators(text: str, *, always: bool = False) -> str:
     Unless `always` is set, `100,101` is left alone, because it lists the registers of one value.
     """
 
-    def join(found: re.Match[str]) -> str:
-        is_list = 0 < int(found[2]) - int(found[1]) < 4 and not found[2].startswith("0")
-        return found[0] if is_list and not always else found[1] + found[2]
+    def join(match: re.Match[str]) -> str:
+        is_list = 0 < int(match[2]) - int(match[1]) < 4 and not match[2].startswith("0")
+        return match[0] if is_list and not always else match[1] + match[2]
 
     return _GROUPED_DIGITS.sub(join, text)
 
@@ -50,11 +50,11 @@ def addresses_of(text: str, *, hexadecimal: bool) -> tuple[int, int | None] | No
     With `hexadecimal`, numbers without a prefix or suffix are also parsed as hexadecimal.
     """
     text = text if hexadecimal else without_thousands_separators(text)
-    found = (_HEXADECIMAL if hexadecimal and "x" not in text.lower() else _ADDRESS).fullmatch(text)
-    if found is None:
+    match = (_HEXADECIMAL if hexadecimal and "x" not in text.lower() else _ADDRESS).fullmatch(text)
+    if match is None:
         return None
     first, last = [
-        None if each is None else _parse_address(each, hexadecimal) for each in found.groups()
+        None if digits is None else _parse_address(digits, hexadecimal) for digits in match.groups()
     ]
     assert first is not None
     if last is not None and last < first and "," in text:
@@ -62,10 +62,18 @@ def addresses_of(text: str, *, hexadecimal: bool) -> tuple[int, int | None] | No
     return (first, last if last is not None and last >= first else None)
 
 
+def lists_several_addresses(text: str) -> bool:
+    """Return whether an address cell holds a range or a list, even one such as `3001-02`."""
+    return (
+        re.search(rf"{_SEP} *[0-9a-f]", without_thousands_separators(text), re.IGNORECASE)
+        is not None
+    )
+
+
 def protocol_addresses_in(text: str) -> str | None:
     """Extract the protocol addresses from a cell such as `40011 (10); 40012 (11)`."""
-    inner, found = re.subn(rf"{_NUMBER} *\(({_NUMBER})\)", r"\1", text, flags=re.IGNORECASE)
-    return inner if found and _ADDRESS.fullmatch(inner) else None
+    inner, replacements = re.subn(rf"{_NUMBER} *\(({_NUMBER})\)", r"\1", text, flags=re.IGNORECASE)
+    return inner if replacements and _ADDRESS.fullmatch(inner) else None
 
 
 def _parse_address(text: str, hexadecimal: bool) -> int:
@@ -138,28 +146,32 @@ def unit_of(text: str) -> tuple[str | None, Fraction | None]:
     if text.lower() in NO_UNIT or "=" in text:
         return None, None
     if bracketed := re.fullmatch(r"([^()]+?) *[(\[]([^()]+)[)\]]?", text):
-        (unit, scale), (inner, step) = unit_of(bracketed[1]), unit_of(bracketed[2])
+        (unit, scale) = unit_of(bracketed[1])
+        (inner, step) = unit_of(bracketed[2])
         return unit or inner, step if scale is None else scale
-    if (number := re.match(rf"{NUMERAL} *", text)) and (known := ucum(text[number.end() :])):
-        return known, parse_fraction(number[0])  # the slash in `0.1 km/h` is not a division
-    found = _UNIT.fullmatch(text)
-    if found is None:
+    if (number := re.match(rf"{NUMERAL} *", text)) and (known_unit := ucum(text[number.end() :])):
+        return known_unit, parse_fraction(number[0])  # the slash in `0.1 km/h` is not a division
+    match = _UNIT.fullmatch(text)
+    if match is None:
         is_short = len(text) <= _MAX_UNIT_LENGTH and not text[:1].isdecimal()
         return ucum(text) or (text if is_short else None), None
-    before, unit, after = found.groups()
+    before, unit, after = match.groups()
     if before and not unit.strip() and re.fullmatch(_STEP, before) is None:
         return None, None  # a stray number from an adjacent column, such as 255
     factor = None if before is None else parse_fraction(before)
     if after is not None:
         # `V*10` and `V/10` both mean that the register holds ten times the volts.
-        factor = 1 / parse_fraction(after) if parse_fraction(after) else None
+        # `V*0.1`, however, is a resolution.
+        operand = parse_fraction(after)
+        is_resolution = operand < 1 and not re.search("[÷/]", text)
+        factor = operand if is_resolution or not operand else 1 / operand
     unit = unit.strip()
     # In plain text, a comment may follow immediately: `0.1V Line voltage`.
     first = ucum(unit) or ucum(unit.partition(" ")[0])
     return first or (unit if 0 < len(unit) <= _MAX_UNIT_LENGTH else None), factor or None
 
 
-Scaling: TypeAlias = Literal["times", "by", "power", "digits"]
+Scaling: TypeAlias = Literal["multiplier", "divisor", "exponent", "decimals"]
 """How to apply the numbers in a scale column to the raw value: as a multiplier, a divisor, a power
 of ten, or a number of decimal places."""
 
@@ -167,11 +179,13 @@ of ten, or a number of decimal places."""
 FINE_RESOLUTION_UNITS: Final = frozenset({"V", "A", "Hz", "Cel", "%", "bar", "K"})
 
 
+_MAX_POWER_OF_TEN: Final = 30
+
 # A printf format: `%.1fV` means one decimal place.
 PRINTF_FORMAT: Final = re.compile(r"%(?:\.([0-9]))?[dfux].*", re.IGNORECASE)
 
 
-def scale_of(text: str, scaling: Scaling = "times") -> Fraction | None:
+def scale_of(text: str, scaling: Scaling = "multiplier") -> Fraction | None:
     """Parse a scale factor such as `0.1`, `1/10`, `x10` or `scale(0.1)`, or return None.
 
     `scaling` specifies how to interpret a bare number.
@@ -191,10 +205,12 @@ def scale_of(text: str, scaling: Scaling = "times") -> Fraction | None:
     product = re.fullmatch(rf"(?:scale\(|(?:value|x|raw)\*)(-?{NUMERAL})\)?", normalized)
     if product or re.fullmatch(f"-?{NUMERAL}", normalized):
         factor = parse_fraction(product[1] if product else normalized)
-        if scaling in {"power", "digits"} and not product:
-            return Fraction(10) ** int(factor if scaling == "power" else -factor)
+        if scaling in {"exponent", "decimals"} and not product:
+            if factor.denominator != 1 or abs(factor) > _MAX_POWER_OF_TEN:
+                return None
+            return Fraction(10) ** int(factor if scaling == "exponent" else -factor)
         if factor:
-            return 1 / factor if scaling == "by" and not product else factor
+            return 1 / factor if scaling == "divisor" and not product else factor
     return None
 
 
@@ -208,9 +224,9 @@ def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
 
     Examples are `temperature in 0.1 °C`, `Unit: 0.1V` and `Value weight: Volt*10`.
     """
-    for found in _STEPS.finditer(text):
-        if (unit := ucum(found[2])) is not None:
-            return found[0].strip("( "), parse_fraction(found[1]), unit
+    for match in _STEPS.finditer(text):
+        if (unit := ucum(match[2])) is not None:
+            return match[0].strip("( "), parse_fraction(match[1]), unit
     if bare_scale := re.search(r"[\[(](0\.0*1|0,0+1)[\])]", text):  # `[0,1]` is a range
         return bare_scale[0], parse_fraction(bare_scale[1]), None
     if step := re.search(r"\b(?:unit|单位|einheit): ?(0[.,]0*[125])", text, re.IGNORECASE):
@@ -222,8 +238,8 @@ def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
 
 def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
     """Like `scale_in_prose`, but for text such as `325 = 32.5 °C` or `Factor 1000`."""
-    examples = [each for each in _EXAMPLES.finditer(text) if int(each[1]) and ucum(each[3])]
-    ratios = {parse_fraction(each[2]) / int(each[1]) for each in examples} - {Fraction(0)}
+    examples = [match for match in _EXAMPLES.finditer(text) if int(match[1]) and ucum(match[3])]
+    ratios = {parse_fraction(match[2]) / int(match[1]) for match in examples} - {Fraction(0)}
     if len(ratios) == 1 and max(ratios) < 1:  # otherwise they are enum entries, such as `1 = 16 A`
         return examples[0][0], ratios.pop(), ucum(examples[0][3])
     if weight := re.search(r"\b[Ff]a[ck]tor:? ?(10+)\b", text):
@@ -231,9 +247,45 @@ def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
     return None
 
 
+# Phrases that hint at a scale factor, although they are too vague to apply one.
+_SCALE_HINT: Final = re.compile(
+    r"d[ei]vided? by|multipl\w+ by|\b10+ times|10\^|(?:[*×/÷]|(?<!\b0)x) ?10+\b(?!/)"
+    r"|[*x×] ?0[.,]0*[125]|\bfa[ck]tor:? ?-?[0-9]|\b(?:tenths|hundredths|thousandths)\b"
+    r"|\b(?:scal(?:e|ing)|gain|resolution)[:=]? ?(?:0[.,]0*[125]|10+)\b",
+    re.IGNORECASE,
+)
+_UNIT_IN_PROSE: Final = re.compile(
+    rf"(?:^|; |[\[(]|\b(?:in|[Uu]nit:?) )((?:{_STEP} ?)?{_WORD})(?=$| ;|[\])])"
+)
+
+
+def scale_hint_in(text: str, unit: str | None) -> str | None:
+    """Return an excerpt that suggests that a register doesn't hold whole multiples of `unit`."""
+    if hint := _SCALE_HINT.search(text):
+        return text[max(0, hint.start() - 30) : hint.end() + 30].strip(" ;")
+    for match in _UNIT_IN_PROSE.finditer(text):
+        if not is_unit(match[1]):
+            continue
+        mentioned, step = unit_of(match[1])
+        if unit is not None and _base_unit(mentioned) != _base_unit(unit):
+            continue
+        if unit not in {None, mentioned} or step not in {None, 1}:
+            return match[0].strip("[(; ")
+    return None
+
+
+def _base_unit(unit: str | None) -> str | None:
+    return unit and re.sub("^[mkM](?=[A-Zv])", "", unit)
+
+
 def parse_fraction(text: str) -> Fraction:
     """Parse a number that may have a decimal comma."""
     return Fraction(text.replace(",", "."))
+
+
+def to_number(value: Fraction) -> int | float:
+    """Convert a fraction to the number that a device file would hold."""
+    return int(value) if value.denominator == 1 else float(value)
 
 
 # -- Names and states -----------------------------------------------------------------------------
@@ -248,9 +300,10 @@ def name_of(text: str) -> str:
 
 
 _STATE_PREFIX: Final = r"(0x[0-9a-fA-F]+|[0-9]{1,5})\s*[:=\-–]\s*"
-# A state's label may contain a comma.
+# A state's label may contain a comma. Negative numbers and the ends of ranges are not states.
 _STATE: Final = re.compile(
-    rf"(?<![\w.]){_STATE_PREFIX}([^\W\d][^;=|]*?)(?=\s*(?:[;|]|$)|\s*[,\s]\s*{_STATE_PREFIX}[^\W\d])"
+    rf"(?<![\w.])(?<![0-9][-~–])(?<!^-)(?<![\s;,(]-){_STATE_PREFIX}([^\W\d][^;=|]*?)"
+    rf"(?=\s*(?:[;|]|$)|\s*[,\s]\s*{_STATE_PREFIX}[^\W\d])"
 )
 _FLAG: Final = re.compile(
     r"\bbit ?([0-9]{1,2})\s*([:=\-–]?)\s*(?!bit)([^\W\d][^;,=|]*?)(?=\s*(?:[;,|]|$|bit ?[0-9]))",
@@ -264,8 +317,8 @@ def states_of(text: str) -> dict[int, str]:
         (int(number, 0 if "x" in number else 10), _strip_label(name))
         for number, name, _ in _STATE.findall(text)
     }
-    found = dict(sorted(states))
-    return found if 1 < len(found) == len(states) and not mentions_bits(text) else {}
+    labels = dict(sorted(states))
+    return labels if 1 < len(labels) == len(states) and not mentions_bits(text) else {}
 
 
 def _strip_label(label: str) -> str:
@@ -299,18 +352,18 @@ def flags_of(text: str) -> dict[int, str]:
     The result is empty if a bit is listed twice (as for two bytes), or if a single bit is merely
     mentioned in a sentence.
     """
-    found = [(int(number), name) for number, _, name in _FLAG.findall(text) if int(number) < 64]
-    flags = {number: _strip_label(name) for number, name in found}
-    is_list = len(found) > 1 or any(sign for _, sign, _ in _FLAG.findall(text))
-    return flags if is_list and len(flags) == len(found) else {}
+    listed = [(int(number), name) for number, _, name in _FLAG.findall(text) if int(number) < 64]
+    flags = {number: _strip_label(name) for number, name in listed}
+    is_list = len(listed) > 1 or any(sign for _, sign, _ in _FLAG.findall(text))
+    return flags if is_list and len(flags) == len(listed) else {}
 
 
 def missing_sentinel_of(text: str) -> int | None:
     """Find the sentinel for a missing value, as in `0xFFFF = invalid`."""
-    found = re.search(
+    match = re.search(
         r"(0x[0-9a-f]{2,16})\W{0,5}(?:means |is )?"
         r"(?:invalid|not (?:avail|impl|valid|supp)|nan\b|n/a)",
         text,
         re.IGNORECASE,
     )
-    return int(found[1], 16) if found else None
+    return int(match[1], 16) if match else None

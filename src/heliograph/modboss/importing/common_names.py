@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
+import re
 from fractions import Fraction
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.modboss.importing.cells import is_unit, name_of, to_number
 from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning, usual_words
 
 if TYPE_CHECKING:
@@ -24,8 +26,37 @@ _PREFIXED: Final[Mapping[str, tuple[str, Fraction]]] = MappingProxyType(
         "mV": ("V", Fraction(1, 1000)),
     }
 )
+_OPTIONS_IN_UNITS: Final = (
+    "offset",
+    "minimum",
+    "maximum",
+    "ignore_below",
+    "ignore_above",
+    "alarm_below",
+    "alarm_above",
+    "counter",
+)
+"""Options that are expressed in the value's unit. `missing` is a raw number, so it is not one."""
 _MAX_RATIO_SCALE: Final = Fraction(1, 1000)
-"""With a scale this small, a register cannot reach 100%, so it must hold a ratio from 0 to 1."""
+"""With a scale this small, one register cannot reach 100%, so it must hold a ratio from 0 to 1."""
+_BRACKETED: Final = re.compile(r"[(\[]([^)\]]*)[)\]]")
+
+
+def qualified_name_of(title: str) -> str:
+    """Derive a name from a title, keeping bracketed words if it would pass for a standard name.
+
+    Otherwise, `Import energy (today)` would be mistaken for the lifetime total.
+    """
+    name = name_of(title)
+    standard = meaning(name) or usual_words(name)
+    if standard is None or standard.part is not None or not QUANTITIES[standard.quantity].unit:
+        return name
+    qualifiers = [
+        text
+        for text in _BRACKETED.findall(title)
+        if re.search(r"[^\W\d]", text) and not is_unit(text)
+    ]
+    return name_of(" ".join([name, *qualifiers]))
 
 
 def common_names(names: Sequence[str], units: Sequence[str | None]) -> list[str]:
@@ -33,40 +64,51 @@ def common_names(names: Sequence[str], units: Sequence[str | None]) -> list[str]
 
     The unit must match too, because a `power` that is not in watts may be an on/off switch.
     """
-    found = [_find_common_name(name, unit) for name, unit in zip(names, units, strict=True)]
+    candidates = [_find_common_name(name, unit) for name, unit in zip(names, units, strict=True)]
     return [
-        name if common is None or common in names or found.count(common) > 1 else common
-        for name, common in zip(names, found, strict=True)
+        name if common is None or common in names or candidates.count(common) > 1 else common
+        for name, common in zip(names, candidates, strict=True)
     ]
 
 
 def _find_common_name(name: str, unit: str | None) -> str | None:
     """Return the standard name for `total_import_kwh` or `phase_1_line_to_neutral_volts`."""
-    found = usual_words(name)
-    if found is None or found.part is not None:
+    standard = usual_words(name)
+    if standard is None or standard.part is not None:
         return None
-    if QUANTITIES[found.quantity].unit != _PREFIXED.get(unit or "1", (unit or "1",))[0]:
+    if QUANTITIES[standard.quantity].unit != _PREFIXED.get(unit or "1", (unit or "1",))[0]:
         return None
-    return f"{found.quantity}_{found.place}" if found.place else found.quantity
+    return f"{standard.quantity}_{standard.place}" if standard.place else standard.quantity
 
 
-def common_units(name: str, options: dict[str, Any]) -> str | None:
+def common_units(name: str, options: dict[str, Any], codec: str = "uint16") -> str | None:
     """Convert a mapping with a standard name to its standard unit in place, as kW.h to W.h.
 
-    Returns a note for the user to review, if the table's unit and scale contradict each other.
+    Returns a note for the user to review, if the table's unit and scale may contradict each other.
     """
-    known = meaning(name)
-    if known is not None and known.quantity.startswith("energy"):
-        options.setdefault("missing", 0)  # many devices report a total of 0 while asleep
-    unit, factor = _PREFIXED.get(options.get("unit", ""), (None, Fraction(1)))
-    if known is None or unit is None or QUANTITIES[known.quantity].unit != unit:
+    standard = meaning(name)
+    if standard is None:
         return None
+    # Many devices report a total of 0 while asleep. With an offset, a raw 0 is a real reading.
+    if standard.quantity.startswith("energy") and not options.get("offset"):
+        options.setdefault("missing", 0)
+    unit, factor = _PREFIXED.get(options.get("unit", ""), (None, Fraction(1)))
+    if unit is None or QUANTITIES[standard.quantity].unit != unit:
+        return None
+
+    note = None
     scale = Fraction(str(options.pop("scale", 1)))
-    is_ratio = options["unit"] == "%" and 0 < scale <= _MAX_RATIO_SCALE
-    scale *= 1 if is_ratio else factor
+    if options["unit"] == "%" and 0 < scale <= _MAX_RATIO_SCALE:
+        if re.search("24|32|48|64", codec):
+            note = "the scale, which is assumed to give % but may give a ratio"
+        else:
+            note = "the scale, which is too small for % and is assumed to give a ratio"
+            factor = Fraction(1)
     options["unit"] = unit
-    if scale != 1:
-        options["scale"] = int(scale) if scale.denominator == 1 else float(scale)
-    return (
-        "the scale, which is too small for % and is assumed to give a ratio" if is_ratio else None
-    )
+    if scale * factor != 1:
+        options["scale"] = to_number(scale * factor)
+    for option in _OPTIONS_IN_UNITS:
+        # `counter: true` is a flag, whereas a number is the maximum increase per hour.
+        if option in options and not isinstance(options[option], bool):
+            options[option] = to_number(Fraction(str(options[option])) * factor)
+    return note

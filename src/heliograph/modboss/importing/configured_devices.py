@@ -66,13 +66,13 @@ class ConfiguredDevice:
         """Return a copy with this `address` or `unit`, and without the remarks that ask for it."""
         obsolete = {self.missing.get(key) for key in supplied}
         return replace(
-            self, remarks=[each for each in self.remarks if each not in obsolete], **supplied
+            self, remarks=[remark for remark in self.remarks if remark not in obsolete], **supplied
         )
 
     def dumps(self) -> str:
         """Return the device file as YAML."""
-        remarks = [f"To check: {each}" for each in self.remarks]
-        remarks += [f"Omitted: {each}" for each in self.left_out]
+        remarks = [f"To check: {remark}" for remark in self.remarks]
+        remarks += [f"Omitted: {omission}" for omission in self.left_out]
         options = {**self.options}
         if self.unit is not None:  # otherwise, `modbus read --schema` would query unit 1
             options["connection"] = {**options.get("connection", {}), "unit": self.unit}
@@ -112,20 +112,22 @@ class Collected:
         numbered = (
             mapping_name if number == 1 else f"{mapping_name} {number}" for number in count(1)
         )
-        name = next(each for each in numbered if each not in self._names)
+        name = next(candidate for candidate in numbered if candidate not in self._names)
         mapping = {**mapping, "name": name}
         if self.has_display_names and default_display_name(name) != name:
             mapping["display_name"] = name
-        parts = [each for each in self.mappings if each["name"] in mapping.get("add", ())]
+        parts = [other for other in self.mappings if other["name"] in mapping.get("add", ())]
         try:
             built = Schema.from_mappings("device", [*parts, mapping], **self.options).mappings[name]
         except SchemaError as error:
             self.skip_item(line, mapping_name, error.faults[0].text)
             return None
-        places = {(built.object_type, each) for each in built.addresses if "address" in mapping}
-        if places & self._occupied_addresses:
+        addresses = {
+            (built.object_type, address) for address in built.addresses if "address" in mapping
+        }
+        if addresses & self._occupied_addresses:
             mapping["shared"] = True
-        self._occupied_addresses |= places
+        self._occupied_addresses |= addresses
         self._names.add(name)
         self.mappings.append(mapping)
         if every:
@@ -227,8 +229,8 @@ def distinct_names(paths: Sequence[tuple[str, ...]]) -> list[str]:
         others = by_name[path[-1]]
         distinguishing = [
             part
-            for at, part in enumerate(path[:-1])
-            if any(other[at : at + 1] != (part,) for other in others)
+            for index, part in enumerate(path[:-1])
+            if any(other[index : index + 1] != (part,) for other in others)
         ]
         names.append(" ".join([*distinguishing, path[-1]]))
     return names

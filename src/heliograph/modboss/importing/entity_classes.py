@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 # Entity key -> (mapping option, translation of its values). Later keys take precedence.
 _CLASSES: Final = {
-    "device_class": ("quantity", {each: each for each in QUANTITY_NAMES}),
+    "device_class": ("quantity", {name: name for name in QUANTITY_NAMES}),
     "state_class": (
         "kind",
         {

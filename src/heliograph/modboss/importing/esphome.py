@@ -81,6 +81,10 @@ _IRRELEVANT_ITEM_KEYS: Final = {
     "min_value", "max_value", "step", "use_write_multiple", "write_lambda", "optimistic",
     "restore_mode", "assumed_state",
 }  # fmt: skip
+_SUBSTITUTION: Final = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
+_MAX_SUBSTITUTION_DEPTH: Final = 5
+_MAX_EXPANDED_LENGTH: Final = 1000
+"""These limits stop the expansion of substitutions that refer to themselves."""
 _FORMULA: Final = re.compile(r"\s*return\s*\(?\s*x\s*([*/+-])\s*(\d+\.?\d*|\.\d+)f?\s*\)?\s*;?\s*")
 """A lambda that only scales, such as `return x * 0.1;`."""
 
@@ -93,12 +97,13 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         return None
     top = read_yaml(text, path)
     if isinstance(top, YamlList):  # the target of `sensor: !include sensors.yaml`
-        items, top = top, YamlMapping(1)
+        items = top
+        top = YamlMapping(1)
         top["sensor"] = items
     if not isinstance(top, YamlMapping):
         return None
     _merge_packages(top)
-    substitutions = [each for table in top.tables("substitutions") for each in table.items()]
+    substitutions = [pair for table in top.tables("substitutions") for pair in table.items()]
     _substitute(top, {key: str(value) for key, value in substitutions}, set())
     devices = _parse_controllers(top)
     for component, item in _iter_components(top, _PLATFORM):
@@ -107,29 +112,29 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         name = _item_name(item, component)
         if component not in _READERS:
             reason = "it is write-only, and imports are read-only"
-            device.made.skip_item(item.line, name, reason)
+            device.collected.skip_item(item.line, name, reason)
             continue
         try:
-            mapping = {"name": name, **_READERS[component](item, device.made, name)}
+            mapping = {"name": name, **_READERS[component](item, device.collected, name)}
             skipped_updates = item.integer("skip_updates") or 0
         except UnknownValueError as error:
-            device.made.skip_item(error.line, name, str(error))
+            device.collected.skip_item(error.line, name, str(error))
             continue
         if component in {"number", "select", "switch"}:
             mapping["kind"] = "setting"
-        mapping |= class_options(item, name, device.made)
-        device.made.has_display_names = bool(item.get("name"))  # an `id` is internal
-        interval = None if device.every is None else device.every * (skipped_updates + 1)
-        device.made.take(item.line, mapping, interval)
-        device.made.report_unused(item, _IRRELEVANT_ITEM_KEYS)
+        mapping |= class_options(item, name, device.collected)
+        device.collected.has_display_names = bool(item.get("name"))  # an `id` is internal
+        interval = None if device.interval_s is None else device.interval_s * (skipped_updates + 1)
+        device.collected.take(item.line, mapping, interval)
+        device.collected.report_unused(item, _IRRELEVANT_ITEM_KEYS)
     for device in [*devices.values()][:1]:
         for line, description, reason in _iter_unresolved(top):
-            device.made.skip_item(line, description, reason)
+            device.collected.skip_item(line, description, reason)
         for component, item in _iter_components(top, "template", "copy"):
             if component.endswith("sensor"):
                 reason = "ESPHome computes it from other values"
-                device.made.skip_item(item.line, _item_name(item, component), reason)
-    return [each.made.device() for each in devices.values()] or None
+                device.collected.skip_item(item.line, _item_name(item, component), reason)
+    return [device.collected.device() for device in devices.values()] or None
 
 
 def _item_name(item: YamlMapping, component: str) -> str:
@@ -139,13 +144,13 @@ def _item_name(item: YamlMapping, component: str) -> str:
 class _Device:
     """A device and its polling interval in seconds, which is None if unknown."""
 
-    def __init__(self, made: Collected, every: float | None) -> None:
-        self.made = made
-        self.every = every
+    def __init__(self, collected: Collected, interval_s: float | None) -> None:
+        self.collected = collected
+        self.interval_s = interval_s
 
 
 def _merge_packages(top: YamlMapping) -> None:
-    """Prepend the components of local packages to those of `top`, in place."""
+    """Merge local packages into `top`: lists are concatenated, and mappings merged by key."""
     packages = top.get("packages")
     listed = [*packages.values()] if isinstance(packages, YamlMapping) else top.entries("packages")
     top["packages"] = YamlList()
@@ -155,8 +160,25 @@ def _merge_packages(top: YamlMapping) -> None:
             continue
         _merge_packages(package)
         for key in package:
-            top[key] = YamlList([*package.entries(key), *top.entries(key)])
+            inherited = package[key]
+            override = top.get(key)
+            if override is None:
+                top[key] = inherited
+            elif isinstance(inherited, YamlMapping) and isinstance(override, YamlMapping):
+                override.lines = inherited.lines | override.lines
+                override |= inherited | override
+            else:
+                top[key] = YamlList([*package.entries(key), *top.entries(key)])
             top.lines.setdefault(key, package.line_of(key))
+
+
+def _expand(text: str, values: dict[str, str]) -> str:
+    """Expand the substitutions in a string, including those that their values refer to."""
+    for _ in range(_MAX_SUBSTITUTION_DEPTH):
+        text = _SUBSTITUTION.sub(lambda match: values.get(match[1] or match[2], match[0]), text)
+        if len(text) > _MAX_EXPANDED_LENGTH:
+            break
+    return text
 
 
 def _substitute(node: Any, values: dict[str, str], seen: set[int]) -> None:
@@ -164,8 +186,7 @@ def _substitute(node: Any, values: dict[str, str], seen: set[int]) -> None:
 
     def put(value: Any) -> Any:
         if isinstance(value, str) and "$" in value:
-            pattern = r"\$(?:\{(\w+)\}|(\w+))"
-            return re.sub(pattern, lambda at: values.get(at[1] or at[2], at[0]), value)
+            return _expand(value, values)
         if isinstance(value, Tagged) and isinstance(value.value, str):
             return replace(value, value=put(value.value))
         _substitute(value, values, seen)
@@ -174,13 +195,15 @@ def _substitute(node: Any, values: dict[str, str], seen: set[int]) -> None:
     if not isinstance(node, YamlMapping | YamlList) or id(node) in seen:
         return
     seen.add(id(node))
-    for at, value in [*(node.items() if isinstance(node, YamlMapping) else enumerate(node))]:
-        node[at] = put(value)
+    for key, value in [*(node.items() if isinstance(node, YamlMapping) else enumerate(node))]:
+        node[key] = put(value)
 
 
 def _parse_controllers(top: YamlMapping) -> dict[str, _Device]:
-    found = {}
+    devices = {}
     for controller in top.tables(_PLATFORM):
+        if isinstance(controller.get("id"), Tagged):
+            continue  # `!extend` or `!remove`, which `_iter_unresolved` reports
         name = str(controller.get("id", "modbus"))
         device = Collected(name)
         try:
@@ -193,21 +216,24 @@ def _parse_controllers(top: YamlMapping) -> dict[str, _Device]:
         device.remarks.append(_serial_line_remark(controller, uart))
         _copy_timing(controller, bus, device)
         interval = controller.get("update_interval", "60s")
-        every = math.inf if interval == "never" else _parse_seconds(interval)
-        if every is None:
-            line, reason = controller.line_of("update_interval"), "it is not a duration"
+        interval_s = math.inf if interval == "never" else _parse_seconds(interval)
+        if interval_s is None:
+            line = controller.line_of("update_interval")
+            reason = "it is not a duration"
             device.skip_item(line, f"update_interval is {interval}", reason)
         device.report_unused(controller, _IRRELEVANT_CONTROLLER_KEYS)
         device.report_unused(bus, _IRRELEVANT_BUS_KEYS)
         device.report_unused(uart, _IRRELEVANT_UART_KEYS)
-        found[name] = _Device(device, every)
-    return found
+        devices[name] = _Device(device, interval_s)
+    return devices
 
 
 def _find_component(top: YamlMapping, kind: str, wanted_id: Any) -> YamlMapping:
     """Return the component with an ID, or the only one if the ID is None, or an empty mapping."""
-    found = [each for each in top.tables(kind) if wanted_id in (None, each.get("id"))]
-    return found[0] if len(found) == 1 else YamlMapping(top.line)
+    matches = [
+        component for component in top.tables(kind) if wanted_id in (None, component.get("id"))
+    ]
+    return matches[0] if len(matches) == 1 else YamlMapping(top.line)
 
 
 def _copy_timing(controller: YamlMapping, bus: YamlMapping, device: Collected) -> None:
@@ -244,6 +270,8 @@ def _serial_line_remark(controller: YamlMapping, uart: YamlMapping) -> str:
 def _iter_components(top: YamlMapping, *platforms: str) -> Iterator[tuple[str, YamlMapping]]:
     """Yield all components that use one of these platforms."""
     for component in top:
+        if component.startswith("."):
+            continue  # ESPHome ignores such keys, which only hold YAML anchors
         for item in top.tables(component):
             if item.get("platform") in platforms:
                 yield component, item
@@ -252,13 +280,13 @@ def _iter_components(top: YamlMapping, *platforms: str) -> Iterator[tuple[str, Y
 def _iter_unresolved(top: YamlMapping) -> Iterator[tuple[int, str, str]]:
     """Yield the packages, includes and overrides that are not imported, with line and reason."""
     for key in ("packages", "<<", "uart", "modbus", _PLATFORM, *_READERS):
-        for each in top.entries(key):
-            if isinstance(each, Tagged):
-                yield each.line, f"{key} has {each}", each.problem
+        for entry in top.entries(key):
+            if isinstance(entry, Tagged):
+                yield entry.line, f"{key} has {entry}", entry.problem
             elif key == "packages":
                 yield top.line_of(key), "a remote package", "download it, and import it separately"
-            elif isinstance(each, YamlMapping) and isinstance(each.get("id"), Tagged):
-                yield each.line, f"{key} has {each['id']}", "changes to a package are not applied"
+            elif isinstance(entry, YamlMapping) and isinstance(entry.get("id"), Tagged):
+                yield entry.line, f"{key} has {entry['id']}", "changes to a package are not applied"
 
 
 # -- Component types ------------------------------------------------------------------------------
@@ -267,33 +295,35 @@ def _iter_unresolved(top: YamlMapping) -> Iterator[tuple[int, str, str]]:
 def _convert_sensor(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
     """Convert a sensor, folding its lambda and filters into a scale and an offset."""
     scale, offset = _fold_lambda(item, "lambda", Fraction(1), Fraction(0))
-    for key, each in _select_filters(item, device, name, "multiply", "offset", "lambda"):
+    for key, step in _select_filters(item, device, name, "multiply", "offset", "lambda"):
         if key == "multiply":
-            factor = _parse_fraction(each, key)
-            scale, offset = scale * factor, offset * factor
+            factor = _parse_fraction(step, key)
+            scale = scale * factor
+            offset = offset * factor
         elif key == "offset":
-            offset += _parse_fraction(each, key)
+            offset += _parse_fraction(step, key)
         else:
-            scale, offset = _fold_lambda(each, key, scale, offset)
+            scale, offset = _fold_lambda(step, key, scale, offset)
     return _scaling_options(item, scale, offset, item.get("unit_of_measurement"))
 
 
 def _select_filters(
-    item: YamlMapping, device: Collected, name: str, *known: str
+    item: YamlMapping, device: Collected, name: str, *supported: str
 ) -> list[tuple[str, YamlMapping]]:
-    """Return the `known` filters in order. Raise if any other filter transforms the value."""
-    configured, found = item.get("filters") or [], []
+    """Return the `supported` filters in order. Raise if any other filter transforms the value."""
+    configured = item.get("filters") or []
+    selected = []
     # A single filter may be written without a list.
-    for each in configured if isinstance(configured, list) else [configured]:
-        key = next(iter(each), "") if isinstance(each, YamlMapping) else str(each)
-        line = each.line if isinstance(each, YamlMapping) else item.line_of("filters")
-        if key in known and isinstance(each, YamlMapping):
-            found.append((key, each))
+    for step in configured if isinstance(configured, list) else [configured]:
+        key = next(iter(step), "") if isinstance(step, YamlMapping) else str(step)
+        line = step.line if isinstance(step, YamlMapping) else item.line_of("filters")
+        if key in supported and isinstance(step, YamlMapping):
+            selected.append((key, step))
         elif key in _IGNORABLE_FILTERS:
             device.skip_item(line, f"{name}: the filter {key}", "values are reported unfiltered")
         else:
             raise UnknownValueError(line, f"the filter {key} transforms the value")
-    return found
+    return selected
 
 
 def _convert_number(item: YamlMapping, _device: Collected, _name: str) -> dict[str, Any]:
@@ -323,16 +353,16 @@ def _convert_binary(item: YamlMapping, device: Collected, name: str) -> dict[str
     _select_filters(item, device, name)
     if item.get("inverted"):
         raise UnknownValueError(item.line_of("inverted"), "it is on while its bit is 0")
-    place = _address_options(item, "")
-    if not place["type"].endswith("register"):
-        return {**place, "codec": "boolean"}
+    location = _address_options(item, "")
+    if not location["type"].endswith("register"):
+        return {**location, "codec": "boolean"}
     mask = (0xFFFF if item.get("bitmask") is None else item.integer("bitmask") or 0) & 0xFFFF
     if mask.bit_count() == 1:
-        return {**place, "bit": mask.bit_length() - 1}
+        return {**location, "bit": mask.bit_length() - 1}
     codec = _convert_bitmask("uint16", 1, mask, item)
     reason = "it is on if any of several bits is set; they are reported as a number, where 0 is off"
     device.skip_item(item.line_of("bitmask"), f"{name}: the state", reason)
-    return {**place, **codec}
+    return {**location, **codec}
 
 
 def _convert_select(item: YamlMapping, _device: Collected, _name: str) -> dict[str, Any]:
@@ -383,16 +413,16 @@ def _register_options(item: YamlMapping) -> dict[str, Any]:
     if codec is None or (kind not in _TYPES and swapped is None):
         text = f"value_type is {kind}, which only a lambda can decode"
         raise UnknownValueError(item.line_of("value_type"), text)
-    place = _address_options(item, "holding")
-    if not place["type"].endswith("register"):
+    location = _address_options(item, "holding")
+    if not location["type"].endswith("register"):
         raise UnknownValueError(
             item.line_of("register_type"), "it combines several bits into a number"
         )
     mask = item.integer("bitmask")
     order = {swapped: "little"} if swapped else {}
     if mask is None or size == 4:  # ESPHome ignores the mask of a 64-bit value
-        return {**place, "codec": codec, **order}
-    return {**place, **_convert_bitmask(codec, size, mask, item), **order}
+        return {**location, "codec": codec, **order}
+    return {**location, **_convert_bitmask(codec, size, mask, item), **order}
 
 
 def _convert_bitmask(codec: str, size: int, mask: int, item: YamlMapping) -> dict[str, Any]:
@@ -415,7 +445,8 @@ def _address_options(item: YamlMapping, default: str) -> dict[str, Any]:
     if isinstance(item.get("<<"), Tagged):
         raise UnknownValueError(item.line_of("<<"), f"part of it is in another file: {item['<<']}")
     declared = item.get("register_type", default)
-    kind, address = _OBJECT_TYPES.get(str(declared)), item.integer("address")
+    kind = _OBJECT_TYPES.get(str(declared))
+    address = item.integer("address")
     if kind is None or address is None:
         key = "register_type" if kind is None else "address"
         raise UnknownValueError(item.line_of(key), f"{key} is {item.get(key)}")
@@ -440,13 +471,13 @@ def _fold_lambda(
     if key not in item:
         return scale, offset
     code = item[key].value if isinstance(item[key], Tagged) else item[key]
-    found = _FORMULA.fullmatch(str(code))
-    if found is None or not (number := Fraction(found[2])):
+    match = _FORMULA.fullmatch(str(code))
+    if match is None or not (number := Fraction(match[2])):
         raise UnknownValueError(item.line_of(key), "its value is computed by a lambda")
-    if found[1] in "*/":
-        factor = number if found[1] == "*" else 1 / number
+    if match[1] in "*/":
+        factor = number if match[1] == "*" else 1 / number
         return scale * factor, offset * factor
-    return scale, offset + (number if found[1] == "+" else -number)
+    return scale, offset + (number if match[1] == "+" else -number)
 
 
 def _parse_fraction(item: YamlMapping, key: str) -> Fraction:
@@ -454,5 +485,5 @@ def _parse_fraction(item: YamlMapping, key: str) -> Fraction:
 
 
 def _parse_seconds(text: Any) -> float | None:
-    found = re.fullmatch(rf"([0-9]*\.?[0-9]+) *({'|'.join(_SECONDS_PER_UNIT)})[a-z]*", str(text))
-    return None if found is None else float(found[1]) * _SECONDS_PER_UNIT[found[2]]
+    match = re.fullmatch(rf"([0-9]*\.?[0-9]+) *({'|'.join(_SECONDS_PER_UNIT)})[a-z]*", str(text))
+    return None if match is None else float(match[1]) * _SECONDS_PER_UNIT[match[2]]

@@ -86,20 +86,23 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     tree = read_yaml(text, path)
     if not isinstance(tree, YamlMapping):
         return None
-    sections = [found for key in _SECTIONS if isinstance(found := tree.get(key), YamlList)]
-    reading = _MeterWalker()
-    for meter in [each for found in sections for each in found if isinstance(each, YamlMapping)]:
-        reading.read_meter(meter, str(meter.get("name", "meter")))
+    sections = [section for key in _SECTIONS if isinstance(section := tree.get(key), YamlList)]
+    walker = _MeterWalker()
+    for meter in [
+        entry for section in sections for entry in section if isinstance(entry, YamlMapping)
+    ]:
+        walker.read_meter(meter, str(meter.get("name", "meter")))
     if not sections and any(
-        isinstance(each, YamlMapping) and "source" in each for each in tree.values()
+        isinstance(value, YamlMapping) and "source" in value for value in tree.values()
     ):
-        reading.read_meter(tree, path.stem)  # a user-defined device from evcc's web UI
+        walker.read_meter(tree, path.stem)  # a user-defined device from evcc's web UI
     elif not sections:
         return None
-    for key in _OTHER_SECTIONS if sections else ():
-        reading.skip_section(tree.get(key), key)
+    if sections:
+        for key in _OTHER_SECTIONS:
+            walker.skip_section(tree.get(key), key)
     interval_s = seconds_in(tree.get("interval")) or _DEFAULT_INTERVAL_S
-    return [_build_device(found, interval_s) for found in reading.devices.values()]
+    return [_build_device(entries, interval_s) for entries in walker.devices.values()]
 
 
 class _MeterWalker:
@@ -120,42 +123,44 @@ class _MeterWalker:
             reason = f"evcc itself knows the registers of {model}; {_PROFILES_HINT}"
             self._register_source_device(meter).left_out[name, reason] = meter.line
             return
-        for attribute, each in meter.items():
-            if (writing := _find_write(each)) is not None:
+        for attribute, configured in meter.items():
+            if (writing := _find_write(configured)) is not None:
                 reason = "it writes, and imports are read-only"
                 self._register_source_device(writing).left_out[f"{name} {attribute}", reason] = (
                     meter.lines[attribute]
                 )
                 continue
-            sources = each if isinstance(each, YamlList) else [each]
-            for at, source in enumerate(sources, 1):
+            sources = configured if isinstance(configured, YamlList) else [configured]
+            for number, source in enumerate(sources, 1):
                 self._read(
-                    source, f"{attribute} {at}" if len(sources) > 1 else attribute, attribute
+                    source, f"{attribute} {number}" if len(sources) > 1 else attribute, attribute
                 )
 
     def skip_section(self, part: Any, path: str) -> None:
         """Record each Modbus source in a section that is not imported."""
         if isinstance(part, YamlList):
-            for at, each in enumerate(part, 1):
-                self.skip_section(each, f"{path} {at}")
+            for number, child in enumerate(part, 1):
+                self.skip_section(child, f"{path} {number}")
         elif isinstance(part, YamlMapping) and _source_kind(part) in _SOURCES:
-            found = self._device_of(part)
+            entries = self._device_of(part)
             # Don't rename a device that a meter already reads.
-            found.meters = found.meters or {path.split(maxsplit=1)[0]: None}
-            found.left_out[path, "only meters and chargers are imported"] = part.line
+            entries.meters = entries.meters or {path.split(maxsplit=1)[0]: None}
+            entries.left_out[path, "only meters and chargers are imported"] = part.line
         elif isinstance(part, YamlMapping):
-            for key, each in part.items():
-                self.skip_section(each, f"{path} {key}")
+            for key, child in part.items():
+                self.skip_section(child, f"{path} {key}")
 
     def _device_of(self, source: YamlMapping) -> _DeviceEntries:
-        place = next((source[key] for key in ("uri", "device", "host") if source.get(key)), "")
-        return self.devices.setdefault((str(place), str(source.get("id"))), _DeviceEntries(source))
+        endpoint = next((source[key] for key in ("uri", "device", "host") if source.get(key)), "")
+        return self.devices.setdefault(
+            (str(endpoint), str(source.get("id"))), _DeviceEntries(source)
+        )
 
     def _register_source_device(self, source: YamlMapping) -> _DeviceEntries:
         """Return the device that a source reads, and associate it with the current meter."""
-        found = self._device_of(source)
-        found.meters[self._meter] = None
-        return found
+        entries = self._device_of(source)
+        entries.meters[self._meter] = None
+        return entries
 
     def _read(self, source: Any, name: str, attribute: str) -> _Value | None:
         """Collect the registers that a source reads, directly or through nested sources.
@@ -169,8 +174,8 @@ class _MeterWalker:
             return self._read_register(source, name, attribute)
         inner = [
             part
-            for each in source.values()
-            for part in (each if isinstance(each, YamlList) else [each])
+            for child in source.values()
+            for part in (child if isinstance(child, YamlList) else [child])
             if isinstance(part, YamlMapping)
         ]
         is_sum = kind == "calc" and "add" in source
@@ -178,8 +183,8 @@ class _MeterWalker:
         numbered = kind is not None or len(inner) > 1
         before = len(self._register_devices)
         parts = [
-            self._read(part, f"{name} {at}" if numbered else name, attribute if is_sum else "")
-            for at, part in enumerate(inner, 1)
+            self._read(part, f"{name} {number}" if numbered else name, attribute if is_sum else "")
+            for number, part in enumerate(inner, 1)
         ]
         if kind is None or not (devices_read := self._register_devices[before:]):
             return None
@@ -199,12 +204,12 @@ class _MeterWalker:
         return None
 
     def _read_register(self, source: YamlMapping, name: str, attribute: str) -> _Value | None:
-        found = self._register_source_device(source)
-        self._register_devices.append(found)
+        entries = self._register_source_device(source)
+        self._register_devices.append(entries)
         register = source.get("register")
         if not isinstance(register, YamlMapping):
             item = f"{self._meter} {name.split(maxsplit=1)[0]}"
-            found.left_out.setdefault(
+            entries.left_out.setdefault(
                 (item, f"it names no register, as evcc knows the device; {_PROFILES_HINT}"),
                 source.line,
             )
@@ -212,15 +217,15 @@ class _MeterWalker:
         try:
             mapping = _mapping_options(register)
         except ValueError as error:
-            found.left_out.setdefault((f"{self._meter} {name}", str(error)), source.line)
+            entries.left_out.setdefault((f"{self._meter} {name}", str(error)), source.line)
             return None
         if (scale := source.get("scale")) and scale != 1:
             mapping["scale"] = scale
         value = _Value(
             register.line, (self._meter, name), {**mapping, **_attribute_options(attribute)}
         )
-        found.values.append(value)
-        found.sources.append(source)
+        entries.values.append(value)
+        entries.sources.append(source)
         return value
 
 
@@ -237,11 +242,12 @@ def _find_write(source: Any) -> YamlMapping | None:
             "write"
         ):
             return source
-    inner = source.values() if isinstance(source, YamlMapping) else source
-    found = (
-        (_find_write(each) for each in inner) if isinstance(source, YamlMapping | YamlList) else ()
-    )
-    return next((each for each in found if each is not None), None)
+    elif not isinstance(source, YamlList):
+        return None
+    for child in source.values() if isinstance(source, YamlMapping) else source:
+        if (write := _find_write(child)) is not None:
+            return write
+    return None
 
 
 def _attribute_options(attribute: str) -> dict[str, str]:
@@ -270,33 +276,33 @@ def _mapping_options(register: YamlMapping) -> dict[str, Any]:
         )
     if encoding in _MISSING:
         return {**mapping, "codec": encoding.removesuffix("nan"), "missing": _MISSING[encoding]}
-    found = _NUMBER.fullmatch(encoding.replace("ieee754", "float32"))
-    if found is None:
+    match = _NUMBER.fullmatch(encoding.replace("ieee754", "float32"))
+    if match is None:
         raise ValueError(f"the encoding {encoding}")
-    return {**mapping, "codec": found[1], **({"word_order": "little"} if found[2] else {})}
+    return {**mapping, "codec": match[1], **({"word_order": "little"} if match[2] else {})}
 
 
-def _build_device(found: _DeviceEntries, interval_s: float) -> ConfiguredDevice:
-    device = Collected(" ".join(found.meters))
-    connection = found.connection
+def _build_device(entries: _DeviceEntries, interval_s: float) -> ConfiguredDevice:
+    device = Collected(" ".join(entries.meters))
+    connection = entries.connection
     device.set_unit_id(connection.line_of("id"), connection.get("id"))
-    for source in found.sources or [connection]:
+    for source in entries.sources or [connection]:
         device.set_address(source.line, partial(_build_transport, source))
         for key in source:
             if option := _TIMING_OPTIONS.get(key.lower()):
                 device.copy_timing(option, source, key, seconds_in)
-    for source in found.sources:
+    for source in entries.sources:
         device.report_unused(source)
         device.report_unused(source["register"])
     names: dict[_Value, str | None] = {}
-    for value in found.values:
-        name = " ".join(value.path) if len(found.meters) > 1 else value.path[-1]
+    for value in entries.values:
+        name = " ".join(value.path) if len(entries.meters) > 1 else value.path[-1]
         parts = {"add": [names[part] for part in value.parts]} if value.parts else {}
         mapping = {"name": name, **value.mapping, **parts}
         if "unit" in mapping and (meaning := _infer_meaning(name)):
             mapping["meaning"] = meaning
         names[value] = device.take(value.line, mapping, interval_s)
-    for (item, reason), line in found.left_out.items():
+    for (item, reason), line in entries.left_out.items():
         device.skip_item(line, item, reason)
     return device.device()
 
@@ -306,8 +312,8 @@ def _infer_meaning(name: str) -> str | None:
     if name.rsplit(maxsplit=1)[-1] == "soc":
         return "battery_charge"
     # Other meters' phases may not sum to their power, because `pv` may also charge a battery.
-    found = re.fullmatch(r"(grid )?(power|current|voltage)s ([123])", name)
-    return found and f"{'grid_' if found[1] else ''}{found[2]}_l{found[3]}"
+    match = re.fullmatch(r"(grid )?(power|current|voltage)s ([123])", name)
+    return match and f"{'grid_' if match[1] else ''}{match[2]}_l{match[3]}"
 
 
 def _build_transport(source: YamlMapping) -> Transport:
@@ -321,7 +327,7 @@ def _build_transport(source: YamlMapping) -> Transport:
             "stopbits": int(line[2:]),
         }
         return Serial(str(port), baudrate=int(source.get("baudrate") or 9600), **options)
-    place = source.get("uri") or f"{source.get('host')}:{source.get('port') or 502}"
+    endpoint = source.get("uri") or f"{source.get('host')}:{source.get('port') or 502}"
     if source.get("udp"):
-        return transport_from_url(f"udp://{place}?framing=rtu")
-    return transport_from_url(f"{'rtu+tcp' if is_rtu else 'tcp'}://{place}")
+        return transport_from_url(f"udp://{endpoint}?framing=rtu")
+    return transport_from_url(f"{'rtu+tcp' if is_rtu else 'tcp'}://{endpoint}")

@@ -67,7 +67,7 @@ class YamlMapping(dict[str, Any]):
 
     def tables(self, key: str) -> list[YamlMapping]:
         """Return the mappings among a key's `entries`."""
-        return [each for each in self.entries(key) if isinstance(each, YamlMapping)]
+        return [entry for entry in self.entries(key) if isinstance(entry, YamlMapping)]
 
     def line_of(self, key: str) -> int:
         """Return the line of a key, or that of the mapping if it has no such key."""
@@ -210,7 +210,7 @@ def _parse(text: str, path: Path, includes: _Includes, *, is_root: bool = False)
 
 def _flatten(value: Any) -> list[Any]:
     if isinstance(value, list):
-        return [item for each in value for item in _flatten(each)]
+        return [item for child in value for item in _flatten(child)]
     return [] if value is None else [value]
 
 
@@ -234,16 +234,17 @@ class _Constructor:
         if node is None:
             return None
         if id(node) not in self._constructed:
-            self._constructed[id(node)], before = None, self.value_count
+            self._constructed[id(node)] = None
+            before = self.value_count
             constructed = self._construct(node)
             self._count(node, 1)
             self._constructed[id(node)] = constructed, self.value_count - before
             return constructed
-        if (known := self._constructed[id(node)]) is None:
+        if (cached := self._constructed[id(node)]) is None:
             line = node.start_mark.line + 1
             raise TableError(f"{self._path}:{line}: a value contains itself; remove the alias")
-        self._count(node, known[1])
-        return known[0]
+        self._count(node, cached[1])
+        return cached[0]
 
     def _count(self, node: Any, values: int) -> None:
         self.value_count += values
@@ -283,9 +284,9 @@ class _Constructor:
     def _construct_mapping(self, node: Any) -> YamlMapping:
         """Construct a mapping. Merged keys are applied first so that its own keys override them."""
         constructed = YamlMapping(self._line(node))
-        for key, each in node.value:
+        for key, value_node in node.value:
             if key.tag == "tag:yaml.org,2002:merge":
-                merged = self.value(each)
+                merged = self.value(value_node)
                 for table in reversed(merged if isinstance(merged, YamlList) else [merged]):
                     if isinstance(table, YamlMapping):
                         constructed |= table
@@ -293,9 +294,9 @@ class _Constructor:
                     else:  # such as `<<: !include missing.yaml`, which the importer must report
                         constructed["<<"] = table
                         constructed.lines["<<"] = self._line(key)
-        for key, each in node.value:
+        for key, value_node in node.value:
             if key.tag != "tag:yaml.org,2002:merge":
                 name = str(key.value)
-                constructed[name] = self.value(each)
+                constructed[name] = self.value(value_node)
                 constructed.lines[name] = self._line(key)
         return constructed

@@ -1,125 +1,185 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Header detection: classifies a register table's columns by their headings and contents."""
+"""Finds a register table's header, and the role that each heading suggests for its column."""
 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 
-from heliograph.modboss.importing.cells import (
-    FINE_RESOLUTION_UNITS,
-    NUMERAL,
-    is_numeric,
-    is_unit,
-    parse_fraction,
-    unit_of,
-)
-from heliograph.modboss.importing.register_types import (
-    is_access,
-    is_object_type,
-    is_type,
-    parse_object_type,
-)
+from heliograph import EMPTY
+from heliograph.modboss.importing.cells import is_numeric
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from heliograph.modboss.importing.cells import Scaling
+    from collections.abc import Sequence
 
 Role: TypeAlias = Literal[
     "address",
-    "last",
+    "end_address",
     "name",
     "type",
     "count",
     "unit",
     "scale",
+    "multiplier",
+    "divisor",
+    "exponent",
+    "decimals",
     "offset",
-    "order",
+    "word_order",
     "formula",
     "access",
     "function",
+    "minimum",
     "description",
     "notes",
+    "unused",
 ]
-"""The property of a register that a column holds. `last` is the end address."""
+"""The property of a register that a column holds.
 
-Columns: TypeAlias = "dict[Role, list[int]]"
+`scale` is provisional: the column's cells determine which of `SCALE_ROLES` it has.
+"""
+
+SCALE_ROLES: Final[tuple[Role, ...]] = ("multiplier", "divisor", "exponent", "decimals")
+
+Columns: TypeAlias = dict[Role, list[int]]
 """Zero-based column indexes by role. The first non-empty cell of a role is used."""
 
-# Keywords in English, German, French, Spanish, Italian, Portuguese, Dutch and Chinese. A heading
-# gets the first role that matches.
-_KEYWORDS: Final[dict[Role, str]] = {
-    "last": r"^end|last (reg|addr)|addr end",
-    "function": r"function ?(code)?s?$|^function|^fc\b|^f\.? ?code|register ?type|object ?type|"
-    r"funktion|^table$|功能码",
-    "formula": r"formula|transform|conversion|equation|calculat|berechnung|umrechn",
-    "order": r"endian|(byte|word) ?order|swap",
-    "offset": r"^offset$|offset value|zero ?point|nullpunkt|偏移",
-    "count": r"size|length|^len$|count|quantity|words?\b|no\.? of reg|number of reg|anzahl|länge|"
-    r"größe|groesse|taille|tamaño|^cnt|^qty|num(ber)? ?reg|longueur|cantidad|^n\d?\W?$|"
-    r"lunghezza|tamanho|lengte|长度|数量",
-    "address": r"addr|\badr\b|adress|direcci|^start( offset|[ -]?reg.*)?$|indirizzo|endereço|"
-    r"地址|^reg(ister)?s?\b(?! ?(name|desc|mean|cont|list|map|defin|class|type))|^modbus( ?reg)?$",
-    "scale": r"scal|factor|gain|resol|^res\b|multipl|faktor|skalier|weight|auflösung|coeff|"
-    r"accuracy|magnif|precisi|précisi|präzis|genauigk|échelle|escala|division|divis|decimal|exponent|schaal|"
-    r"系数|倍率|精度",
-    "unit": r"units?\b|einheit|unité|unidad|eng\.? ?unit|unità|unidade|eenheid|^uom$|单位",
-    "type": r"type|\bformat|typ\b|encoding|^data$|^tipo|类型|格式",
-    "access": r"access|r ?/ ?w|^rw|^rd|read|zugriff|attribut|mode|permission|acc[eè]s|writ|"
-    r"property|读写",
-    "name": r"name|title|titel|parameter|signal|variable|designation|bezeichnung|quantity|measure|"
-    r"messwert|désignation|nombre|nome|^item|^label|^point|register (name|mean|cont|defin)|meaning|"
-    r"content|defin|^metric|^campo|^field|^feld|名称|含义",
-    "description": r"descri|beschr|explan|omschrijving|说明",
-    "notes": r"erläut|detail|note|remark|comment|bemerk|range|scope|wert|value|"
-    r"info|anmerk|observ|example|status|备注|范围|定义",
-}
-_ROLES: Final = {role: re.compile(words, re.IGNORECASE) for role, words in _KEYWORDS.items()}
+Overrides: TypeAlias = Mapping[str, Role]
+"""The roles that the user assigned, keyed by `heading_key`."""
+
+# Regular expressions for headings in English, German, French, Spanish, Italian, Portuguese, Dutch
+# and Chinese, each with an example. The first match wins, and a test checks that every example
+# reaches its pattern. A plain keyword serves as the example too.
+_PATTERNS_BY_ROLE: Final[dict[Role, list[str | tuple[str, str]]]] = {
+    "end_address": [
+        (r"^end(e|ing)?\b", "End address"), (r"^end(ad|reg)", "Endadresse"),
+        (r"last (reg|addr)", "Last register"), "addr end",
+    ],
+    "function": [
+        (r"function ?(code)?s?$", "Read function"), (r"^function", "Function (hex)"),
+        (r"^fc\b", "FC"), (r"^f\.? ?code", "F. code"), (r"register ?type", "Register type"),
+        (r"object ?type", "Object type"), "funktion", (r"^table$", "Table"), "功能码",
+    ],
+    "formula": [
+        "formula", "transform", "conversion", "equation", "calculat", "berechnung", "umrechn",
+    ],
+    "word_order": [("endian", "Endianness"), (r"(byte|word) ?order", "Word order"), "swap"],
+    "offset": [
+        (r"^offset$", "Offset"), "offset value", (r"zero ?point", "Zero point"), "nullpunkt",
+        "偏移",
+    ],
+    "count": [
+        "size", "length", (r"^len$", "Len"), "count", "quantity", (r"words?\b", "Words"),
+        (r"no\.? of reg", "No. of registers"), "number of reg", "anzahl", "länge", "größe",
+        "groesse", "taille", "tamaño", (r"^cnt", "CNT"), (r"^qty", "Qty"),
+        (r"num(ber)? ?reg", "Num regs"), "longueur", "cantidad", (r"^n\d?\W?$", "N"), "lunghezza",
+        "tamanho", "lengte", "长度", "数量",
+    ],
+    "address": [
+        ("addr", "Initial address"), (r"\badr\b", "Adr."), "adress", ("direcci", "Dirección"),
+        (r"^start( offset|[ -]?reg.*)?$", "Startregister"), "indirizzo", "endereço", "地址",
+        (r"^reg(ister)?s?\b(?! ?(name|desc|mean|cont|list|map|defin|class|type))", "Register"),
+        (r"^modbus( ?reg)?$", "Modbus"),
+    ],
+    "decimals": ["decimal", "nachkomma", "kommast"],
+    "exponent": ["exponent", "power of ten"],
+    "divisor": [("divis", "Divisor"), "divider", "teiler"],
+    "multiplier": [("resol", "Resolution"), ("multipl", "Multiplier"), "auflösung"],
+    "scale": [
+        ("scal", "Scaling"), "factor", "gain", (r"^res\b", "Res."), "faktor", "skalier", "weight",
+        "coeff", "accuracy", "magnif", "precisi", "précisi", "präzis", "genauigk", "échelle",
+        "schaal", "系数", "倍率", "精度",
+    ],
+    "unit": [
+        (r"units?\b", "Eng. unit"), "einheit", "unité", "unidad", "unità", "eenheid",
+        (r"^uom$", "UoM"), "单位",
+    ],
+    "type": [
+        "type", (r"\bformat", "Format"), (r"typ\b", "Datentyp"), "encoding", (r"^data$", "Data"),
+        (r"^tipo", "Tipo"), "类型", "格式",
+    ],
+    "access": [
+        "access", (r"r ?/ ?w", "R/W"), (r"^rw", "RW"), (r"^rd", "RD"), "read", "zugriff",
+        "attribut", (r"mode\b", "Mode"), "permission", (r"acc[eè]s", "Accès"), ("writ", "Writable"),
+        "property", "读写",
+    ],
+    "name": [
+        "name", "title", "titel", "parameter", "signal", "variable", "designation", "bezeichnung",
+        "measure", "messwert", "désignation", "nombre", "nome", (r"^item", "Item"),
+        (r"^label", "Label"), (r"^point", "Point"),
+        "meaning", "content", ("defin", "Definition"), (r"^metric", "Metric"), (r"^campo", "Campo"),
+        (r"^field", "Field"), (r"^feld", "Feld"), "名称", "含义",
+    ],
+    "description": ["descri", "beschr", "explan", "omschrijving", "说明"],
+    "notes": [
+        "erläut", "detail", "note", "remark", "comment", "bemerk", "range", "scope", "wert",
+        "value", "info", "anmerk", "observ", "example", "status", "备注", "范围", "定义",
+    ],
+}  # fmt: skip
+
+
+class HeadingPattern(NamedTuple):
+    """A pattern for the headings that suggest a role."""
+
+    role: Role
+    regex: re.Pattern[str]
+    example: str
+
+
+def _compile_pattern(role: Role, entry: str | tuple[str, str]) -> HeadingPattern:
+    pattern, example = (entry, entry) if isinstance(entry, str) else entry
+    return HeadingPattern(role, re.compile(pattern, re.IGNORECASE), example)
+
+
+HEADING_PATTERNS: Final = tuple(
+    _compile_pattern(role, entry)
+    for role, entries in _PATTERNS_BY_ROLE.items()
+    for entry in entries
+)
 # Headings of columns that are irrelevant to reading a register.
 _IRRELEVANT: Final = re.compile(
-    r"hi(gh)? ?byte|lo(w)? ?byte|^is |path$|\b(min|max|default|initial|original)\b", re.IGNORECASE
+    r"hi(gh)? ?byte|lo(w)? ?byte|^is |path$|\bunit[ -]?id\b|\b(min|max|default|original)\b|"
+    r"\binitial\b(?! addr)",
+    re.IGNORECASE,
 )
-_ROW_NUMBER: Final = re.compile(r"n[or]\.?|#|index", re.IGNORECASE)
-_WIRE: Final = re.compile(r"physical|protocol|wire|pdu|0-based|zero", re.IGNORECASE)
+ROW_NUMBER: Final = re.compile(r"n[or]\.?|#|index", re.IGNORECASE)
+# A bare hexadecimal address. `Dec` and `Add` are headings, so three letters aren't enough.
+_HEX_ADDRESS: Final = re.compile(r"(?=.*[0-9]|.{4}$)[0-9a-f]{2,5}", re.IGNORECASE)
 _MAX_HEADING_LENGTH: Final = 60
 """Anything longer is assumed to be prose instead of a heading."""
-
-# Roles that a column's cells reveal regardless of its heading. Many vendors put RO under
-# `Data type`, or u32 under `Size`.
-_CONTENT_DETECTORS: Final[dict[Role, Callable[[str], bool]]] = {
-    "access": is_access,
-    "function": is_object_type,
-    "type": is_type,
-    "unit": is_unit,
-}
-_YES_OR_NO: Final = frozenset({"yes", "no", "y", "n", "x", "true", "false", "ja", "nein"})
-# Checks that most cells must pass to confirm a role. `Attribute`, for example, may also hold names.
-_CONTENT_CHECKS: Final[dict[Role, Callable[[str], bool]]] = {
-    "address": lambda text: is_numeric(text) or re.fullmatch("[0-9A-Fa-f]{2,5}", text) is not None,
-    "function": lambda text: parse_object_type(text) is not None,
-    "access": lambda text: is_access(text) or text.lower() in _YES_OR_NO,
-}
-_VALUE_ROLES: Final = frozenset({"access", "scale", "type", "unit"})
-_PLACEHOLDERS: Final = frozenset({"", "-", "/", "n/a", "na", "none"})
+_VALUE_ROLES: Final = frozenset({"access", "scale", "type", "unit", *SCALE_ROLES})
 
 
-def count_header_rows(row: list[str], next_row: list[str]) -> int:
+def heading_key(heading: str) -> str:
+    """Normalize a heading, so that the user needn't reproduce its case and line breaks."""
+    return " ".join(heading.replace(" ; ", " ").casefold().split())
+
+
+def count_header_rows(row: list[str], next_row: list[str], overrides: Overrides = EMPTY) -> int:
     """Return the number of header rows that start at `row`, or 0 if it is not a header.
 
     The header may continue in the next row, `next_row`.
     """
-    if any(is_numeric(cell) for cell in row):
+    if any(is_numeric(cell) or _is_hex_number(cell) for cell in row):
         return 0
-    found, next_found = roles_of(row), roles_of(next_row)
-    if "address" in next_found and len(next_found) > len(found):
-        return 0  # the next row is a better header, so this one is a title
-    if "address" not in found or ("name" not in found and len(found) < 3):
+    roles = roles_of(row, overrides)
+    if "address" not in roles or ("name" not in roles and len(roles) < 3):
         return 0
-    if any("crc" in each.lower() for each in row) and not found.keys() & _VALUE_ROLES:
+    if any("crc" in cell.lower() for cell in row) and not roles.keys() & _VALUE_ROLES:
         return 0  # this table describes a request frame
-    continues = next_found and any(next_row) and not any(is_numeric(each) for each in next_row)
-    return 2 if continues and len(roles_of(merge_header_rows(row, next_row))) >= len(found) else 1
+    addresses_below = [next_row[index] for index in roles["address"] if index < len(next_row)]
+    if any(map(_HEX_ADDRESS.fullmatch, addresses_below)) or any(map(is_numeric, next_row)):
+        return 1
+    next_roles = roles_of(next_row, overrides)
+    if "address" in next_roles and len(next_roles) > len(roles):
+        return 0  # the next row is a better header, so this one is a title
+    merged_roles = roles_of(merge_header_rows(row, next_row), overrides)
+    return 2 if next_roles and len(merged_roles) >= len(roles) else 1
+
+
+def _is_hex_number(cell: str) -> bool:
+    return cell[:1].isdecimal() and _HEX_ADDRESS.fullmatch(cell) is not None
 
 
 def merge_header_rows(row: Sequence[str], next_row: Sequence[str]) -> list[str]:
@@ -130,132 +190,53 @@ def merge_header_rows(row: Sequence[str], next_row: Sequence[str]) -> list[str]:
     ]
 
 
-def columns_of(headings: list[str], cells: list[list[str]]) -> tuple[Columns, list[int]]:
-    """Return the columns by role, and the indexes of the unrecognized columns."""
-    contents = [
-        [each for each in column_cells if each.lower() not in _PLACEHOLDERS]
-        for column_cells in cells
-    ]
-    named = {at: role for role, places in roles_of(headings).items() for at in places}
-    content_roles = {
-        at: _role_from_content(column_cells, named.get(at))
-        for at, column_cells in enumerate(contents)
-    }
-    found: Columns = {}
-    for at, column_cells in enumerate(contents):
-        role = content_roles[at] or named.get(at)
-        if role == "type" and content_roles[at] != "type" and "type" in content_roles.values():
-            role = "scale"  # a format such as FIX2, alongside the real type column
-        if role in _CONTENT_CHECKS and not _majority_match(column_cells, _CONTENT_CHECKS[role]):
-            role = "name"
-        if role is not None and column_cells:
-            found.setdefault(role, []).append(at)
-    # Some manuals have several address columns. Prefer the protocol address, which is unambiguous,
-    # and avoid a column with many duplicates, which may hold only one byte of the address.
-    max_distinct = max((len({*contents[at]}) for at in found.get("address", [])), default=0)
-    found.get("address", []).sort(
-        key=lambda at: (
-            2 * len({*contents[at]}) < max_distinct,
-            "modbus" not in headings[at].lower(),
-            _WIRE.search(headings[at]) is None,
-        )
-    )
-    # A column such as `Variable, unit` holds names such as `V L1-N`.
-    variables = [at for at in found.get("unit", []) if "variab" in headings[at].lower()]
-    # Without a name column, fall back to the description or the notes.
-    others = [variables, found.get("description", []), found.get("notes", [])[:1]]
-    found.setdefault("name", next((each for each in others if each), []))
-    assigned = {at for places in found.values() for at in places}
-    unused = [
-        at
-        for at, column_cells in enumerate(contents)
-        if column_cells and headings[at] and at not in assigned
-    ]
-    return found, [at for at in unused if not _ROW_NUMBER.fullmatch(headings[at])]
+def roles_of(row: list[str], overrides: Overrides = EMPTY) -> Columns:
+    """Return the column indexes by role, based only on the headings."""
+    columns: Columns = {}
+    guessed: dict[int, str] = {}
+    for index, heading in enumerate(row):
+        role = overrides.get(heading_key(heading))
+        if role is None:
+            guessed[index] = heading.lower()
+            pattern = match_heading(heading)
+            role = None if pattern is None else pattern.role
+        if role is not None:
+            columns.setdefault(role, []).append(index)
+
+    for index, heading in guessed.items():
+        if heading == "registers" and len(columns["address"]) > 1:  # a register count
+            columns["address"].remove(index)
+            columns.setdefault("count", []).append(index)
+    if "address" in columns:
+        return columns
+
+    ids = [index for index, text in guessed.items() if re.fullmatch(r"(reg )?id\.?", text)]
+    row_numbers = [index for index, text in guessed.items() if ROW_NUMBER.fullmatch(text)]
+    if ids:
+        columns["address"] = ids
+    elif "offset" in columns and guessed.keys() >= set(columns["offset"]):
+        columns["address"] = columns.pop("offset")
+    elif row_numbers and columns.keys() >= {"name", "unit"}:
+        columns["address"] = row_numbers  # some vendors use the address as the row number
+    return columns
 
 
-def _role_from_content(cells: list[str], role: Role | None) -> Role | None:
-    """Infer a column's role from the format of most of its cells, if possible."""
-    if role in {"address", "name", "scale"}:
-        return None
-    for content_role, matches in _CONTENT_DETECTORS.items():
-        # W means both watts and write access, and a note may look like a unit.
-        is_compatible = {"access": role != "unit", "unit": role in {None, "unit"}}.get(
-            content_role, True
-        )
-        if (
-            is_compatible
-            and _majority_match(cells, matches)
-            and (content_role != "access" or re.search("[Rr]", "".join(cells)))
-        ):
-            return content_role
-    return None
-
-
-def _majority_match(cells: list[str], matches: Callable[[str], bool]) -> bool:
-    return 2 * sum(map(matches, cells)) > len(cells)
-
-
-def roles_of(row: list[str]) -> Columns:
-    """Return the column indexes by role, based on the headings alone."""
-    found: Columns = {}
-    for at, text in enumerate(row):
-        if (role := _parse_role(text)) is not None:
-            found.setdefault(role, []).append(at)
-    for at in found.get("address", [])[:]:
-        if row[at].lower() == "registers" and len(found["address"]) > 1:  # a register count
-            found["address"].remove(at)
-            found.setdefault("count", []).append(at)
-    if "address" not in found:
-        ids = [at for at, text in enumerate(row) if re.fullmatch(r"(reg )?id\.?", text.lower())]
-        if ids or "offset" in found:
-            found["address"] = ids or found.pop("offset")
-        elif found.keys() >= {"name", "unit"}:  # some vendors use the address as the row number
-            numbers = [at for at, text in enumerate(row) if _ROW_NUMBER.fullmatch(text)]
-            found |= {"address": numbers} if numbers else {}
-    return found
-
-
-def _parse_role(text: str) -> Role | None:
+def match_heading(heading: str) -> HeadingPattern | None:
+    """Return the first pattern that matches a heading, if any."""
     # `Register_NO` and `RegisterNr.` are two words each.
-    text = re.sub(r"(?<=[a-z])(?=[A-Z][a-z])|_| ; ", " ", text).strip(" ()[]")
+    text = re.sub(r"(?<=[a-z])(?=[A-Z][a-z])|_| ; ", " ", heading).strip(" ()[]")
     if (
         not text
         or len(text) > _MAX_HEADING_LENGTH
         or _IRRELEVANT.search(text)
-        or _ROW_NUMBER.fullmatch(text)
+        or ROW_NUMBER.fullmatch(text)
     ):
         return None
     rejoined = re.sub(r"(?<=[a-z]{3}) (?=[a-z]{1,2}\b)", "", text)  # rejoin a wrapped `Registe r`
-    roles = (role for words in (text, rejoined) for role in _ROLES if _ROLES[role].search(words))
-    role = next(roles, None)
-    # In plain text, two headings may have merged, as in `Register address Register length`.
-    return None if role == "count" and "addr" in text.lower() else role
-
-
-def scaling_of(heading: str, factors: Iterable[tuple[str, str]]) -> Scaling:
-    """Infer how to apply a scale column from its heading and each row's (factor, unit)."""
-    if re.search("decimal|digits|nachkomma|kommast", heading, re.IGNORECASE):
-        return "digits"
-    pairs = [(each.lower().strip(" x*×"), unit) for each, unit in factors]
-    found = [
-        (parse_fraction(each), unit) for each, unit in pairs if re.fullmatch(f"-?{NUMERAL}", each)
-    ]
-    numbers = {each for each, _ in found}
-    # A factor of -1 by itself only inverts the sign, so it doesn't indicate exponents.
-    are_exponents = all(each.denominator == 1 and -9 <= each <= 9 for each in numbers)
-    if re.search(r"expo|10\^|power of", heading, re.IGNORECASE) or (
-        are_exponents and any(each < -1 for each in numbers)
-    ):
-        return "power"
-    if re.search("divis|divid|teiler", heading, re.IGNORECASE):
-        return "by"
-    if re.search("resol|multipl|auflösung", heading, re.IGNORECASE):
-        return "times"
-    # In nearly all manuals, a gain of 10 means that the register holds ten times the value. A
-    # factor of 0.1 in the same column then means that it holds a tenth.
-    decisive = [
-        each for each, unit in found if unit_of(unit)[0] in FINE_RESOLUTION_UNITS and each != 1
-    ]
-    sides = [abs(each) > 1 for each in decisive or numbers if each not in {0, 1, -1}]
-    return "by" if 2 * sum(sides) > len(sides) else "times"
+    for words in dict.fromkeys([text, rejoined]):
+        for pattern in HEADING_PATTERNS:
+            if pattern.regex.search(words):
+                # In plain text, two headings may merge, as in `Register address Register length`.
+                is_merged = pattern.role == "count" and "addr" in text.lower()
+                return None if is_merged else pattern
+    return None

@@ -10,7 +10,7 @@ import math
 import re
 import struct
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.modboss.importing.configured_devices import Collected, seconds_from
 from heliograph.modboss.importing.entity_classes import class_options
@@ -79,6 +79,15 @@ _IRRELEVANT_ENTITY_KEYS: Final = {
 }  # fmt: skip
 
 
+class _Part(NamedTuple):
+    """One of an entity's values."""
+
+    number: int
+    """The zero-based position among the entity's values."""
+    register_offset: int
+    codec_options: dict[str, Any]
+
+
 def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     """Return a file's devices, or None if it is not a Home Assistant Modbus configuration."""
     if path.suffix.lower() not in {".yaml", ".yml"} or _SIGNATURE.search(text) is None:
@@ -88,17 +97,18 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     for device in devices[:1]:
         for line, item, reason in _skipped_sections(tree):
             device.skip_item(line, item, reason)
-    return [each.device() for each in devices] or None
+    return [device.device() for device in devices] or None
 
 
 def _skipped_sections(tree: Any) -> Iterator[tuple[int, str, str]]:
     """Yield included hubs and templates, which often scale or sum values but aren't imported."""
     hubs = tree.entries("modbus") if isinstance(tree, YamlMapping) else tree
-    for each in hubs if isinstance(hubs, list) else ():
-        if isinstance(each, Tagged):
-            yield each.line, str(each), each.problem
+    if isinstance(hubs, list):
+        yield from ((hub.line, str(hub), hub.problem) for hub in hubs if isinstance(hub, Tagged))
     reason = "Home Assistant computes these from other values"
-    for key, configured in tree.items() if isinstance(tree, YamlMapping) else ():
+    if not isinstance(tree, YamlMapping):
+        return
+    for key, configured in tree.items():
         if key == "template":
             yield tree.line_of(key), "templates", reason
         elif key == "packages" and isinstance(configured, Tagged):
@@ -108,17 +118,16 @@ def _skipped_sections(tree: Any) -> Iterator[tuple[int, str, str]]:
                 yield from _skipped_sections([package] if isinstance(package, Tagged) else package)
         elif key == "homeassistant":
             yield from _skipped_sections(configured)
-        for each in (
-            configured if key.endswith("sensor") and isinstance(configured, YamlList) else ()
-        ):
-            if isinstance(each, YamlMapping) and each.get("platform") == "template":
-                yield each.line, "templates", reason
+        elif key.endswith("sensor") and isinstance(configured, YamlList):
+            for entry in configured:
+                if isinstance(entry, YamlMapping) and entry.get("platform") == "template":
+                    yield entry.line, "templates", reason
 
 
 def _iter_hubs(node: Any, path: Path, depth: int = 0) -> Iterator[YamlMapping]:
     """Yield the hubs in a full configuration, a package, or an included file."""
     if isinstance(node, YamlList):
-        tables = [each for each in node if isinstance(each, YamlMapping)]
+        tables = [entry for entry in node if isinstance(entry, YamlMapping)]
         if any(map(_is_entity, tables)):  # the target of `sensors: !include sensors.yaml`
             yield _as_hub(tables)
         else:
@@ -126,19 +135,19 @@ def _iter_hubs(node: Any, path: Path, depth: int = 0) -> Iterator[YamlMapping]:
     elif isinstance(node, YamlMapping) and _is_hub(node):
         yield node
     elif isinstance(node, YamlMapping) and depth < _MAX_DEPTH:
-        for key, each in node.items():
-            if key == "modbus" and isinstance(each, Tagged):
-                text = f"{path}, line {node.line_of(key)}: modbus is {each}: {each.problem}"
+        for key, child in node.items():
+            if key == "modbus" and isinstance(child, Tagged):
+                text = f"{path}, line {node.line_of(key)}: modbus is {child}: {child.problem}"
                 raise TableError(text)
-            if isinstance(each, YamlMapping) or key.partition(" ")[0] == "modbus":
-                yield from _iter_hubs(each, path, depth + 1)
+            if isinstance(child, YamlMapping) or key.partition(" ")[0] == "modbus":
+                yield from _iter_hubs(child, path, depth + 1)
 
 
 def _is_hub(table: YamlMapping) -> bool:
-    entries = [each for key in _READERS for each in table.entries(key)]
+    entries = [entry for key in _READERS for entry in table.entries(key)]
     if "type" in table:
-        return any(isinstance(each, YamlMapping | Tagged) for each in entries)
-    return any(isinstance(each, YamlMapping) and _is_entity(each) for each in entries)
+        return any(isinstance(entry, YamlMapping | Tagged) for entry in entries)
+    return any(isinstance(entry, YamlMapping) and _is_entity(entry) for entry in entries)
 
 
 def _is_entity(table: YamlMapping) -> bool:
@@ -179,7 +188,7 @@ class _Hub:
         for unit, device in self._units.items():
             device.name = name if len(self._units) == 1 else f"{name} {unit}"
             if isinstance(unit, int):
-                device.unit = unit
+                device.set_unit_id(self._hub.line, unit)
             self._set_connection(device)
             device.report_unused(self._hub, _IRRELEVANT_HUB_KEYS)
         return [*self._units.values()]
@@ -209,7 +218,8 @@ class _Hub:
 
     def _set_connection(self, device: Collected) -> None:
         """Copy the hub's address, timeout and delays to one of its devices."""
-        hub, kind = self._hub, self._hub.get("type", "tcp")
+        hub = self._hub
+        kind = self._hub.get("type", "tcp")
         if kind == "serial" or "host" in hub:
             line = hub.line_of("port" if kind == "serial" else "host")
             device.set_address(line, self._transport)
@@ -225,8 +235,10 @@ class _Hub:
 
     def _transport(self) -> Transport:
         """Return the hub's transport. Raise ValueError if it is invalid or not in the file."""
-        hub, fix = self._hub, "add the address, or pass a URL"
-        kind, port = str(hub.get("type", "tcp")), hub.get("port")
+        hub = self._hub
+        fix = "add the address, or pass a URL"
+        kind = str(hub.get("type", "tcp"))
+        port = hub.get("port")
         if kind == "serial":
             if not isinstance(port, str):
                 raise ValueError(f"the port is {port}; {fix}")
@@ -244,7 +256,8 @@ class _Hub:
 
 def _import_sensor(entity: YamlMapping, device: Collected) -> None:
     """Import a sensor and the virtual sensors that follow it."""
-    name, line = str(entity["name"]), entity.line
+    name = str(entity["name"])
+    line = entity.line
     options: dict[str, Any] = {**_scaling_options(entity, "scale", "offset")}
     if unit := entity.get("unit_of_measurement"):
         options["unit"] = str(unit)
@@ -252,29 +265,27 @@ def _import_sensor(entity: YamlMapping, device: Collected) -> None:
         if entity.get(key) is not None:
             device.skip_item(entity.line_of(key), f"{name}: {key}", reason)
     classes = class_options(entity, name, device)
-    for position, codec, registers in _iter_value_parts(entity):
-        number, start = position
+    for part in _iter_value_parts(entity):
+        codec = part.codec_options["codec"]
         mapping = {
-            "name": f"{name} {number}" if number else name,
+            "name": f"{name} {part.number}" if part.number else name,
             "type": _entity_object_type(entity, "input_type", "holding"),
-            "address": _entity_address(entity) + start,
-            **codec,
-            **({} if codec["codec"] == "text" else options),
+            "address": _entity_address(entity) + part.register_offset,
+            **part.codec_options,
+            **({} if codec == "text" else options),
             **classes,
         }
-        if registers and (missing := _missing_sentinels(entity, codec["codec"], name, device)):
+        if codec != "text" and (missing := _missing_sentinels(entity, codec, name, device)):
             mapping["missing"] = missing
         device.take(line, mapping, _scan_interval(entity))
 
 
-def _iter_value_parts(entity: YamlMapping) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
-    """Yield ((index, register offset), codec options, size) for each of an entity's values.
-
-    The index and offset are zero-based. The size is 0 for a string, and positive otherwise.
-    """
-    kind, count = str(entity.get("data_type", "int16")), entity.integer("count")
+def _iter_value_parts(entity: YamlMapping) -> Iterator[_Part]:
+    """Yield an entity's value and those of its virtual sensors, or the numbers of its structure."""
+    kind = str(entity.get("data_type", "int16"))
+    count = entity.integer("count")
     swap = entity.get("swap")
-    if swap not in {None, "none", *_SWAPS}:
+    if swap not in (None, "none", *_SWAPS):
         raise UnknownValueError(entity.line_of("swap"), f"swap is {swap}, which is not recognized")
     order = _SWAPS.get(str(swap), {})
     if kind == "custom":
@@ -284,7 +295,7 @@ def _iter_value_parts(entity: YamlMapping) -> Iterator[tuple[tuple[int, int], di
         codec = {"codec": "text", "count": count or 1}
         if "byte_order" in order:
             codec["byte_order"] = "little"
-        yield (0, 0), codec, 0
+        yield _Part(0, 0, codec)
         return
     if kind in {"int", "uint", "float"}:  # the syntax of 2021
         kind = f"{kind}{16 * (count or 1)}"
@@ -296,42 +307,42 @@ def _iter_value_parts(entity: YamlMapping) -> Iterator[tuple[tuple[int, int], di
         text = f"count is {count}, and {kind} has {size}"
         raise UnknownValueError(entity.line_of("count"), text)
     if size == 1:
-        order = {key: each for key, each in order.items() if key != "word_order"}
+        order = {key: value for key, value in order.items() if key != "word_order"}
     for number in range(_virtual_count(entity) + 1):
-        yield (number, number * size), {"codec": kind, **order}, size
+        yield _Part(number, number * size, {"codec": kind, **order})
 
 
-def _split_structure(
-    entity: YamlMapping, count: int, order: dict[str, str]
-) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
-    """Split a custom `structure` into one value per number, formatted like `_iter_value_parts`."""
-    text, line = str(entity.get("structure", "")), entity.line_of("structure")
-    found = re.fullmatch(r"([@=<>!]?)((?:\s*[0-9]*[A-Za-z?])+)\s*", text)
-    if found is None:
+def _split_structure(entity: YamlMapping, count: int, order: dict[str, str]) -> Iterator[_Part]:
+    """Split a custom `structure` into one value per number."""
+    text = str(entity.get("structure", ""))
+    line = entity.line_of("structure")
+    match = re.fullmatch(r"([@=<>!]?)((?:\s*[0-9]*[A-Za-z?])+)\s*", text)
+    if match is None:
         raise UnknownValueError(
             line, f"structure is {text!r}, which is not a valid `struct` format"
         )
-    sign = found[1] or "@"
+    sign = match[1] or "@"
     is_little_endian = sign not in {">", "!"}  # Home Assistant hosts are little-endian
-    at, parts = 0, []
-    for times, code in re.findall(r"([0-9]*)([A-Za-z?])", found[2]):
+    offset = 0
+    parts = []
+    for times, code in re.findall(r"([0-9]*)([A-Za-z?])", match[2]):
         size = struct.calcsize(f"={code}") if code in {*_STRUCT_CODECS, "x"} else 0
         if (
             not size
             or int(times or 1) > _MAX_READ_BYTES
-            or (sign == "@" and size > 1 and len(found[2].strip()) > 1)
+            or (sign == "@" and size > 1 and len(match[2].strip()) > 1)
         ):
             raise UnknownValueError(
                 line, f"structure is {text!r}, which device files don't support"
             )
         for _ in range(int(times or 1)):
             if code != "x":
-                parts.append((at, size, _STRUCT_CODECS[code]))
-            at += size
-    if at != 2 * count:
-        text = f"structure is {text!r}, which has {at} bytes, and count is {count}"
+                parts.append((offset, size, _STRUCT_CODECS[code]))
+            offset += size
+    if offset != 2 * count:
+        text = f"structure is {text!r}, which has {offset} bytes, and count is {count}"
         raise UnknownValueError(line, text)
-    if order and [size for _, size, _ in parts] != [at]:
+    if order and [size for _, size, _ in parts] != [offset]:
         raise UnknownValueError(entity.line_of("swap"), "swap moves the parts of a structure")
     for number, (start, size, codec) in enumerate(parts):
         if size > 1 and start % 2:
@@ -346,7 +357,7 @@ def _split_structure(
             for key in ("word_order", "byte_order"):
                 if is_little_endian != (key in order) and (key == "byte_order" or size > 2):
                     mapping_options[key] = "little"
-        yield (number, start // 2), mapping_options, size
+        yield _Part(number, start // 2, mapping_options)
 
 
 def _missing_sentinels(entity: YamlMapping, codec: str, name: str, device: Collected) -> list[int]:
@@ -363,14 +374,16 @@ def _missing_sentinels(entity: YamlMapping, codec: str, name: str, device: Colle
     minimum, maximum = (
         (0, 2**bits - 1) if codec[0] == "u" else (-(2 ** (bits - 1)), 2 ** (bits - 1) - 1)
     )
-    found = [each for each in dict.fromkeys((missing, -missing)) if minimum <= each <= maximum]
-    if not found:
+    sentinels = [
+        number for number in dict.fromkeys((missing, -missing)) if minimum <= number <= maximum
+    ]
+    if not sentinels:
         text = (
             f"line {entity.line_of('nan_value')}: {name}: nan_value is {missing}, which {codec} "
             "never has; if the device uses it as a sentinel, add `missing` to the device file"
         )
         device.remarks.append(text)
-    return found
+    return sentinels
 
 
 def _import_binary_sensor(entity: YamlMapping, device: Collected) -> None:
@@ -405,7 +418,8 @@ def _import_switch(entity: YamlMapping, device: Collected) -> None:
     for state, key, default in (("off", "command_off", 0), ("on", "command_on", 1)):
         configured = verify.get(f"state_{state}", entity.get(key, default))
         states |= dict.fromkeys(_parse_state_codes(configured, entity.line), state)
-    address, write_address = verify.integer("address"), _entity_address(entity)
+    address = verify.integer("address")
+    write_address = _entity_address(entity)
     mapping = {
         "name": name,
         "type": kind,
@@ -414,29 +428,29 @@ def _import_switch(entity: YamlMapping, device: Collected) -> None:
     device.report_unused(verify, {"delay"})  # the delay between a write and its verification
     if kind.endswith("register"):
         mapping |= {"codec": "uint16", "enum": states, "unlisted": "number"}
-    elif states == {0: "off", 1: "on"}:
+    else:  # Home Assistant reports the bit itself, whatever the commands and states are
         mapping["codec"] = "boolean"
-    else:
-        raise UnknownValueError(entity.line, "it is on while its bit is 0")
     mapping |= class_options(entity, name, device)
     device.take(entity.line, mapping, _scan_interval(entity))
 
 
 def _import_climate(entity: YamlMapping, device: Collected) -> None:
     """Import a thermostat's temperatures and modes."""
-    name, target = str(entity["name"]), entity.get("target_temp_register")
-    ((_, codec, _),) = [*_iter_value_parts(entity)][:1]
-    if isinstance(target, YamlList) and all(each == target[0] for each in target):
+    name = str(entity["name"])
+    target = entity.get("target_temp_register")
+    first_part, *_ = _iter_value_parts(entity)
+    codec = first_part.codec_options
+    if isinstance(target, YamlList) and all(register == target[0] for register in target):
         target = target[0] if target else None
     for suffix, kind, address in (
         ("current", _entity_object_type(entity, "input_type", "holding"), _entity_address(entity)),
         ("target", "holding_register", target),
     ):
         options = _scaling_options(entity, "scale", "offset")
-        for key, each in _scaling_options(
+        for key, value in _scaling_options(
             entity, f"{suffix}_temp_scale", f"{suffix}_temp_offset"
         ).items():
-            options[key.rpartition("_")[2]] = each
+            options[key.rpartition("_")[2]] = value
         if not isinstance(address, int):
             line = entity.line_of("target_temp_register")
             device.skip_item(line, f"{name} target", "its register depends on the mode")
@@ -479,9 +493,11 @@ def _import_states(states: Any, name: str, entity: YamlMapping, device: Collecte
 
 def _import_cover(entity: YamlMapping, device: Collected) -> None:
     """Import the state of a cover."""
-    kind, address = _entity_object_type(entity, "input_type", "holding"), _entity_address(entity)
+    kind = _entity_object_type(entity, "input_type", "holding")
+    address = _entity_address(entity)
     if status := entity.integer("status_register"):
-        kind, address = _entity_object_type(entity, "status_register_type", "holding"), status
+        kind = _entity_object_type(entity, "status_register_type", "holding")
+        address = status
     mapping = {"name": str(entity["name"]), "type": kind, "address": address}
     if kind.endswith("register"):
         states = {"closed": 0, "open": 1, "opening": 2, "closing": 3}
@@ -510,7 +526,7 @@ def _virtual_count(entity: YamlMapping) -> int:
 def _parse_state_codes(configured: Any, line: int) -> list[int]:
     """Return the numeric codes of a state, which are given as one number or a list."""
     numbers = configured if isinstance(configured, YamlList) else [configured]
-    if not all(isinstance(each, int) for each in numbers):
+    if not all(isinstance(number, int) for number in numbers):
         raise UnknownValueError(line, "one of its states is not a number")
     return numbers
 
@@ -532,10 +548,10 @@ def _entity_object_type(entity: YamlMapping, key: str, default: str) -> str:
 
 def _scaling_options(entity: YamlMapping, *keys: str) -> dict[str, float]:
     """Return the scales and offsets among `keys`, omitting scales of 1 and offsets of 0."""
-    found = {key: entity.number(key) for key in keys}
+    numbers = {key: entity.number(key) for key in keys}
     return {
         key: int(value) if value == int(value) else value
-        for key, value in found.items()
+        for key, value in numbers.items()
         if value is not None and value != (1 if key.endswith("scale") else 0)
     }
 

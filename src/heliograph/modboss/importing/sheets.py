@@ -14,6 +14,7 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from heliograph import EMPTY
 from heliograph._util.files.reading_and_writing import decoded, read_bytes
 from heliograph._util.import_errors import Extra
 from heliograph.modboss.importing.headings import count_header_rows
@@ -22,6 +23,7 @@ from heliograph.modboss.importing.text_tables import find_aligned_columns, split
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from heliograph.modboss.importing.headings import Overrides
     from heliograph.modboss.importing.text_tables import Aligned
 
 _log: Final = logging.getLogger("heliograph.modboss")
@@ -51,7 +53,7 @@ class Sheet(NamedTuple):
     """Indexes of the lines above a Markdown rule such as `|---|`, where a new table starts."""
 
 
-def read_sheets(path: str | Path) -> list[Sheet]:
+def read_sheets(path: str | Path, overrides: Overrides = EMPTY) -> list[Sheet]:
     """Read all sheets that are not hidden."""
     path = Path(path)
     try:
@@ -70,19 +72,19 @@ def read_sheets(path: str | Path) -> list[Sheet]:
         text = raw.decode("cp1252", "replace")  # the default encoding of spreadsheet exports
     lines = text.splitlines(keepends=True)[:MAX_ROWS]
     begins = frozenset(
-        at - 1 for at, each in enumerate(lines) if _MARKDOWN_RULE.fullmatch(each.strip())
+        index - 1 for index, line in enumerate(lines) if _MARKDOWN_RULE.fullmatch(line.strip())
     )
     try:
         # Blank out rules such as `|---|:--|` and `+----+---+`.
         table = _split_table(
-            path.stem, [each if each.strip("|+:=- \t\r\n") else "" for each in lines]
+            path.stem, [line if line.strip("|+:=- \t\r\n") else "" for line in lines], overrides
         )
         return [table._replace(begins=begins)] if table.text is None else [table]
     except csv.Error as error:
         raise TableError(f"{path} is not CSV: {error}") from None
 
 
-def _split_table(name: str, lines: list[str]) -> Sheet:
+def _split_table(name: str, lines: list[str], overrides: Overrides) -> Sheet:
     """Split lines with the delimiter that yields the most cells in rows of a consistent length."""
 
     def cells(rows: Iterable[list[str]]) -> int:
@@ -91,15 +93,17 @@ def _split_table(name: str, lines: list[str]) -> Sheet:
 
     def is_table(rows: list[list[str]]) -> bool:
         pairs = itertools.pairwise([*rows, []])
-        return any(len(row) > 1 and count_header_rows(row, next_row) for row, next_row in pairs)
+        return any(
+            len(row) > 1 and count_header_rows(row, next_row, overrides) for row, next_row in pairs
+        )
 
-    readings = [[*csv.reader(lines, delimiter=each)] for each in _DELIMITERS]
+    readings = [[*csv.reader(lines, delimiter=delimiter)] for delimiter in _DELIMITERS]
     # Prefer a split with a header, because sample code in a manual may be full of commas.
     rows = max(readings, key=lambda rows: (is_table(rows), cells(rows)))
     is_text = cells(map(split_columns, lines)) > cells(rows) or not is_table(rows)
-    text = find_aligned_columns(lines) if is_text else None
+    text = find_aligned_columns(lines, overrides) if is_text else None
     rows = rows if text is None else text.rows
-    return Sheet(name, [[_cell_text(each) for each in row[:MAX_COLUMNS]] for row in rows], text)
+    return Sheet(name, [[_cell_text(cell) for cell in row[:MAX_COLUMNS]] for row in rows], text)
 
 
 def _read_workbook(path: Path) -> list[Sheet]:
@@ -107,7 +111,7 @@ def _read_workbook(path: Path) -> list[Sheet]:
         from openpyxl import load_workbook
     try:
         with zipfile.ZipFile(path) as archive:
-            size = sum(each.file_size for each in archive.infolist())
+            size = sum(member.file_size for member in archive.infolist())
         if size > MAX_UNPACKED:
             raise TableError(f"{path} has more than {MAX_UNPACKED >> 20} MiB when it is unpacked")
         workbook = load_workbook(path, read_only=True, data_only=True)
@@ -116,15 +120,15 @@ def _read_workbook(path: Path) -> list[Sheet]:
     except Exception as error:  # noqa: BLE001 - openpyxl raises anything for a damaged workbook
         raise TableError(f"{path} is not a readable workbook: {error}") from None
     try:
-        visible = [each for each in workbook.worksheets if each.sheet_state == "visible"]
-        expand_merged = all(hasattr(each, "_get_source") for each in visible)
+        visible = [sheet for sheet in workbook.worksheets if sheet.sheet_state == "visible"]
+        expand_merged = all(hasattr(sheet, "_get_source") for sheet in visible)
         if not expand_merged:
             _log.warning(
                 "%s: merged cells are not expanded, because this version of openpyxl is "
                 "unsupported; unmerge and fill them, or install openpyxl 3.1",
                 path,
             )
-        return [_read_worksheet(each, expand_merged=expand_merged) for each in visible]
+        return [_read_worksheet(sheet, expand_merged=expand_merged) for sheet in visible]
     finally:
         workbook.close()
 
@@ -132,12 +136,13 @@ def _read_workbook(path: Path) -> list[Sheet]:
 def _read_worksheet(sheet: Any, *, expand_merged: bool) -> Sheet:
     cells = [*sheet.iter_rows(max_row=MAX_ROWS, max_col=MAX_COLUMNS, values_only=True)]
     width = max(
-        (at for row in cells for at, each in enumerate(row, 1) if each is not None), default=0
+        (number for row in cells for number, value in enumerate(row, 1) if value is not None),
+        default=0,
     )
     rows = [[_cell_text(value) for value in row[:width]] for row in cells]
     for left, top, right, bottom in _merged_ranges(sheet) if expand_merged else ():
         merged = rows[top - 1 : bottom]
-        text = [each for row in merged[:1] for each in row[left - 1 : left]]
+        text = [cell for row in merged[:1] for cell in row[left - 1 : left]]
         for row in merged:
             row[left - 1 : right] = text * len(row[left - 1 : right])
     return Sheet(sheet.title, rows)
@@ -152,15 +157,19 @@ def _merged_ranges(sheet: Any) -> Iterator[tuple[Any, ...]]:
     from openpyxl.utils import range_boundaries
 
     with sheet._get_source() as source:
-        for found in re.finditer(rb'mergeCell [^>]*\bref="([A-Z0-9:]+)"', source.read()):
-            yield range_boundaries(found[1].decode())
+        for match in re.finditer(rb'mergeCell [^>]*\bref="([A-Z0-9:]+)"', source.read()):
+            yield range_boundaries(match[1].decode())
 
 
 # Chinese input methods produce full-width brackets, colons and digits, but the parsers need ASCII.
-_FULL_WIDTH: Final = {0xFEE0 + each: each for each in range(0x21, 0x7F)}
-_MARKUP: Final = re.compile("<!--.*?-->|`|[*]{2}")
-# Tools that treat a column as floating-point export 40001 as `40001.0` or `4.0001E+04`.
-_INTEGRAL_FLOAT: Final = re.compile(r"[0-9]+\.0+|[0-9](\.[0-9]+)?[Ee]\+[0-9]{1,2}")
+_FULL_WIDTH: Final = {0xFEE0 + code: code for code in range(0x21, 0x7F)}
+# Between two numbers, `**` is a power instead of Markdown's emphasis.
+_MARKUP: Final = re.compile(r"<!--.*?-->|`|(?<![0-9])\*\*|\*\*(?!\(?-?[0-9])")
+# Tools that treat a column as floating-point export 40001 as `40001.0` or `4.0001E+04`. However,
+# `1.000` may have a thousands separator.
+_INTEGRAL_FLOAT: Final = re.compile(
+    r"(?![1-9][0-9]{0,2}\.000$)[0-9]+\.0+|[0-9](\.[0-9]+)?[Ee]\+[0-9]{1,2}"
+)
 
 
 def _cell_text(value: Any) -> str:
@@ -171,4 +180,5 @@ def _cell_text(value: Any) -> str:
     text = unicodedata.normalize("NFC", str(value)).translate(_FULL_WIDTH)
     text = _MARKUP.sub("", re.sub("<br ?/?>", "\n", html.unescape(text)))
     text = " ".join(text.replace("\n", " ; ").split())
-    return f"{float(text):.0f}" if _INTEGRAL_FLOAT.fullmatch(text) else text
+    is_integral = _INTEGRAL_FLOAT.fullmatch(text) and float(text).is_integer()
+    return f"{float(text):.0f}" if is_integral else text

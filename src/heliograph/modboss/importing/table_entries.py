@@ -7,13 +7,15 @@ import bisect
 import itertools
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.modboss.importing.cells import FINE_RESOLUTION_UNITS, name_of
+from heliograph.modboss.importing.cells import FINE_RESOLUTION_UNITS
+from heliograph.modboss.importing.common_names import qualified_name_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from heliograph.modboss.importing.headings import Role
     from heliograph.modboss.object_types import ObjectType
 
 UNTYPED_ASSUMPTION: Final = "where the table has no type, numbers are unsigned"
@@ -62,6 +64,25 @@ class TableEntry:
             self.review_notes.append(text)
 
 
+class ColumnUse(NamedTuple):
+    """How the import used a column."""
+
+    heading: str
+    roles: tuple[Role, ...]
+    """What the column supplied. This is `("unused",)` if it supplied nothing."""
+    reason: str = ""
+    """Why the column is unused although its heading suggests a role."""
+
+
+class Header(NamedTuple):
+    """The location and the columns of one table's header."""
+
+    sheet: str
+    row: int
+    """The one-based row number."""
+    columns: tuple[ColumnUse, ...]
+
+
 @dataclass(slots=True)
 class ParsedTable:
     """The entries and notes extracted from one sheet."""
@@ -70,12 +91,15 @@ class ParsedTable:
     guesses: dict[str, None] = field(default_factory=dict)
     """The assumptions made, as an ordered set."""
     left_out: list[str] = field(default_factory=list)
+    reserved_rows: int = 0
+    """The number of rows in `left_out` that the table marks as reserved."""
+    headers: list[Header] = field(default_factory=list)
     skipped_addresses: list[int] = field(default_factory=list)
     """The addresses of rows that produced no entry."""
     unused: dict[str, None] = field(default_factory=dict)
     """The headings of unrecognized columns."""
-    word_order: str | None = None
-    """The word order, if the surrounding text specifies it."""
+    word_orders: set[str] = field(default_factory=set)
+    """The word orders that the surrounding text specifies."""
     uses_protocol_addresses: bool = False
     """Whether the table is known to use protocol addresses."""
 
@@ -87,96 +111,123 @@ class ParsedTable:
 _HALF: Final = r"(.+?)[ _(-]*(?:\b|(?<=_))({})(?: ?(?:order|word|byte|16 ?bits?))*\)?\]?"
 _HIGH: Final = re.compile(_HALF.format("h|hi|high|msb|msw"), re.IGNORECASE)
 _LOW: Final = re.compile(_HALF.format("l|lo|low|lsb|lsw"), re.IGNORECASE)
+_THRESHOLD: Final = re.compile(
+    r"(?!.*(?:word|byte|order|bits?)\W*$).*(?:limit(?!ed)|threshold|alarm|warning|set ?point)",
+    re.IGNORECASE,
+)
 
 
-def _join_halves(found: ParsedTable) -> None:
+def _join_halves(table: ParsedTable) -> None:
     """Merge adjacent rows that hold the high and low words of one number."""
     joined: list[TableEntry] = []
-    for entry in found.entries:
+    for entry in table.entries:
         last = joined[-1] if joined else None
         if last is None or entry.address != last.address + 1 or not _merge_if_halves(last, entry):
             joined.append(entry)
             continue
-        found.guesses["rows for the high and the low half of a number are one value"] = None
-    found.entries = joined
+        table.guesses["rows for the high and the low half of a number are one value"] = None
+    table.entries = joined
 
 
 def _merge_if_halves(last: TableEntry, entry: TableEntry) -> bool:
     """If two entries are the halves of one number, merge them into `last` and return True."""
+    if not _can_be_halves(last, entry):
+        return False
     for first, second, order in ((_HIGH, _LOW, "big"), (_LOW, _HIGH, "little")):
-        first_half, second_half = first.fullmatch(last.title), second.fullmatch(entry.title)
-        if (
-            first_half
-            and second_half
-            and re.sub(r"[\W_]", "", first_half[1].lower())
-            == re.sub(r"[\W_]", "", second_half[1].lower())
-            # `Vac low` and `Vac high` are thresholds, because a voltage fits in 16 bits.
-            and not (
-                first_half[2].lower() in {"low", "high"}
-                and last.options.get("unit") in FINE_RESOLUTION_UNITS
-            )
-        ):
-            signed = (last.codec or "uint16").startswith("int")
-            last.title, last.count, last.has_width = first_half[1].strip(" [("), 2, True
-            last.codec = "int32" if signed else "uint32"
-            if re.search(r"\bfloat", f"{last.title} {last.notes}", re.IGNORECASE):
-                last.codec = "float32"
-            last.options |= {**entry.options, "word_order": order}
-            last.review_notes += [
-                each for each in entry.review_notes if each not in last.review_notes
-            ]
-            return True
+        first_half = first.fullmatch(last.title)
+        second_half = second.fullmatch(entry.title)
+        if not (first_half and second_half) or _letters(first_half[1]) != _letters(second_half[1]):
+            continue
+        # `Vac low` and `Vac high` are thresholds, because a voltage fits in 16 bits.
+        if first_half[2].lower() in {"low", "high"}:
+            if last.options.get("unit") in FINE_RESOLUTION_UNITS:
+                continue
+            if _THRESHOLD.match(last.title):
+                last.add_review_note("whether it and the next row are the halves of one number")
+                continue
+        high, low = (last, entry) if order == "big" else (entry, last)
+        is_signed = (high.codec or low.codec or "uint16").startswith("int")
+        last.title = first_half[1].strip(" [(")
+        last.count = 2
+        last.has_width = True
+        last.can_be_negative |= entry.can_be_negative
+        last.codec = "int32" if is_signed else "uint32"
+        if re.search(r"\bfloat", f"{last.title} {last.notes}", re.IGNORECASE):
+            last.codec = "float32"
+        last.options |= {**entry.options, "word_order": order}
+        for note in entry.review_notes:
+            last.add_review_note(note)
+        return True
     return False
+
+
+def _can_be_halves(first: TableEntry, second: TableEntry) -> bool:
+    """Return whether both entries are whole registers that agree on their unit and scale."""
+    if first.object_type != second.object_type or first.object_type in {"coil", "discrete_input"}:
+        return False
+    if any(half.codec in {"int8", "uint8"} or "bit" in half.options for half in (first, second)):
+        return False
+    shared_options = {"unit", "scale"} & first.options.keys() & second.options.keys()
+    return all(first.options[option] == second.options[option] for option in shared_options)
+
+
+def _letters(title: str) -> str:
+    return re.sub(r"[\W_]", "", title.lower())
 
 
 _SCALE: Final = re.compile(r"(.+?)[ _-]*(?:s[ _]?f|scale factor) ?\d?", re.IGNORECASE)
 
 
-def find_factors(found: ParsedTable) -> None:
+def find_factors(table: ParsedTable) -> None:
     """Link values to their scale factor registers, if the table specifies no other scales.
 
     For example, `I_AC_Current_SF` holds the scale factor of `I_AC_CurrentA`.
     """
     factor_prefixes = {
-        each.title: match[1].lower()
-        for each in found.entries
-        if (match := _SCALE.fullmatch(each.title)) is not None
+        entry.title: match[1].lower()
+        for entry in table.entries
+        if (match := _SCALE.fullmatch(entry.title)) is not None
     }
-    if not factor_prefixes or any(each.factor or "scale" in each.options for each in found.entries):
+    if not factor_prefixes or any(
+        entry.factor or "scale" in entry.options for entry in table.entries
+    ):
         return
-    for entry in found.entries:
-        codec, title = entry.codec or "", entry.title.lower()
+    for entry in table.entries:
+        codec = entry.codec or ""
+        title = entry.title.lower()
         if (
             not codec.startswith(("int", "uint"))
             or "unit" not in entry.options
             or entry.title in factor_prefixes
         ):
             continue
-        if stems := [each for each in factor_prefixes if title.startswith(factor_prefixes[each])]:
+        if stems := [
+            factor for factor in factor_prefixes if title.startswith(factor_prefixes[factor])
+        ]:
             entry.factor = max(stems, key=len)
-            found.guesses["registers named SF hold the scale factors of other registers"] = None
+            table.guesses["registers named SF hold the scale factors of other registers"] = None
         else:
             entry.add_review_note("the scale, which another register may hold")
 
 
-def fill_sizes(found: ParsedTable, *, has_short_type: bool, signed: bool) -> None:
+def fill_sizes(table: ParsedTable, *, has_short_type: bool, signed: bool) -> None:
     """Infer missing types and register counts, after merging high and low word rows.
 
     `signed` means that the text above the table declares all values signed. `has_short_type` means
     that the table calls 16-bit integers `SHORT`, in which case `INT` has 32 bits.
     """
-    _join_halves(found)
-    entries = [each for each in found.entries if "bit" not in each.options]
+    _join_halves(table)
+    entries = [entry for entry in table.entries if "bit" not in entry.options]
     step = _address_step(entries)
     # A string type's length is in characters, unless most address gaps suggest registers.
     texts = [
-        (each.length, gap)
-        for each, gap in _with_gaps(found)
-        if each.codec == "text" and each.length and gap is not None
+        (entry.length, gap)
+        for entry, gap in _with_gaps(table)
+        if entry.codec == "text" and entry.length and gap is not None
     ]
     registers = sum(length == gap for length, gap in texts)
     characters = sum((length + 1) // 2 == gap for length, gap in texts)
-    for entry, gap in _with_gaps(found):
+    for entry, gap in _with_gaps(table):
         if entry.object_type in {"coil", "discrete_input"}:
             continue
         if entry.codec == "text":
@@ -186,12 +237,12 @@ def fill_sizes(found: ParsedTable, *, has_short_type: bool, signed: bool) -> Non
             has_sign = signed or entry.can_be_negative or re.search(r"(?i)\bsigned\b", entry.notes)
             entry.codec = codec.removeprefix("u") if has_sign else codec
             if codec == entry.default_codec:
-                found.guesses[f"where the table has no type, it means {codec}"] = None
+                table.guesses[f"where the table has no type, it means {codec}"] = None
             elif not has_sign:
-                found.guesses[UNTYPED_ASSUMPTION] = None
+                table.guesses[UNTYPED_ASSUMPTION] = None
         elif not entry.has_width and (has_short_type or step in {2, 4}):
             entry.codec = entry.codec.replace("16", "32" if has_short_type else str(16 * step))
-            found.guesses[
+            table.guesses[
                 "an INT has 32 bits" if has_short_type else "an INT has all its registers"
             ] = None
         if entry.can_be_negative and entry.codec and entry.codec.startswith("uint"):
@@ -204,20 +255,23 @@ def fill_sizes(found: ParsedTable, *, has_short_type: bool, signed: bool) -> Non
 def _address_step(entries: list[TableEntry]) -> int:
     """Return the smallest address step if it divides all other steps, or else 1."""
     steps = {after.address - before.address for before, after in itertools.pairwise(entries)}
-    step = min((each for each in steps if each > 0), default=1)
-    return 1 if any(each % step for each in steps) else step
+    step = min((distance for distance in steps if distance > 0), default=1)
+    return 1 if any(distance % step for distance in steps) else step
 
 
-def _with_gaps(found: ParsedTable) -> Iterator[tuple[TableEntry, int | None]]:
+def _with_gaps(table: ParsedTable) -> Iterator[tuple[TableEntry, int | None]]:
     """Yield each entry with the number of registers until the next row, or None if unknown."""
-    others = sorted(found.skipped_addresses)
-    for entry, after in itertools.zip_longest(found.entries, found.entries[1:]):
-        at = bisect.bisect(others, entry.address)
-        next_addresses = [*others[at : at + 1], *([after.address] if after is not None else [])]
+    others = sorted(table.skipped_addresses)
+    for entry, after in itertools.zip_longest(table.entries, table.entries[1:]):
+        index = bisect.bisect(others, entry.address)
+        next_addresses = [
+            *others[index : index + 1],
+            *([after.address] if after is not None else []),
+        ]
         yield (
             entry,
             min(
-                (each - entry.address for each in next_addresses if each > entry.address),
+                (address - entry.address for address in next_addresses if address > entry.address),
                 default=None,
             ),
         )
@@ -249,7 +303,7 @@ def unique_names(entries: Iterable[TableEntry]) -> list[str]:
     names: list[str] = []
     used_names: set[str] = {"all"}
     for entry in entries:
-        name = base = name_of(entry.title) or f"register_{entry.address}"
+        name = base = qualified_name_of(entry.title) or f"register_{entry.address}"
         if name in used_names:
             name = f"{base}_{entry.address}"
         while name in used_names:

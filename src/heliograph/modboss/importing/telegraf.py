@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
@@ -105,12 +106,15 @@ class _Field:
     bit: int
     note: str
     """A note for the user to review, or an empty string."""
+    has_consecutive_addresses: bool = True
 
     def mapping(self) -> dict[str, Any]:
         """Return a mapping's options without its name. Raise ValueError if it is unsupported."""
         mapping: dict[str, Any] = {"type": self.object_type, "address": self.address}
         if self.object_type in {"coil", "discrete_input"}:
             return {**mapping, "codec": "boolean"}
+        if not self.has_consecutive_addresses:
+            raise ValueError("its addresses are not consecutive, which Telegraf requires")
         if self.order not in _ORDERS:
             raise ValueError(f"the byte order {self.order!r} is not valid in Telegraf")
         words, octets = _ORDERS[self.order]
@@ -139,7 +143,9 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         return None
     try:
         # Telegraf expands environment variables before parsing. Quote them to get valid TOML.
-        text = _TOKENS.sub(lambda at: json.dumps(at[0]) if at["variable"] else at[0], text)
+        text = _TOKENS.sub(
+            lambda token: json.dumps(token[0]) if token["variable"] else token[0], text
+        )
         parse_toml(text.encode())
         tables = _locate(parse_toml(_with_lines(text).encode()), text.split("\n"), 1)
     except ValueError as error:
@@ -151,26 +157,29 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         else None
     )
     devices: dict[tuple[str, str], list[_Field]] = {}
-    for plugin in tables["inputs"]["modbus"]:
+    plugins = _get_table(tables, "inputs").get("modbus")
+    if not isinstance(plugins, list):
+        raise TableError(f"{path} has no [[inputs.modbus]]; add it above the plugin's other tables")
+    for plugin in plugins:
         plugin.setdefault("interval", interval_s)
         if (style := str(plugin.setdefault("configuration_type", "register"))) not in _STYLES:
             text = f"configuration_type is {style!r}; it must be {', '.join(_STYLES)}"
             raise TableError(f"{path}:{plugin.line}: {text}")
-        for each in _iter_fields(plugin):
-            place = (str(plugin.get("controller")), str(each.unit))
-            devices.setdefault(place, []).append(each)
+        for field in _iter_fields(plugin):
+            device_key = (str(plugin.get("controller")), str(field.unit))
+            devices.setdefault(device_key, []).append(field)
     names = [_plugin_name(fields[0].plugin) for fields in devices.values()]
     built = [
         _build_device(f"{name} {unit}" if names.count(name) > 1 else name, fields)
         for name, ((_, unit), fields) in zip(names, devices.items(), strict=True)
     ]
     for line, written in enumerate(text.split("\n"), 1):
-        if built and (found := _PROCESSOR.match(written)):
-            built[0].skip_item(line, found[1], "values are reported without this processing")
+        if built and (processor := _PROCESSOR.match(written)):
+            built[0].skip_item(line, processor[1], "values are reported without this processing")
         elif built and _get_table(tables, "global_tags") and written.strip() == "[global_tags]":
             reason = "write those that you need as `tags` of each device in the gateway's file"
             built[0].skip_item(line, "global_tags", reason)
-    return [each.device() for each in built]
+    return [device.device() for device in built]
 
 
 def _plugin_name(plugin: YamlMapping) -> str:
@@ -179,15 +188,16 @@ def _plugin_name(plugin: YamlMapping) -> str:
 
 def _with_lines(text: str) -> str:
     """Inject a line number key into each of the plugin's tables and each inline table."""
-    line, seen = 1, 0
+    line = 1
+    seen = 0
 
-    def mark_line(found: re.Match[str]) -> str:
+    def mark_line(token: re.Match[str]) -> str:
         nonlocal line, seen
-        line += text.count("\n", seen, found.start())
-        seen = found.start()
-        if found["table"]:
+        line += text.count("\n", seen, token.start())
+        seen = token.start()
+        if token["table"]:
             return f'{{"{_LINE_KEY}" = {line}, '
-        return f'{found[0]}\n"{_LINE_KEY}" = {line}' if found["header"] else found[0]
+        return f'{token[0]}\n"{_LINE_KEY}" = {line}' if token["header"] else token[0]
 
     return _TOKENS.sub(mark_line, text)
 
@@ -195,15 +205,17 @@ def _with_lines(text: str) -> str:
 def _locate(value: Any, lines: list[str], line: int) -> Any:
     """Convert the tables in a value that starts on `line` to mappings with line numbers."""
     if isinstance(value, list):
-        return [_locate(each, lines, line) for each in value]
+        return [_locate(item, lines, line) for item in value]
     if not isinstance(value, dict):
         return value
     table = YamlMapping(value.pop(_LINE_KEY, line))
-    for key, each in value.items():
+    for key, item in value.items():
         definition = re.compile(rf"""[^#]*(?<![\w-]){re.escape(key)}["']?[ \t]*[=.\]]""")
         numbers = range(table.line, len(lines) + 1)
-        table.lines[key] = next((at for at in numbers if definition.match(lines[at - 1])), line)
-        table[key] = _locate(each, lines, table.lines[key])
+        table.lines[key] = next(
+            (number for number in numbers if definition.match(lines[number - 1])), line
+        )
+        table[key] = _locate(item, lines, table.lines[key])
     return table
 
 
@@ -212,38 +224,38 @@ def _iter_fields(plugin: YamlMapping) -> Iterator[_Field]:
     style = plugin["configuration_type"]
     if style == "register":
         for section, object_type in _SECTIONS.items():
-            for each in plugin.tables(section):
-                yield _parse_register_style_field(plugin, each, object_type)
+            for field in plugin.tables(section):
+                yield _parse_register_style_field(plugin, field, object_type)
         return
     for part in plugin.tables(style):
         tags = [str(tag) for tag in _get_table(part, "tags").values()]
-        for each in part.tables("fields"):
-            if each.get("omit"):
+        for field in part.tables("fields"):
+            if field.get("omit"):
                 continue
-            register = (part if style == "request" else each).get("register") or "holding"
-            measurement = each.get("measurement") or part.get("measurement") or "modbus"
+            register = (part if style == "request" else field).get("register") or "holding"
+            measurement = field.get("measurement") or part.get("measurement") or "modbus"
             yield _Field(
                 plugin=plugin,
-                tables=(each, part),
-                line=each.line,
+                tables=(field, part),
+                line=field.line,
                 unit=part.get("slave_id", 0),
                 path=(
                     _plugin_name(plugin),
                     str(register),
                     *tags,
                     str(measurement),
-                    str(each.get("name")),
+                    str(field.get("name")),
                 ),
                 tags=part if "tags" in part else plugin,
                 object_type=_REGISTERS.get(str(register), str(register)),
-                address=each.get("address"),
-                count=each.get("length", 1),
-                kind=str(each.get("type", "")),
+                address=field.get("address"),
+                count=field.get("length", 1),
+                kind=str(field.get("type", "")),
                 order=str(part.get("byte_order") or "ABCD"),
-                scale=each.get("scale"),
-                bit=each.get("bit", 0),
+                scale=field.get("scale"),
+                bit=field.get("bit", 0),
                 note=_TRUNCATION_NOTE
-                if "INT" in str(each.get("output")) and _has_fractional_scale(each)
+                if "INT" in str(field.get("output")) and _has_fractional_scale(field)
                 else "",
             )
 
@@ -279,6 +291,10 @@ def _parse_register_style_field(
         scale=field.get("scale"),
         bit=field.get("bit", 0),
         note=_LEGACY_FLOAT_NOTE if declared == "FLOAT32" and len(addresses) > 1 else note,
+        has_consecutive_addresses=all(
+            isinstance(address, int) and following == address + 1
+            for address, following in pairwise(addresses)
+        ),
     )
 
 
@@ -296,41 +312,41 @@ def _build_device(name: str, fields: list[_Field]) -> Collected:
     """Build the device for one unit ID. Several plugin instances may poll the same device."""
     device = Collected(name)
     device.set_unit_id(fields[0].line, fields[0].unit)
-    for plugin in {id(each.plugin): each.plugin for each in fields}.values():
+    for plugin in {id(field.plugin): field.plugin for field in fields}.values():
         _copy_connection(plugin, device)
-    if tagged := [each.tags for each in fields if "tags" in each.tags]:
+    if tagged := [field.tags for field in fields if "tags" in field.tags]:
         reason = "write those that you need as `tags` of the device in the gateway's file"
         device.skip_item(tagged[0].line, "tags", reason)
     if unscheduled := [
-        each.plugin for each in fields if not _parse_seconds(each.plugin["interval"])
+        field.plugin for field in fields if not _parse_seconds(field.plugin["interval"])
     ]:
         device.remarks.append(
             f"line {unscheduled[0].line}: this file has no interval, so it is Telegraf's "
             f"default {_DEFAULT_INTERVAL_S} s; compare it with `[agent]` in telegraf.conf"
         )
-    names = distinct_names([each.path for each in fields])
+    names = distinct_names([field.path for field in fields])
     # The measurement name is often the only indication of a meter's location.
     dropped = [
-        each
-        for each, field_name in zip(fields, names, strict=True)
-        if each.path[-2] not in field_name
+        field
+        for field, field_name in zip(fields, names, strict=True)
+        if field.path[-2] not in field_name
     ]
-    if named := [each for each in dropped if each.path[-2] != "modbus"]:
-        words = ", ".join(dict.fromkeys(each.path[-2] for each in named))
+    if named := [field for field in dropped if field.path[-2] != "modbus"]:
+        words = ", ".join(dict.fromkeys(field.path[-2] for field in named))
         reason = f"to keep {words}, use it as the device name or set `tags` in the gateway's file"
         device.skip_item(named[0].line, "measurement", reason)
-    for each, field_name in zip(fields, names, strict=True):
+    for field, field_name in zip(fields, names, strict=True):
         try:
-            mapping = each.mapping()
+            mapping = field.mapping()
         except ValueError as error:
-            device.skip_item(each.line, field_name, str(error))
+            device.skip_item(field.line, field_name, str(error))
         else:
-            interval_s = _parse_seconds(each.plugin["interval"]) or _DEFAULT_INTERVAL_S
-            device.take(each.line, {"name": field_name, **mapping}, interval_s)
-    for table in {id(table): table for each in fields for table in each.tables}.values():
+            interval_s = _parse_seconds(field.plugin["interval"]) or _DEFAULT_INTERVAL_S
+            device.take(field.line, {"name": field_name, **mapping}, interval_s)
+    for table in {id(table): table for field in fields for table in field.tables}.values():
         device.report_unused(table, _IRRELEVANT_KEYS)
-    for note in dict.fromkeys(each.note for each in fields if each.note):
-        same_note = [each for each in fields if each.note == note]
+    for note in dict.fromkeys(field.note for field in fields if field.note):
+        same_note = [field for field in fields if field.note == note]
         suffix = f" and {len(same_note) - 1} more" if same_note[1:] else ""
         device.remarks.append(f"line {same_note[0].line}: {same_note[0].path[-1]}{suffix}: {note}")
     return device
@@ -388,5 +404,5 @@ def _build_transport(plugin: YamlMapping) -> Transport:
         "parity": plugin.get("parity"),
         "stopbits": plugin.get("stop_bits"),
     }
-    explicit_options: dict[str, Any] = {key: each for key, each in options.items() if each}
+    explicit_options: dict[str, Any] = {key: value for key, value in options.items() if value}
     return Serial(controller.removeprefix("file://"), framing or "rtu", **explicit_options)

@@ -57,19 +57,20 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     if not isinstance(tree, YamlMapping):
         return None
     tree = tree.get("configurationJson", tree)  # the wrapper used by ThingsBoard's web UI
-    master, server = tree.get("master"), tree.get("server")
+    master = tree.get("master")
+    server = tree.get("server")
     is_legacy = isinstance(server, YamlMapping)
     parent, key = (server, "devices") if is_legacy else (master, "slaves")
     if not isinstance(parent, YamlMapping) or not isinstance(parent.get(key), YamlList):
         return None
-    return [_build_device(each, parent, is_legacy=is_legacy) for each in parent.tables(key)]
+    return [_build_device(slave, parent, is_legacy=is_legacy) for slave in parent.tables(key)]
 
 
 def _build_device(slave: YamlMapping, parent: YamlMapping, *, is_legacy: bool) -> ConfiguredDevice:
     """Build the device for one slave. In the legacy format, it inherits the keys of `parent`."""
     settings: ChainMap[str, Any] = ChainMap(slave)
     if is_legacy:  # each value has its own byte order, unless the device or the server has one
-        for key in [key for key, each in slave.items() if not each and key in parent]:
+        for key in [key for key, value in slave.items() if not value and key in parent]:
             del slave[key]
         settings.maps += [parent, {"byteOrder": None, "wordOrder": None}]
     device = Collected(str(slave.get("deviceName", "modbus")))
@@ -143,9 +144,9 @@ def _iter_mappings(
         yield mapping
         return
     name_template = name if "${address}" in name else f"{name}_${{address}}"
-    known = {**value, "unitId": settings.get("unitId"), "objectsCount": count}
+    placeholders = {**value, "unitId": settings.get("unitId"), "objectsCount": count}
     for key in ("unitId", "functionCode", "type", "objectsCount"):
-        name_template = name_template.replace(f"${{{key}}}", str(known.get(key)))
+        name_template = name_template.replace(f"${{{key}}}", str(placeholders.get(key)))
     for address in range(int(addresses[1]), min(int(addresses[2]), _MAX_ADDRESS) + 1, count):
         yield {
             **mapping,
@@ -159,7 +160,10 @@ def _bit_options(value: YamlMapping, count: int) -> dict[str, Any]:
     if value.get("type") not in ("bit", "bits"):
         raise ValueError(f"the type {value.get('type')} of single bits")
     if (bit := value.get("bit")) is not None:
-        return {"codec": "boolean", "address": value["address"] + min(bit, count - 1)}
+        address = value.get("address")
+        if not (isinstance(address, int) and isinstance(bit, int)):
+            raise ValueError(f"the bit {bit!r} of the address {address!r}")
+        return {"codec": "boolean", "address": address + min(bit, count - 1)}
     return {"codec": "boolean"} if count == 1 else {"codec": "bits", "count": count}
 
 
@@ -172,14 +176,15 @@ def _register_options(
         return {"codec": _UNORDERED_TYPES[type_name], "count": count}
     if type_name in _BY_COUNT:
         type_name = f"{16 * count}{_BY_COUNT[type_name]}"
-    found = _SIZED.fullmatch(type_name)
-    if found is None:
+    match = _SIZED.fullmatch(type_name)
+    if match is None:
         if type_name in {"bit", "bits"}:
             raise ValueError(
                 "the gateway starts at bit 8 of a register; write `bit: 0` if you mean bit 0"
             )
         raise ValueError(f"the type {type_name}")
-    size, kind = int(found[1]), found[2]
+    size = int(match[1])
+    kind = match[2]
     if size > 16 * count:
         raise ValueError(f"{type_name} does not fit {count} registers, which the gateway reads")
     options: dict[str, Any] = {"codec": f"{kind}{size}"}
@@ -196,7 +201,7 @@ def _register_options(
         if "scale" in options or kind == "float":
             raise ValueError("variants of a number with decimals")
         options |= {
-            "enum": {int(number): str(each) for number, each in variants.items()},
+            "enum": {int(number): str(label) for number, label in variants.items()},
             "unlisted": "number",
         }
     return options
@@ -206,7 +211,8 @@ def _build_transport(settings: Mapping[str, Any]) -> Transport:
     """Return the device's transport. Raise ValueError if it is invalid."""
     kind = str(settings.get("type") or "tcp").lower()
     framing = _SERIAL_FRAMINGS.get(str(settings.get("method")).lower())
-    host, port = str(settings.get("host")), settings.get("port")
+    host = str(settings.get("host"))
+    port = settings.get("port")
     if kind == "serial":
         names = ("baudrate", "bytesize", "parity", "stopbits")
         explicit_options: dict[str, Any] = {

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 CONFIG_SUFFIXES: Final = frozenset({".yaml", ".yml", ".json", ".conf", ".toml"})
 """Extensions of configuration files, as opposed to register tables."""
+_TABLE_SUFFIXES: Final = frozenset({".csv", ".tsv", ".xlsx", ".md", ".markdown"})
+"""Extensions of register tables, which may quote a configuration as an example."""
 _PROGRAMS: Final[dict[str, Callable[[str, Path], list[ConfiguredDevice] | None]]] = {
     "ESPHome": esphome.read,
     "Home Assistant": home_assistant.read,
@@ -33,6 +35,8 @@ def read_configuration(path: str | Path) -> tuple[str, list[ConfiguredDevice]] |
         TableError: The file is invalid. The message includes the line and a suggested fix.
     """
     path = Path(path)
+    if path.suffix.lower() in _TABLE_SUFFIXES:
+        return None
     try:
         text = read_text(path)
     except (OSError, ValueError) as error:

@@ -6,9 +6,11 @@ from __future__ import annotations
 import itertools
 import math
 import re
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from heliograph.modboss.engine.retrying import DEFAULT_RETRY
 from heliograph.modboss.errors import DeviceError, SchemaError
+from heliograph.modboss.faults import UnreachableError
 
 if TYPE_CHECKING:
     from heliograph.modboss.device import AsyncDevice
@@ -33,28 +35,70 @@ _PLAUSIBLE_RANGES: Final[dict[str, tuple[float, float]]] = {
 }
 
 
+class _Score(NamedTuple):
+    """How plausible a device's values are with one combination of options."""
+
+    points: int
+    """The number of plausible values minus the implausible and unreadable ones."""
+    idle_values: int = 0
+    """The number of zeros that an idle device would report, such as 0 W."""
+
+    def beats(self, other: _Score) -> bool:
+        """Return whether this score is higher, whether or not zeros count as plausible.
+
+        A zero may come from an idle device or from an unused register at a wrong address.
+        """
+        return (
+            self.points > max(other.points, 0)
+            and self.points + self.idle_values > other.points + other.idle_values
+        )
+
+
 async def resolve_open_options(proposal: Proposal, device: AsyncDevice[Any]) -> Proposal:
     """Read some values with each combination of open options, and choose the most plausible.
 
-    The schema of `device` is ignored.
+    An option stays open unless all the best combinations agree on it. The schema of `device` is
+    ignored.
+
+    Raises:
+        DeviceError: The device is unreachable, or reads failed and no combination succeeded.
     """
     open_options = dict(proposal.open_options)
     if not open_options:
         return proposal
     names = _probe_names(proposal)
+    unreadable = _Score(-len(names))
     scores = {}
+    failure: DeviceError | None = None
     for choice in itertools.product(*open_options.values()):
         options = dict(zip(open_options, choice, strict=True))
-        scores[choice] = await _score_reading(proposal, options, names, device)
-    ranked = sorted(scores, key=lambda each: scores[each], reverse=True)
-    best, second = ranked[:2]
-    if scores[best] <= 0 or scores[best] == scores[second]:
+        try:
+            scores[choice] = await _score_reading(proposal, options, names, device)
+        except UnreachableError:
+            raise
+        except DeviceError as error:
+            # At unmapped addresses, some devices use other exception codes, time out or disconnect.
+            scores[choice] = unreadable
+            if failure is None and not error.refusal:
+                failure = error
+    if failure is not None and set(scores.values()) == {unreadable}:
+        raise failure
+    best_choices = [
+        choice
+        for choice, score in scores.items()
+        if not any(other.beats(score) for other in scores.values())
+    ]
+    resolved = {
+        option: values[0]
+        for option, values in zip(open_options, zip(*best_choices, strict=True), strict=True)
+        if len(set(values)) == 1
+    }
+    if not resolved:
         reason = "the device's values do not resolve the ambiguous settings"
         return proposal.with_resolved_options({}, [reason])
-    found = dict(zip(open_options, best, strict=True))
-    summary = ", ".join(f"{option} is {value}" for option, value in found.items())
+    summary = ", ".join(f"{option} is {value}" for option, value in resolved.items())
     return proposal.with_resolved_options(
-        found, [f"{summary}, since that makes the device's values plausible"]
+        resolved, [f"{summary}, since that makes the device's values plausible"]
     )
 
 
@@ -65,36 +109,44 @@ def _probe_names(proposal: Proposal) -> list[str]:
         is_multi_register = re.search("24|32|48|64", str(mapping.get("codec"))) is not None
         return mapping.get("unit") in _PLAUSIBLE_RANGES, is_multi_register
 
-    mappings = [each for each in proposal.mappings if "codec" in each and each["codec"] != "text"]
+    mappings = [
+        mapping
+        for mapping in proposal.mappings
+        if mapping.get("codec", "text") != "text" and mapping.get("mode") != "w"
+    ]
     return [
-        each["name"]
-        for each in sorted(mappings, key=probe_priority, reverse=True)[:_MAX_PROBED_VALUES]
+        mapping["name"]
+        for mapping in sorted(mappings, key=probe_priority, reverse=True)[:_MAX_PROBED_VALUES]
     ]
 
 
 async def _score_reading(
     proposal: Proposal, options: dict[str, Any], names: list[str], device: AsyncDevice[Any]
-) -> int:
-    """Return the number of plausible values minus the implausible and unreadable ones."""
+) -> _Score:
+    """Read the named values with these options, and score them."""
     from heliograph.modboss.operations import aread
 
     try:
         schema = proposal.schema(**options)
     except SchemaError:  # an address is below `first_address`
-        return -len(names)
-    try:
-        values = await aread(
-            schema, names, device.unit.read, on_refusal="split", on_decode_error="omit"
-        )
-    except DeviceError as error:
-        if not error.refusal:
-            raise
-        return -len(names)
-    refused = len(names) - len(values)
-    return (
-        sum(_plausibility(value, schema.mappings[name].unit) for name, value in values.items())
-        - refused
+        return _Score(-len(names))
+    # Retry, so that a single lost response doesn't rule out the correct options.
+    values = await aread(
+        schema,
+        names,
+        device.unit.read,
+        on_refusal="split",
+        on_decode_error="omit",
+        retry=DEFAULT_RETRY,
     )
+    points = len(values) - len(names)
+    idle_values = 0
+    for name, value in values.items():
+        unit = schema.mappings[name].unit
+        points += _plausibility(value, unit)
+        if value == 0 and unit in _PLAUSIBLE_RANGES and _PLAUSIBLE_RANGES[unit][0] <= 0:
+            idle_values += 1
+    return _Score(points, idle_values)
 
 
 def _plausibility(value: Any, unit: str | None) -> int:
@@ -106,4 +158,6 @@ def _plausibility(value: Any, unit: str | None) -> int:
     if unit not in _PLAUSIBLE_RANGES:
         return 0
     low, high = _PLAUSIBLE_RANGES[unit]
+    if unit == "Hz" and 0 < value < low:  # a motor drive can have any low frequency
+        return 0
     return 1 if low <= value <= high else -1

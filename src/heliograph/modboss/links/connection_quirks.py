@@ -46,11 +46,9 @@ class ConnectionQuirks:
         self._skipping_delay = (
             reads and responsive and self._delay_index > 0 and not self._needs_connect_delay
         )
-        return (
-            0.0
-            if self._skipping_delay
-            else CONNECT_DELAYS_S[self._delay_index % len(CONNECT_DELAYS_S)]
-        )
+        if self._skipping_delay:
+            return 0.0
+        return CONNECT_DELAYS_S[self._delay_index % len(CONNECT_DELAYS_S)]
 
     def closed_by_device(self, requests: int, responses: int, idle: float) -> None:
         """Record that the device closed the connection. The caller must also call `ended`.
@@ -62,22 +60,21 @@ class ConnectionQuirks:
         """
         if requests and not responses:
             self._unanswered_connections += 1
-            self._delay_index += (
-                not self._has_responded
-                or self._unanswered_connections >= _MAX_UNANSWERED_CONNECTIONS
-            )
+            is_persistent = self._unanswered_connections >= _MAX_UNANSWERED_CONNECTIONS
+            if is_persistent or not self._has_responded:
+                self._delay_index += 1
             self._needs_connect_delay = self._needs_connect_delay or self._skipping_delay
-        self._single_response_connections = (
-            self._single_response_connections + 1
-            if responses == 1 and idle < _CLOSE_AFTER_RESPONSE_S
-            else 0
-        )
+        if responses == 1 and idle < _CLOSE_AFTER_RESPONSE_S:
+            self._single_response_connections += 1
+        else:
+            self._single_response_connections = 0
         self.closes_after_response = self._single_response_connections > 1
 
     def ended(self, responses: int) -> None:
         """Record that a connection was closed, by either side."""
         if responses:
-            self._has_responded, self._unanswered_connections = True, 0
+            self._has_responded = True
+            self._unanswered_connections = 0
             if self._skipping_delay:
                 self._delay_index = 0
 

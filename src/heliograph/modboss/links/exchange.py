@@ -11,7 +11,7 @@ import asyncio
 import logging
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.modboss.errors import SHORT_RESPONSE_HINT
 from heliograph.modboss.faults import (
@@ -29,7 +29,7 @@ from heliograph.modboss.links.late_responses import (
     response_may_equal_request,
     signature_of,
 )
-from heliograph.modboss.links.ports_and_sockets import open_connection
+from heliograph.modboss.links.ports_and_sockets import open_connection, release_without_loop
 from heliograph.modboss.timing import TURNAROUND_DELAY_S
 from heliograph.modboss.transports import Serial, Udp, character_time
 
@@ -39,6 +39,10 @@ if TYPE_CHECKING:
     from heliograph.modboss.links.client_interface import End
     from heliograph.modboss.links.frames import Frame, Frames
     from heliograph.modboss.transports import Transport
+
+RequestFields: TypeAlias = tuple[int, int, int, int]
+"""A request's unit ID, function code, address and count. Every request creates one, so it is a
+plain tuple."""
 
 _log: Final = logging.getLogger("heliograph.modboss")
 _MAX_BYTES_SHOWN: Final = 16
@@ -73,7 +77,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         """The asyncio transport, or None when disconnected."""
         self.timeout: float = transport.timeout
         self.requests: int = 0
-        self.probing_for: tuple[int, int, int, int] | None = None
+        self.probing_for: RequestFields | None = None
         self.echoes: bool | None = getattr(transport, "local_echo", False) or None
         self._endpoint = transport
         self._on_lost = lost
@@ -88,13 +92,9 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._sent: list[tuple[bytes, bool]] = []
         self._bytes_received = 0  # since the latest request
         self._buffer = b""  # received bytes that don't form a complete frame yet
-        self._last_request = (
-            0,
-            0,
-            0,
-            0,
-        )  # unit ID, function code, address, count
+        self._last_request: RequestFields = (0, 0, 0, 0)
         self._unmatched_bytes = b""  # the latest bytes since the request that were not its response
+        self._sent_at = 0.0
         self._deadline = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
@@ -126,13 +126,13 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     @property
     def idle(self) -> float:
         """Seconds since the latest request was sent."""
-        return time.monotonic() - self._deadline + self.timeout
+        return time.monotonic() - self._sent_at
 
     async def end(self) -> None:
         """Close the connection and wait for it to finish closing. Abort it after one second."""
         transport = self.transport
         self.close()
-        self._fail_closed()
+        self.fail_in_flight()
         if transport is None or isinstance(self._endpoint, Serial):
             return
         try:
@@ -145,7 +145,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         """Close the connection immediately, discarding buffered data."""
         transport = self.transport
         self.close()
-        self._fail_closed()
+        self.fail_in_flight()
         if transport is not None:
             transport.abort()
 
@@ -155,7 +155,17 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             self.transport.close()
             self.transport = None
 
-    def _fail_closed(self) -> None:
+    def discard(self) -> None:
+        """Release the device after the connection's event loop has been closed."""
+        if not self._response.done():
+            self._record_missed_response()
+        transport = self.transport
+        self.transport = None
+        if transport is not None:
+            release_without_loop(transport, self._endpoint)
+
+    def fail_in_flight(self) -> None:
+        """Fail the in-flight request, if any, because this side is closing the connection."""
         self._stop_timer()
         self._fail(LinkLostError(f"{self._endpoint}: the connection was closed on this side"))
 
@@ -186,7 +196,10 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
 
     @property
     def abandoned(self) -> asyncio.Future[Any] | None:
-        """A future for the in-flight request of a cancelled caller, or None if there is none."""
+        """A future for the in-flight request of a cancelled caller, or None if there is none.
+
+        Its result is the response PDU, or the error if the request fails.
+        """
         abandoned = self._abandoned
         return abandoned if abandoned is not None and not abandoned.done() else None
 
@@ -196,15 +209,16 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._unmatched_bytes = b""
         self._response = response = self._loop.create_future()
         # All requests share one timer, which is only rescheduled when it fires before the deadline.
-        self._deadline = deadline = time.monotonic() + self.timeout
+        self._sent_at = time.monotonic()
+        self._deadline = deadline = self._sent_at + self.timeout
         if self._timer is None or deadline < self._timer_at:
             self._set_timer(deadline)
         try:
-            found: bytes = await response
+            pdu: bytes = await response
         except asyncio.CancelledError:
             self._abandon()
             raise
-        return found
+        return pdu
 
     async def _broadcast(self, frame: bytes) -> None:
         """Send a broadcast, then wait for the turnaround delay so that the units can process it."""
@@ -213,9 +227,8 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
 
     def _abandon(self) -> None:
         """Keep waiting for the response, so that it isn't matched to the next request."""
-        if (
-            self._response.cancelled()
-        ):  # otherwise the response arrived just before the cancellation
+        # The future isn't cancelled if the response arrived just before the cancellation.
+        if self._response.cancelled():
             self._response = self._abandoned = self._loop.create_future()
 
     def _next_transaction_id(self) -> int:
@@ -229,10 +242,9 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             fault.doubt = ""  # nothing was sent
             raise fault
         self.requests += 1
-        self._sent = [
-            *self._sent[-3:],
-            (frame, response_may_equal_request(*self._last_request[1:])),
-        ]
+        _, function, address, count = self._last_request
+        ambiguous = response_may_equal_request(function, address, count)
+        self._sent = [*self._sent[-3:], (frame, ambiguous)]
         self._bytes_received = 0
         self._buffer = b""
         if _log.isEnabledFor(logging.DEBUG):
@@ -272,19 +284,20 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         Echoes arrive in order and before responses. The echo of an earlier request therefore shows
         whether a copy of the current request is an echo or the response.
         """
-        for at, (frame, ambiguous) in enumerate(self._sent):
-            if (self.echoes or not ambiguous) and (begin := data.find(frame)) >= 0:
-                self.echoes, self._unmatched_bytes = True, b""
-                del self._sent[: at + 1]
-                return begin + len(frame)
+        for index, (frame, ambiguous) in enumerate(self._sent):
+            if (self.echoes or not ambiguous) and (start := data.find(frame)) >= 0:
+                self.echoes = True
+                self._unmatched_bytes = b""
+                del self._sent[: index + 1]
+                return start + len(frame)
         return 0
 
     def _handle_frame(self, frame: Frame, raw: bytes) -> None:
         """Complete the in-flight request if the frame is its response."""
         pdu = frame.pdu
         if self._response.done() or not self._matches_request(frame):
-            known = self._late.record_unsolicited(frame.unit, signature_of(pdu))
-            self._unmatched_bytes = b"" if known else raw
+            was_outstanding = self._late.record_unsolicited(frame.unit, signature_of(pdu))
+            self._unmatched_bytes = b"" if was_outstanding else raw
             return
         if problem := check_response(pdu):
             self._fail(CorruptReplyError(f"{self._endpoint}: {problem}: {_format_hex(raw)}"))
@@ -301,7 +314,10 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
 
     def _note_no_echo(self) -> None:
         """Record that the line does not echo, unless the response could have been an echo."""
-        if self._sent and not self._sent[-1][1]:
+        if not self._sent:
+            return
+        _, ambiguous = self._sent[-1]
+        if not ambiguous:
             self.echoes = False
 
     def _matches_request(self, frame: Frame) -> bool:
@@ -309,9 +325,8 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         unit, function, address, count = self._last_request
         if unit not in {0, frame.unit}:
             return False
-        if (
-            self._has_transaction_ids and frame.transaction_id
-        ):  # some devices always respond with transaction ID 0
+        # Some devices always respond with transaction ID 0.
+        if self._has_transaction_ids and frame.transaction_id:
             if frame.transaction_id != self._transaction_id:
                 return False
             if unit not in self._late:
@@ -417,10 +432,11 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         timed_out = isinstance(exc, ReplyTimeoutError | DesyncError)
         # A gateway may deliver a write's response on the next connection. Reads are not recorded,
         # because some devices disconnect instead of rejecting one, and would fail the probe too.
-        if timed_out or not self._has_transaction_ids or self._last_request[1] not in fc.READS:
+        _, function, _, _ = self._last_request
+        if timed_out or not self._has_transaction_ids or function not in fc.READS:
             self._record_missed_response()
         if response is self._abandoned:
-            response.set_result(None)  # its caller was cancelled
+            response.set_result(exc)  # its caller was cancelled, so no task awaits it
         else:
             response.set_exception(exc)
 
@@ -430,7 +446,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._late.missed(device_id, function, count, time.monotonic(), address)
 
 
-def describe_request(request: tuple[int, int, int, int]) -> str:
+def describe_request(request: RequestFields) -> str:
     """Describe a request, for use as the prefix of an error message."""
     device_id, function, address, count = request
     count_suffix = f" ({count})" if count > 1 else ""

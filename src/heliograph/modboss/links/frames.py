@@ -92,7 +92,8 @@ class Rtu:
     def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:
         """Decode the first frame, skipping any leading noise."""
         for start in range(len(data) - 3):
-            unit, function = data[start], data[start + 1]
+            unit = data[start]
+            function = data[start + 1]
             if start and wanted is not None and (unit, function & ~fc.EXCEPTION_BIT) != wanted:
                 continue
             size = self._size(data[start + 1 :])
@@ -118,7 +119,8 @@ class Ascii:
         """Decode the first valid frame, skipping invalid lines."""
         consumed = 0
         while (end := data.find(b"\r\n", consumed)) >= 0:
-            begin, consumed = data.rfind(b":", consumed, end), end + 2
+            begin = data.rfind(b":", consumed, end)
+            consumed = end + 2
             try:
                 frame = bytes.fromhex(data[begin + 1 : end].decode()) if begin >= 0 else b""
             except ValueError:
@@ -130,7 +132,9 @@ class Ascii:
 
 def frames(framing: Framing, size: Callable[[bytes], int]) -> Frames:
     """Create the framer for a connection. See `Rtu` for `size`."""
-    return Mbap() if framing == "mbap" else Ascii() if framing == "ascii" else Rtu(size)
+    if framing == "mbap":
+        return Mbap()
+    return Ascii() if framing == "ascii" else Rtu(size)
 
 
 def response_size(pdu: bytes) -> int:

@@ -73,9 +73,8 @@ class LateResponses:
     def __init__(self) -> None:
         self.since: float = 0.0
         self.outstanding: dict[int, list[ResponseSignature]] = {}
-        self._failed_probes: dict[
-            int, int
-        ] = {}  # by unit; used to alternate between two probe kinds
+        # Counted by unit, in order to alternate between two kinds of probe.
+        self._failed_probes: dict[int, int] = {}
 
     def __contains__(self, device_id: int) -> bool:
         return device_id in self.outstanding
@@ -104,18 +103,19 @@ class LateResponses:
         signature = ResponseSignature(
             function, response_byte_count(function, count), (address, count)
         )
-        written = any(each.function not in fc.READS for each in outstanding)
+        has_write = any(missed.function not in fc.READS for missed in outstanding)
         return any(
-            each.function == function and (written or each != signature) for each in outstanding
+            missed.function == function and (has_write or missed != signature)
+            for missed in outstanding
         )
 
     def record_unsolicited(self, device_id: int, response: ResponseSignature) -> bool:
         """Record an unsolicited response, and return whether it was an outstanding one."""
         outstanding = self.outstanding.get(device_id, [])
-        at = _first_match(outstanding, response)
-        if at is None:
+        index = _first_match(outstanding, response)
+        if index is None:
             return False
-        self._set_outstanding(device_id, outstanding[at + 1 :])
+        self._set_outstanding(device_id, outstanding[index + 1 :])
         return True
 
     def record_response(
@@ -130,24 +130,30 @@ class LateResponses:
             function, response_byte_count(function, count), (address, count)
         )
         outstanding = self.outstanding.get(device_id, [])
-        at = _first_match(outstanding, ResponseSignature(function, None) if refused else signature)
-        self._set_outstanding(device_id, [] if at is None else [*outstanding[at + 1 :], signature])
+        index = _first_match(
+            outstanding, ResponseSignature(function, None) if refused else signature
+        )
+        self._set_outstanding(
+            device_id, [] if index is None else [*outstanding[index + 1 :], signature]
+        )
 
     def choose_probe(self, device_id: int, function: int) -> tuple[int, int]:
         """Return the function code and count of a read with a distinguishable response.
 
         A different function code is preferred, because that also distinguishes exception
         responses. Some devices ignore function codes that they don't support, so after a failed
-        probe the next one uses the pending request's function code with a different count.
+        probe the next one reads the pending request's object type with a different count.
         """
         outstanding = self.outstanding[device_id]
         if function in fc.COIL_WRITES:
             function = fc.READ_COILS  # a relay board may only support coils
-        if self._failed_probes.get(device_id, 0) % 2 == 0 or function not in fc.READS:
+        elif function not in fc.READS:
+            function = fc.READ_HOLDING_REGISTERS
+        if self._failed_probes.get(device_id, 0) % 2 == 0:
             if outstanding[0].function == fc.READ_HOLDING_REGISTERS:
                 return fc.READ_INPUT_REGISTERS, 1
             return fc.READ_HOLDING_REGISTERS, 1
-        sizes = {each.size for each in outstanding if each.function == function}
+        sizes = {missed.size for missed in outstanding if missed.function == function}
         step = 8 if function in fc.BIT_READS else 1
         return function, next(
             count
@@ -168,9 +174,9 @@ class LateResponses:
 
 def _first_match(outstanding: list[ResponseSignature], response: ResponseSignature) -> int | None:
     """Return the index of the first matching request. Exception responses match any size."""
-    for at, each in enumerate(outstanding):
-        if each.function == response.function and (
-            response.size is None or each.size is None or each.size == response.size
+    for index, missed in enumerate(outstanding):
+        if missed.function == response.function and (
+            response.size is None or missed.size is None or missed.size == response.size
         ):
-            return at
+            return index
     return None

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 if TYPE_CHECKING:
@@ -19,6 +20,14 @@ if TYPE_CHECKING:
 THREAD_NAME: Final = "heliograph.modboss"
 
 _T = TypeVar("_T")
+
+
+def _run_forever(loop: asyncio.AbstractEventLoop) -> None:
+    while True:
+        # asyncio stops the loop if an event handler raises one of these. Resuming it delivers the
+        # exception to the caller, and keeps the other devices working.
+        with suppress(SystemExit, KeyboardInterrupt):
+            loop.run_forever()
 
 
 class _LoopThread:
@@ -34,7 +43,7 @@ class _LoopThread:
             if self._loop is None:
                 self._loop = asyncio.new_event_loop()
                 threading.Thread(
-                    target=self._loop.run_forever, name=THREAD_NAME, daemon=True
+                    target=_run_forever, args=(self._loop,), name=THREAD_NAME, daemon=True
                 ).start()
             return self._loop
 

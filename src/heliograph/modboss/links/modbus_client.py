@@ -80,8 +80,9 @@ class ModbusClient(Exchange):
 
     async def write_coils(self, address: int, values: Sequence[int], device_id: int) -> None:
         """Write coils, function 15."""
-        count, size = len(values), (len(values) + 7) // 8
-        bits = sum(bit << at for at, bit in enumerate(_coil_values(values))).to_bytes(
+        count = len(values)
+        size = (count + 7) // 8
+        bits = sum(bit << index for index, bit in enumerate(_coil_values(values))).to_bytes(
             size, "little"
         )
         response = await self._request(
@@ -108,10 +109,9 @@ class ModbusClient(Exchange):
         """Modify bits of a holding register, function 22."""
         response = await self._request(device_id, fc.MASK_WRITE_REGISTER, address, 0, "HH", *masks)
         confirmed = struct.unpack_from(">HH", response, 3)
-        expected, found = (
-            f"masks {each[0]:#06x} and {each[1]:#06x}" for each in (masks, confirmed)
+        self._check_confirmation(
+            response, address, _describe_masks(*masks), _describe_masks(*confirmed)
         )
-        self._check_confirmation(response, address, expected, found)
 
     async def read_identification(
         self, first: int, kind: int, device_id: int
@@ -126,11 +126,12 @@ class ModbusClient(Exchange):
         response = await self._request(
             device_id, fc.READ_DEVICE_IDENTIFICATION, mei_and_code, 0, "B", first
         )
-        objects, at = {}, 7
-        while at + 1 < len(response):
-            end = at + 2 + response[at + 1]
-            objects[response[at]] = response[at + 2 : end]
-            at = end
+        objects = {}
+        offset = 7
+        while offset + 1 < len(response):
+            end = offset + 2 + response[offset + 1]
+            objects[response[offset]] = response[offset + 2 : end]
+            offset = end
         return objects, response[5] if response[4] else None
 
     # -- Sending and validating -------------------------------------------------------------------
@@ -176,13 +177,13 @@ class ModbusClient(Exchange):
         self, response: bytes, address: int, written: object, confirmed: object
     ) -> None:
         """Check that the response matches the write. A device may confirm a clamped value."""
-        at = int.from_bytes(response[1:3], "big")
-        if at != address or confirmed != written:
+        confirmed_address = int.from_bytes(response[1:3], "big")
+        if confirmed_address != address or confirmed != written:
             text = (
                 f"{self._endpoint}: writing {written} at address {address}, the device confirmed "
             )
-            if at != address:
-                raise DesyncError(f"{text}{confirmed} at address {at}")
+            if confirmed_address != address:
+                raise DesyncError(f"{text}{confirmed} at address {confirmed_address}")
             if isinstance(written, int) and isinstance(confirmed, int):
                 raise WriteMismatchError(f"{text}{confirmed}", written, confirmed)
             raise DesyncError(f"{text}{confirmed}")
@@ -194,13 +195,17 @@ def _unpack_registers(response: bytes) -> list[int]:
 
 def _unpack_bits(response: bytes, count: int) -> list[int]:
     data = response[2 : 2 + response[1]]
-    bits = [byte >> at & 1 for byte in data for at in range(8)]
+    bits = [byte >> index & 1 for byte in data for index in range(8)]
     return bits[:count] if 0 <= len(bits) - count < 8 else bits  # strip the last byte's padding
 
 
 def _confirmed_value(response: bytes) -> int:
     """Return the 16-bit field after the address in a write response: the value or quantity."""
     return int.from_bytes(response[3:5], "big")
+
+
+def _describe_masks(and_mask: int, or_mask: int) -> str:
+    return f"masks {and_mask:#06x} and {or_mask:#06x}"
 
 
 def _coil_values(values: Sequence[int]) -> list[int]:

@@ -9,18 +9,23 @@ import os
 import socket
 import ssl
 import sys
-from typing import TYPE_CHECKING, Any
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._util.forks.sockets import close_in_children, transport_descriptors
 from heliograph._util.hosts import explain_strict_verification
 from heliograph._util.name_lookup import addresses
 from heliograph.modboss.faults import UnreachableError
+from heliograph.modboss.links.blocking_calls import start_blocking
 from heliograph.modboss.transports import Serial, Tls, Udp
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from heliograph.modboss.transports import RtuOverTcp, Tcp, Transport
+
+# The pyserial URLs that an event loop cannot watch. On Windows, pymodbus polls the port instead.
+_UNSELECTABLE_URLS: Final = ("rfc2217://", "loop://", "cp2110://")
 
 
 async def open_serial(
@@ -38,11 +43,34 @@ async def open_serial(
     except ImportError as missing:
         text = 'serial lines need pymodbus: pip install "heliograph[modbus]"'
         raise ModuleNotFoundError(text, name="pymodbus") from missing
+    if port.lower().startswith(_UNSELECTABLE_URLS) and sys.platform != "win32":
+        raise OSError(f"{port} has no file descriptor; use a device path or rtu+tcp://")
     loop = asyncio.get_running_loop()
-    connection = await create_serial_connection(
+    transport: Any
+    transport, _ = await create_serial_connection(
         loop, protocol, port, baudrate, bytesize, parity, stopbits, timeout=0
     )
-    return connection[0]
+    try:
+        # pymodbus sets the transport up in two consecutive callbacks, which fail if it is closed.
+        for _ in range(2):
+            await asyncio.sleep(0)
+    except asyncio.CancelledError:
+        transport.close()
+        raise
+    opened: asyncio.BaseTransport = transport
+    return opened
+
+
+def release_without_loop(transport: Any, where: Transport) -> None:
+    """Unlock the serial port or disconnect the socket of a transport whose loop is closed."""
+    if isinstance(where, Serial):
+        transport.close()
+        return
+    # Closing a socket transport needs its loop, so the garbage collector closes the descriptor.
+    connection = transport.get_extra_info("socket")
+    if connection is not None:
+        with suppress(OSError, TypeError):  # uvloop's sockets raise TypeError
+            connection.shutdown(socket.SHUT_RDWR)
 
 
 async def open_connection(
@@ -78,7 +106,10 @@ def _describe_error(error: Exception, where: Transport) -> str:
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
         refused = isinstance(error, ConnectionError) or isinstance(where, Serial)
         if error.errno == errno.EAGAIN and isinstance(where, Serial):  # the port is locked
-            return "another process is using the port, such as a gateway"
+            return (
+                "another process is using the port, such as a gateway, or this process already "
+                "has it open; devices on one port must share a Link"
+            )
         if error.errno and refused and sys.platform != "win32":  # Windows has its own error codes
             return os.strerror(error.errno)
         return error.strerror or str(error) or type(error).__name__
@@ -100,17 +131,16 @@ async def _connect(protocol: Any, where: Transport) -> asyncio.BaseTransport:
     elif isinstance(where, Udp):
         [(*_, address), *_] = await addresses(*where.address, socket.SOCK_DGRAM)
         connection, _ = await loop.create_datagram_endpoint(
-            lambda: protocol, remote_addr=address[:2]
+            lambda: protocol, remote_addr=_host_and_port(address)
         )
     else:
         tls_options: dict[str, Any] = {}
         if isinstance(where, Tls):
-            tls_options["ssl"] = await asyncio.to_thread(where.ssl_context)
+            tls_options["ssl"] = await start_blocking(where.ssl_context)
             tls_options["server_hostname"] = where.server_hostname or where.host
         connection = await _connect_tcp(protocol, where, tls_options)
-    close_in_children(
-        protocol, _file_descriptors
-    )  # uvloop's transports don't support weak references
+    # Register the protocol, because uvloop's transports don't support weak references.
+    close_in_children(protocol, _file_descriptors)
     return connection
 
 
@@ -118,11 +148,12 @@ async def _connect_tcp(
     protocol: Any, where: Tcp | Tls | RtuOverTcp, tls_options: dict[str, Any]
 ) -> asyncio.Transport:
     """Try each of the host's addresses in turn, and return the first connection."""
-    loop, failure = asyncio.get_running_loop(), OSError(f"{where.host} has no address")
+    loop = asyncio.get_running_loop()
+    failure = OSError(f"{where.host} has no address")
     for *_, address in await addresses(where.host, where.port):
         try:
             connection, _ = await loop.create_connection(
-                lambda: protocol, *address[:2], local_addr=where.source, **tls_options
+                lambda: protocol, *_host_and_port(address), local_addr=where.source, **tls_options
             )
         except ssl.SSLError:
             raise
@@ -133,15 +164,18 @@ async def _connect_tcp(
     raise failure
 
 
+def _host_and_port(address: tuple[Any, ...]) -> tuple[str, int]:
+    """Return a socket address as asyncio takes it. A link-local IPv6 host needs its zone."""
+    host, port = address[:2]
+    zone = address[3] if len(address) > 2 else 0
+    return f"{host}%{zone}" if zone else host, port
+
+
 def _file_descriptors(protocol: Any) -> list[int]:
     transport = protocol.transport
     if transport is None:
         return []
     port = getattr(transport, "sync_serial", None)
-    return (
-        transport_descriptors(transport)
-        if port is None
-        else [port.fileno()]
-        if port.is_open
-        else []
-    )
+    if port is None:
+        return transport_descriptors(transport)
+    return [port.fileno()] if port.is_open else []

@@ -55,11 +55,11 @@ def _parse(pdu: bytes) -> ParsedRequest:
     function = pdu[0]
     address, word = struct.unpack_from(">HH", pdu, 1)
     if function == fc.READ_WRITE_MULTIPLE_REGISTERS:
-        at, count = struct.unpack_from(">HH", pdu, 5)
+        write_address, count = struct.unpack_from(">HH", pdu, 5)
         if not (0 < word <= 125 and 0 < count <= 121):
             raise ValueError
         return ParsedRequest(
-            at, count, _unpack_registers(pdu, 9, count), range(address, address + word)
+            write_address, count, _unpack_registers(pdu, 9, count), range(address, address + word)
         )
     if function == fc.MASK_WRITE_REGISTER:
         return ParsedRequest(address, 1, struct.unpack_from(">HH", pdu, 3))
@@ -78,14 +78,14 @@ def _parse(pdu: bytes) -> ParsedRequest:
         if pdu[5] != size or len(pdu) != 6 + size:
             raise ValueError
         bits = int.from_bytes(pdu[6:], "little")
-        return ParsedRequest(address, word, [bits >> at & 1 for at in range(word)])
+        return ParsedRequest(address, word, [bits >> index & 1 for index in range(word)])
     return ParsedRequest(address, word)
 
 
-def _unpack_registers(pdu: bytes, at: int, count: int) -> tuple[int, ...]:
-    if pdu[at] != 2 * count or len(pdu) != at + 1 + 2 * count:
+def _unpack_registers(pdu: bytes, offset: int, count: int) -> tuple[int, ...]:
+    if pdu[offset] != 2 * count or len(pdu) != offset + 1 + 2 * count:
         raise ValueError
-    return struct.unpack_from(f">{count}H", pdu, at + 1)
+    return struct.unpack_from(f">{count}H", pdu, offset + 1)
 
 
 def read_response(function: int, values: Sequence[int]) -> bytes:
@@ -93,7 +93,7 @@ def read_response(function: int, values: Sequence[int]) -> bytes:
     if function not in fc.BIT_READS:
         return struct.pack(f">BB{len(values)}H", function, 2 * len(values), *values)
     size = (len(values) + 7) // 8
-    bits = sum(bit << at for at, bit in enumerate(values))
+    bits = sum(bit << index for index, bit in enumerate(values))
     return bytes([function, size]) + bits.to_bytes(size, "little")
 
 

@@ -21,25 +21,28 @@ _SPAN: Final[Any] = SERVE
 
 
 @contextmanager
-def serve_span(place: Mapping[str, Any] | None, unit: int, pdu: bytes) -> Iterator[list[bytes]]:
+def serve_span(
+    server_metadata: Mapping[str, Any] | None, unit: int, pdu: bytes
+) -> Iterator[list[bytes]]:
     """Wrap a data access request in a span. The server appends its response to the yielded list.
 
     Args:
-        place: Event metadata about the server and the client, or None to emit no events.
+        server_metadata: Event metadata about the server and client, or None to emit no events.
         unit: The request's unit ID.
         pdu: The request PDU.
     """
     responses: list[bytes] = []
-    request, function = None, pdu[0]
+    function = pdu[0]
+    request = None
     has_handlers = _SPAN.start.handlers or _SPAN.stop.handlers or _SPAN.exception.handlers
-    if has_handlers and place is not None and function in OBJECTS:
+    if has_handlers and server_metadata is not None and function in OBJECTS:
         with suppress(ValueError):  # pymodbus doesn't report malformed requests either
             request = parse(pdu)
-    if place is None or request is None:
+    if server_metadata is None or request is None:
         yield responses
         return
     metadata = {
-        **place,
+        **server_metadata,
         "network_protocol": "modbus",
         "unit_id": unit,
         "object_type": OBJECTS[function],

@@ -39,7 +39,7 @@ _RATIO_TOLERANCE: Final = 1.3
 """Maximum factor between the measured ratio and the ratio that a change predicts."""
 _RATIOS: Final[dict[float, Change | None]] = {
     1: None,
-    **{1 / each.factor: each for each in SCALES},
+    **{1 / scale.factor: scale for scale in SCALES},
     1 << 16: ORDERS[0],
 }
 """Maps the ratio of counted to expected energy to the change that corrects it."""
@@ -85,7 +85,7 @@ class Growth:
     def take(self, amount: float, read: MappingOf[str, float], now: float) -> Change | None:
         """Add a counter sample in Wh and its powers. Return the change it needs, if any."""
         last, self._last = self._last, (now, amount)
-        powers = [read.get(each) for each in (self.flow.power, *self.flow.phases)]
+        powers = [read.get(power) for power in (self.flow.power, *self.flow.phases)]
         if (
             last is None
             or None in powers
@@ -95,7 +95,7 @@ class Growth:
             self._window_start = None
             return None
         hours = (now - last[0]) / 3600
-        signed = [self.flow.sign * each for each in powers if each is not None]
+        signed = [self.flow.sign * power for power in powers if power is not None]
         self._samples += 1
         self._forward_wh += max(0.0, signed[0]) * hours
         self._reverse_wh -= min(0.0, *signed) * hours
@@ -139,12 +139,12 @@ class Growth:
 
     def _match_ratio(self, ratio: float) -> float | None:
         """Return the known ratio, of a correct or misread counter, that is close to `ratio`."""
-        for known in _RATIOS:
+        for expected in _RATIOS:
             if any(
-                1 / _RATIO_TOLERANCE < ratio * each / known < _RATIO_TOLERANCE
-                for each in self.flow.units
+                1 / _RATIO_TOLERANCE < ratio * unit / expected < _RATIO_TOLERANCE
+                for unit in self.flow.units
             ):
-                return known
+                return expected
         return None
 
     def _start_window(self, now: float, amount: float) -> None:

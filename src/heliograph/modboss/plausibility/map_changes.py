@@ -6,7 +6,7 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 from decimal import Decimal
-from math import isclose
+from math import isclose, isfinite
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from heliograph.modboss.codecs.base import Codec
@@ -50,21 +50,21 @@ class Change:
         if not _is_reencodable(mapping):
             return None
         start = mapping.starting_address + self.offset
-        places = range(start, start + mapping.address_count)
-        found = [held.get((mapping.object_type, place)) for place in places]
+        addresses = range(start, start + mapping.address_count)
+        words = [held.get((mapping.object_type, address)) for address in addresses]
         step, is_little_endian, _ = number_range(mapping)
         if step:
             high, following = (-1, -2) if is_little_endian else (0, 1)
-            if found[high] is None:  # assume a small number, and sign-extend it
-                negative = mapping.codec_name.startswith("int") and (found[following] or 0) >> 15
-                found[high] = 0xFFFF if negative else 0
-        registers = [each for each in found if each is not None]
-        if len(registers) < len(found):
+            if words[high] is None:  # assume a small number, and sign-extend it
+                negative = mapping.codec_name.startswith("int") and (words[following] or 0) >> 15
+                words[high] = 0xFFFF if negative else 0
+        registers = [word for word in words if word is not None]
+        if len(registers) < len(words):
             return None
         if self.swap_words:
             registers.reverse()
         if self.swap_bytes:
-            registers = [(each & 0xFF) << 8 | each >> 8 for each in registers]
+            registers = [(word & 0xFF) << 8 | word >> 8 for word in registers]
         if self.signed and mapping.codec_name.startswith("uint"):
             return _reinterpret_signed(mapping, registers)
         if self.codec:
@@ -82,7 +82,11 @@ class Change:
             name = mapping.codec_name
             signed = name.removeprefix("u") if name.startswith("uint") else "int16"
             return f"`codec: {self.codec or signed}`"
-        keys = ["word_order"] * self.swap_words + ["byte_order"] * self.swap_bytes
+        keys = []
+        if self.swap_words:
+            keys.append("word_order")
+        if self.swap_bytes:
+            keys.append("byte_order")
         if not isinstance(codec, Number):
             return " and ".join(f"`{key}`" for key in keys or ["scale"])
         if not keys:
@@ -105,7 +109,8 @@ def _read_as(codec: str, mapping: Mapping, value: float | None) -> float | None:
     try:
         if value and codec == "float32" and mapping.codec_name in {"int32", "uint32"}:
             bits = struct.pack(">I", round(value / scale) % (1 << 32))
-            return number(struct.unpack(">f", bits)[0] * scale)
+            (reinterpreted,) = struct.unpack(">f", bits)
+            return reinterpreted * scale if isfinite(reinterpreted) else None
         if value and codec == "int32" and mapping.codec_name == "float32":
             return number(struct.unpack(">i", struct.pack(">f", value / scale))[0] * scale)
     except OverflowError:
@@ -116,13 +121,18 @@ def _read_as(codec: str, mapping: Mapping, value: float | None) -> float | None:
 def _reinterpret_signed(mapping: Mapping, registers: list[int]) -> float | None:
     """Reinterpret an unsigned integer as two's complement, for any word and byte order."""
     value = _decode_number(mapping, registers)
-    inverted = _decode_number(mapping, [each ^ 0xFFFF for each in registers])
+    inverted = _decode_number(mapping, [register ^ 0xFFFF for register in registers])
     # Devices set all bits to indicate a missing value.
     if not value or not inverted or abs(inverted) > abs(value):
         return value
-    places = range(len(registers))
-    bits = ([bit * (each == place) for each in places] for place in places for bit in (1, 0x100))
-    return -inverted - min((_decode_number(mapping, each) or value for each in bits), key=abs)
+    # Two's complement is the inverted value plus one count, whose bit may be in any byte.
+    bit_values = []
+    for index in range(len(registers)):
+        for bit in (1, 0x100):
+            probe = [0] * len(registers)
+            probe[index] = bit
+            bit_values.append(_decode_number(mapping, probe) or value)
+    return -inverted - min(bit_values, key=abs)
 
 
 ORDERS: Final = (
@@ -140,10 +150,13 @@ SIGNED: Final = Change("a signed codec", signed=True)
 """Corrects a power or current that appears huge when it flows in reverse, or a temperature
 below zero."""
 
+TEN_TIMES_SMALLER: Final = Change("a scale 10 times smaller", factor=1e-1)
+TEN_TIMES_LARGER: Final = Change("a scale 10 times larger", factor=1e1)
+
 SCALES: Final = (
-    Change("a scale 10 times smaller", factor=1e-1),
+    TEN_TIMES_SMALLER,
     Change("a scale 1000 times smaller", factor=1e-3),
-    Change("a scale 10 times larger", factor=1e1),
+    TEN_TIMES_LARGER,
     Change("a scale 1000 times larger", factor=1e3),
 )
 """Changes that apply to every value in a device file, or to all values of one unit."""
@@ -154,7 +167,7 @@ PERCENT: Final = Change("a scale 100 times smaller", factor=1e-2)
 
 def inverse_scale_change(change: Change) -> Change | None:
     """Return the inverse of a scale change, or None if `SCALES` has none."""
-    return next((each for each in SCALES if isclose(each.factor * change.factor, 1)), None)
+    return next((scale for scale in SCALES if isclose(scale.factor * change.factor, 1)), None)
 
 
 def number(value: Any) -> float | None:
@@ -184,8 +197,8 @@ def registers(mappings: MappingOf[str, Mapping], values: MappingOf[str, Any]) ->
 
 def is_stuck(mapping: Mapping, raw_registers: Registers) -> bool:
     """Return whether the registers are saturated at a range limit, as with a broken sensor."""
-    found = {raw_registers.get((mapping.object_type, address)) for address in mapping.addresses}
-    return found != {0} and found <= {0, 0x7FFF, 0x8000, 0xFFFF}
+    words = {raw_registers.get((mapping.object_type, address)) for address in mapping.addresses}
+    return words != {0} and words <= {0, 0x7FFF, 0x8000, 0xFFFF}
 
 
 def number_range(mapping: Mapping) -> tuple[float, bool, frozenset[float]]:
@@ -199,30 +212,27 @@ def number_range(mapping: Mapping) -> tuple[float, bool, frozenset[float]]:
     if not _is_reencodable(mapping) or "int" not in mapping.codec_name:
         return 0.0, False, frozenset()
 
-    def value(first: int, *others: int) -> float | None:
-        found = [first, *others * (count - 1)]
-        return _decode_number(mapping, found[::-1] if is_little_endian else found)
+    zeros = [0] * (count - 1)
+    ones = [0xFFFF] * (count - 1)
+    first = _decode_number(mapping, [1, *zeros])
+    last = _decode_number(mapping, [*zeros, 1])
+    is_little_endian = first is not None and last is not None and abs(first) < abs(last)
 
-    is_little_endian = False
-    high, is_little_endian = value(1, 0), True
-    low = value(1, 0)
-    is_little_endian = high is not None and low is not None and abs(high) < abs(low)
+    def decode(words: list[int]) -> float | None:
+        """Decode registers that are listed with the most significant one first."""
+        return _decode_number(mapping, words[::-1] if is_little_endian else words)
+
     # The least significant bit may be in either byte of the first or last register.
-    sizes = (
-        high,
-        low,
-        _decode_number(mapping, [0x100, *[0] * (count - 1)][:: 1 if is_little_endian else -1]),
-    )
-    step = min(abs(each or 0) for each in sizes)
+    step = min(abs(size or 0) for size in (first, last, decode([*zeros, 0x100])))
+    all_ones = decode([0xFFFF, *ones])
+    range_limits = {all_ones}
     # In a signed integer, all ones is -1, which is an ordinary value.
-    last = value(0xFFFF, 0xFFFF)
-    range_limits = {last}
-    if last is not None and abs(last) <= 1.5 * step:
-        range_limits = {value(0x7FFF, 0xFFFF), value(0x8000, 0)}
+    if all_ones is not None and abs(all_ones) <= 1.5 * step:
+        range_limits = {decode([0x7FFF, *ones]), decode([0x8000, *zeros])}
     return (
         (step if count > 1 else 0.0),
         is_little_endian,
-        frozenset(each for each in range_limits if each is not None),
+        frozenset(limit for limit in range_limits if limit is not None),
     )
 
 
@@ -237,11 +247,13 @@ class UnsignedRange(NamedTuple):
 
 def unsigned_range(mapping: Mapping) -> UnsignedRange | None:
     """Return the range of a mapping that is an unsigned integer of one or two registers."""
-    count, step = mapping.address_count, getattr(mapping.codec, "scale", 1)
+    count = mapping.address_count
+    step = getattr(mapping.codec, "scale", 1)
     if (mapping.codec_name, count) not in _UNSIGNED or not _is_reencodable(mapping) or step <= 0:
         return None
     # Probe the offset with a number that is the same in every word and byte order.
-    probe, highest = _decode_number(mapping, [0x0101] * count), (1 << 16 * count) - 1
+    probe = _decode_number(mapping, [0x0101] * count)
+    highest = (1 << 16 * count) - 1
     if probe is None:
         return None
     return UnsignedRange(probe + (highest - highest // 0xFF) * step, (highest + 1) * step, step)

@@ -10,7 +10,7 @@ from heliograph.modboss.object_types import REGISTERS
 from heliograph.modboss.plausibility.growth import Flow
 from heliograph.modboss.plausibility.map_changes import number_range, unsigned_range
 from heliograph.modboss.profiles.classification import classify, standard_names, to_snake_case
-from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning
+from heliograph.modboss.profiles.vocabulary import QUANTITIES, UNIT_CONVERSIONS, meaning
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -19,30 +19,6 @@ if TYPE_CHECKING:
     from heliograph.modboss.plausibility.map_changes import UnsignedRange
     from heliograph.modboss.profiles.vocabulary import Meaning
     from heliograph.modboss.schemas.mapping import Mapping
-
-# Unit -> (base unit, conversion factor).
-UNITS: Final[dict[str, tuple[str, float]]] = {
-    "W": ("W", 1),
-    "kW": ("W", 1e3),
-    "MW": ("W", 1e6),
-    "V": ("V", 1),
-    "mV": ("V", 1e-3),
-    "kV": ("V", 1e3),
-    "A": ("A", 1),
-    "mA": ("A", 1e-3),
-    "kA": ("A", 1e3),
-    "Hz": ("Hz", 1),
-    "W.h": ("W.h", 1),
-    "Wh": ("W.h", 1),
-    "kW.h": ("W.h", 1e3),
-    "kWh": ("W.h", 1e3),
-    "MW.h": ("W.h", 1e6),
-    "MWh": ("W.h", 1e6),
-    "1": ("1", 1),
-    "%": ("1", 1e-2),
-    "Cel": ("Cel", 1),
-    "°C": ("Cel", 1),
-}
 
 _UNDECLARED_UNIT_FACTORS: Final[dict[str, tuple[float, ...]]] = {
     "W": (1, 1e3, 1e6),
@@ -117,21 +93,25 @@ def roles_of(mappings: MappingOf[str, Mapping]) -> dict[str, Role]:
     """Return the role of each value that a rule applies to."""
     meanings = standard_names(mappings)
     roles = {
-        name: _derive_role(each, meanings[name]) for name, each in mappings.items() if each.readable
+        name: _derive_role(mapping, meanings[name])
+        for name, mapping in mappings.items()
+        if mapping.readable
     }
     return {name: role for name, role in roles.items() if role is not None}
 
 
-def _derive_role(mapping: Mapping, found: Meaning | None) -> Role | None:
+def _derive_role(mapping: Mapping, standard: Meaning | None) -> Role | None:
     """Derive a value's role from its meaning and unit. Return None if no rule applies."""
     if mapping.meaning == "other" or mapping.object_type not in REGISTERS:
         return None
-    misnamed = found is None and mapping.meaning is not None
-    known = "1" if misnamed else found and QUANTITIES[found.quantity].unit
+    misnamed = standard is None and mapping.meaning is not None
+    standard_unit = "1" if misnamed else standard and QUANTITIES[standard.quantity].unit
     classified, kind = classify(mapping.name, mapping, mapping.unit)
-    if (unit := mapping.unit or known or _BASE_UNITS.get(classified or "")) not in UNITS:
+    if (
+        unit := mapping.unit or standard_unit or _BASE_UNITS.get(classified or "")
+    ) not in UNIT_CONVERSIONS:
         return None
-    measured, factor = UNITS[unit]
+    measured, factor = UNIT_CONVERSIONS[unit]
     step, _, range_limits = number_range(mapping)
     role = Role(
         measured,
@@ -142,15 +122,15 @@ def _derive_role(mapping: Mapping, found: Meaning | None) -> Role | None:
         unsigned=unsigned_range(mapping) if measured == "Cel" else None,
     )
     rule = _RATIO_RULES.get(classified or "")
-    if rule and not (found or misnamed) and (measured, kind) == ("1", "measurement"):
+    if rule and not (standard or misnamed) and (measured, kind) == ("1", "measurement"):
         # Its phase is unknown, so use its name as `part` to exclude it from every circuit.
         return role._replace(quantity=rule, part=mapping.name)
-    if found is None or known != measured:
+    if standard is None or standard_unit != measured:
         return role._replace(quantity="misnamed" if misnamed else "")
-    quantity, part, place = found
+    quantity, part, place = standard
     if part is None and not (mapping.meaning or (mapping.unit and meaning(mapping.name))):
         quantity = _AMBIGUOUS_QUANTITIES.get(quantity, quantity)
-    if not mapping.meaning and _is_ambiguous(mapping, found):
+    if not mapping.meaning and _is_ambiguous(mapping, standard):
         return role
     if (part, quantity) == ("battery", "energy") and not mapping.unit:
         return None  # it may be the state of charge, which has no fixed ratio to the power
@@ -159,13 +139,13 @@ def _derive_role(mapping: Mapping, found: Meaning | None) -> Role | None:
     return role._replace(quantity=quantity, part=part, place=place)
 
 
-def _is_ambiguous(mapping: Mapping, found: Meaning) -> bool:
+def _is_ambiguous(mapping: Mapping, standard: Meaning) -> bool:
     """Return whether this name is also commonly used for values that the rules don't fit."""
     words = {*to_snake_case(mapping.name).split("_")}
-    if found.quantity == "charge":  # it may be in ampere-hours
+    if standard.quantity == "charge":  # it may be in ampere-hours
         return not (mapping.unit or words & {"soc", "state"})
     # An EV charger's only current is often the limit that it offers to the car.
-    return found == ("current", None, None) and bool(words & _CHARGERS)
+    return standard == ("current", None, None) and bool(words & _CHARGERS)
 
 
 _CHARGERS: Final = frozenset({"evse", "wallbox", "charger", "charging"})
@@ -189,7 +169,7 @@ def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
         if quantity != "power":
             continue
         voltages, currents, factors = (
-            places.get((part, each), {}) for each in ("voltage", "current", "power_factor")
+            places.get((part, key), {}) for key in ("voltage", "current", "power_factor")
         )
         alternating = part not in DC_PARTS
         for place, power in powers.items():
@@ -203,7 +183,7 @@ def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
                 )
                 yield Circuit(power, (pair,), max_ratio, factor)
             elif place is None and voltages.keys() == currents.keys() in ({"l1"}, {*PHASES}):
-                pairs = tuple((voltages[each], currents[each]) for each in voltages)
+                pairs = tuple((voltages[key], currents[key]) for key in voltages)
                 yield Circuit(power, pairs, MAX_RATIO_ALL_PHASES, factor)
 
 
@@ -220,10 +200,10 @@ MAX_RATIO_UNRELATED: Final = 3000.0
 
 def sums_of(roles: MappingOf[str, Role]) -> Iterator[Sum]:
     """Find the totals whose three phases are known."""
-    names = {(each.quantity, each.part, each.place): name for name, each in roles.items()}
+    names = {(role.quantity, role.part, role.place): name for name, role in roles.items()}
     for (quantity, part, place), total in names.items():
         phases = tuple(
-            names[quantity, part, each] for each in PHASES if (quantity, part, each) in names
+            names[quantity, part, phase] for phase in PHASES if (quantity, part, phase) in names
         )
         if quantity == "power" and place is None and len(phases) == len(PHASES):
             yield Sum(total, phases)
@@ -242,7 +222,7 @@ _FLOWS: Final = {
 
 def flows_of(roles: MappingOf[str, Role]) -> Iterator[tuple[str, Flow]]:
     """Yield each energy counter with the power that it accumulates."""
-    names = {(each.quantity, each.part, each.place): name for name, each in roles.items()}
+    names = {(role.quantity, role.part, role.place): name for name, role in roles.items()}
     has_battery = any(part == "battery" for _, part, _ in names)
     for (quantity, part, place), name in names.items():
         if quantity not in _FLOWS or place is not None:

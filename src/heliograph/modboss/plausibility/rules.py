@@ -100,11 +100,11 @@ class Verdict:
             rule(evaluation, *case)
         best = min(
             evaluations,
-            key=lambda v: (
-                len(v.problems),
-                len(v.impossible),
-                -v.strong_evidence,
-                -v.weak_evidence,
+            key=lambda outcome: (
+                len(outcome.problems),
+                len(outcome.impossible),
+                -outcome.strong_evidence,
+                -outcome.weak_evidence,
             ),
         )
         for name, reason in best.problems.items():
@@ -120,7 +120,8 @@ def evaluate_rules(
     read: MappingOf[str, float],
 ) -> Verdict:
     """Evaluate all rules. Values are in base units, or unconverted if they declare no unit."""
-    evaluation, shifted = Verdict(), {}
+    evaluation = Verdict()
+    shifted: dict[str, int] = {}
     for name, value in read.items():
         if not value:
             continue
@@ -131,13 +132,13 @@ def evaluate_rules(
         if role.quantity and value / role.factor in role.range_limits:
             evaluation.refuse(name, "devices use this number to mean 'no value'", impossible=True)
             continue
-        evaluation.take_best(_check_value, [(name, role, value * each) for each in role.units])
+        evaluation.take_best(
+            _check_value, [(name, role, value * multiplier) for multiplier in role.units]
+        )
         if role.step:
             counts = round(abs(value) / role.factor / role.step)
-            if counts >= _REGISTER_MODULUS and counts % _REGISTER_MODULUS in {
-                0,
-                _REGISTER_MODULUS - 1,
-            }:
+            high_word, low_word = divmod(counts, _REGISTER_MODULUS)
+            if high_word and low_word in {0, _REGISTER_MODULUS - 1}:
                 shifted[name] = counts
             # Swapped bytes leave the last byte empty.
             elif counts < _MAX_TYPICAL_COUNTS and counts % 256:
@@ -151,7 +152,7 @@ def evaluate_rules(
     for phase_sum in sums:
         phases = [unit for name in phase_sum.phases for unit in roles[name].units]
         units = possible_ratios(roles[phase_sum.total].units, phases)
-        evaluation.take_best(_compare_sum, [(phase_sum, read, each) for each in units])
+        evaluation.take_best(_compare_sum, [(phase_sum, read, multiplier) for multiplier in units])
     return evaluation
 
 
@@ -253,8 +254,8 @@ def _check_voltage(evaluation: Verdict, name: str, role: Role, value: float) -> 
 
 def _is_nominal(voltage: float) -> bool:
     return any(
-        _MIN_NOMINAL_VOLTAGE_RATIO * each <= voltage <= _MAX_NOMINAL_VOLTAGE_RATIO * each
-        for each in _NOMINAL_VOLTAGES
+        _MIN_NOMINAL_VOLTAGE_RATIO * nominal <= voltage <= _MAX_NOMINAL_VOLTAGE_RATIO * nominal
+        for nominal in _NOMINAL_VOLTAGES
     )
 
 
@@ -300,7 +301,8 @@ def _compare_power(
         apparent += abs(read[voltage] * read[current])
     if apparent < _NOISE_FLOOR_W:
         return
-    ratio, first = power / apparent, circuit.pairs[0][0]
+    ratio = power / apparent
+    first_voltage, _ = circuit.pairs[0]
     alternating = circuit.factor != "" and circuit.most != MAX_RATIO_UNRELATED
     power_factor = (
         1.0
@@ -309,25 +311,26 @@ def _compare_power(
     )
     if abs(ratio - power_factor) <= _POWER_FACTOR_TOLERANCE:
         exact = power_factor > 0 and isclose(ratio, power_factor, rel_tol=_POWER_FACTOR_TOLERANCE)
-        # Any two small numbers are close, so they are weaker evidence.
-        evaluation.strong_evidence += 2 if exact else (power_factor > 0.01) + (power_factor > 0.1)
+        if exact or power_factor > 0.1:
+            evaluation.strong_evidence += 2
+        elif power_factor > 0.01:  # any two small numbers are close, so they are weaker evidence
+            evaluation.strong_evidence += 1
     elif (
         power >= _NOISE_FLOOR_W
         and ratio < _TENFOLD_VOLTAGE_MAX_RATIO
         and alternating
-        and _is_tenfold(read[first])
+        and _is_tenfold(read[first_voltage])
     ):
-        evaluation.refuse(first, "it matches neither a nominal voltage nor the power and current")
+        evaluation.refuse(
+            first_voltage, "it matches neither a nominal voltage nor the power and current"
+        )
     elif power_factor > 1:  # the power factor is unknown
         # The device may report only one of its three phases.
         is_three_phase = circuit.most == MAX_RATIO_ALL_PHASES and len(circuit.pairs) == 1
-        evaluation.strong_evidence += 2 * (
-            _MIN_TYPICAL_POWER_RATIO <= ratio <= _MAX_TYPICAL_POWER_RATIO
-            or (
-                is_three_phase
-                and _MIN_THREE_PHASE_POWER_RATIO <= ratio <= _MAX_THREE_PHASE_POWER_RATIO
-            )
-        )
+        fits_one_phase = _MIN_TYPICAL_POWER_RATIO <= ratio <= _MAX_TYPICAL_POWER_RATIO
+        fits_three_phases = _MIN_THREE_PHASE_POWER_RATIO <= ratio <= _MAX_THREE_PHASE_POWER_RATIO
+        if fits_one_phase or (is_three_phase and fits_three_phases):
+            evaluation.strong_evidence += 2
     # Some inverters always report a power factor of 1, even when they mostly draw reactive power.
     elif (
         power >= _MAX_STANDBY_POWER_W
@@ -362,7 +365,7 @@ def _compare_sum(
         return
     if _MIN_MATCHING_SUM_RATIO <= total / added <= _MAX_MATCHING_SUM_RATIO:
         evaluation.strong_evidence += 2
-    elif sum(abs(each) < _DEAD_PHASE_POWER_W for each in phases) == 1:
+    elif sum(abs(phase) < _DEAD_PHASE_POWER_W for phase in phases) == 1:
         return  # that phase's sensor may be broken, which no change to the map would fix
     elif (
         max(total, added) >= _MAX_STANDBY_POWER_W

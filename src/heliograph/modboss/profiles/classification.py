@@ -136,28 +136,30 @@ def standard_names(mappings: MappingOf[str, Mapping]) -> dict[str, Meaning | Non
     """Return each value's standard name: its `meaning`, its own name, or an unambiguous guess."""
     normalized = {name: to_snake_case(name) for name in mappings}
     device = _device_prefix(normalized.values())
-    found = {name: meaning(each.meaning or normalized[name]) for name, each in mappings.items()}
+    meanings = {
+        name: meaning(mapping.meaning or normalized[name]) for name, mapping in mappings.items()
+    }
     guessed = {
         name: _guess_meaning(normalized[name].removeprefix(device))
         or _guess_meaning(normalized[name])
-        for name, each in mappings.items()
-        if not (found[name] or each.meaning)
+        for name, mapping in mappings.items()
+        if not (meanings[name] or mapping.meaning)
     }
     # If two values appear to have the same meaning, neither guess is reliable.
-    counts = Counter([*found.values(), *guessed.values()])
-    found |= {name: each for name, each in guessed.items() if counts[each] == 1}
+    counts = Counter([*meanings.values(), *guessed.values()])
+    meanings |= {name: candidate for name, candidate in guessed.items() if counts[candidate] == 1}
     return {
-        name: None if each is None or _contradicts(mappings[name], each) else each
-        for name, each in found.items()
+        name: None if candidate is None or _contradicts(mappings[name], candidate) else candidate
+        for name, candidate in meanings.items()
     }
 
 
-def _contradicts(mapping: Mapping, found: Meaning) -> bool:
+def _contradicts(mapping: Mapping, standard: Meaning) -> bool:
     """Return whether a mapping's declarations rule out the meaning that its name suggests."""
     if mapping.meaning:
         return False
-    implied = _RATIOS.get(found.quantity) or _QUANTITY_BY_UNIT.get(
-        QUANTITIES[found.quantity].unit or ""
+    implied = _RATIOS.get(standard.quantity) or _QUANTITY_BY_UNIT.get(
+        QUANTITIES[standard.quantity].unit or ""
     )
     return mapping.kind == "setting" or mapping.quantity not in {None, implied}
 
@@ -170,7 +172,7 @@ def is_qualified(name: str) -> bool:
 def _device_prefix(names: Collection[str]) -> str:
     """Return the prefix shared by all names, limited to words that can only name the device."""
     columns = zip(*(name.split("_") for name in names), strict=False)
-    words = [each[0] for each in takewhile(lambda column: len({*column}) == 1, columns)]
+    words = [column[0] for column in takewhile(lambda column: len({*column}) == 1, columns)]
     prefix_words = takewhile(
         lambda word: word not in PARTS and word not in _NON_MEASUREMENT_WORDS, words
     )
@@ -181,13 +183,13 @@ def _guess_meaning(name: str) -> Meaning | None:
     """Infer the meaning of a name such as `l1_inverter_voltage` or `battery_soc`, if certain."""
     for word, canonical in _SYNONYMS.items():
         name = re.sub(rf"(?<![a-z0-9]){word}(?![a-z0-9])", canonical, name)
-    found = meaning(name.strip("_")) or usual_words(name)
-    if found is None or (found.quantity == "charge" and found.part != "battery"):
+    guess = meaning(name.strip("_")) or usual_words(name)
+    if guess is None or (guess.quantity == "charge" and guess.part != "battery"):
         return None  # `grid_charge` is a setting
-    if found.part in {None, *PARTS}:
-        return found
+    if guess.part in {None, *PARTS}:
+        return guess
     # Without a phase, extra words can change the meaning: `max_charge_current`, `daily_power`.
-    return found if found.place and not is_qualified(found.part or "") else None
+    return guess if guess.place and not is_qualified(guess.part or "") else None
 
 
 def default_display_name(name: str) -> str:

@@ -23,7 +23,7 @@ from heliograph.modboss.profiles.hardware_events import (
     TEMPERATURE,
     VOLTAGE,
 )
-from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning
+from heliograph.modboss.profiles.vocabulary import QUANTITIES, UNIT_CONVERSIONS, meaning
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -51,14 +51,17 @@ def report(
     if "value" not in measurements:
         ENDED.execute({}, {"parent": device} if name is None else {"parent": device, "name": name})
         return
-    if name is None or (found := meaning(name)) is None:
+    if name is None or (standard := meaning(name)) is None:
         return
-    metric = QUANTITIES[found.quantity].hardware
-    if metric is None:
+    quantity = QUANTITIES[standard.quantity]
+    if quantity.hardware is None:
         return
-    event, measurement = _EVENTS[metric]
-    value = measurements["value"] * QUANTITIES[found.quantity].factor
-    if metric == "hw.energy":
+    value = _to_standard_unit(measurements["value"], metadata.get("unit"), quantity.unit)
+    if value is None:
+        return
+    value *= quantity.factor
+    event, measurement = _EVENTS[quantity.hardware]
+    if quantity.hardware == "hw.energy":
         # The metric sums deltas, but the device reports a cumulative total. A sleeping device may
         # report 0, and using that as the baseline would add its lifetime energy a second time.
         if not value:
@@ -71,7 +74,7 @@ def report(
         value -= before
     identity = {
         "id": f"{device}.{name}",
-        "type": _hardware_type(found.part),
+        "type": standard.part or "device",
         "name": name,
         "parent": device,
     }
@@ -85,6 +88,9 @@ def instead(
     report(event, measurements, metadata, config)
 
 
-def _hardware_type(part: str | None) -> str:
-    """Return the `hw.type` of a part. Only `battery` is defined by the semantic conventions."""
-    return "device" if part is None else "battery" if part == "battery" else part
+def _to_standard_unit(value: float, unit: str | None, standard_unit: str | None) -> float | None:
+    """Convert a value to its quantity's standard unit, or return None if that is impossible."""
+    if not unit:
+        return value
+    converted_unit, factor = UNIT_CONVERSIONS.get(unit, (unit, 1))
+    return value * factor if converted_unit == standard_unit else None

@@ -62,8 +62,8 @@ class Profile:
     @property
     def tried_on(self) -> str | None:
         """The device whose register values the profile was tested against, or None if untested."""
-        found: str | None = self._about_entry("tried_on", None)
-        return found
+        device: str | None = self._about_entry("tried_on", None)
+        return device
 
     @property
     def doubts(self) -> tuple[str, ...]:
@@ -71,8 +71,8 @@ class Profile:
         return tuple(self._about_entry("doubts", ()))
 
     def _about_entry(self, key: str, default: Any) -> Any:
-        found = self.schema.schema_settings.about.get(key)
-        return default if found is None else found
+        value = self.schema.schema_settings.about.get(key)
+        return default if value is None else value
 
 
 @cache
@@ -85,21 +85,23 @@ def _read(path: Path, name: str) -> type[Schema]:
 @cache
 def _list_profile_names() -> tuple[str, ...]:
     files = _PROFILES_DIR.glob("*/*.yaml")
-    return tuple(sorted(f"{each.parent.name}/{each.stem}" for each in files))
+    return tuple(sorted(f"{path.parent.name}/{path.stem}" for path in files))
 
 
 def profiles(word: str = "") -> list[Profile]:
     """Return the profiles that match a name, part of a name, or a category; by default, all."""
-    found = [Profile(name, _PROFILES_DIR / f"{name}.yaml") for name in _list_profile_names()]
+    bundled = [Profile(name, _PROFILES_DIR / f"{name}.yaml") for name in _list_profile_names()]
     if not word:
-        return found
+        return bundled
     word = word.lower()
-    exact = [each for each in found if word in {each.name, *each.aliases}]
+    exact = [candidate for candidate in bundled if word in {candidate.name, *candidate.aliases}]
     return exact or [
-        each
-        for each in found
-        if word == each.kind
-        or any(word in text.lower() for text in (each.name, each.device, *each.aliases))
+        candidate
+        for candidate in bundled
+        if word == candidate.kind
+        or any(
+            word in text.lower() for text in (candidate.name, candidate.device, *candidate.aliases)
+        )
     ]
 
 
@@ -111,9 +113,9 @@ def profile(name: str) -> Profile:
     """
     if name in _list_profile_names():
         return Profile(name, _PROFILES_DIR / f"{name}.yaml")
-    for each in profiles():  # it may be an alias
-        if name in each.aliases:
-            return each
+    for candidate in profiles():  # it may be an alias
+        if name in candidate.aliases:
+            return candidate
     fix = did_you_mean(name, _list_profile_names(), "`heliograph modbus profiles` lists them")
     raise LookupError(f"there is no profile {name!r}; {fix}")
 
@@ -144,12 +146,12 @@ def named_schema(name: str) -> type[Schema] | None:
     if _NAME.fullmatch(word):
         return profile(word).schema
     # It may be a model without its vendor, or a typo.
-    suggestions = " or ".join(repr(each.name) for each in profiles(word)[:3])
-    if (
-        fix := f"did you mean {suggestions}?"
-        if suggestions
-        else did_you_mean(word, ["sunspec", *_list_profile_names()])
-    ):
+    suggestions = " or ".join(repr(match.name) for match in profiles(word)[:3])
+    if suggestions:
+        fix = f"did you mean {suggestions}?"
+    else:
+        fix = did_you_mean(word, ["sunspec", *_list_profile_names()])
+    if fix:
         raise LookupError(f"there is no profile {name!r}; {fix}")
     return None
 
@@ -174,15 +176,15 @@ Device prerequisites, and points on which the sources disagree.
 
 def format_reference() -> str:
     """Return the Markdown for `docs/reference/profiles.md`."""
-    found = profiles()
+    bundled = profiles()
     page = _PAGE_HEADER
-    for each in found:
-        names = ", ".join(f"`{name}`" for name in (each.name, *each.aliases))
-        tested_on = each.tried_on or "not tested on a device"
-        page += f"| {names} | {each.device} | {tested_on} | {len(each.schema.mappings)} |\n"
+    for entry in bundled:
+        names = ", ".join(f"`{name}`" for name in (entry.name, *entry.aliases))
+        tested_on = entry.tried_on or "not tested on a device"
+        page += f"| {names} | {entry.device} | {tested_on} | {len(entry.schema.mappings)} |\n"
     page += _CAVEATS_HEADER
-    for each in found:
-        if each.doubts:
-            page += f"\n### {each.device}\n\n"
-            page += "".join(f"- {caveat}.\n" for caveat in each.doubts)
+    for entry in bundled:
+        if entry.doubts:
+            page += f"\n### {entry.device}\n\n"
+            page += "".join(f"- {caveat}.\n" for caveat in entry.doubts)
     return page

@@ -73,6 +73,30 @@ QUANTITIES: Final[dict[str, Quantity]] = {
     "serial_number": Quantity(None, "Serial number"),
 }
 
+UNIT_CONVERSIONS: Final[dict[str, tuple[str, float]]] = {
+    "W": ("W", 1),
+    "kW": ("W", 1e3),
+    "MW": ("W", 1e6),
+    "V": ("V", 1),
+    "mV": ("V", 1e-3),
+    "kV": ("V", 1e3),
+    "A": ("A", 1),
+    "mA": ("A", 1e-3),
+    "kA": ("A", 1e3),
+    "Hz": ("Hz", 1),
+    "W.h": ("W.h", 1),
+    "Wh": ("W.h", 1),
+    "kW.h": ("W.h", 1e3),
+    "kWh": ("W.h", 1e3),
+    "MW.h": ("W.h", 1e6),
+    "MWh": ("W.h", 1e6),
+    "1": ("1", 1),
+    "%": ("1", 1e-2),
+    "Cel": ("Cel", 1),
+    "°C": ("Cel", 1),
+}
+"""Maps a unit to the standard unit of its quantity, and to the factor that converts to it."""
+
 _NAME: Final = re.compile(
     rf"(?:(?P<part>{'|'.join(PARTS)})_)?(?P<quantity>{'|'.join(sorted(QUANTITIES, reverse=True))})"
     r"(?:_(?P<place>l[123]|[1-9][0-9]?))?"
@@ -81,8 +105,8 @@ _NAME: Final = re.compile(
 
 def meaning(name: str) -> Meaning | None:
     """Parse a standard name, or return None if it is not in the vocabulary."""
-    found = _NAME.fullmatch(name)
-    return None if found is None else Meaning(found["quantity"], found["part"], found["place"])
+    match = _NAME.fullmatch(name)
+    return None if match is None else Meaning(match["quantity"], match["part"], match["place"])
 
 
 _PHASE: Final = re.compile(r"_(?:l([123])|(?:phase|line|ph)_([123abcrst])|([abcrst])_phase)(?=_)")
@@ -117,12 +141,14 @@ def usual_words(name: str) -> Meaning | None:
     Words that denote neither quantity nor phase become the part: `inverter` in `l1_inverter_amps`.
     """
     text = f"_{name}_"
-    phases = {_PHASES[found[1] or found[2] or found[3]] for found in _PHASE.finditer(text)}
+    phases = {_PHASES[match[1] or match[2] or match[3]] for match in _PHASE.finditer(text)}
     words = {*_PHASE.sub("", text).split("_")} - {""}
     neutral = bool(words & {"n", "neutral"})
     if len(phases) > 1 or (neutral and not phases) or ("line" in words and not neutral):
         return None  # a phase-to-phase or neutral conductor value
-    matched = max((each for each in _QUANTITY_BY_WORDS if each <= words), key=len, default=None)
+    matched = max(
+        (variant for variant in _QUANTITY_BY_WORDS if variant <= words), key=len, default=None
+    )
     if matched is None:
         return None
     part = "_".join(sorted(words - matched - _FILLERS)) or None

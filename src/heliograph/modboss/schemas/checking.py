@@ -7,7 +7,6 @@ names, duplicate addresses, missing encoders, missing decoders.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from collections.abc import Mapping as MappingOf
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
@@ -16,7 +15,12 @@ from heliograph._util.files.problems import did_you_mean
 from heliograph.modboss.codecs.arrays import Array
 from heliograph.modboss.codecs.base import Codec
 from heliograph.modboss.codecs.bits import Part, Raw
-from heliograph.modboss.codecs.codec_lookup import CODEC_OPTIONS, CodecOptionError, resolve
+from heliograph.modboss.codecs.codec_lookup import (
+    CODEC_OPTIONS,
+    CodecOptionError,
+    is_builtin,
+    resolve,
+)
 from heliograph.modboss.codecs.enums_and_flags import Choice, NamedFlags
 from heliograph.modboss.codecs.numbers import Bcd, Number, SignedInt, UnsignedInt
 from heliograph.modboss.errors import Fault, listed, shown
@@ -28,7 +32,7 @@ from heliograph.modboss.object_types import (
     REGISTERS,
     WRITABLE,
 )
-from heliograph.modboss.schemas.combined_values import Composer
+from heliograph.modboss.schemas.combined_values import Composer, normalize_references
 from heliograph.modboss.schemas.impossible_values import Ignore
 from heliograph.modboss.schemas.mapping import Mapping
 from heliograph.modboss.schemas.mapping_options import JOINING, LIMITS, OPTIONS, is_comment_key
@@ -56,28 +60,22 @@ _STRING_OPTIONS: Final = ("unit", "description", "meaning", "quantity", "kind", 
 _CHOICES: Final[dict[str, Sequence[str]]] = {"quantity": sorted(QUANTITY_NAMES), "kind": KINDS}
 
 _NUMERIC_CODECS: Final = (Number, Bcd, Array, Part, Raw, SignedInt, UnsignedInt)
-"""Codecs whose values can be numbers."""
-
-Methods = Callable[[str], Any]
-"""Looks up a schema's codec method, `encode_NAME` or `decode_NAME`. Returns None if absent."""
+"""The built-in codecs whose values can be numbers."""
 
 
 def define(
     definitions: list[Definition],
-    methods: Methods,
-    defaults: MappingOf[str, Any],
     limits: MappingOf[ObjectType, int] = READ_LIMITS,
 ) -> tuple[list[Mapping], list[Fault]]:
     """Validate `definitions`, and return the mappings and the errors found.
 
-    The mappings are only usable if there are no errors. `methods` looks up the schema's custom
-    codec methods. `defaults` holds default options for every codec that accepts them.
+    The mappings are only usable if there are no errors.
     """
     checks: list[_DefinitionCheck] = []
     faults: list[Fault] = []
     missing_errors: list[Fault] = []
     for definition in definitions:
-        check = _DefinitionCheck(definition, methods, defaults)
+        check = _DefinitionCheck(definition)
         checks.append(check)
         faults += check.faults
         missing_errors += check.missing("writable") + check.missing("readable")
@@ -95,16 +93,14 @@ def define(
 
 
 class _DefinitionCheck:
-    def __init__(
-        self, definition: Definition, methods: Methods, defaults: MappingOf[str, Any]
-    ) -> None:
+    def __init__(self, definition: Definition) -> None:
         self.definition = definition
         self.faults: list[Fault] = []
         self.resolved: Resolved | None = None
         self.object_type: ObjectType | None = None
         self.start: int | None = None
         self.count: int | None = None
-        self.places: Sequence[int] = ()
+        self.addresses: Sequence[int] = ()
         options = definition.options
         self._check_name()
         self._check_type()
@@ -114,7 +110,7 @@ class _DefinitionCheck:
         self._check_mode()
         self.gap_safe = options.get("gap_safe")
         self._check_gap_safe()
-        self._check_codec(methods, defaults)
+        self._check_codec()
         self._check_layout()
 
     @property
@@ -123,11 +119,11 @@ class _DefinitionCheck:
 
         Empty if the addresses are invalid or may be shared with other mappings.
         """
-        if self.definition.options.keys() & {"shared", "bit"}:
+        if self.definition.options.get("shared") or "bit" in self.definition.options:
             return []
-        if isinstance(self.places, range):
-            return [(self.places.start, self.places.stop)]
-        return [(place, place + 1) for place in self.places]
+        if isinstance(self.addresses, range):
+            return [(self.addresses.start, self.addresses.stop)]
+        return [(address, address + 1) for address in self.addresses]
 
     def has(self, object_type: ObjectType, address: int) -> bool:
         """Return whether the mapping owns `address` exclusively."""
@@ -167,8 +163,10 @@ class _DefinitionCheck:
             if is_comment_key(option):
                 continue
             if option not in OPTIONS:
-                known = ("codec", *OPTIONS)
-                fix = did_you_mean(str(option), known, f"there are {', '.join(known)}")
+                valid_options = ("codec", *OPTIONS)
+                fix = did_you_mean(
+                    str(option), valid_options, f"there are {', '.join(valid_options)}"
+                )
                 text = f"there is no option {shown(option)}; {fix}"
                 self.fault("unknown_mapping_option", text, option=option)
             elif option in _STRING_OPTIONS and not isinstance(value, str | None):
@@ -184,7 +182,7 @@ class _DefinitionCheck:
             ):
                 text = f"{option} is {shown(value)}; it must be a finite number"
                 self.fault("invalid_mapping_option", text, option=option)
-            elif option == "shared" and value is not True:
+            elif option == "shared" and not isinstance(value, bool):
                 text = f"shared is {shown(value)}; set it to True or omit it"
                 self.fault("invalid_mapping_option", text, option=option)
             elif option == "counter" and not (
@@ -193,7 +191,8 @@ class _DefinitionCheck:
                 text = f"counter is {shown(value)}; expected true or the maximum increase per hour"
                 self.fault("invalid_mapping_option", text, option=option)
         for lower, upper in LIMITS:
-            low, high = (self.definition.options.get(each) for each in (lower, upper))
+            low = self.definition.options.get(lower)
+            high = self.definition.options.get(upper)
             if _is_number(low) and _is_number(high) and low >= high:
                 text = f"{lower} is {shown(low)}, which is not below {upper}, {shown(high)}"
                 self.fault("invalid_mapping_option", text, option=lower)
@@ -213,37 +212,45 @@ class _DefinitionCheck:
                 self.fault("bad_argument", "a range determines the count; omit count")
                 return
             # len() overflows on a huge range.
-            self.start, self.count = address.start, address.stop - address.start
+            self.start = address.start
+            self.count = address.stop - address.start
         elif type(address) is int:
             if count is not None and (type(count) is not int or count < 1):
                 text = f"count is {shown(count)}; it must be a positive integer"
                 self.fault("bad_argument", text, value=count)
                 return
-            self.start, self.count = address, count
+            self.start = address
+            self.count = count
         elif isinstance(address, list | tuple) and address:
             self._check_address_list(address)
-        elif address is not None or not self.definition.options.keys() & {"add", "subtract"}:
+        elif address is not None or not self._has_summands():
             fix = address_fix(address) or "it must be an integer or a range of them"
             text = f"address is {shown(address)}; {fix}"
             self.fault("bad_argument", text, value=address)
 
+    def _has_summands(self) -> bool:
+        options = self.definition.options
+        return any(normalize_references(options.get(option, ())) for option in ("add", "subtract"))
+
     def _check_address_list(self, addresses: Sequence[Any]) -> None:
         """Validate a list of non-contiguous addresses."""
         if len(addresses) > _MAX_ADDRESS_LIST_LENGTH or not all(
-            type(each) is int and 0 <= each <= MAX_ADDRESS for each in addresses
+            type(address) is int and 0 <= address <= MAX_ADDRESS for address in addresses
         ):
             text = f"address is {shown(addresses)}; expected addresses from 0 to {MAX_ADDRESS}"
             self.fault("bad_argument", text, value=addresses)
         elif len({*addresses}) < len(addresses):
             self.fault("bad_argument", f"address is {shown(addresses)}; one of them appears twice")
         else:
-            self.start, self.count = min(addresses), len(addresses)
-            self.places = tuple(addresses)
+            self.start = min(addresses)
+            self.count = len(addresses)
+            self.addresses = tuple(addresses)
 
     def _check_mode(self) -> None:
         options = self.definition.options
-        joining: list[str] = [each for each in ("shared", "bit", *JOINING) if each in options]
-        if self.places:
+        joining = ["shared"] if options.get("shared") else []
+        joining += [option for option in ("bit", *JOINING) if option in options]
+        if self.addresses:
             joining.append("a list of addresses")
         if self.mode not in _MODES:
             text = f"mode is {shown(self.mode)}; it must be 'r', 'rw' or 'w'"
@@ -264,13 +271,15 @@ class _DefinitionCheck:
                 "gap_safe_on_write_only", "gap_safe requires a readable mapping; mode is 'w'"
             )
 
-    def _check_codec(self, methods: Methods, defaults: MappingOf[str, Any]) -> None:
+    def _check_codec(self) -> None:
         declared_options = self.definition.options
         options = {
             option: value for option, value in declared_options.items() if option in CODEC_OPTIONS
         }
+        defaults = self.definition.defaults or {}
+        methods = self.definition.methods
         try:
-            self.resolved = resolve(self.definition.codec, options, defaults, methods)
+            self.resolved = resolve(self.definition.codec, options, defaults, methods.get)
         except TypeError as error:
             self.fault("bad_argument", str(error), value=self.definition.codec)
             return
@@ -279,7 +288,7 @@ class _DefinitionCheck:
                 self.fault("invalid_codec_option", text, option=option)
             return
         codec = self.resolved.codec
-        if isinstance(codec, Codec) and not isinstance(codec, _NUMERIC_CODECS):
+        if is_builtin(type(codec)) and not isinstance(codec, _NUMERIC_CODECS):
             for option in ("ignore_below", "ignore_above", "counter"):
                 if declared_options.get(option):
                     text = f"{option} requires a numeric codec, not {codec.name}"
@@ -299,8 +308,8 @@ class _DefinitionCheck:
             return
         if self.count is None:
             self.count = (resolved.registers if resolved is not None else None) or 1
-        if not self.places:
-            self.places = range(self.start, self.start + self.count)
+        if not self.addresses:
+            self.addresses = range(self.start, self.start + self.count)
         end = self.start + self.count
         if not 0 <= self.start < end <= MAX_ADDRESS + 1:
             last = f" to {end - 1}" if self.count > 1 else ""
@@ -308,7 +317,8 @@ class _DefinitionCheck:
             if self.start < 0:
                 text += "; addresses start at first_address"
             self.fault("address_out_of_range", text, start=self.start, count=self.count)
-            self.start, self.places = None, ()
+            self.start = None
+            self.addresses = ()
             return
         if resolved is None:
             return
@@ -341,7 +351,8 @@ class _DefinitionCheck:
 
     def mapping(self) -> Mapping:
         """Build the mapping for the definition's own registers. Requires a valid definition."""
-        resolved, options = self.resolved, self.definition.options
+        resolved = self.resolved
+        options = self.definition.options
         assert resolved is not None
         assert self.object_type is not None
         count = self.count or 1
@@ -385,16 +396,16 @@ def _is_number(value: object) -> TypeGuard[float]:
 
 
 def _duplicate_names(definitions: list[Definition]) -> list[Fault]:
-    places: dict[str, list[str | None]] = {}
-    for each in definitions:
-        if isinstance(each.name, str):
-            places.setdefault(each.name, []).append(each.where)
-    duplicates = {name: found for name, found in places.items() if len(found) > 1}
+    locations: dict[str, list[str | None]] = {}
+    for definition in definitions:
+        if isinstance(definition.name, str):
+            locations.setdefault(definition.name, []).append(definition.where)
+    duplicates = {name: lines for name, lines in locations.items() if len(lines) > 1}
     if not duplicates:
         return []
     texts = [
-        f"{name} ({', '.join(map(str, found))})" if all(found) else name
-        for name, found in duplicates.items()
+        f"{name} ({', '.join(map(str, lines))})" if all(lines) else name
+        for name, lines in duplicates.items()
     ]
     text = f"names used more than once: {_truncated_list(texts)}"
     return [Fault("duplicate_names", None, text, {"names": list(duplicates)})]
@@ -408,12 +419,12 @@ def _duplicate_addresses(checks: list[_DefinitionCheck]) -> list[Fault]:
         spans = sorted(
             [span for check in checks if check.object_type == object_type for span in check.spans]
         )
-        reached = noted = 0
+        farthest_end = reported_end = 0
         for first, end in spans:
-            shared = range(max(first, noted), min(end, reached))
+            shared = range(max(first, reported_end), min(end, farthest_end))
             duplicates += [(object_type, address) for address in shared]
-            noted = max(noted, shared.stop)
-            reached = max(reached, end)
+            reported_end = max(reported_end, shared.stop)
+            farthest_end = max(farthest_end, end)
     if not duplicates:
         return []
     texts = []

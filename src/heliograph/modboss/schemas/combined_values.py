@@ -8,12 +8,17 @@ The planner therefore sees one mapping that spans from the first part to the las
 
 from __future__ import annotations
 
+import enum
 from dataclasses import dataclass, replace
 from decimal import Context, Decimal
+from functools import partial
+from itertools import chain
+from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from heliograph._util.files.problems import did_you_mean
 from heliograph.modboss.codecs.base import Codec
+from heliograph.modboss.codecs.enums_and_flags import IntegerBackedCodec
 from heliograph.modboss.codecs.numbers import integer
 from heliograph.modboss.errors import CodecError, EncodeError, Fault, shown
 from heliograph.modboss.schemas.impossible_values import NOTHING
@@ -30,9 +35,9 @@ if TYPE_CHECKING:
 
 # Codecs for registers that an option references by address instead of by name. SunSpec uses 0x8000
 # for a scale factor that is not implemented.
-_CODECS: Final[dict[str, Codec[Any]]] = {
-    "scale_factor": integer("int16", missing=0x8000),
-    "multiply_by": integer("uint16"),
+_FACTOR_CODECS: Final = {
+    "scale_factor": partial(integer, "int16", missing=0x8000),
+    "multiply_by": partial(integer, "uint16"),
 }
 
 MAX_PARTS: Final = 32
@@ -52,13 +57,25 @@ class Term(NamedTuple):
     """One part of a computed value."""
 
     mapping: Mapping
-    places: Sequence[int]
+    offsets: Sequence[int]
     """Offsets of the part's registers within the block that is read."""
 
-    def of(self, registers: Sequence[Any], context: MappingOf[str, Any]) -> Any:
+    def decode(self, registers: Sequence[Any], context: MappingOf[str, Any]) -> Any:
         """Decode the part from `registers`. Return None if its value is impossible."""
-        value = self.mapping.decode([registers[place] for place in self.places], context)
+        value = self.mapping.decode([registers[offset] for offset in self.offsets], context)
         return None if self.mapping.ignore.reason(value) else value
+
+    def is_nonzero(self, value: Any) -> bool:
+        """Return whether a decoded value is true or nonzero. A name stands for its number."""
+        if isinstance(value, list):
+            return any(value)
+        # For a codec that was registered with `codecs=`, `mapping.codec` is only its name.
+        codec = getattr(self.mapping.decoder, "__self__", None)
+        if isinstance(codec, CombinedCodec) and codec.base is not None:
+            return codec.base.is_nonzero(value)
+        if isinstance(codec, IntegerBackedCodec) and isinstance(value, str | enum.Enum | dict):
+            return codec.to_number(value) != 0
+        return bool(value)
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -66,31 +83,42 @@ class CombinedCodec(Codec[Any]):
     """A codec that combines several values. The result is None if any part is missing."""
 
     name: str
-    own: Term | None
+    base: Term | None
     """The value in the mapping's own registers, or None if it is purely a sum of others."""
     others: MappingOf[str, Sequence[Term]]
     """The other parts, keyed by the option that references them."""
 
     def decode(self, value: Any, metadata: Metadata, /) -> Any:
         registers = value if isinstance(value, list) else [value]
-        own_value = 0 if self.own is None else self.own.of(registers, metadata.context)
+        base_value = 0 if self.base is None else self.base.decode(registers, metadata.context)
         if not self.others:
-            return own_value
-        found = {
-            option: [term.of(registers, metadata.context) for term in terms]
+            return base_value
+        inputs = self._decode_inputs(registers, metadata.context)
+        values = [base_value, *chain.from_iterable(inputs.values())]
+        types = set(map(type, values))
+        if NoneType in types:
+            return None
+
+        total = _EXACT.multiply(_to_decimal(base_value), self._factor(inputs))
+        total = _EXACT.plus(total)  # turns -0 into 0
+        for addend in inputs.get("add", ()):
+            total = _EXACT.add(total, _to_decimal(addend))
+        for subtrahend in inputs.get("subtract", ()):
+            total = _EXACT.subtract(total, _to_decimal(subtrahend))
+
+        if Decimal in types:
+            return total
+        is_integer = float not in types and "scale_factor" not in inputs
+        return int(total) if is_integer else float(total)
+
+    def _decode_inputs(
+        self, registers: Sequence[Any], context: MappingOf[str, Any]
+    ) -> dict[str, list[Any]]:
+        """Return the values of the other parts, keyed by the option that references them."""
+        return {
+            option: [term.decode(registers, context) for term in terms]
             for option, terms in self.others.items()
         }
-        if own_value is None or any(each is None for group in found.values() for each in group):
-            return None
-        total = _EXACT.multiply(_to_decimal(own_value), self._factor(found))
-        for option, calculate in (("add", _EXACT.add), ("subtract", _EXACT.subtract)):
-            for each in found.get(option, ()):
-                total = calculate(total, _to_decimal(each))
-        kinds = {type(own_value), *[type(each) for group in found.values() for each in group]}
-        if Decimal in kinds:
-            return total
-        is_integer = float not in kinds and "scale_factor" not in found
-        return int(total) if is_integer else float(total)
 
     def encode(self, value: Any, _metadata: Metadata, /) -> Any:
         raise CodecError(f"{shown(value)} cannot be split into the parts of a computed value")
@@ -100,44 +128,50 @@ class CombinedCodec(Codec[Any]):
 
         A sum cannot be encoded, because it does not determine its parts.
         """
-        found = {
-            option: [term.of(held, {}) for term in terms] for option, terms in self.others.items()
-        }
-        factor = self._factor(found)
-        if self.own is None or found.keys() & {"add", "subtract"} or not factor:
+        inputs = self._decode_inputs(held, {})
+        factor = self._factor(inputs)
+        if self.base is None or inputs.keys() & {"add", "subtract"} or not factor:
             text = f"{shown(value)} cannot be split; set the individual parts instead"
             raise CodecError(text)
         uncombined = value
-        if found:
+        if inputs:
             exact = _EXACT.divide(_to_decimal(value), factor)
             uncombined = float(exact)
+        # The value may share a register with its sign or scale factor.
+        current = [held[offset] for offset in self.base.offsets]
         try:
-            encoded = self.own.mapping.encode(uncombined)
+            encoded = self.base.mapping.put(uncombined, current)
         except EncodeError:
             if uncombined is value:
                 raise
-            encoded = self.own.mapping.encode(round(exact))  # the codec only accepts integers
+            encoded = self.base.mapping.put(round(exact), current)  # it only accepts integers
         registers = list(held)
-        for place, register in zip(self.own.places, encoded, strict=True):
-            registers[place] = register
+        for offset, register in zip(self.base.offsets, encoded, strict=True):
+            registers[offset] = register
         return registers
 
-    def _factor(self, found: MappingOf[str, list[Any]]) -> Decimal:
+    def _factor(self, inputs: MappingOf[str, list[Any]]) -> Decimal:
         """Return the multiplier for the mapping's own value."""
-        factor = Decimal(-1 if any(found.get("negative_if", ())) else 1)
-        for each in found.get("multiply_by", ()):
-            factor = _EXACT.multiply(factor, _to_decimal(each))
-        for each in found.get("scale_factor", ()):
-            if type(each) is not int or abs(each) > _MAX_SCALE_EXPONENT:
-                text = f"its scale factor is {shown(each)}, which is not a power of ten up to 10^30"
-                raise CodecError(text, "out_of_range", value=each)
-            factor = factor.scaleb(each, _EXACT)
+        factor = Decimal(1)
+        if "negative_if" in inputs:
+            signs = zip(self.others["negative_if"], inputs["negative_if"], strict=True)
+            if any(term.is_nonzero(sign) for term, sign in signs):
+                factor = Decimal(-1)
+        for number in inputs.get("multiply_by", ()):
+            factor = _EXACT.multiply(factor, _to_decimal(number))
+        for number in inputs.get("scale_factor", ()):
+            if type(number) is not int or abs(number) > _MAX_SCALE_EXPONENT:
+                text = (
+                    f"its scale factor is {shown(number)}, which is not a power of ten up to 10^30"
+                )
+                raise CodecError(text, "out_of_range", value=number)
+            factor = factor.scaleb(number, _EXACT)
         return factor
 
 
 def _to_decimal(value: Any) -> Decimal:
     if isinstance(value, int | float | Decimal):
-        return Decimal(repr(value)) if isinstance(value, float) else Decimal(value)
+        return Decimal(repr(float(value))) if isinstance(value, float) else Decimal(value)
     raise CodecError(f"{shown(value)} is not a number, so it cannot be summed", "not_a_number")
 
 
@@ -152,7 +186,7 @@ class ValidatedDefinition(Protocol):
         """The definition."""
 
     @property
-    def places(self) -> Sequence[int]:
+    def addresses(self) -> Sequence[int]:
         """The mapping's own addresses in register order; empty if it only references others."""
 
     @property
@@ -165,8 +199,21 @@ class ValidatedDefinition(Protocol):
 
 def normalize_references(reference_spec: Any) -> list[Any]:
     """Normalize an option that holds names, addresses or fields to a list of names or addresses."""
-    each = reference_spec if isinstance(reference_spec, list | tuple) else [reference_spec]
-    return [one if isinstance(one, str | int) else getattr(one, "name", one) for one in each]
+    references = reference_spec if isinstance(reference_spec, list | tuple) else [reference_spec]
+    return [
+        reference if isinstance(reference, str | int) else getattr(reference, "name", reference)
+        for reference in references
+    ]
+
+
+class _Input(NamedTuple):
+    """A part of a computed value, before the block that holds all parts is known."""
+
+    mapping: Mapping
+    addresses: Sequence[int]
+
+    def to_term(self, first_address: int) -> Term:
+        return Term(self.mapping, [address - first_address for address in self.addresses])
 
 
 class Composer:
@@ -182,7 +229,7 @@ class Composer:
             (check.definition.object_type, address)
             for check in checks
             if check.unsafe
-            for address in check.places
+            for address in check.addresses
         }
         self._built: dict[str, Mapping] = {}
         self._resolving: list[str] = []
@@ -195,7 +242,7 @@ class Composer:
         if name not in self._built:
             base_mapping = check.mapping()
             options = [option for option in JOINING if option in definition.options]
-            if options or not isinstance(check.places, range):
+            if options or not isinstance(check.addresses, range):
                 self._resolving.append(name)
                 base_mapping = self._build_combined_mapping(check, base_mapping, options)
                 self._resolving.pop()
@@ -212,27 +259,22 @@ class Composer:
         self, check: ValidatedDefinition, base_mapping: Mapping, options: Sequence[str]
     ) -> Mapping:
         # The ignore rules apply to the computed result, not to the mapping's own part.
-        own_value = (replace(base_mapping, ignore=NOTHING), check.places) if check.places else None
-        others = {
-            option: [
-                found
-                for each in normalize_references(check.definition.options[option])[: MAX_PARTS + 1]
-                if (found := self._resolve_reference(check, option, each)) is not None
-            ]
-            for option in options
-        }
-        parts = [
-            *([own_value] if own_value else []),
-            *(each for group in others.values() for each in group),
-        ]
+        base = None
+        if check.addresses:
+            base = _Input(replace(base_mapping, ignore=NOTHING), check.addresses)
+        others = {option: self._resolve_references(check, option) for option in options}
+        parts = list(chain.from_iterable(others.values()))
+        if base is not None:
+            parts.append(base)
         if len(parts) > MAX_PARTS:
             text = f"it has more than {MAX_PARTS} parts; use intermediate sums"
             self._record_error(check, "too_many_parts", text)
             return base_mapping
-        addresses = {address for _, places in parts for address in places}
+        addresses = {address for part in parts for address in part.addresses}
         if self.faults or not addresses:
             return base_mapping
-        first, count = min(addresses), max(addresses) - min(addresses) + 1
+        first = min(addresses)
+        count = max(addresses) - min(addresses) + 1
         limit = self._limits[base_mapping.object_type]
         if count > limit:
             text = (
@@ -247,13 +289,10 @@ class Composer:
                 self._record_error(check, "too_far_apart", text, address=address)
                 return base_mapping
 
-        def term(part: tuple[Mapping, Sequence[int]]) -> Term:
-            return Term(part[0], [address - first for address in part[1]])
-
         codec = CombinedCodec(
-            base_mapping.codec_name if own_value else "sum",
-            None if own_value is None else term(own_value),
-            {option: [term(each) for each in group] for option, group in others.items()},
+            "sum" if base is None else base_mapping.codec_name,
+            None if base is None else base.to_term(first),
+            {option: [part.to_term(first) for part in group] for option, group in others.items()},
         )
         return replace(
             base_mapping,
@@ -269,12 +308,24 @@ class Composer:
             finish=None,
         )
 
+    def _resolve_references(self, check: ValidatedDefinition, option: str) -> list[_Input]:
+        """Resolve an option's valid references. One more than `MAX_PARTS` reveals an excess."""
+        references = normalize_references(check.definition.options[option])[: MAX_PARTS + 1]
+        parts = [self._resolve_reference(check, option, reference) for reference in references]
+        return [part for part in parts if part is not None]
+
     def _resolve_reference(
         self, check: ValidatedDefinition, option: str, reference_spec: Any
-    ) -> tuple[Mapping, Sequence[int]] | None:
+    ) -> _Input | None:
         """Resolve a reference to another mapping (by name) or to a register (by address)."""
-        if type(reference_spec) is int and option in _CODECS and 0 <= reference_spec <= 0xFFFF:
-            codec = _CODECS[option]
+        if (
+            type(reference_spec) is int
+            and option in _FACTOR_CODECS
+            and 0 <= reference_spec <= 0xFFFF
+        ):
+            # A field's byte order may only select a byte, as for uint8, so use the schema's.
+            defaults = check.definition.defaults or {}
+            codec = _FACTOR_CODECS[option](byte_order=defaults.get("byte_order", "big"))
             register = Mapping(
                 name=f"{check.definition.name}: {option}",
                 object_type=check.definition.object_type,
@@ -287,7 +338,7 @@ class Composer:
                 decoder=codec.decode,
                 decoder_takes_metadata=True,
             )
-            return register, register.addresses
+            return _Input(register, register.addresses)
         other = self._checks.get(reference_spec) if isinstance(reference_spec, str) else None
         if other is None:
             fix = did_you_mean(str(reference_spec), self._checks)
@@ -310,9 +361,9 @@ class Composer:
                 f"{option} names {shown(reference_spec)}, which is a {other.definition.object_type}"
             )
         else:
-            found = self.mapping(other)
-            if found.readable:
-                return found, found.addresses
+            referenced = self.mapping(other)
+            if referenced.readable:
+                return _Input(referenced, referenced.addresses)
             text = f"{option} names {shown(reference_spec)}, which is write-only"
         self._record_error(check, "unknown_part", text, option=option)
         return None

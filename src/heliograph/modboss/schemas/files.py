@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from heliograph._util.files.scalar_shapes import ValidatedValue
     from heliograph.modboss.object_types import ObjectType
 
-_SECTIONS: Final[dict[str, ObjectType]] = {f"{each}s": each for each in OBJECT_TYPES}
+_SECTIONS: Final[dict[str, ObjectType]] = {f"{name}s": name for name in OBJECT_TYPES}
 _NAME: Final = Text("a name", r"[\s\S]+", "name", multiline=True)
 _VALUE: Final = Either(Anything(), MapOf(_NAME, Anything()), Table)
 _MAPPING: Final = Either(Anything(), MapOf(_NAME, _VALUE), Table)
@@ -37,10 +37,10 @@ _FILE: Final = Record(
     "A schema in YAML or TOML",
     (
         Key("schema", Text("the schema's name", multiline=True), "What events call the schema"),
-        *(Key(each, _VALUE, "An option of the schema") for each in OPTIONS),
+        *(Key(option, _VALUE, "An option of the schema") for option in OPTIONS),
         *(
-            Key(each, MapOf(_NAME, _MAPPING, may_be_empty=True), "Mappings: an address or options")
-            for each in _SECTIONS
+            Key(name, MapOf(_NAME, _MAPPING, may_be_empty=True), "Mappings: an address or options")
+            for name in _SECTIONS
         ),
     ),
     comment_key_pattern=REMARKS,
@@ -62,55 +62,62 @@ class DeviceFile:
 def read(path: str | os.PathLike[str]) -> DeviceFile:
     """Read a device file with the extension `.yaml`, `.yml`, `.toml` or `.csv`."""
     file = os.fspath(path)
-    found = DeviceFile(Path(file).stem)
+    device_file = DeviceFile(Path(file).stem)
     match Path(file).suffix.lower():
         case ".yaml" | ".yml" | ".toml":
-            _read_tree(file, found)
+            _read_tree(file, device_file)
         case ".csv":
             table = read_table(file)
-            found.name = table.name or found.name
-            found.definitions, found.options = table.definitions, table.options
-            found.faults = table.faults
-        case ending:
-            text = f"unsupported extension {ending!r}; expected .yaml, .toml or .csv"
-            raise SchemaError(found.name, [Fault("unreadable", None, text, where=file)])
-    return found
+            device_file.name = table.name or device_file.name
+            device_file.definitions = table.definitions
+            device_file.options = table.options
+            device_file.faults = table.faults
+        case extension:
+            text = f"unsupported extension {extension!r}; expected .yaml, .toml or .csv"
+            raise SchemaError(device_file.name, [Fault("unreadable", None, text, where=file)])
+    return device_file
 
 
 # -- YAML and TOML --------------------------------------------------------------------------------
 
 
-def _read_tree(file: str, found: DeviceFile) -> None:
+def _read_tree(file: str, device_file: DeviceFile) -> None:
     problems = FileProblems()
     top = None
     with suppress(StopReadingError):
         if file.lower().endswith(".toml"):
-            top = check_values(_parse_toml(file, found), _FILE, problems, Where(file, 0, 0, ""))
+            top = check_values(
+                _parse_toml(file, device_file), _FILE, problems, Where(file, 0, 0, "")
+            )
         else:
             top = check_file(file, _FILE, problems, "modbus")
     for problem in problems:
         text = f"{problem.message} in {problem.path}" if problem.path else problem.message
         text = f"{text}; {problem.fix}" if problem.fix else text
-        found.faults.append(Fault("unreadable", None, text, where=_format_location(problem.where)))
+        device_file.faults.append(
+            Fault("unreadable", None, text, where=_format_location(problem.where))
+        )
     if top is None:
-        raise SchemaError(found.name, found.faults)
-    found.name = top.get("schema", found.name)
+        raise SchemaError(device_file.name, device_file.faults)
+    device_file.name = top.get("schema", device_file.name)
     for key, validated in top.members.items():
         if key in OPTIONS:
-            _add_option(key, validated, found)
+            _add_option(key, validated, device_file)
         elif key in _SECTIONS:
-            for name, each in validated.value.members.items():
-                found.definitions.append(_parse_definition(name, _SECTIONS[key], each, found))
+            for name, entry in validated.value.members.items():
+                device_file.definitions.append(
+                    _parse_definition(name, _SECTIONS[key], entry, device_file)
+                )
 
 
-def _parse_toml(file: str, found: DeviceFile) -> Any:
+def _parse_toml(file: str, device_file: DeviceFile) -> Any:
     try:
         return parse_toml(read_bytes(file))
     except OSError as failure:
         text = f"cannot be read: {failure.strerror or failure}"
     except ValueError as failure:
         text = f"invalid TOML: {failure}"
-    raise SchemaError(found.name, [Fault("unreadable", None, text, where=file)])
+    raise SchemaError(device_file.name, [Fault("unreadable", None, text, where=file)])
 
 
 def _format_location(where: Where | None) -> str:
@@ -126,35 +133,36 @@ def _to_plain_value(validated: ValidatedValue) -> Any:
     )
 
 
-def _add_option(option: str, validated: ValidatedValue, found: DeviceFile) -> None:
+def _add_option(option: str, validated: ValidatedValue, device_file: DeviceFile) -> None:
     parsed = _to_plain_value(validated)
     _, faults = Settings().changed({option: parsed})
     for fault in faults:
         key = fault.parameters.get("key")
         where = validated.where if key is None else validated.value.where_of(key)
-        found.faults.append(replace(fault, where=_format_location(where)))
+        device_file.faults.append(replace(fault, where=_format_location(where)))
     if not faults:
-        found.options[option] = parsed
+        device_file.options[option] = parsed
 
 
 def _parse_definition(
-    name: str, object_type: ObjectType, validated: ValidatedValue, found: DeviceFile
+    name: str, object_type: ObjectType, validated: ValidatedValue, device_file: DeviceFile
 ) -> Definition:
     where = _format_location(validated.where)
     if not isinstance(validated.value, ValidatedMapping):
         return Definition(name, object_type, address(validated.value), where=where)
     parsed = {}
-    for key, each in validated.value.members.items():
+    for key, member in validated.value.members.items():
         if is_comment_key(key):
             continue
         try:
-            parsed[key] = _parse_option(key, each)
+            parsed[key] = _parse_option(key, member)
         except ValueError as error:
             fault = Fault("invalid_codec_option", None, f"{key}: {error}", {"option": key})
-            found.faults.append(replace(fault, where=_format_location(each.where)))
+            device_file.faults.append(replace(fault, where=_format_location(member.where)))
     # The file's structure determines the name and type, so they are rejected as options.
-    at, codec = address(parsed.pop("address", None)), parsed.pop("codec", None)
-    return Definition(name, object_type, at, codec, parsed, where)
+    parsed_address = address(parsed.pop("address", None))
+    codec = parsed.pop("codec", None)
+    return Definition(name, object_type, parsed_address, codec, parsed, where)
 
 
 def _parse_option(key: str, validated: ValidatedValue) -> Any:
@@ -163,9 +171,10 @@ def _parse_option(key: str, validated: ValidatedValue) -> Any:
         if key in {"enum", "flags"}:
             # Use the source text, so that labels such as 1 or true remain strings.
             return names_by_number(
-                (n, each.text or each.value) for n, each in validated.value.members.items()
+                (number, member.text or member.value)
+                for number, member in validated.value.members.items()
             )
-        return {name: bits(each) for name, each in value.items()} if key == "bits" else value
+        return {name: bits(member) for name, member in value.items()} if key == "bits" else value
     if key == "bit":
         return bits(value)
     if key in JOINING:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass
 from decimal import Decimal
+from math import isfinite
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.modboss.errors import ImpossibleValueError, shown
@@ -42,24 +43,28 @@ class Ignore:
 
     def reason(self, value: object) -> str:
         """Return why `value` is impossible regardless of history, or "" if it is possible."""
-        if self.counter and value == 0:
+        elements = value if isinstance(value, list) else [value]
+        # A single element of an array may stay at 0, such as the total of an unused tariff.
+        if self.counter and elements and all(element == 0 for element in elements):
             return "a total of 0 usually means that the device is asleep"
-        for each in value if isinstance(value, list) else [value]:
-            if isinstance(each, int | float | Decimal):
-                if self.below is not None and each < self.below:
-                    return f"{shown(each)} is below {digits(self.below)}"
-                if self.above is not None and each > self.above:
-                    return f"{shown(each)} is above {digits(self.above)}"
+        for element in elements:
+            if isinstance(element, int | float | Decimal):
+                if self.below is not None and element < _comparable(self.below, element):
+                    return f"{shown(element)} is below {digits(self.below)}"
+                if self.above is not None and element > _comparable(self.above, element):
+                    return f"{shown(element)} is above {digits(self.above)}"
         return ""
 
     def jump(self, before: Any, value: Any, seconds: float) -> str:
         """Return why a counter cannot go from `before` to `value`, or "" if it can."""
+        if isinstance(value, list):
+            reasons = (self.jump(*pair, seconds) for pair in _pair_elements(before, value))
+            return next(filter(None, reasons), "")
         if value < before:
             return f"it fell from {shown(before)} to {shown(value)}"
         # Always allow a full hour's increase, because devices may count in a few large steps.
-        if self.counter is True or value - before <= self.counter * max(
-            1.0, seconds / _SECONDS_PER_HOUR
-        ):
+        max_increase = self.counter * max(1.0, seconds / _SECONDS_PER_HOUR)
+        if self.counter is True or value - before <= _comparable(max_increase, value):
             return ""
         return f"it jumped from {shown(before)} to {shown(value)}"
 
@@ -67,11 +72,34 @@ class Ignore:
 NOTHING: Final = Ignore()
 
 
+def _comparable(limit: float, value: object) -> Any:
+    """Return a limit as it was written if `value` is a `Decimal`: the float 2.3 is below 2.3."""
+    return Decimal(str(limit)) if isinstance(value, Decimal) else limit
+
+
+def _pair_elements(before: list[Any], value: list[Any]) -> list[tuple[Any, Any]]:
+    """Pair the elements of two readings of an array, where both are finite numbers."""
+    return [pair for pair in zip(before, value, strict=False) if all(map(_is_finite_number, pair))]
+
+
+def _is_finite_number(value: Any) -> bool:
+    return isinstance(value, int | float | Decimal) and isfinite(value)
+
+
+def _fill_gaps(before: list[Any], value: list[Any]) -> list[Any]:
+    """Return an array's reading with the previous element wherever it has no finite number."""
+    filled = list(value)
+    for index, (previous, element) in enumerate(zip(before, value, strict=False)):
+        if not _is_finite_number(element):
+            filled[index] = previous
+    return filled
+
+
 class _Level(NamedTuple):
     """A counter value, its timestamp, and the number of consecutive readings that support it."""
 
     value: Any
-    at: float
+    timestamp: float
     readings: int = 1
 
 
@@ -81,6 +109,8 @@ def _is_dip(before: Any, value: Any) -> bool:
     The counter will soon pass its old value. A database would treat the lower value as a counter
     reset and add all of it again. Home Assistant uses the same threshold.
     """
+    if isinstance(value, list):
+        return any(_is_dip(*pair) for pair in _pair_elements(before, value))
     return bool(9 * before < 10 * value < 10 * before)
 
 
@@ -116,7 +146,7 @@ class ImpossibleValueFilter:
         if ignore is None or value is None:
             return None
         reason = ignore.reason(value)
-        if not reason and ignore.counter and isinstance(value, int | float | Decimal):
+        if not reason and ignore.counter and isinstance(value, int | float | Decimal | list):
             reason = self._check_counter(name, ignore, value)
         if not reason:
             return None
@@ -131,16 +161,27 @@ class ImpossibleValueFilter:
 
     def _check_counter(self, name: str, ignore: Ignore, value: Any) -> str:
         """Return why a counter reading is rejected, or "" if it fits or its new level persisted."""
-        now, known = self._clock(), self._levels.get(name)
-        reason = "" if known is None else ignore.jump(known.value, value, now - known.at)
-        if known is not None and reason and not _is_dip(known.value, value):
-            other = self._candidate_levels.get(name)
-            is_stable = other is not None and not ignore.jump(other.value, value, now - other.at)
-            readings = other.readings + 1 if other is not None and is_stable else 1
-            self._candidate_levels[name] = _Level(value, now, readings)
-            if readings >= _READINGS_TO_ACCEPT_LEVEL:
+        now = self._clock()
+        accepted = self._levels.get(name)
+        reason = ""
+        if accepted is not None:
+            reason = ignore.jump(accepted.value, value, now - accepted.timestamp)
+            may_be_new_level = bool(reason) and not _is_dip(accepted.value, value)
+            if may_be_new_level and self._confirm_level(name, ignore, value, now):
                 reason = ""
-        if not reason:
+        # NaN, infinity and None never become the level, because nothing can be compared with them.
+        if not reason and (isinstance(value, list) or _is_finite_number(value)):
+            if accepted is not None and isinstance(value, list):
+                value = _fill_gaps(accepted.value, value)
             self._levels[name] = _Level(value, now)
             self._candidate_levels.pop(name, None)
         return reason
+
+    def _confirm_level(self, name: str, ignore: Ignore, value: Any, now: float) -> bool:
+        """Count a reading toward a new level, and return whether that level has persisted."""
+        readings = 1
+        previous = self._candidate_levels.get(name)
+        if previous and not ignore.jump(previous.value, value, now - previous.timestamp):
+            readings += previous.readings
+        self._candidate_levels[name] = _Level(value, now, readings)
+        return readings >= _READINGS_TO_ACCEPT_LEVEL

@@ -137,7 +137,8 @@ class Mapping:
         elif not isinstance(encoded, list):
             encoded = list(encoded) if isinstance(encoded, tuple) else [encoded]
         if len(encoded) != self.address_count:
-            actual, expected = len(encoded), self.address_count
+            actual = len(encoded)
+            expected = self.address_count
             detail = f"the codec returned {actual} values, but the mapping has {expected} addresses"
             parameters = {"expected": expected, "received": actual}
             raise EncodeError(*self._error_args(value), detail, "value_count_mismatch", parameters)

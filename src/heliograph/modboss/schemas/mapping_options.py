@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.codecs.codec_lookup import CODEC_OPTIONS
@@ -49,24 +49,39 @@ class Definition:
     codec: Any = None
     options: dict[str, Any] = field(default_factory=dict)
     where: str | None = None
+    defaults: MappingOf[str, Any] | None = None
+    """The codec defaults of its schema, such as `word_order`. None until it belongs to one."""
+    methods: MappingOf[str, Any] = field(default_factory=dict)
+    """The `encode_NAME` and `decode_NAME` methods of its schema that its codec refers to."""
 
-    def count_from(self, first: MappingOf[ObjectType, int]) -> None:
-        """Convert addresses from a manual's numbering to zero-based protocol addresses.
+    def bind(
+        self,
+        first: MappingOf[ObjectType, int],
+        defaults: MappingOf[str, Any],
+        methods: MappingOf[str, Any],
+    ) -> Definition:
+        """Return a copy that carries its schema's settings, and so means the same in any other.
 
-        `first` is the number that the manual assigns to the first object of each type.
+        Args:
+            first: The number that the schema assigns to the first object of each type. The copy
+                has zero-based protocol addresses.
+            defaults: The schema's codec defaults.
+            methods: The schema's methods for this codec.
         """
+        bound = replace(self, options=dict(self.options), defaults=defaults, methods=methods)
         numbers: MappingOf[Any, int] = first
         offset = numbers.get(self.object_type) if isinstance(self.object_type, str) else None
         if offset:
-            self.address = _shift_down(self.address, offset)
+            bound.address = _shift_down(self.address, offset)
             for option in JOINING:
                 if option in self.options:
-                    self.options[option] = _shift_down(self.options[option], offset)
+                    bound.options[option] = _shift_down(self.options[option], offset)
+        return bound
 
 
 def _shift_down(address: Any, offset: int) -> Any:
     if isinstance(address, list | tuple):
-        return [_shift_down(each, offset) for each in address]
+        return [_shift_down(element, offset) for element in address]
     if isinstance(address, range):
         return range(address.start - offset, address.stop - offset, address.step)
     return address - offset if type(address) is int else address

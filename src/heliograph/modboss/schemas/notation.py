@@ -39,27 +39,29 @@ _INTEGRAL_FLOAT: Final = re.compile(r"(?:0|[1-9][0-9]{0,39})\.0")
 
 
 def _parse_number(text: str) -> Any:
-    found = number(text)
-    if isinstance(found, str):
+    parsed = number(text)
+    if isinstance(parsed, str):
         with suppress(ValueError):
             return float(text)
-    return found
+    return parsed
 
 
 def references(raw: Any) -> Any:
     """Parse one or more references to other mappings, by name or address."""
     if isinstance(raw, list):
-        return [references(each) for each in raw]
+        return [references(reference) for reference in raw]
     if isinstance(raw, str) and ";" in raw:
-        return [number(each.strip()) for each in raw.split(";") if each.strip()]
+        return [number(reference.strip()) for reference in raw.split(";") if reference.strip()]
     return number(raw) if isinstance(raw, str) else raw
 
 
 def _parse_missing(text: str) -> Any:
     """Parse the sentinels that mean "no value". A pair of quotes denotes the empty string."""
-    signs = [each.strip() for each in text.split(";")]
-    found = ["" if each in {"''", '""'} else _parse_number(each) for each in signs if each]
-    return found[0] if len(found) == 1 else found
+    entries = [entry.strip() for entry in text.split(";")]
+    sentinels = [
+        "" if entry in {"''", '""'} else _parse_number(entry) for entry in entries if entry
+    ]
+    return sentinels[0] if len(sentinels) == 1 else sentinels
 
 
 # -- Addresses ------------------------------------------------------------------------------------
@@ -67,25 +69,25 @@ def _parse_missing(text: str) -> Any:
 _SPAN: Final = re.compile(r"(\w+) *(?:-|\.\.) *(\w+)")
 
 
-def address(given: Any) -> Any:
+def address(raw: Any) -> Any:
     """Parse a number, a range (`first-last` or `first..last`), or a list of numbers."""
-    if isinstance(given, list):
-        return [address(each) for each in given]
-    if not isinstance(given, str):
-        return given
-    if ";" in given:
-        return [number(each.strip()) for each in given.split(";")]
-    if span := _SPAN.fullmatch(given):
+    if isinstance(raw, list):
+        return [address(element) for element in raw]
+    if not isinstance(raw, str):
+        return raw
+    if ";" in raw:
+        return [number(element.strip()) for element in raw.split(";")]
+    if span := _SPAN.fullmatch(raw):
         first, last = map(number, span.groups())
         if isinstance(first, int) and isinstance(last, int):
             return range(first, last + 1)
-    return number(given)
+    return number(raw)
 
 
-def bits(given: Any) -> Any:
+def bits(raw: Any) -> Any:
     """Parse a bit number, or a range `first-last` into a (first, last) pair."""
-    found = address(given)
-    return (found.start, found.stop - 1) if isinstance(found, range) else found
+    parsed = address(raw)
+    return (parsed.start, parsed.stop - 1) if isinstance(parsed, range) else parsed
 
 
 # Month prefixes in several languages. Spreadsheets convert a range such as 10-11 to a date.
@@ -119,22 +121,22 @@ def address_fix(raw: object) -> str:
 
 # -- Lists in one cell ----------------------------------------------------------------------------
 
-_NUMBERED: Final = re.compile(r"\s*(?:0[xX][0-9a-fA-F]+|[0-9]+)\s*=")
+_NUMBERED: Final = re.compile(r"\s*(?:0[xX][0-9a-fA-F]+|-?[0-9]+)\s*=")
 _NAMED: Final = re.compile(r"[^=;,|]+=\s*[0-9]+\s*(?:(?:-|\.\.)\s*[0-9]+\s*)?$")
 # A name may contain a comma or a pipe, so these only separate entries if a new entry follows.
-_ENTRY_SEPARATOR: Final = re.compile(r"[;\n]|[,|](?=\s*(?:0[xX][0-9a-fA-F]+|[0-9]+)\s*=)")
+_ENTRY_SEPARATOR: Final = re.compile(r"[;\n]|[,|](?=\s*(?:0[xX][0-9a-fA-F]+|-?[0-9]+)\s*=)")
 _NAMED_ENTRY_SEPARATOR: Final = re.compile(r"[;\n]|[,|](?=[^=;,|]+=)")
 
 
 def names_by_number(pairs: Iterable[tuple[str, Any]]) -> dict[Any, Any]:
     """Return a dictionary of names by number. Raise ValueError if a number is repeated."""
-    found: dict[Any, Any] = {}
+    names: dict[Any, Any] = {}
     for text, name in pairs:
         key = number(text)
-        if key in found:
-            raise ValueError(f"{shown(key)} appears twice, as {found[key]!r} and {name!r}")
-        found[key] = name
-    return found
+        if key in names:
+            raise ValueError(f"{shown(key)} appears twice, as {names[key]!r} and {name!r}")
+        names[key] = name
+    return names
 
 
 def _parse_names(text: str) -> Any:
@@ -176,13 +178,18 @@ def has_comma(text: str) -> bool:
     return _COMMA.fullmatch(text) is not None
 
 
+def may_have_thousands_separator(text: str) -> bool:
+    """Return whether a number is ambiguous without its locale, as `30.000` is."""
+    return _THOUSANDS.fullmatch(text) is not None
+
+
 def decimal(text: str, thousands_separators: str) -> str:
     """Replace a decimal comma with a period.
 
     Raises ValueError if the number is ambiguous, as `1,000` is when the comma is among the possible
     `thousands_separators`.
     """
-    if _THOUSANDS.fullmatch(text) and any(sign in text for sign in thousands_separators):
+    if may_have_thousands_separator(text) and any(sign in text for sign in thousands_separators):
         digits = re.sub("[.,]", "", text)
         raise ValueError(f"{text!r} may be {digits} or {int(digits) / 1000:g}; use one of these")
     return text.replace(",", ".") if has_comma(text) else text
@@ -190,8 +197,8 @@ def decimal(text: str, thousands_separators: str) -> str:
 
 def _parse_if_integer(text: str) -> Any:
     """Convert an integer so that scaled values stay integers. Return other strings unchanged."""
-    found = number(text)
-    return found if type(found) is int else text
+    parsed = number(text)
+    return parsed if type(parsed) is int else text
 
 
 def setting(text: str) -> Any:

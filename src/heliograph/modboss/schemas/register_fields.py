@@ -18,13 +18,14 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.codecs.base import Endian
     from heliograph.modboss.codecs.enums_and_flags import Unlisted
-    from heliograph.modboss.codecs.numbers import FloatName, IntName
+    from heliograph.modboss.codecs.numbers import FloatName, IntName, Scale
     from heliograph.modboss.codecs.strings import Pad
     from heliograph.modboss.object_types import ObjectType
     from heliograph.modboss.schemas.field import (
         Address,
         Decodes,
         DecodesWithMetadata,
+        DerivedOptions,
         Encodes,
         FieldOptions,
         Integer,
@@ -49,6 +50,41 @@ class RegisterFields:
     def __init__(self, object_type: ObjectType) -> None:
         self._object_type: ObjectType = object_type
 
+    # Numbers that are combined with other values, and are None if one of those is missing.
+
+    @overload
+    def __call__(
+        self,
+        address: Address,
+        codec: Integer | FloatName | None = None,
+        *,
+        negative_if: Others,
+        add: Others = ...,
+        subtract: Others = ...,
+        **options: Unpack[DerivedOptions],
+    ) -> Field[float | None]: ...
+
+    @overload
+    def __call__(
+        self,
+        address: Address,
+        codec: Integer | FloatName | None = None,
+        *,
+        add: Others,
+        subtract: Others = ...,
+        **options: Unpack[DerivedOptions],
+    ) -> Field[float | None]: ...
+
+    @overload
+    def __call__(
+        self,
+        address: Address,
+        codec: Integer | FloatName | None = None,
+        *,
+        subtract: Others,
+        **options: Unpack[DerivedOptions],
+    ) -> Field[float | None]: ...
+
     # Raw registers.
 
     @overload
@@ -60,6 +96,16 @@ class RegisterFields:
     def __call__(
         self, address: range, codec: Raw | None = None, **options: Unpack[FieldOptions]
     ) -> Field[list[int]]: ...
+
+    @overload
+    def __call__(  # type: ignore[overload-overlap]  # a count of 1 yields no list
+        self,
+        address: int,
+        codec: Raw | None = None,
+        *,
+        count: Literal[1],
+        **options: Unpack[FieldOptions],
+    ) -> Field[int]: ...
 
     @overload
     def __call__(
@@ -303,7 +349,7 @@ class RegisterFields:
         codec: IntName | None = None,
         *,
         bit: tuple[int, int],
-        scale: float | str,
+        scale: float | str = ...,
         offset: float | str = ...,
         **options: Unpack[OrderedFieldOptions],
     ) -> Field[float]: ...
@@ -319,6 +365,54 @@ class RegisterFields:
         unlisted: Unlisted = ...,
         **options: Unpack[OrderedFieldOptions],
     ) -> Field[str | int]: ...
+
+    @overload
+    def __call__(
+        self,
+        address: Address,
+        codec: IntName | None = None,
+        *,
+        bit: int,
+        missing: Missing,
+        **options: Unpack[OrderedFieldOptions],
+    ) -> Field[bool | None]: ...
+
+    @overload
+    def __call__(
+        self,
+        address: Address,
+        codec: IntName | None = None,
+        *,
+        bit: tuple[int, int],
+        missing: Missing,
+        **options: Unpack[OrderedFieldOptions],
+    ) -> Field[int | None]: ...
+
+    @overload
+    def __call__(
+        self,
+        address: Address,
+        codec: IntName | None = None,
+        *,
+        bit: tuple[int, int],
+        missing: Missing,
+        scale: float | str = ...,
+        offset: float | str = ...,
+        **options: Unpack[OrderedFieldOptions],
+    ) -> Field[float | None]: ...
+
+    @overload
+    def __call__(
+        self,
+        address: Address,
+        codec: IntName | None = None,
+        *,
+        bit: int | tuple[int, int],
+        enum: MappingOf[int, str],
+        missing: Missing,
+        unlisted: Unlisted = ...,
+        **options: Unpack[OrderedFieldOptions],
+    ) -> Field[str | int | None]: ...
 
     # Floats.
 
@@ -448,6 +542,31 @@ class RegisterFields:
 
     @overload
     def __call__(
+        self,
+        address: Address,
+        codec: Literal["date"],
+        *,
+        missing: Missing,
+        parts: str | Sequence[str] = ...,
+        encoding: Literal["bcd"] = ...,
+        **options: Unpack[FieldOptions],
+    ) -> Field[dt.date | None]: ...
+
+    @overload
+    def __call__(
+        self,
+        address: Address,
+        codec: Literal["datetime"],
+        *,
+        missing: Missing,
+        parts: str | Sequence[str] = ...,
+        encoding: Literal["bcd"] = ...,
+        zone: str = ...,
+        **options: Unpack[FieldOptions],
+    ) -> Field[dt.datetime | None]: ...
+
+    @overload
+    def __call__(
         self, address: Address, codec: Literal["timestamp"], **options: Unpack[OrderedFieldOptions]
     ) -> Field[dt.datetime]: ...
 
@@ -466,7 +585,7 @@ class RegisterFields:
         self, address: Address, codec: Literal["mac"], **options: Unpack[OrderedFieldOptions]
     ) -> Field[str]: ...
 
-    # Enum and flag classes, codec objects, and codecs that are only known at run time.
+    # Enum and flag classes, codec objects, arrays, and codecs that are only known at run time.
 
     @overload
     def __call__(
@@ -510,7 +629,11 @@ class RegisterFields:
         address: Address,
         codec: str | Encodes,
         *,
-        missing: Missing = ...,
+        missing: float | str | Sequence[float | str] = ...,
+        scale: Scale = ...,
+        offset: Scale = ...,
+        minimum: Scale = ...,
+        maximum: Scale = ...,
         **options: Unpack[OrderedFieldOptions],
     ) -> Field[Any]: ...
 

@@ -27,7 +27,7 @@ __all__ = ["OPTIONS", "Connection", "Settings", "limits"]
 _MAX_DURATION_S: Final = 3600.0
 """Upper bound for timeouts and delays. Real devices need at most about 5 seconds."""
 
-_PLURALS: Final[dict[str, ObjectType]] = {f"{each}s": each for each in OBJECT_TYPES}
+_PLURALS: Final[dict[str, ObjectType]] = {f"{name}s": name for name in OBJECT_TYPES}
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,8 @@ class Settings:
 
     def changed(self, options: MappingOf[str, Any]) -> tuple[Settings, list[Fault]]:
         """Return a copy with `options` applied, and a list of errors in those options."""
-        settings, faults = replace(self, first=Settings().first), []
+        settings = replace(self, first=Settings().first)
+        faults = []
         for option in options:
             if option not in _CHECKS:
                 text = f"a schema has no option {shown(option)}; it takes {', '.join(OPTIONS)}"
@@ -83,8 +84,8 @@ class Settings:
         for option, check in _CHECKS.items():
             value = options.get(option)
             if value is not None:
-                found, new_faults = check(option, value, settings)
-                settings = replace(settings, **found)
+                changes, new_faults = check(option, value, settings)
+                settings = replace(settings, **changes)
                 faults += new_faults
         return settings, faults
 
@@ -103,13 +104,15 @@ def limits(
             number that applies to registers.
         defaults: The protocol's limits.
     """
-    plurals: dict[str, ObjectType] = {f"{each}s": each for each in defaults}
+    plurals: dict[str, ObjectType] = {f"{name}s": name for name in defaults}
     if type(given) is int:
-        given = {plural: given for plural, each in plurals.items() if each in REGISTERS}
+        given = {plural: given for plural, name in plurals.items() if name in REGISTERS}
     if not isinstance(given, MappingOf):
-        text = f"{option} is {shown(given)}; expected a mapping such as {{'holding_registers': 64}}"
+        example = "{'holding_registers': 64}"
+        text = f"{option} is {shown(given)}; expected a mapping such as {example}"
         return dict(defaults), [Fault("bad_argument", None, text, {"option": option})]
-    result, faults = dict(defaults), []
+    result = dict(defaults)
+    faults = []
     for key, limit in given.items():
         object_type = plurals.get(key) if isinstance(key, str) else None
         parameters = {"option": option, "key": key, "limit": limit}
@@ -125,13 +128,13 @@ def limits(
 
 
 def _check_read_limits(option: str, raw_value: Any, settings: Settings) -> _Checked:
-    found, faults = limits(option, raw_value, settings.read_limits)
-    return {"read_limits": MappingProxyType(found)}, faults
+    read_limits, faults = limits(option, raw_value, settings.read_limits)
+    return {"read_limits": MappingProxyType(read_limits)}, faults
 
 
 def _check_write_limits(option: str, raw_value: Any, settings: Settings) -> _Checked:
-    found, faults = limits(option, raw_value, settings.write_limits)
-    return {"write_limits": MappingProxyType(found)}, faults
+    write_limits, faults = limits(option, raw_value, settings.write_limits)
+    return {"write_limits": MappingProxyType(write_limits)}, faults
 
 
 def _check_order(option: str, raw_value: Any, settings: Settings) -> _Checked:
@@ -158,7 +161,7 @@ def _check_first_address(option: str, value: Any, _settings: Settings) -> _Check
         return {
             "first": MappingProxyType(dict(zip(OBJECT_TYPES, FIRST_ADDRESSES[value], strict=True)))
         }, []
-    found = dict.fromkeys(OBJECT_TYPES, 0)
+    first = dict.fromkeys(OBJECT_TYPES, 0)
     for key, number in value.items() if isinstance(value, MappingOf) else [(None, None)]:
         if key not in _PLURALS or type(number) is not int or number < 0:
             text = (
@@ -166,19 +169,19 @@ def _check_first_address(option: str, value: Any, _settings: Settings) -> _Check
                 "type, such as {'holding_registers': 40000}"
             )
             return _invalid_option(option, text, value)
-        found[_PLURALS[key]] = number
-    return {"first": MappingProxyType(found)}, []
+        first[_PLURALS[key]] = number
+    return {"first": MappingProxyType(first)}, []
 
 
 def _check_connection(option: str, raw_value: Any, settings: Settings) -> _Checked:
-    known = [each.name for each in fields(Connection)]
+    valid_keys = [attribute.name for attribute in fields(Connection)]
     if not isinstance(raw_value, MappingOf):
         text = f"{option} is {shown(raw_value)}; expected a mapping such as {{'unit': 1}}"
         return _invalid_option(option, text, raw_value)
     faults = []
     for key, value in raw_value.items():
-        if key not in known:
-            fix = did_you_mean(str(key), known, f"there are {', '.join(known)}")
+        if key not in valid_keys:
+            fix = did_you_mean(str(key), valid_keys, f"there are {', '.join(valid_keys)}")
             text = f"{option} has no {shown(key)}; {fix}"
         elif key in {"unit", "port", "refusal_code"}:
             maximum = 0xFFFF if key == "port" else 255

@@ -7,6 +7,7 @@ from datetime import UTC, date, datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._util.files.reading_and_writing import parse_json
+from heliograph.modboss.codecs.enums_and_flags import Enumeration, IntegerBackedCodec
 from heliograph.modboss.errors import BadValueError, ModbossError
 
 if TYPE_CHECKING:
@@ -38,6 +39,9 @@ def parse_for_mapping(mapping: Mapping, text: str) -> Any:
     The first interpretation that encodes wins. If none does, return the one that will produce the
     most helpful error: preferably one of the right type, such as a time that lacks a time zone.
     """
+    if isinstance(mapping.codec, IntegerBackedCodec) and text in mapping.codec.labels():
+        # A name such as 9600 must not be taken for an unlisted number.
+        return mapping.codec.member(text) if isinstance(mapping.codec, Enumeration) else text
     first = parse_value(text)
     nearest = None
     for value in (first, *_iter_alternatives(first, text)):
@@ -59,8 +63,10 @@ def _iter_alternatives(first: Any, text: str) -> Iterator[Any]:
         yield bool(first)
     yield text
     if text == "now":
-        yield datetime.now()  # noqa: DTZ005 - for devices that have no time zone
-        yield datetime.now(UTC)
+        # The aware time comes first, because a clock with a zone takes a naive time as its own.
+        now = datetime.now(UTC).astimezone()
+        yield now
+        yield now.replace(tzinfo=None)
     for read in (datetime.fromisoformat, date.fromisoformat, bytes.fromhex):
         try:
             yield read(text)

@@ -8,6 +8,7 @@ Discovery looks for the `SunS` marker at register 40000, 0 or 50000, and follows
 after it. These deviations from the specification are tolerated:
 
 - If the chain ends with 0, an exception response or a timeout, the preceding models are used.
+  After a failed request, discovery is repeated after a minute, after ten minutes, and then hourly.
 - A model that is shorter than its points is skipped.
 - A rejected model is retried after ten minutes. One that causes a timeout, a disconnect or a device
   failure is retried after a minute, then after ten minutes, and then hourly.

@@ -40,6 +40,7 @@ BASES: Final = (40000, 0, 50000, 40001, 1, 50001, 39999)
 devices whose numbering is off by one."""
 _MARKER: Final = [0x5375, 0x6E53]  # "SunS"
 _END_MODEL_ID: Final = 0xFFFF
+_UNIMPLEMENTED_COUNT: Final = 0xFFFF
 _STARTUP_VALUE: Final = 0x8000
 """The value that some devices return for every register for a few seconds after startup."""
 _MAX_MODELS: Final = 256
@@ -50,7 +51,7 @@ class NotSunSpecError(DeviceError):
     """The device responds but has no SunSpec marker."""
 
 
-class FoundModel(NamedTuple):
+class ModelInstance(NamedTuple):
     """An instance of a model on a device."""
 
     number: int
@@ -58,7 +59,7 @@ class FoundModel(NamedTuple):
     """The address of the model ID, which is followed by the length and then the points."""
     length: int
     """The number of registers after the two-register header."""
-    place: int
+    ordinal: int
     """The one-based index among the models with the same ID."""
     counts: dict[str, int]
     """The repeat counts of groups, keyed by the name of the count point."""
@@ -70,7 +71,7 @@ class FoundModel(NamedTuple):
     @property
     def key(self) -> str:
         """The model ID, with the index appended for later instances: `203`, `203#2`."""
-        return f"{self.number}#{self.place}" if self.place > 1 else str(self.number)
+        return f"{self.number}#{self.ordinal}" if self.ordinal > 1 else str(self.number)
 
 
 @dataclass(slots=True)
@@ -78,21 +79,30 @@ class Chain:
     """The result of model discovery."""
 
     base: int
-    models: list[FoundModel] = field(default_factory=list)
+    models: list[ModelInstance] = field(default_factory=list)
     manufacturer: str | None = None
     """The manufacturer that the device reports."""
     notes: dict[str, str] = field(default_factory=dict)
     """Why each unreadable model cannot be read, by model key."""
-    is_starting_up: bool = False
-    """Whether a repeat count was unavailable because the device was still starting."""
+    is_incomplete: bool = False
+    """Whether a failed request or the device's startup may have hidden some models."""
+
+    def is_truncation_of(self, other: Chain) -> bool:
+        """Return whether this appears to be the same chain, cut short by a failed request."""
+        return (
+            self.is_incomplete
+            and self.manufacturer == other.manufacturer
+            and len(self.models) < len(other.models)
+            and self.models == other.models[: len(self.models)]
+        )
 
     @property
-    def misfits(self) -> dict[str, str]:
+    def unreadable_models(self) -> dict[str, str]:
         """The notes for published models, excluding unknown ones."""
         return {
-            found.key: self.notes[found.key]
-            for found in self.models
-            if found.key in self.notes and model(found.number) is not None
+            instance.key: self.notes[instance.key]
+            for instance in self.models
+            if instance.key in self.notes and model(instance.number) is not None
         }
 
 
@@ -123,7 +133,7 @@ async def walk(fetch: Fetch, bases: tuple[int, ...] = BASES) -> Chain:
     """Find a device's marker and discover its models."""
     chain = Chain(await _find_base(fetch, bases))
     address = chain.base + 2
-    places: dict[int, int] = {}
+    instance_counts: dict[int, int] = {}
     while address < 0xFFFF and len(chain.models) < _MAX_MODELS:
         try:
             number, length = await _read_header(fetch, address)
@@ -132,17 +142,18 @@ async def walk(fetch: Fetch, bases: tuple[int, ...] = BASES) -> Chain:
             if not (chain.models and await is_register_specific(error, fetch, chain.base)):
                 raise
             chain.notes["end"] = f"the chain ends at {address} with an error: {error}"
+            chain.is_incomplete = True
             break
         if number in {_END_MODEL_ID, 0}:
             break
-        places[number] = places.get(number, 0) + 1
-        found = FoundModel(number, address, length, places[number], {})
-        chain.models.append(found)
-        if reason := await _validate_model(fetch, found, chain.base):
-            chain.notes[found.key] = reason
-            chain.is_starting_up |= _STARTUP_VALUE in found.counts.values()
+        instance_counts[number] = instance_counts.get(number, 0) + 1
+        instance = ModelInstance(number, address, length, instance_counts[number], {})
+        chain.models.append(instance)
+        if reason := await _validate_model(fetch, instance, chain):
+            chain.notes[instance.key] = reason
+            chain.is_incomplete |= _STARTUP_VALUE in instance.counts.values()
         if number == 1 and chain.manufacturer is None:
-            chain.manufacturer = await _read_manufacturer(fetch, found, chain.base)
+            chain.manufacturer = await _read_manufacturer(fetch, instance)
         address += 2 + length
     return chain
 
@@ -164,7 +175,7 @@ async def find_unit(link: Link) -> int | None:
 
 
 async def _find_base(fetch: Fetch, bases: tuple[int, ...]) -> int:
-    silence: Exception | None = None
+    earlier_failure: Exception | None = None
     for base in bases:
         try:
             if await fetch(base, 2) == _MARKER:
@@ -172,15 +183,15 @@ async def _find_base(fetch: Fetch, bases: tuple[int, ...]) -> int:
         except (LinkLostError, ReplyTimeoutError) as error:
             # Some devices time out or close the connection for unmapped registers. Tolerate that
             # once; a second failure probably means that the device is unreachable.
-            if silence is not None:
+            if earlier_failure is not None:
                 raise
-            silence = error
+            earlier_failure = error
         except ModbossError as error:
             if not is_refusal(error):
                 raise
-    places = ", ".join(map(str, bases[:3]))
+    addresses = ", ".join(map(str, bases[:3]))
     raise NotSunSpecError(
-        f"the device has no SunSpec marker at {places}; its SunSpec registers may have another "
+        f"the device has no SunSpec marker at {addresses}; its SunSpec registers may have another "
         "unit ID (SMA: 126, Kostal: 71) or be turned off in its settings"
     )
 
@@ -198,60 +209,66 @@ async def _read_header(fetch: Fetch, address: int) -> tuple[int, int]:
     return number, length
 
 
-async def _read_manufacturer(fetch: Fetch, found: FoundModel, base: int) -> str | None:
-    point = Point("Mn", "string", min(16, found.length))
+async def _read_manufacturer(fetch: Fetch, instance: ModelInstance) -> str | None:
+    """Read the manufacturer. Temporary failures propagate, because some signs depend on it."""
+    point = Point("Mn", "string", min(16, instance.length))
     if not point.size:
         return None
     try:
-        registers = await fetch(found.address + 2, point.size)
+        registers = await fetch(instance.address + 2, point.size)
     except ModbossError as error:
-        if not await is_register_specific(error, fetch, base):
+        if not is_refusal(error) or isinstance(error, CorruptReplyError):
             raise
         return None
-    if {*registers} == {_STARTUP_VALUE}:  # the signs of some values depend on the vendor
+    if set(registers) == {_STARTUP_VALUE}:
         raise DeviceError("the device is starting: it has not identified itself yet")
     manufacturer: str | None = decoded(point, registers)
     return manufacturer
 
 
-async def _validate_model(fetch: Fetch, found: FoundModel, base: int) -> str:
+async def _validate_model(fetch: Fetch, instance: ModelInstance, chain: Chain) -> str:
     """Read a model's repeat counts. Return why the model is unreadable, or "" if it is valid."""
-    known = model(found.number)
-    if known is None:
-        return f"model {found.number} is not among those that the SunSpec Alliance has published"
-    group = known.group
-    available = found.length + 2
-    if found.number != 1 and available < group.size:
+    definition = model(instance.number)
+    if definition is None:
+        return f"model {instance.number} is not among those that the SunSpec Alliance has published"
+    group = definition.group
+    available = instance.length + 2
+    if instance.number != 1 and available < group.size:
         return (
-            f"model {found.key} has {found.length} registers, but its points need "
+            f"model {instance.key} has {instance.length} registers, but its points need "
             f"{group.size - 2}: the device does not follow that model"
         )
-    counted = _count_points(group)
-    at = found.address
+    count_points = _count_points(group)
+    address = instance.address
     try:
         for point in group.points:
-            if point.name in counted:
-                [count] = await fetch(at, 1)
-                found.counts[point.name] = 0 if count == _END_MODEL_ID else count
-            at += point.size
+            if point.name in count_points:
+                [count] = await fetch(address, 1)
+                instance.counts[point.name] = 0 if count == _UNIMPLEMENTED_COUNT else count
+            address += point.size
     except ModbossError as error:
-        if not await is_register_specific(error, fetch, base):
+        if not await is_register_specific(error, fetch, chain.base):
             raise
+        chain.is_incomplete = True
         return f"the model's repeat counts could not be read: {error}"
-    needed = group.size + sum(_group_size(each, found) for each in group.groups)
-    if needed > available and found.number != 1:
-        counts = ", ".join(f"{name} is {count}" for name, count in found.counts.items())
-        return f"model {found.key} has {found.length} registers, but {counts}: that does not fit"
+    needed = group.size + sum(_group_size(subgroup, instance) for subgroup in group.groups)
+    if needed > available and instance.number != 1:
+        counts = ", ".join(f"{name} is {count}" for name, count in instance.counts.items())
+        return (
+            f"model {instance.key} has {instance.length} registers, but {counts}: that does not fit"
+        )
     return ""
 
 
 def _count_points(group: Group) -> set[str]:
     """Return the names of the points that hold repeat counts."""
-    names = {each.repeats for each in group.groups if isinstance(each.repeats, str)}
-    return names.union(*(_count_points(each) for each in group.groups))
+    names = {subgroup.repeats for subgroup in group.groups if isinstance(subgroup.repeats, str)}
+    return names.union(*(_count_points(subgroup) for subgroup in group.groups))
 
 
-def _group_size(group: Group, found: FoundModel) -> int:
+def _group_size(group: Group, instance: ModelInstance) -> int:
     """Return a group's size in registers, including repeats and nested groups."""
-    count = found.counts.get(group.repeats, 0) if isinstance(group.repeats, str) else group.repeats
-    return count * (group.size + sum(_group_size(each, found) for each in group.groups))
+    count = (
+        instance.counts.get(group.repeats, 0) if isinstance(group.repeats, str) else group.repeats
+    )
+    return count * (group.size + sum(_group_size(subgroup, instance) for subgroup in group.groups))

@@ -65,15 +65,17 @@ def _parse_group(raw: Any) -> Group:
     return Group(
         name,
         count,
-        tuple(Point(*each) for each in points),
-        tuple(_parse_group(each) for each in groups),
+        tuple(Point(*point) for point in points),
+        tuple(_parse_group(group) for group in groups),
     )
 
 
 @cache
 def _load_models() -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(files(__package__).joinpath("models.json").read_bytes())
-    return found
+    definitions: dict[str, Any] = json.loads(
+        files(__package__).joinpath("models.json").read_bytes()
+    )
+    return definitions
 
 
 @cache
@@ -142,12 +144,12 @@ def decoded(point: Point, registers: Sequence[int], *, signed: bool = False) -> 
 
 
 def _decode_string(data: bytes) -> str | None:
-    text = data.partition(b"\0")[0].rstrip(b"\xff")  # 0xFF is erased memory
+    content = data.partition(b"\0")[0].rstrip(b"\xff")  # 0xFF is erased memory
     try:
-        found = text.decode("utf-8")
+        string = content.decode("utf-8")
     except UnicodeDecodeError:
-        found = text.decode("latin-1")  # for example, a vendor name with an umlaut
-    return found.strip() or None
+        string = content.decode("latin-1")  # for example, a vendor name with an umlaut
+    return string.strip() or None
 
 
 def _is_lifetime_counter(point: Point) -> bool:
@@ -195,7 +197,7 @@ class Symbols:
         """Convert a result of `decoded` back to its number."""
         symbols = self._point.symbols
         if isinstance(value, frozenset):
-            return sum(1 << (symbols[each] if each in symbols else int(each[3:])) for each in value)
+            return sum(1 << (symbols[flag] if flag in symbols else int(flag[3:])) for flag in value)
         return value if isinstance(value, int) else symbols[value]
 
 

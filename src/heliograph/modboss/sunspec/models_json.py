@@ -62,7 +62,7 @@ def _convert_unit(raw_unit: str | None) -> str | None:
 
 
 def _compact_point(point: Mapping[str, Any]) -> list[Any]:
-    symbols = {each["name"]: each["value"] for each in point.get("symbols", ())}
+    symbols = {symbol["name"]: symbol["value"] for symbol in point.get("symbols", ())}
     fields = [
         point["name"],
         point["type"],
@@ -83,8 +83,8 @@ def _compact_group(group: Mapping[str, Any]) -> list[Any]:
     return [
         group["name"],
         group.get("count", 1),
-        [_compact_point(each) for each in group.get("points", ())],
-        [_compact_group(each) for each in group.get("groups", ())],
+        [_compact_point(point) for point in group.get("points", ())],
+        [_compact_group(subgroup) for subgroup in group.get("groups", ())],
     ]
 
 
@@ -92,8 +92,11 @@ def compact(directory: Path) -> str:
     """Return a directory's models as JSON, one per line, sorted by ID."""
     models = {}
     for path in directory.glob("model_*.json"):
-        read = json.loads(path.read_text("utf-8"))
-        models[int(read["id"])] = [read["group"].get("label"), _compact_group(read["group"])]
+        definition = json.loads(path.read_text("utf-8"))
+        models[int(definition["id"])] = [
+            definition["group"].get("label"),
+            _compact_group(definition["group"]),
+        ]
     lines = [
         f'"{number}": {json.dumps(models[number], ensure_ascii=False, separators=(",", ":"))}'
         for number in sorted(models)
@@ -101,9 +104,9 @@ def compact(directory: Path) -> str:
     return "{\n" + ",\n".join(lines) + "\n}\n"
 
 
-def main(folder: str) -> None:
+def main(directory: str) -> None:
     """Write `models.json` next to this module."""
-    Path(__file__).with_name("models.json").write_text(compact(Path(folder)), "utf-8")
+    Path(__file__).with_name("models.json").write_text(compact(Path(directory)), "utf-8")
 
 
 if __name__ == "__main__":

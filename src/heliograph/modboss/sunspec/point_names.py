@@ -15,7 +15,7 @@ from heliograph.modboss.sunspec.vendor_quirks import exports_positive
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from heliograph.modboss.sunspec.model_chain import FoundModel
+    from heliograph.modboss.sunspec.model_chain import ModelInstance
 
 
 class PointSource(NamedTuple):
@@ -125,10 +125,13 @@ _DER: Final = {
 }
 _INVERTERS: Final = frozenset({101, 102, 103, 111, 112, 113, 701})
 _METERS: Final = frozenset({201, 202, 203, 204, 211, 212, 213, 214})
-REPEATED: Final = frozenset({1, *_INVERTERS, *_METERS})
+_COMMON_MODEL_ID: Final = 1
+_FLOAT_MODEL_OFFSET: Final = 10
+"""The difference between the IDs of an integer model and its float equivalent."""
+REPEATED: Final = frozenset({_COMMON_MODEL_ID, *_INVERTERS, *_METERS})
 """Models that may occur several times on a device. Each meter has its own model 1."""
 _POINTS_BY_MODEL: Final[dict[int, dict[str, tuple[str, ...]]]] = {
-    1: _COMMON,
+    _COMMON_MODEL_ID: _COMMON,
     **dict.fromkeys(_INVERTERS, _INVERTER),
     701: _DER,
     **dict.fromkeys(_METERS, METER),
@@ -160,44 +163,85 @@ def units(name: str) -> str | None:
 
 
 def names_of(
-    models: Sequence[FoundModel], manufacturer: str | None
+    models: Sequence[ModelInstance], manufacturer: str | None
 ) -> dict[str, list[PointSource]]:
     """Return the standard names that a device provides, each with its sources by preference.
 
     On an inverter, the first meter is assumed to measure the grid, and later meters are numbered.
     `manufacturer` selects the sign convention; see `vendor_quirks`.
     """
-    inverter = any(found.number in _INVERTERS for found in models)
+    prefixes = _assign_prefixes(models)
     reversed_meter = exports_positive(manufacturer)
     names: dict[str, list[PointSource]] = {}
-    meters: list[int] = []
-    for found in models:
-        prefix = ""
-        if found.number in _METERS:
-            # One meter may expose both an integer and a float model, such as 203 and 213.
-            if not any(abs(each - found.number) == 10 for each in meters[-1:]):
-                meters.append(found.number)
-            prefix = "grid_" if inverter else ""
-            prefix = prefix if len(meters) == 1 else f"meter_{len(meters)}_"
-        elif found.place > 1:
-            continue  # another inverter, or a meter's common model: `103#2.W`, `1#2.Mn`
-        for name, points in _POINTS_BY_MODEL.get(found.number, {}).items():
+    for model in models:
+        if model.key not in prefixes:
+            continue
+        for name, points in _POINTS_BY_MODEL.get(model.number, {}).items():
             base_name = _strip_phase(name)
-            for point in points:
-                source = PointSource(
-                    f"{found.key}.{point}",
-                    _NAMES[base_name][1],
-                    base_name in _SIGNED and found.number in _METERS and reversed_meter,
-                )
-                names.setdefault(prefix + name, []).append(source)
+            _, shift = _NAMES[base_name]
+            negative = base_name in _SIGNED and model.number in _METERS and reversed_meter
+            names.setdefault(prefixes[model.key] + name, []).extend(
+                PointSource(f"{model.key}.{point}", shift, negative) for point in points
+            )
     return names
+
+
+def _assign_prefixes(models: Sequence[ModelInstance]) -> dict[str, str]:
+    """Return the prefix of each model's standard names, by model key.
+
+    A second inverter and repeated models other than meters have no standard names, so they are
+    omitted. Their points remain available, as in `103#2.W` or `1#2.Mn`.
+    """
+    prefixes: dict[str, str] = {}
+    meters: list[list[ModelInstance]] = []
+    has_inverter = False
+    for device in _split_devices(models):
+        device_meters = _group_meters(device)
+        meters += device_meters
+        describes_inverter = any(model.number in _INVERTERS for model in device)
+        # An inverter model that follows a meter continues the first inverter's models.
+        is_second_inverter = has_inverter and describes_inverter and not device_meters
+        has_inverter |= describes_inverter
+        for model in device:
+            if model.ordinal == 1 and not (is_second_inverter and model.number in _INVERTERS):
+                prefixes[model.key] = ""
+    first_meter_prefix = "grid_" if has_inverter else ""
+    for number, meter in enumerate(meters, 1):
+        for model in meter:
+            prefixes[model.key] = first_meter_prefix if number == 1 else f"meter_{number}_"
+    return prefixes
+
+
+def _split_devices(models: Sequence[ModelInstance]) -> list[list[ModelInstance]]:
+    """Split a chain of models into devices, each of which starts with a common model."""
+    devices: list[list[ModelInstance]] = []
+    for model in models:
+        if model.number == _COMMON_MODEL_ID or not devices:
+            devices.append([])
+        devices[-1].append(model)
+    return devices
+
+
+def _group_meters(device: Sequence[ModelInstance]) -> list[list[ModelInstance]]:
+    """Return the models of each meter, which may have an integer and a float one (203 and 213)."""
+    meters: list[list[ModelInstance]] = []
+    for model in device:
+        if model.number not in _METERS:
+            continue
+        for meter in meters:
+            if len(meter) == 1 and abs(meter[0].number - model.number) == _FLOAT_MODEL_OFFSET:
+                meter.append(model)
+                break
+        else:
+            meters.append([model])
+    return meters
 
 
 def all_names() -> Iterator[str]:
     """Return every possible standard name, allowing for two meters besides the grid meter."""
-    found: dict[str, None] = {}
+    unique_names: dict[str, None] = {}
     for names in _POINTS_BY_MODEL.values():
-        found.update(dict.fromkeys(names))
+        unique_names.update(dict.fromkeys(names))
     for part in ("grid", "meter_2", "meter_3"):
-        found.update(dict.fromkeys(f"{part}_{name}" for name in METER))
-    return iter(found)
+        unique_names.update(dict.fromkeys(f"{part}_{name}" for name in METER))
+    return iter(unique_names)

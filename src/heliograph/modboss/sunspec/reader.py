@@ -65,7 +65,7 @@ class _Plan(NamedTuple):
     distant_factor_windows: tuple[Window, ...]
 
 
-class _Refused(NamedTuple):
+class _Suspension(NamedTuple):
     reason: str
     until: float
     """When to retry the model, according to the port's clock."""
@@ -78,9 +78,9 @@ class _Registers(dict[int, int]):
         super().__init__()
         self.times: dict[int, float] = {}
 
-    def take(self, first: int, found: Sequence[int]) -> None:
-        addresses = range(first, first + len(found))
-        self.update(zip(addresses, found, strict=True))
+    def store(self, first: int, values: Sequence[int]) -> None:
+        addresses = range(first, first + len(values))
+        self.update(zip(addresses, values, strict=True))
         self.times.update(dict.fromkeys(addresses, time.time()))
 
 
@@ -96,9 +96,10 @@ class SunSpecReader:
         self._port = port
         self._connection: object = None
         self._rediscover_at = math.inf
+        self._incomplete_discoveries = 0
         self._separate_models: frozenset[str] = frozenset()
         self._headerless_models: frozenset[str] = frozenset()
-        self._refused: dict[str, _Refused] = {}
+        self._suspended: dict[str, _Suspension] = {}
         self._timeout_counts: dict[str, int] = {}
         self._max_request_registers = MAX_REQUEST_REGISTERS
         self._constant_registers: dict[int, int] = {}
@@ -106,30 +107,51 @@ class SunSpecReader:
 
     async def find(self) -> Layout:
         """Discover the device's models, unless that was already done on this connection."""
-        before, now = self.layout, self._port.now()
+        previous = self.layout
+        now = self._port.now()
         if (
-            before is None
+            previous is None
             or self._port.connection() != self._connection
             or self._rediscover_at < now
         ):
-            bases = () if before is None else (before.chain.base,)
-            self.layout = Layout(await self._walk_chain(bases))
+            bases = () if previous is None else (previous.chain.base,)
+            chain = await self._walk_chain(bases)
+            # Keep models that are unreachable for now, so that their values count as missing.
+            is_unchanged = previous is not None and (
+                chain == previous.chain or chain.is_truncation_of(previous.chain)
+            )
+            self.layout = previous if previous and is_unchanged else Layout(chain)
             # Discovery may have opened the connection.
             self._connection = self._port.connection()
-            self._rediscover_at = (
-                now + _TIMEOUT_BACKOFF_S[0] if self.layout.chain.is_starting_up else math.inf
-            )
-            self._constant_registers = {}
-            self._plans = {}
+            self._schedule_rediscovery(chain, now)
+            self.clear_cache()
             # Keep the workarounds for an unchanged device, or it would disconnect us again.
-            if before is None or before.chain.models != self.layout.chain.models:
+            if previous is None or previous.chain.models != self.layout.chain.models:
                 self._separate_models = self._headerless_models = frozenset()
-                self._refused = {}
-        if any(each.until < now for each in self._refused.values()):
+                self._suspended = {}
+        if any(suspension.until < now for suspension in self._suspended.values()):
             # Retry rejected models, because some inverters only reject them at night.
-            self._refused = {key: each for key, each in self._refused.items() if each.until >= now}
+            self._suspended = {
+                key: suspension
+                for key, suspension in self._suspended.items()
+                if suspension.until >= now
+            }
             self._plans = {}
         return self.layout  # type: ignore[return-value]  # never None at this point
+
+    def clear_cache(self) -> None:
+        """Discard the cached common model, and the read plans that rely on it."""
+        self._constant_registers = {}
+        self._plans = {}
+
+    def _schedule_rediscovery(self, chain: Chain, now: float) -> None:
+        """Repeat an incomplete discovery with backoff, because some devices always fail it."""
+        if chain.is_incomplete:
+            self._rediscover_at = now + _backoff_delay(self._incomplete_discoveries)
+            self._incomplete_discoveries += 1
+        else:
+            self._rediscover_at = math.inf
+            self._incomplete_discoveries = 0
 
     async def _walk_chain(self, bases: tuple[int, ...]) -> Chain:
         if bases:
@@ -158,33 +180,33 @@ class SunSpecReader:
         if cached is not None:
             return cached
         selected = layout.default_names if names is None else layout.expand_names(names)
-        known = tuple(
-            each
-            for each in selected
-            if each in layout.values
+        readable = tuple(
+            name
+            for name in selected
+            if name in layout.values
             and any(
-                source.point.partition(".")[0] not in self._refused
-                for source in layout.values[each].sources
+                source.point.partition(".")[0] not in self._suspended
+                for source in layout.values[name].sources
             )
         )
         # The common model is cached, because it cannot change until the device restarts.
-        needed = [name for name in known if not layout.within(name, self._constant_registers)]
+        needed = [name for name in readable if not layout.is_within(name, self._constant_registers)]
         requests = tuple(
             (window, _build_request_schema(window))
             for window in layout.plan_windows(
-                needed or known,
+                needed or readable,
                 self._separate_models,
                 self._headerless_models,
                 self._max_request_registers,
             )
-            if not all(model in self._refused for model in window.models)
+            if not all(model in self._suspended for model in window.models)
         )
         if len(self._plans) >= _MAX_CACHED_PLANS:
             self._plans.clear()
         plan = _Plan(
             tuple(selected),
             requests,
-            tuple(layout.distant_factors(known, self._max_request_registers)),
+            tuple(layout.distant_factors(readable, self._max_request_registers)),
         )
         self._plans[names] = plan
         return plan
@@ -194,27 +216,29 @@ class SunSpecReader:
     ) -> _Registers:
         registers = _Registers()
         failure: Exception | None = None
-        constant = layout.constant()
+        constant = layout.common_model_addresses()
         for window, schema in plan.requests:
             try:
-                found = await self._port.read_request(schema, options)
+                response = await self._port.read_request(schema, options)
             except ModbossError as error:
                 if not await self._is_register_error(layout, error):
                     raise
+                if is_refusal(error):
+                    await self._check_headers(layout, window)
                 failure = error
                 await self._split_request(layout, window, registers, options, error)
                 continue
-            registers.take(window.first, found)
-            if not layout.holds(registers, window):
+            registers.store(window.first, response)
+            if not layout.headers_match(registers, window):
                 raise _LayoutChangedError
-            for model in window.models if self._timeout_counts else ():
+            for model in window.models:
                 self._timeout_counts.pop(model, None)
         if not registers and failure is not None:
             raise failure
         for window in plan.distant_factor_windows:
             addresses = range(window.first, window.end)
-            found = await self._port.fetch(window.first, len(addresses))
-            factors = zip(addresses, found, strict=True)
+            response = await self._port.fetch(window.first, len(addresses))
+            factors = zip(addresses, response, strict=True)
             if any(registers.get(address, factor) != factor for address, factor in factors):
                 raise _LayoutChangedError  # the factor changed, so it is unclear which one applies
         if not self._constant_registers and all(address in registers for address in constant):
@@ -224,6 +248,18 @@ class SunSpecReader:
             registers.setdefault(address, value)
         return registers
 
+    async def _check_headers(self, layout: Layout, window: Window) -> None:
+        """Detect a request that was rejected because its models have moved or become shorter."""
+        for key in window.models:
+            instance = layout.models[key]
+            try:
+                header = await self._port.fetch(instance.address, 2)
+            except ModbossError:
+                self._rediscover_at = -math.inf  # the chain may now end before this address
+                continue
+            if header != [instance.number, instance.length]:
+                raise _LayoutChangedError
+
     async def _split_request(
         self,
         layout: Layout,
@@ -232,7 +268,7 @@ class SunSpecReader:
         options: Mapping[str, Any],
         error: Exception,
         *,
-        again: bool = False,
+        is_retry: bool = False,
     ) -> None:
         """Retry a failed request in smaller parts, and remember the workaround that succeeds.
 
@@ -241,22 +277,24 @@ class SunSpecReader:
         """
         self._plans = {}
         refused = is_refusal(error)
-        if refused and (found := await self._read_in_chunks(window)):
-            registers.update(found)
-            registers.times.update(found.times)
+        if refused and (chunks := await self._read_in_chunks(window)):
+            registers.update(chunks)
+            registers.times.update(chunks.times)
             return
         if len(window.models) > 1:
-            self._separate_models |= {*window.models}
+            self._separate_models |= set(window.models)
             parts = [
                 _clip_to_model(layout, window, model)
                 for model in window.models
-                if model not in self._refused
+                if model not in self._suspended
             ]
         else:
             [model] = window.models
             address = layout.models[model].address
-            if (model in self._headerless_models or window.first > address) if refused else again:
-                self._suspend_model(model, error, silent=not refused)
+            is_headerless = model in self._headerless_models or window.first > address
+            is_last_resort = is_headerless if refused else is_retry
+            if is_last_resort:
+                self._suspend_model(model, error, is_timeout=not refused)
                 return
             parts = [window]
             if refused:
@@ -265,21 +303,23 @@ class SunSpecReader:
         for part in parts:
             try:
                 response = await self._port.read_request(_build_request_schema(part), options)
-            except ModbossError as another:
-                if not await self._is_register_error(layout, another):
+            except ModbossError as part_error:
+                if not await self._is_register_error(layout, part_error):
                     raise
-                await self._split_request(layout, part, registers, options, another, again=True)
+                await self._split_request(
+                    layout, part, registers, options, part_error, is_retry=True
+                )
                 continue
-            registers.take(part.first, response)
+            registers.store(part.first, response)
 
-    def _suspend_model(self, model: str, error: Exception, *, silent: bool) -> None:
+    def _suspend_model(self, model: str, error: Exception, *, is_timeout: bool) -> None:
         """Stop requesting a model until its backoff expires."""
         delay = _REJECTED_RETRY_DELAY_S
-        if silent:
-            times = self._timeout_counts.get(model, 0)
-            self._timeout_counts[model] = times + 1
-            delay = _TIMEOUT_BACKOFF_S[min(times, len(_TIMEOUT_BACKOFF_S) - 1)]
-        self._refused[model] = _Refused(str(error), self._port.now() + delay)
+        if is_timeout:
+            timeouts = self._timeout_counts.get(model, 0)
+            self._timeout_counts[model] = timeouts + 1
+            delay = _backoff_delay(timeouts)
+        self._suspended[model] = _Suspension(str(error), self._port.now() + delay)
 
     async def _is_register_error(self, layout: Layout, error: Exception) -> bool:
         return await is_register_specific(error, self._port.fetch, layout.chain.base)
@@ -290,19 +330,19 @@ class SunSpecReader:
         for limit in (self._max_request_registers, *_FALLBACK_REQUEST_SIZES):
             if not (limit < length and limit <= self._max_request_registers):
                 continue
-            found = _Registers()
+            registers = _Registers()
             try:
                 for first in range(window.first, window.end, limit):
                     count = min(limit, window.end - first)
-                    found.take(first, await self._port.fetch(first, count))
+                    registers.store(first, await self._port.fetch(first, count))
             except ModbossError as error:
                 if not is_refusal(error):
                     raise
-                if found:  # this size works, so the registers are rejected for another reason
+                if registers:  # this size works, so the registers are rejected for another reason
                     return _Registers()
                 continue
             self._max_request_registers = limit
-            return found
+            return registers
         return _Registers()
 
     def _build_reading(
@@ -318,9 +358,9 @@ class SunSpecReader:
         refused: dict[str, object] = {}
         undecoded: dict[str, Exception] = {}
         if names is not None:
-            self._check(layout, plan.names)
+            self._check_names(layout, plan.names)
         else:
-            refused.update(layout.chain.misfits)
+            refused.update(layout.chain.unreadable_models)
         blank = layout.find_blank_models(registers)
         for name in plan.names:
             if name not in layout.values:
@@ -334,10 +374,10 @@ class SunSpecReader:
                 if address in registers.times:  # cached common model values have no timestamp
                     times[name] = registers.times[address]
             except KeyError:
-                model = layout.first(name).found.key
-                known = self._refused.get(model)
+                model = layout.first(name).instance.key
+                suspension = self._suspended.get(model)
                 refused[name] = (
-                    "the device refused its registers" if known is None else known.reason
+                    "the device refused its registers" if suspension is None else suspension.reason
                 )
             except ValueError as error:
                 place = layout.first(name)
@@ -345,7 +385,7 @@ class SunSpecReader:
                     name, "holding_register", place.address, None, str(error)
                 )
         if value_filter:
-            for name, value in [*values.items()]:
+            for name, value in list(values.items()):
                 address = layout.first(name).address
                 impossible = value_filter.refuse(name, "holding_register", address, value)
                 if impossible is not None:
@@ -353,7 +393,7 @@ class SunSpecReader:
                     del values[name]
         return Reading(values, refused, undecoded, times)
 
-    def _check(self, layout: Layout, names: Iterable[str]) -> None:
+    def _check_names(self, layout: Layout, names: Iterable[str]) -> None:
         unknown = [
             name
             for name in names
@@ -365,10 +405,14 @@ class SunSpecReader:
             raise unknown_names(unknown, "sunspec", layout.values)
 
 
+def _backoff_delay(earlier_failures: int) -> float:
+    return _TIMEOUT_BACKOFF_S[min(earlier_failures, len(_TIMEOUT_BACKOFF_S) - 1)]
+
+
 def _clip_to_model(layout: Layout, window: Window, model: str) -> Window:
-    found = layout.models[model]
-    end = min(window.end, found.points.stop)
-    return Window(max(window.first, found.address), end, (model,))
+    instance = layout.models[model]
+    end = min(window.end, instance.points.stop)
+    return Window(max(window.first, instance.address), end, (model,))
 
 
 def _build_request_schema(window: Window) -> type[Schema]:

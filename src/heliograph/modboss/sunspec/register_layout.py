@@ -18,7 +18,7 @@ from heliograph.modboss.sunspec.vendor_quirks import counts_exports_down
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
-    from heliograph.modboss.sunspec.model_chain import Chain, FoundModel
+    from heliograph.modboss.sunspec.model_chain import Chain, ModelInstance
     from heliograph.modboss.sunspec.models import Group, Point
 
 MAX_REQUEST_REGISTERS: Final = 125
@@ -36,7 +36,7 @@ class PointPlace(NamedTuple):
     address: int
     factor: int | None
     """The address of the scale factor, or None if it is absent or constant."""
-    found: FoundModel
+    instance: ModelInstance
 
     @property
     def end(self) -> int:
@@ -66,96 +66,102 @@ class Layout:
     def __init__(self, chain: Chain) -> None:
         self.chain = chain
         self._counts_exports_down = counts_exports_down(chain.manufacturer)
-        readable = [each for each in chain.models if each.key not in chain.notes]
-        self.models: dict[str, FoundModel] = {each.key: each for each in readable}
+        readable = [instance for instance in chain.models if instance.key not in chain.notes]
+        self.models: dict[str, ModelInstance] = {instance.key: instance for instance in readable}
         self.places: dict[str, PointPlace] = {
-            place.name: place for found in readable for place in _iter_point_places(found)
+            place.name: place for instance in readable for place in _iter_point_places(instance)
         }
-        named = names_of(readable, chain.manufacturer)
+        # Unreadable models count too, or the next device would take over their names.
+        named = names_of(chain.models, chain.manufacturer)
         self.values: dict[str, _Value] = {}
         used_names: set[str] = set()
         for name, sources in named.items():
-            known = tuple(each for each in sources if each.point in self.places)
-            if known:
-                self.values[name] = _Value(known, units(name))
-                used_names.update(each.point for each in known)
+            available = tuple(source for source in sources if source.point in self.places)
+            if available:
+                self.values[name] = _Value(available, units(name))
+                used_names.update(source.point for source in available)
         self.default_names: list[str] = list(self.values)
         """The names that are read if none are given."""
         for place in self.places.values():
             if place.point.type in _HIDDEN_POINT_TYPES or place.point.name in {"ID", "L"}:
                 continue
             self.values[place.name] = _Value((PointSource(place.name),), place.point.unit)
-            if place.name not in used_names and place.found.number not in SETTINGS:
+            if place.name not in used_names and place.instance.number not in SETTINGS:
                 self.default_names.append(place.name)
 
     def expand_names(self, names: Iterable[str]) -> list[str]:
         """Return `names` with each model key replaced by the names of that model's points."""
-        found: dict[str, None] = {}
+        expanded: dict[str, None] = {}
         for name in names:
             if name in self.models:
-                found.update(
-                    dict.fromkeys(each for each in self.values if _model_key_of(each) == name)
+                expanded.update(
+                    dict.fromkeys(
+                        point_name
+                        for point_name in self.values
+                        if _model_key_of(point_name) == name
+                    )
                 )
             else:
-                found[name] = None
-        return list(found)
+                expanded[name] = None
+        return list(expanded)
 
     def plan_windows(
         self,
         names: Iterable[str],
-        apart: frozenset[str] = frozenset(),
-        headless: frozenset[str] = frozenset(),
+        separate: frozenset[str] = frozenset(),
+        headerless: frozenset[str] = frozenset(),
         limit: int = MAX_REQUEST_REGISTERS,
     ) -> list[Window]:
         """Return a minimal list of requests for `names`, each of at most `limit` registers.
 
-        Models in `apart` must not share a request with other models. Models in `headless` must be
-        read without their header.
+        Models in `separate` must not share a request with other models. Models in `headerless`
+        must be read without their header.
         """
         spans: dict[str, list[tuple[int, int]]] = {}
         for name in names:
             for source in self.values[name].sources:
                 place = self.places[source.point]
-                spans.setdefault(place.found.key, []).extend(_iter_spans(place, limit))
+                spans.setdefault(place.instance.key, []).extend(_iter_spans(place, limit))
         together: list[tuple[int, int, str]] = []
         windows: list[Window] = []
-        for key, each in spans.items():
+        for key, model_spans in spans.items():
             address = self.models[key].address
-            if key not in headless:
-                each.append((address, address + 2))
-            if key in apart:
-                windows += _cover_spans([(*span, key) for span in each], limit)
+            if key not in headerless:
+                model_spans.append((address, address + 2))
+            if key in separate:
+                windows += _cover_spans([(*span, key) for span in model_spans], limit)
             else:
-                together += [(*span, key) for span in each]
+                together += [(*span, key) for span in model_spans]
         return sorted([*windows, *_cover_spans(together, limit)])
 
-    def constant(self) -> range:
+    def common_model_addresses(self) -> range:
         """Return the registers of the common model, which identifies the device."""
-        found = self.models.get("1")
-        return range(found.address, found.points.stop) if found else range(0)
+        common = self.models.get("1")
+        return range(common.address, common.points.stop) if common else range(0)
 
-    def within(self, name: str, registers: Container[int]) -> bool:
+    def is_within(self, name: str, registers: Container[int]) -> bool:
+        """Return whether all of a value's source points are among these addresses."""
         return all(
             self.places[source.point].address in registers for source in self.values[name].sources
         )
 
-    def holds(self, registers: Mapping[int, int], window: Window) -> bool:
+    def headers_match(self, registers: Mapping[int, int], window: Window) -> bool:
         """Return whether the model headers in a window still match the discovered layout."""
         for key in window.models:
-            found = self.models[key]
-            if window.first <= found.address and found.address + 2 <= window.end:
-                header = registers[found.address], registers[found.address + 1]
-                if header != (found.number, found.length):
+            instance = self.models[key]
+            if window.first <= instance.address and instance.address + 2 <= window.end:
+                header = registers[instance.address], registers[instance.address + 1]
+                if header != (instance.number, instance.length):
                     return False
         return True
 
     def find_blank_models(self, registers: Mapping[int, int]) -> frozenset[str]:
         """Return the models that hold only "not implemented" values, as during startup."""
         raw_values = {
-            key: {registers[at] for at in found.points if at in registers}
-            for key, found in self.models.items()
+            key: {registers[address] for address in instance.points if address in registers}
+            for key, instance in self.models.items()
         }
-        return frozenset(key for key, each in raw_values.items() if each and each <= BLANK)
+        return frozenset(key for key, values in raw_values.items() if values and values <= BLANK)
 
     def value(
         self, name: str, registers: Mapping[int, int], blank: Container[str] = frozenset()
@@ -167,7 +173,7 @@ class Layout:
         """
         failure: KeyError | None = None
         for source in self.values[name].sources:
-            if self.places[source.point].found.key in blank:
+            if self.places[source.point].instance.key in blank:
                 continue
             try:
                 value = self._scale_point(source, registers, "power_factor" in name)
@@ -184,7 +190,7 @@ class Layout:
         self, source: PointSource, registers: Mapping[int, int], is_power_factor: bool
     ) -> Any:
         place = self.places[source.point]
-        raw_values = [registers[at] for at in range(place.address, place.end)]
+        raw_values = [registers[address] for address in range(place.address, place.end)]
         signed = self._counts_exports_down and "Exp" in place.point.name
         value = decoded(place.point, raw_values, signed=signed)
         if value is None:
@@ -206,13 +212,13 @@ class Layout:
         self, names: Iterable[str], limit: int = MAX_REQUEST_REGISTERS
     ) -> list[Window]:
         """Return requests for scale factors too far from their values to share a request."""
-        found: set[int] = set()
+        addresses: set[int] = set()
         for name in names:
             for source in self.values[name].sources:
                 place = self.places[source.point]
-                if place.factor is not None and len([*_iter_spans(place, limit)]) > 1:
-                    found.add(place.factor)
-        return _cover_spans([(address, address + 1, "") for address in found], limit)
+                if place.factor is not None and len(list(_iter_spans(place, limit))) > 1:
+                    addresses.add(place.factor)
+        return _cover_spans([(address, address + 1, "") for address in addresses], limit)
 
     def unit(self, name: str) -> str | None:
         return self.values[name].unit
@@ -228,7 +234,8 @@ def _model_key_of(name: str) -> str:
 
 def _iter_spans(place: PointPlace, limit: int) -> Iterator[tuple[int, int]]:
     """Yield the address ranges of a point, each of which must be read in a single request."""
-    point_span, factor = (place.address, place.end), place.factor
+    point_span = (place.address, place.end)
+    factor = place.factor
     if factor is None:
         for first in range(*point_span, limit):  # some strings exceed the request size
             yield first, min(first + limit, place.end)
@@ -247,20 +254,22 @@ def _cover_spans(spans: Sequence[tuple[int, int, str]], limit: int) -> list[Wind
     remaining = sorted(spans)
     while remaining:
         # Greedy: the lowest remaining span must be covered, so the next window starts there.
-        begin = remaining[0][0]
-        covered = [each for each in remaining if each[1] <= begin + limit]
+        start = remaining[0][0]
+        covered = [span for span in remaining if span[1] <= start + limit]
         models = tuple(dict.fromkeys(key for _, _, key in covered))
-        windows.append(Window(begin, max(end for _, end, _ in covered), models))
-        remaining = [each for each in remaining if each[1] > begin + limit]
+        windows.append(Window(start, max(end for _, end, _ in covered), models))
+        remaining = [span for span in remaining if span[1] > start + limit]
     return windows
 
 
-def _iter_point_places(found: FoundModel) -> Iterator[PointPlace]:
+def _iter_point_places(instance: ModelInstance) -> Iterator[PointPlace]:
     """Yield the points of a model that fit within its reported length."""
-    known = model(found.number)
-    assert known is not None, "the walk notes unknown models"
-    end = min(found.points.stop, 0x10000)
-    for place, _ in _iter_group_places(known.group, found, found.key, found.address, end, {}):
+    definition = model(instance.number)
+    assert definition is not None, "the walk notes unknown models"
+    end = min(instance.points.stop, 0x10000)
+    for place, _ in _iter_group_places(
+        definition.group, instance, instance.key, instance.address, end, {}
+    ):
         if place.end <= end and (place.factor is None or place.factor < end):
             yield place
         elif place.point.type == "string" and place.address < end:
@@ -269,27 +278,42 @@ def _iter_point_places(found: FoundModel) -> Iterator[PointPlace]:
 
 
 def _iter_group_places(
-    group: Group, found: FoundModel, prefix: str, address: int, end: int, factors: dict[str, int]
+    group: Group,
+    instance: ModelInstance,
+    prefix: str,
+    address: int,
+    end: int,
+    factors: dict[str, int],
 ) -> Iterator[tuple[PointPlace, int]]:
     """Yield the points of a group and its nested groups, each with its end address."""
-    at, places = address, dict(factors)
+    cursor = address
+    addresses = dict(factors)
     for point in group.points:
-        places[point.name] = at
-        at += point.size
-    at = address
+        addresses[point.name] = cursor
+        cursor += point.size
+    cursor = address
     for point in group.points:
-        factor = places.get(point.factor) if isinstance(point.factor, str) else None
-        yield PointPlace(f"{prefix}.{point.name}", point, at, factor, found), at + point.size
-        at += point.size
-    for each in group.groups:
-        count = found.counts.get(each.repeats, 0) if isinstance(each.repeats, str) else each.repeats
+        factor = addresses.get(point.factor) if isinstance(point.factor, str) else None
+        yield (
+            PointPlace(f"{prefix}.{point.name}", point, cursor, factor, instance),
+            cursor + point.size,
+        )
+        cursor += point.size
+    for subgroup in group.groups:
+        count = (
+            instance.counts.get(subgroup.repeats, 0)
+            if isinstance(subgroup.repeats, str)
+            else subgroup.repeats
+        )
         number = 0
-        while number < count or (each.repeats == 0 and at + each.size <= end):
+        while number < count or (subgroup.repeats == 0 and cursor + subgroup.size <= end):
             number += 1
-            name = f"{prefix}.{each.name}" + ("" if each.repeats == 1 else f".{number}")
-            start_address = at
-            for place, after in _iter_group_places(each, found, name, at, end, places):
+            name = f"{prefix}.{subgroup.name}" + ("" if subgroup.repeats == 1 else f".{number}")
+            start_address = cursor
+            for place, after in _iter_group_places(
+                subgroup, instance, name, cursor, end, addresses
+            ):
                 yield place, after
-                at = after
-            if at == start_address:
+                cursor = after
+            if cursor == start_address:
                 break

@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
+import logging
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.modboss.schemas.field import Field
 from heliograph.modboss.schemas.mapping import Mapping
 from heliograph.modboss.schemas.schema import Schema
 from heliograph.modboss.schemas.settings import Connection, Settings
@@ -16,6 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from heliograph.modboss.sunspec.register_layout import Layout
+
+_log: Final = logging.getLogger("heliograph.modboss")
 
 
 class SunSpec(Schema):
@@ -31,6 +35,16 @@ class SunSpec(Schema):
 
     _device_type: Callable[[type[Any]], type[Any]]
     """Returns the device class for this schema. Set by `sunspec_device`."""
+
+    def __init_subclass__(cls) -> None:
+        """Warn about fields, because a SunSpec device only reads the points that it discovers."""
+        super().__init_subclass__()
+        if any(isinstance(value, Field) for base in cls.__mro__ for value in vars(base).values()):
+            _log.warning(
+                "schema %s: its fields are ignored, because SunSpec can't be combined with other "
+                "mappings; read them with a second Device on the same Link",
+                cls.__name__,
+            )
 
 
 def _build_mapping(name: str, point: Point, unit: str | None, address: int = 0) -> Mapping:
@@ -50,8 +64,8 @@ def _build_mapping(name: str, point: Point, unit: str | None, address: int = 0) 
 
 def schema_of(layout: Layout) -> type[SunSpec]:
     """Build the schema for a discovered layout."""
-    kind: Any = type(SunSpec)
-    schema_type: Any = kind("sunspec", (SunSpec,), {})
+    metaclass: Any = type(SunSpec)
+    schema_type: Any = metaclass("sunspec", (SunSpec,), {})
     mappings = {}
     for name in dict.fromkeys([*layout.default_names, *layout.values]):
         place = layout.first(name)
@@ -68,20 +82,20 @@ more."""
 def _possible_mappings() -> dict[str, Mapping]:
     """Return all mappings that a device might have, so that files can be validated offline."""
     any_point = Point("", "sunspec", 1)
-    found = {name: _build_mapping(name, any_point, units(name)) for name in all_names()}
+    mappings = {name: _build_mapping(name, any_point, units(name)) for name in all_names()}
     for number in numbers():
-        known = model(number)
-        if known is None or number in SETTINGS:
+        definition = model(number)
+        if definition is None or number in SETTINGS:
             continue
         models = [str(number)]
         if number in REPEATED:
-            models += [f"{number}#{place}" for place in range(2, _MAX_NAMED_REPEATS // 2 + 1)]
+            models += [f"{number}#{index}" for index in range(2, _MAX_NAMED_REPEATS // 2 + 1)]
         for key in models:
-            found |= _build_point_mappings(key, known.group.points[2:])
-        for group in known.group.groups:
-            for place in range(1, _MAX_NAMED_REPEATS + 1):
-                found |= _build_point_mappings(f"{number}.{group.name}.{place}", group.points)
-    return found
+            mappings |= _build_point_mappings(key, definition.group.points[2:])
+        for group in definition.group.groups:
+            for index in range(1, _MAX_NAMED_REPEATS + 1):
+                mappings |= _build_point_mappings(f"{number}.{group.name}.{index}", group.points)
+    return mappings
 
 
 def _build_point_mappings(prefix: str, points: Iterable[Point]) -> dict[str, Mapping]:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from heliograph.modboss.virtual.injected_faults import (
+    ApplyAfter,
     Close,
     Corrupt,
     Cut,
@@ -14,6 +15,8 @@ from heliograph.modboss.virtual.injected_faults import (
     Garbage,
     Refuse,
     Reset,
+    RevertAfter,
+    Round,
     Rule,
     Silence,
     WrongCount,
@@ -27,6 +30,7 @@ from heliograph.modboss.virtual.server import VirtualServer
 from heliograph.modboss.virtual.virtual_device import VirtualDevice
 
 __all__ = [
+    "ApplyAfter",
     "Close",
     "Corrupt",
     "Cut",
@@ -39,6 +43,8 @@ __all__ = [
     "Refuse",
     "Request",
     "Reset",
+    "RevertAfter",
+    "Round",
     "Rule",
     "Script",
     "Silence",

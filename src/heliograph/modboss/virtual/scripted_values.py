@@ -39,9 +39,17 @@ class Script:
         if not callable(value) or isinstance(value, type):
             return None
         function: Callable[..., Any] = value
-        if inspect.signature(function).parameters:
+        if _takes_positional_argument(function):
             return cls(lambda seconds, _reads: function(seconds), repr(function))
         return cls(lambda _seconds, _reads: function(), repr(function))
+
+
+def _takes_positional_argument(function: Callable[..., Any]) -> bool:
+    try:
+        inspect.signature(function).bind_partial(0.0)
+    except (TypeError, ValueError):  # ValueError: a built-in function without a signature
+        return False
+    return True
 
 
 def ramp(start: float, stop: float, seconds: float, *, repeat: bool = False) -> Script:

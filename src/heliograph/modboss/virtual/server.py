@@ -78,7 +78,7 @@ class VirtualServer:
         """
         if not devices:
             raise ValueError("VirtualServer: no devices; pass at least one")
-        units = [each.unit for each in devices]
+        units = [device.unit for device in devices]
         if len(set(units)) < len(units):
             raise ValueError(
                 f"VirtualServer: units {units} contain duplicates; unit IDs must be unique"
@@ -106,12 +106,12 @@ class VirtualServer:
         self._events = events
         self._line: NullModem | None = None
         self._server: Any = None
-        self._served: Any = None
+        self._state: Any = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
 
     def __repr__(self) -> str:
-        units = ", ".join(str(each.unit) for each in self.devices)
+        units = ", ".join(str(device.unit) for device in self.devices)
         return f"<VirtualServer {self._over}, units {units}>"
 
     @property
@@ -181,6 +181,7 @@ class VirtualServer:
         only: Literal["read", "write"] | None = None,
         calls: int | Container[int] | None = None,
         times: int | None = None,
+        partial: bool = False,
     ) -> Rule:
         """Inject faults for all devices, like `VirtualDevice.inject` but without `names`.
 
@@ -194,24 +195,26 @@ class VirtualServer:
             only=only,
             calls=calls,
             times=times,
+            partial=partial,
         )
 
     def drop_connections(self) -> None:
         """Reset all open connections. This can be called from any thread."""
-        loop, served = self._loop, self._served
-        if loop is None or served is None:
+        loop = self._loop
+        state = self._state
+        if loop is None or state is None:
             return
         try:
             running = asyncio.get_running_loop()
         except RuntimeError:
             running = None
         if running is loop:
-            served.drop()
+            state.drop()
         else:
             done = threading.Event()
 
             def drop() -> None:
-                served.drop()
+                state.drop()
                 done.set()
 
             loop.call_soon_threadsafe(drop)
@@ -230,8 +233,8 @@ class VirtualServer:
         if self._server is not None:
             raise RuntimeError(f"{self!r} is already running")
         network, framing = _TRANSPORTS[self._over]
-        units = {each.unit: each for each in self.devices}
-        served = server_connections.ServerState(units, self.faults, network, framing)
+        units = {device.unit: device for device in self.devices}
+        state = server_connections.ServerState(units, self.faults, network, framing)
         path = self._path
         if network == "serial" and path is None:
             self._line = NullModem()
@@ -241,7 +244,7 @@ class VirtualServer:
             device.restart()
         try:
             self._server = await server_connections.start(
-                served,
+                state,
                 network=network,
                 address=(self._host, self._port),
                 context=self._context,
@@ -250,7 +253,7 @@ class VirtualServer:
         except BaseException:
             self._close_line()
             raise
-        self._served = served
+        self._state = state
         self._loop = asyncio.get_running_loop()
         if network != "serial":
             listening = self._server
@@ -259,22 +262,23 @@ class VirtualServer:
         if self._events:
             port = {} if network == "serial" else {"server_port": self._port}
             address = path or self._host
-            served.place = {"server_address": address, **port, "network_transport": network}
+            state.event_metadata = {"server_address": address, **port, "network_transport": network}
 
     async def stop(self) -> None:
         """Stop the server and close all of its connections."""
-        listening, served = self._server, self._served
+        listening = self._server
+        state = self._state
         if listening is None:
             return
-        self._server = self._served = self._loop = None
-        served.ended = True
+        self._server = self._state = self._loop = None
+        state.is_stopped = True
         if streams := hasattr(listening, "sockets"):
             # Stop accepting first, because asyncio may leak a connection that is being accepted.
             with contextlib.suppress(NotImplementedError):  # Windows' loop has no remove_reader
                 for sock in listening.sockets:
                     asyncio.get_running_loop().remove_reader(sock)
             await _yield_to_loop()
-        close_tasks = [asyncio.create_task(each.ended()) for each in served.handlers]
+        close_tasks = [asyncio.create_task(connection.close()) for connection in state.handlers]
         listening.close()
         await asyncio.gather(*close_tasks)
         if streams:
@@ -335,7 +339,8 @@ class VirtualServer:
 
     def stop_thread(self) -> None:
         """Stop the server and its thread."""
-        thread, loop = self._thread, self._loop
+        thread = self._thread
+        loop = self._loop
         if thread is None:
             return
         self._thread = None

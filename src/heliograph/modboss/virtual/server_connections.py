@@ -15,6 +15,7 @@ import struct
 import time
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.frames import frames
 from heliograph.modboss.links.ports_and_sockets import open_serial
 from heliograph.modboss.links.request_pdus import (
@@ -46,7 +47,7 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.links.frames import Frame, Frames
     from heliograph.modboss.transports import Framing
-    from heliograph.modboss.virtual.injected_faults import Fault, FaultPlan
+    from heliograph.modboss.virtual.injected_faults import Fault, FaultPlan, Rule
     from heliograph.modboss.virtual.virtual_device import VirtualDevice
 
 _log = logging.getLogger(__name__)
@@ -57,7 +58,30 @@ _MAX_QUEUED_REQUESTS: Final = 64
 # Maximum amount of unparsed data kept per connection, enough for about fifty requests.
 _MAX_BUFFER_BYTES: Final = 16_384
 
+_MAX_RESPONSE_REGISTERS: Final = 127  # the byte count of a response is a single byte
+
 _DIAGNOSTICS: Final = 8  # Diagnostics, for which the request is echoed
+
+# An RTU frame has no length field, so even rejecting a request requires knowing its size. See the
+# Modbus Application Protocol 1.1b3, section 6.
+_REQUEST_PDU_BYTES: Final = {
+    **dict.fromkeys(fc.READS | fc.SINGLE_WRITES, 5),
+    7: 1,  # Read Exception Status
+    _DIAGNOSTICS: 5,
+    11: 1,  # Get Comm Event Counter
+    12: 1,  # Get Comm Event Log
+    17: 1,  # Report Server ID
+    fc.MASK_WRITE_REGISTER: 7,
+    24: 3,  # Read FIFO Queue
+    fc.READ_DEVICE_IDENTIFICATION: 4,
+}
+_BYTE_COUNT_OFFSETS: Final = {
+    fc.WRITE_MULTIPLE_COILS: 5,
+    fc.WRITE_MULTIPLE_REGISTERS: 5,
+    20: 1,  # Read File Record
+    21: 1,  # Write File Record
+    fc.READ_WRITE_MULTIPLE_REGISTERS: 9,
+}
 
 _ILLEGAL_FUNCTION: Final = 1
 _ILLEGAL_VALUE: Final = 3
@@ -75,11 +99,13 @@ class ServerState:
         self.framing: Framing = framing
         self.plan = plan
         self.serial: bool = network == "serial"
-        self.connected: bool = network == "tcp"
+        self.has_broadcasts: bool = self.serial or (framing != "mbap" and 0 not in devices)
+        """Whether unit ID 0 addresses all devices, as it does behind a serial device server."""
+        self.has_connections: bool = network == "tcp"
         self.handlers: set[_ClientConnection] = set()
-        self.place: dict[str, Any] | None = None
+        self.event_metadata: dict[str, Any] | None = None
         """The server's event metadata, or None if events are disabled."""
-        self.ended = False
+        self.is_stopped = False
         """Whether the server has stopped, so that even half-accepted connections are aborted."""
 
     def drop(self) -> None:
@@ -89,7 +115,7 @@ class ServerState:
 
 
 async def start(
-    served: ServerState,
+    state: ServerState,
     *,
     network: str,
     address: tuple[str, int],
@@ -99,28 +125,27 @@ async def start(
     """Start listening, and return the asyncio server or transport."""
     loop = asyncio.get_running_loop()
     if network == "serial":
-        return await open_serial(lambda: _ClientConnection(served), **line)
+        return await open_serial(lambda: _ClientConnection(state), **line)
     if network == "udp":
         endpoint = await loop.create_datagram_endpoint(
-            lambda: _ClientConnection(served), local_addr=address
+            lambda: _ClientConnection(state), local_addr=address
         )
         return endpoint[0]
-    return await loop.create_server(lambda: _ClientConnection(served), *address, ssl=context)
+    return await loop.create_server(lambda: _ClientConnection(state), *address, ssl=context)
 
 
 class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
     """One TCP connection, or the single endpoint of a UDP or serial server."""
 
-    def __init__(self, served: ServerState) -> None:
-        self._served = served
+    def __init__(self, state: ServerState) -> None:
+        self._state = state
         self._transport: Any = None
-        self._frames: Frames = frames(served.framing, _request_size)
+        self._frames: Frames = frames(state.framing, _request_size)
         self._buffer = b""  # the incomplete start of the next request
         self._responses: list[bytes] = []  # the responses sent for the current request
         self._connected_at = 0.0  # when the connection was established
         self._queue: asyncio.Queue[tuple[Frame, Any]] = asyncio.Queue(_MAX_QUEUED_REQUESTS)
-        self._worker = asyncio.create_task(self._process_requests(), name="modbus-connection")
-        served.handlers.add(self)
+        self._worker: asyncio.Task[None] | None = None
 
     # asyncio protocol callbacks.
 
@@ -128,8 +153,13 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         """Accept the connection, unless the server has stopped in the meantime."""
         self._transport = transport
         self._connected_at = time.monotonic()
-        if self._served.ended:
+        if self._state.is_stopped:
             self._transport.abort()
+            return
+        # Starting the worker any earlier would leak it, because asyncio calls neither this method
+        # nor `connection_lost` if a TLS handshake fails.
+        self._worker = asyncio.create_task(self._process_requests(), name="modbus-connection")
+        self._state.handlers.add(self)
 
     def connection_lost(self, _: Exception | None) -> None:
         self._unregister()
@@ -144,86 +174,93 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
     def _queue_requests(self, data: bytes, addr: Any) -> bytes:
         """Queue all complete requests in `data`, and return the remainder."""
         while data:
-            if self._served.framing == "mbap" and not _is_header(data):
+            if self._state.framing == "mbap" and not _is_header(data):
                 # There is no way to find the start of the next frame.
-                if self._served.connected:
+                if self._state.has_connections:
                     self._transport.close()
                 return b""
-            used, frame = self._frames.decode(data, None)
+            consumed, frame = self._frames.decode(data, None)
             if frame is not None:
                 with contextlib.suppress(asyncio.QueueFull):
                     self._queue.put_nowait((frame, addr))
-            if not used:
+            if not consumed:
                 break
-            data = data[used:]
+            data = data[consumed:]
         return data
 
     def _unregister(self) -> None:
-        self._worker.cancel()
-        self._served.handlers.discard(self)
+        if self._worker is not None:
+            self._worker.cancel()
+        self._state.handlers.discard(self)
 
     # Called by the server.
 
     def reset(self) -> None:
         """Abort the connection, as a crashing device would."""
-        if self._transport is not None and self._served.connected:
+        if self._transport is not None and self._state.has_connections:
             # A linger time of zero discards unsent data and sends a TCP RST.
             linger = struct.pack("ii", 1, 0)
             sock = self._transport.get_extra_info("socket")
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
             self._transport.abort()
 
-    async def ended(self) -> None:
+    async def close(self) -> None:
         """Close the connection and wait for its worker to stop."""
         self._unregister()
-        if self._transport is not None:
-            self._transport.close()
-        await asyncio.wait([self._worker])
+        if self._worker is not None:
+            # A graceful TLS shutdown would wait for the client, which may not be reading.
+            self._transport.abort()
+            await asyncio.wait([self._worker])
 
     # Request processing.
 
     async def _process_requests(self) -> None:
         while True:
             frame, addr = await self._queue.get()
-            place = self._served.place
-            if place and (peer := addr or self._transport.get_extra_info("peername")):
-                place = {**place, "client_address": peer[0]}
+            metadata = self._state.event_metadata
+            if metadata and (peer := addr or self._transport.get_extra_info("peername")):
+                metadata = {**metadata, "client_address": peer[0]}
             try:
-                with serve_span(place, frame.unit, frame.pdu) as self._responses:
+                with serve_span(metadata, frame.unit, frame.pdu) as self._responses:
                     await self._respond(frame, addr)
             except Exception as error:  # noqa: BLE001 - keep serving later requests
                 _log.error("failed to handle a request: %r", error)
-                if (device := self._served.devices.get(frame.unit)) is not None:
+                if (device := self._state.devices.get(frame.unit)) is not None:
                     device.failures.append(error)
                 self._send(frame, exception_response(frame.pdu, _DEVICE_FAILURE), addr)
 
     async def _respond(self, frame: Frame, addr: Any) -> None:
-        if frame.unit == 0 and self._served.serial:
+        if frame.unit == 0 and self._state.has_broadcasts:
             # A broadcast: every device executes it, and none responds.
-            for each in self._served.devices.values():
-                self._execute_on_device(frame.pdu, each)
+            for recipient in self._state.devices.values():
+                self._execute_on_device(frame.pdu, recipient)
             return
-        device = self._served.devices.get(frame.unit)
+        device = self._state.devices.get(frame.unit)
         if device is None:
-            if not self._served.serial:
+            if not self._state.serial:
                 self._send(frame, exception_response(frame.pdu, _GATEWAY_TARGET_FAILED), addr)
             return
         response, faults = self._execute_on_device(frame.pdu, device)
-        kinds = {type(fault): fault for fault in faults}
-        if isinstance(delay := kinds.get(Delay), Delay):
+        faults_by_type = {type(fault): fault for fault in faults}
+        if isinstance(delay := faults_by_type.get(Delay), Delay):
             await asyncio.sleep(delay.seconds)
-        if Silence in kinds:
+        if Silence in faults_by_type:
             return
-        close, early = kinds.get(Close), kinds.get(Early)
-        connected = time.monotonic() - self._connected_at
-        if isinstance(early, Early) and self._served.connected and connected < early.seconds:
-            close = kinds[Close] = Close()
-        closes_connection = close == Close() or Reset in kinds
-        if not closes_connection or Cut in kinds or Garbage in kinds:
-            self._send(frame, response, addr, kinds)
-        if Reset in kinds:
+        close = faults_by_type.get(Close)
+        early = faults_by_type.get(Early)
+        connection_age_s = time.monotonic() - self._connected_at
+        if (
+            isinstance(early, Early)
+            and self._state.has_connections
+            and connection_age_s < early.seconds
+        ):
+            close = faults_by_type[Close] = Close()
+        closes_connection = close == Close() or Reset in faults_by_type
+        if not closes_connection or Cut in faults_by_type or Garbage in faults_by_type:
+            self._send(frame, response, addr, faults_by_type)
+        if Reset in faults_by_type:
             self.reset()
-        elif Close in kinds and self._served.connected:
+        elif Close in faults_by_type and self._state.has_connections:
             self._transport.close()
 
     def _execute_on_device(
@@ -234,24 +271,24 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
             parsed = parse(pdu) if pdu[0] in FUNCTIONS else ParsedRequest()
         except ValueError:
             return exception_response(pdu, _ILLEGAL_VALUE), ()
-        request, faults = device.admit(
+        request, faults, write_rules = device.admit(
             pdu[0],
             parsed.address,
             parsed.size,
             parsed.values,
             also_read=parsed.read,
-            plan=self._served.plan,
+            plan=self._state.plan,
         )
         if request.refused is not None:
             return exception_response(pdu, request.refused), faults
+        if pdu[0] == _DIAGNOSTICS:
+            return pdu, faults
         if pdu[0] not in FUNCTIONS:
-            return pdu if pdu[0] == _DIAGNOSTICS else exception_response(
-                pdu, _ILLEGAL_FUNCTION
-            ), faults
-        if any(isinstance(each, Silence) and each.skip_execution for each in faults):
+            return exception_response(pdu, _ILLEGAL_FUNCTION), faults
+        if any(isinstance(fault, Silence) and fault.skip_execution for fault in faults):
             return b"", faults
-        lengths = [each.count for each in faults if isinstance(each, WrongCount)]
-        return _execute(pdu, parsed, device, lengths), faults
+        lengths = [fault.count for fault in faults if isinstance(fault, WrongCount)]
+        return _execute(pdu, parsed, device, lengths, write_rules), faults
 
     def _send(
         self,
@@ -261,17 +298,21 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         faults: Mapping[type[Fault], Fault] | None = None,
     ) -> None:
         faults = faults or {}
-        unit, number, _ = request
+        unit, transaction_id, _ = request
         if isinstance(wrong_unit := faults.get(WrongUnit), WrongUnit):
             unit = (unit + 1) % 248 if wrong_unit.unit is None else wrong_unit.unit
-        if isinstance(other := faults.get(WrongTransaction), WrongTransaction):
-            number = (number + other.offset) % 0x10000 if other.number is None else other.number
-        frame = bytearray(self._frames.encode(unit, number, response))
+        if isinstance(wrong_transaction := faults.get(WrongTransaction), WrongTransaction):
+            transaction_id = (
+                (transaction_id + wrong_transaction.offset) % 0x10000
+                if wrong_transaction.number is None
+                else wrong_transaction.number
+            )
+        frame = bytearray(self._frames.encode(unit, transaction_id, response))
         if isinstance(garbage := faults.get(Garbage), Garbage):
             frame = bytearray(garbage.data)
         if isinstance(corrupt := faults.get(Corrupt), Corrupt):
-            place = max(-len(frame), min(corrupt.index, len(frame) - 1))
-            frame[place] ^= 0xFF
+            index = max(-len(frame), min(corrupt.index, len(frame) - 1))
+            frame[index] ^= 0xFF
         if isinstance(truncation := faults.get(Cut), Cut):
             frame = frame[: truncation.keep]
         if not frame:
@@ -294,32 +335,45 @@ def _is_header(data: bytes) -> bool:
 
 def _request_size(pdu: bytes) -> int:
     """Return a request PDU's size in bytes from its start, or 0 for an unknown function code."""
-    counted = {15: 5, 16: 5, 23: 9}.get(pdu[0])
-    if counted is not None:
-        return counted + 1 + (pdu[counted] if len(pdu) > counted else 0xFF)
-    return 7 if pdu[0] == 22 else 5 if pdu[0] in FUNCTIONS or pdu[0] == _DIAGNOSTICS else 0
+    offset = _BYTE_COUNT_OFFSETS.get(pdu[0])
+    if offset is None:
+        return _REQUEST_PDU_BYTES.get(pdu[0], 0)
+    byte_count = pdu[offset] if len(pdu) > offset else 0xFF
+    return offset + 1 + byte_count
 
 
 def _execute(
-    pdu: bytes, request: ParsedRequest, device: VirtualDevice, lengths: Sequence[int]
+    pdu: bytes,
+    request: ParsedRequest,
+    device: VirtualDevice,
+    lengths: Sequence[int],
+    write_rules: Sequence[Rule],
 ) -> bytes:
     """Execute a request and build its response. `lengths` overrides the count of values read."""
-    function, (address, count, values, read) = pdu[0], request
-    kind = FUNCTIONS[function].object_type
+    function = pdu[0]
+    address, count, values, read = request
+    object_type = FUNCTIONS[function].object_type
     if values is not None:
-        if function == 22:
-            [old], (and_mask, or_mask) = device.fetch(kind, address, 1), values
-            values = [old & and_mask | or_mask & ~and_mask]
-        device.store(kind, address, values)
-        if function in {5, 6}:  # echo the stored value, which may differ from the request
-            [current] = device.fetch(kind, address, 1)
-            return struct.pack(
-                ">BHH", function, address, current * COIL_ON if function == 5 else current
-            )
+        if function == fc.MASK_WRITE_REGISTER:
+            and_mask, or_mask = values
+            previous = device.fetch_latest(object_type, address)
+            values = [(previous & and_mask) | (or_mask & ~and_mask)]
+        if write_rules:
+            device.store_with_faults(object_type, address, values, write_rules)
+        else:
+            device.store(object_type, address, values)
+        if function in fc.SINGLE_WRITES and not write_rules:
+            # Echo the stored value, which differs from the request if a subclass has changed it.
+            [stored] = device.fetch(object_type, address, 1)
+            echo = stored * COIL_ON if function == fc.WRITE_SINGLE_COIL else stored
+            return struct.pack(">BHH", function, address, echo)
         if read is None:
-            return pdu if function == 22 else pdu[:5]
-        address, count = read.start, len(read)
-    found = device.fetch(kind, address, count)
+            return pdu if function == fc.MASK_WRITE_REGISTER else pdu[:5]
+        address = read.start
+        count = len(read)
+    registers = device.fetch(object_type, address, count)
     for length in lengths:
-        found = [*found, *length * [0]][:length]
-    return read_response(function, found)
+        registers = [*registers, *length * [0]][:length]
+    if function not in fc.BIT_READS:
+        registers = registers[:_MAX_RESPONSE_REGISTERS]
+    return read_response(function, registers)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A late answer is never taken for the answer to another request, whatever it comes through."""
+"""A late response is never matched to another request, on any transport."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Line(Schema):
     level = holding_register(30, "uint16", mode="rw")
 
 
-RIGHT = {"speed": 1, "temperature": 9, "pressure": 20, "level": 30}
+EXPECTED = {"speed": 1, "temperature": 9, "pressure": 20, "level": 30}
 
 
 @pytest.mark.parametrize("route", ROUTES)
@@ -58,31 +58,31 @@ async def test_values_are_correct_after_late_response(route: str, late: float) -
             # Only with serial framing does the link wait for a late response before it sends.
             with pytest.raises(ReplyTimeoutError):
                 await line.read("speed")
-        for name, value in RIGHT.items():
+        for name, value in EXPECTED.items():
             assert await line.read(name) == value
-        assert await line.read() == RIGHT
+        assert await line.read() == EXPECTED
 
 
 @pytest.mark.parametrize("route", ROUTES)
 @pytest.mark.parametrize("ignores", [False, True], ids=["refuses", "ignores"])
 @virtual_time
-async def test_no_value_is_ever_another_ones(route: str, ignores: bool) -> None:
-    chance = random.Random(7)
-    delays = [chance.choice([0, 0, 1.3, 2.2]) * RESPONSE_TIMEOUT_S for _ in range(12)]
+async def test_random_delays_never_mix_up_values(route: str, ignores: bool) -> None:
+    rng = random.Random(7)
+    delays = [rng.choice([0, 0, 1.3, 2.2]) * RESPONSE_TIMEOUT_S for _ in range(12)]
     device = FakeBusDevice(route, *delays, functions=(3,), ignores_unsupported=ignores)
     async with device.serve() as transport, Link(transport) as link:
         unit = link.unit(timeout=RESPONSE_TIMEOUT_S)
         for _ in range(16):
-            address, count = chance.randrange(50), chance.choice([1, 1, 2])
+            address, count = rng.randrange(50), rng.choice([1, 1, 2])
             with suppress(DeviceError):
-                found = await unit.read("holding_register", address, count)
-                assert found == list(range(address, address + count))
+                values = await unit.read("holding_register", address, count)
+                assert values == list(range(address, address + count))
         assert await unit.read("holding_register", 7, 1) == [7]
 
 
 @pytest.mark.parametrize("route", ["rtu", "rtu+tcp", "tcp, latest ID"])
 @virtual_time
-async def test_a_new_connection_does_not_make_a_late_answer_right(route: str) -> None:
+async def test_late_response_is_skipped_after_reconnecting(route: str) -> None:
     device = FakeBusDevice(route, 1.5 * RESPONSE_TIMEOUT_S)
     async with device.serve() as transport, Link(transport) as link:
         unit = link.unit(timeout=RESPONSE_TIMEOUT_S)
@@ -94,50 +94,83 @@ async def test_a_new_connection_does_not_make_a_late_answer_right(route: str) ->
 
 
 @pytest.mark.parametrize("route", ["rtu", "ascii", "rtu+tcp"])
+@pytest.mark.parametrize("close_after", [None, 0])
 @virtual_time
-async def test_the_next_program_on_the_line_gets_no_late_answer(route: str) -> None:
+async def test_close_waits_for_a_late_response(route: str, close_after: float | None) -> None:
     device = FakeBusDevice(route, 1.5 * RESPONSE_TIMEOUT_S)
     async with device.serve() as transport:
-        async with Link(transport) as link:
+        async with Link(transport, close_after=close_after) as link:
             with pytest.raises(ReplyTimeoutError):
                 await link.unit(timeout=RESPONSE_TIMEOUT_S).read("holding_register", 1, 1)
         async with Link(transport) as link:
             assert await link.unit(timeout=RESPONSE_TIMEOUT_S).read("holding_register", 9, 1) == [9]
 
 
+@pytest.mark.parametrize("route", ["rtu", "ascii", "rtu+tcp"])
+@pytest.mark.parametrize("cancel", [True, False], ids=["cancelled", "still waiting"])
+@virtual_time
+async def test_close_consumes_the_response_to_an_in_flight_request(
+    route: str, cancel: bool
+) -> None:
+    async with FakeBusDevice(route, 0.5).serve() as transport:
+        async with Link(transport) as link:
+            request = asyncio.create_task(link.unit().read("holding_register", 1, 1))
+            await asyncio.sleep(0.1)
+            if cancel:
+                request.cancel()
+                await asyncio.wait([request])
+        with pytest.raises(asyncio.CancelledError if cancel else LinkLostError):
+            await request
+
+        async with Link(transport) as link:
+            assert await link.unit().read("holding_register", 9, 1) == [9]
+
+
+@virtual_time
+async def test_cancelled_close_releases_the_serial_port() -> None:
+    async with FakeBusDevice("rtu", DROP).serve() as transport:
+        link = Link(transport)
+        with pytest.raises(ReplyTimeoutError):
+            await link.unit(timeout=RESPONSE_TIMEOUT_S).read("holding_register", 1, 1)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(link.close(), 0.1)
+
+        assert not link.connected
+
+
 @pytest.mark.parametrize("route", ["rtu", "rtu+tcp", "tcp, ID 0"])
 @virtual_time
-async def test_polling_goes_on_with_right_values(route: str) -> None:
+async def test_polling_returns_correct_values_despite_late_responses(route: str) -> None:
     device = FakeBusDevice(route, 0, 0, 1.3 * RESPONSE_TIMEOUT_S, 0, 0, 0, 2.5 * RESPONSE_TIMEOUT_S)
     async with (
         device.serve() as transport,
         AsyncDevice(Line, transport, timeout=RESPONSE_TIMEOUT_S) as line,
     ):
         polling = Polling(max_backoff=0)
-        groups = [polling.add(line, name, every=0.02) for name in RIGHT]
+        groups = [polling.add(line, name, every=0.02) for name in EXPECTED]
         async with polling:
             async for update in polling.updates():
-                assert update.values.items() <= RIGHT.items()
-                if not device.delays and all(each.values for each in groups):
+                assert update.values.items() <= EXPECTED.items()
+                if not device.delays and all(group.values for group in groups):
                     break
 
 
 @pytest.mark.parametrize("route", ["rtu", "rtu+tcp", "tcp, latest ID"])
 @virtual_time
-async def test_other_units_of_a_line_need_no_check(route: str) -> None:
+async def test_other_units_are_not_probed(route: str) -> None:
     device = FakeBusDevice(route, 1.3 * RESPONSE_TIMEOUT_S)
     async with device.serve() as transport, Link(transport) as link:
         with pytest.raises(ReplyTimeoutError):
             await link.unit(5, timeout=RESPONSE_TIMEOUT_S).read("holding_register", 1, 1)
 
-        # With all the time it needs: if its own answer came late, it would be checked, too.
+        # Use the long timeout, because a late response from this unit would cause a probe.
         assert await link.unit(6).read("holding_register", 9, 1) == [9]
     assert [request.function for request in device.requests if request.unit == 6] == [3]
 
 
 @pytest.mark.parametrize("route", ROUTES)
 @virtual_time
-async def test_a_late_confirmation_is_not_taken_for_that_of_the_next_write(route: str) -> None:
+async def test_late_confirmation_does_not_confirm_the_next_write(route: str) -> None:
     device = FakeBusDevice(route, 1.3 * RESPONSE_TIMEOUT_S)
     async with device.serve() as transport, Link(transport) as link:
         unit = link.unit(timeout=RESPONSE_TIMEOUT_S)
@@ -150,7 +183,7 @@ async def test_a_late_confirmation_is_not_taken_for_that_of_the_next_write(route
 
 @pytest.mark.parametrize("route", ["rtu", "rtu+tcp", "tcp"])
 @virtual_time
-async def test_a_lost_answer_costs_no_request_but_the_next_one(route: str) -> None:
+async def test_repeated_read_needs_no_probe(route: str) -> None:
     device = FakeBusDevice(route, DROP)
     async with device.serve() as transport, Link(transport) as link:
         with pytest.raises(ReplyTimeoutError):
@@ -162,7 +195,7 @@ async def test_a_lost_answer_costs_no_request_but_the_next_one(route: str) -> No
 
 
 @virtual_time
-async def test_a_board_that_knows_only_coils_is_written_after_a_lost_answer() -> None:
+async def test_coil_only_device_is_writable_after_a_timeout() -> None:
     device = FakeBusDevice("rtu", DROP, functions=(1, 5), ignores_unsupported=True)
     async with device.serve(RESPONSE_TIMEOUT_S) as transport, Link(transport) as link:
         with pytest.raises(ReplyTimeoutError):
@@ -172,19 +205,17 @@ async def test_a_board_that_knows_only_coils_is_written_after_a_lost_answer() ->
 
 
 @virtual_time
-async def test_a_gateways_late_confirmation_does_not_confirm_a_write_over_a_new_connection() -> (
-    None
-):
-    """The gateway closes the connection, and gives what its line answers the latest number."""
-    taken: list[bytes] = []
+async def test_late_confirmation_is_skipped_on_a_new_connection() -> None:
+    """The gateway closes the connection, and labels responses with the latest ID."""
+    requests: list[bytes] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while request := await reader.read(260):
-            taken.append(request)
-            if len(taken) == 1:
+            requests.append(request)
+            if len(requests) == 1:
                 return
-            if len(taken) == 2:  # what the first write is answered, at last
-                writer.write(request[:4] + taken[0][4:5] + b"\x06" + taken[0][6:12])
+            if len(requests) == 2:  # the late response to the first write
+                writer.write(request[:4] + requests[0][4:5] + b"\x06" + requests[0][6:12])
             if request[7] <= 4:
                 writer.write(request[:4] + bytes([0, 3, 1, request[7] | 0x80, 2]))
 
@@ -198,10 +229,10 @@ async def test_a_gateways_late_confirmation_does_not_confirm_a_write_over_a_new_
             await link.unit().write("holding_register", 1, [3, 4])
 
 
-# -- What may still come ---------------------------------------------------------------------------
+# -- LateResponses ---------------------------------------------------------------------------------
 
 
-def test_only_an_answer_that_would_be_wrong_needs_a_check() -> None:
+def test_request_is_ambiguous_only_if_a_late_response_could_be_wrong() -> None:
     late = LateResponses()
     late.missed(1, 3, 2, address=7)
     assert not late.is_ambiguous(1, 3, 2, 7)
@@ -212,11 +243,11 @@ def test_only_an_answer_that_would_be_wrong_needs_a_check() -> None:
     assert not late.is_ambiguous(2, 3, 2, 8)
 
     late.missed(1, 6, 0, address=7)
-    assert late.is_ambiguous(1, 3, 2, 7), "the value may be that of before the write"
+    assert late.is_ambiguous(1, 3, 2, 7), "the value may predate the write"
     assert late.is_ambiguous(1, 6, 0, 7)
 
 
-def test_a_late_answer_ends_the_doubt() -> None:
+def test_late_response_resynchronizes_the_unit() -> None:
     late = LateResponses()
     late.missed(1, 3, 2)
     assert 1 in late
@@ -228,14 +259,14 @@ def test_a_late_answer_ends_the_doubt() -> None:
     assert not late
 
 
-def test_an_exception_may_answer_any_request_of_its_function() -> None:
+def test_exception_response_matches_any_request_with_its_function_code() -> None:
     late = LateResponses()
     late.missed(1, 3, 2)
 
     assert late.record_unsolicited(1, ResponseSignature(3, None))
 
 
-def test_a_check_has_another_function_and_then_another_count() -> None:
+def test_probe_varies_the_function_code_and_then_the_count() -> None:
     late = LateResponses()
     late.missed(1, 3, 1)
     assert late.choose_probe(1, 3) == (4, 1)
@@ -243,13 +274,13 @@ def test_a_check_has_another_function_and_then_another_count() -> None:
     late.probe_failed(1)
     assert late.choose_probe(1, 3) == (3, 2)
     assert late.choose_probe(1, 1) == (1, 1)
-    assert late.choose_probe(1, 16) == (4, 1)
+    assert late.choose_probe(1, 16) == (3, 2)
 
     late.record_response(1, 3, 2, refused=False)
     assert not late
 
 
-def test_a_check_that_looks_like_an_earlier_one_leaves_a_doubt() -> None:
+def test_ambiguous_probe_response_leaves_the_unit_out_of_sync() -> None:
     late = LateResponses()
     for function in (3, 4, 4):
         late.missed(1, function, 1)
@@ -260,10 +291,30 @@ def test_a_check_that_looks_like_an_earlier_one_leaves_a_doubt() -> None:
     assert not late
 
 
-def test_a_unit_that_is_off_fills_no_memory() -> None:
+def test_outstanding_responses_are_bounded() -> None:
     late = LateResponses()
     for _ in range(1000):
         late.missed(1, 3, 1)
     for _ in range(4):
         assert late.record_unsolicited(1, ResponseSignature(3, 2))
     assert not late
+
+
+@pytest.mark.parametrize("route", ["rtu+tcp", "tcp"])
+@virtual_time
+async def test_writes_resume_after_an_outage_if_the_device_ignores_function_4(route: str) -> None:
+    device = FakeBusDevice(route, functions=(), ignores_unsupported=True)
+    async with (
+        device.serve() as transport,
+        AsyncDevice(Line, transport, timeout=RESPONSE_TIMEOUT_S) as line,
+    ):
+        with pytest.raises(ReplyTimeoutError):
+            await line.read("speed", retry=None)
+        with pytest.raises(ReplyTimeoutError):
+            await line.write({"speed": 60})
+        device.functions = (3, 6)
+        for _ in range(3):
+            with suppress(ReplyTimeoutError):
+                await line.write({"speed": 60})
+
+        await line.write({"speed": 61})

@@ -137,9 +137,9 @@ class Planner:
 
         The cache keeps the tuple alive, so that its `id` cannot be reused by another object.
         """
-        known = self._by_identity.get((id(names), gaps))
-        if known is not None:
-            return known[1]
+        entry = self._by_identity.get((id(names), gaps))
+        if entry is not None:
+            return entry[1]
         plan = self.reads.get((names, gaps))
         if plan is not None:
             self._by_identity.put((id(names), gaps), (names, plan))
@@ -176,8 +176,8 @@ class Planner:
 
     def _without_duplicates(self, mappings: list[Mapping]) -> list[Mapping]:
         if len(set(mappings)) < len(mappings):
-            times = Counter([mapping.name for mapping in mappings])
-            duplicates = [name for name, count in times.items() if count > 1]
+            counts = Counter([mapping.name for mapping in mappings])
+            duplicates = [name for name, count in counts.items() if count > 1]
             raise DuplicateNamesError(duplicates, self._schema_name)
         return mappings
 
@@ -186,8 +186,8 @@ class Planner:
     ) -> ReadPlan:
         max_gap: dict[ObjectType, int] | None = None
         if gaps:
-            each = (gaps,) * len(OBJECT_TYPES) if isinstance(gaps, int) else gaps
-            max_gap = dict(zip(OBJECT_TYPES, each, strict=True))
+            gaps_by_type = (gaps,) * len(OBJECT_TYPES) if isinstance(gaps, int) else gaps
+            max_gap = dict(zip(OBJECT_TYPES, gaps_by_type, strict=True))
             if self._safe is None:
                 self._safe = SafeAddresses(self._mappings.values())
         batches = plan(
@@ -197,10 +197,10 @@ class Planner:
 
     def write_plan(self, mappings: Sequence[Mapping], fences: Fences = NO_FENCES) -> WritePlan:
         """Plan a write; writes never bridge gaps."""
-        all_fences = {each: [*found] for each, found in fences.items()}
+        all_fences = {object_type: [*addresses] for object_type, addresses in fences.items()}
         for mapping in mappings:
             if mapping.shares:  # isolate it, so that no block write overwrites the other bits
                 fenced = all_fences.setdefault(mapping.object_type, [])
                 fenced += (mapping.starting_address, mapping.end_address)
-        fences = {each: sorted(found) for each, found in all_fences.items()}
+        fences = {object_type: sorted(addresses) for object_type, addresses in all_fences.items()}
         return WritePlan(mappings, plan(mappings, self._write_limits, "write", fences=fences))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Rules: for which requests a fault happens."""
+"""Which requests a fault injection rule matches."""
 
 from __future__ import annotations
 
@@ -35,25 +35,25 @@ def meet(
     return plan.meet(object_type, address, count, writes=writes)
 
 
-def test_without_a_rule_nothing_goes_wrong() -> None:
+def test_empty_plan_injects_nothing() -> None:
     assert meet(FaultPlan()) == ()
 
 
-def test_a_rule_without_a_condition_is_for_all() -> None:
+def test_rule_without_filters_matches_every_request() -> None:
     plan = FaultPlan()
     plan.inject(Refuse(2))
 
     assert [meet(plan), meet(plan, 7, writes=True), meet(plan, object_type="coil")] == [REFUSE] * 3
 
 
-def test_faults_of_one_rule_happen_together() -> None:
+def test_faults_of_one_rule_are_injected_together() -> None:
     plan = FaultPlan()
     plan.inject(Delay(1), Refuse(6))
 
     assert meet(plan) == (Delay(1), Refuse(6))
 
 
-def test_a_rule_is_for_calls_by_their_numbers() -> None:
+def test_calls_selects_requests_by_position() -> None:
     plan = FaultPlan()
     plan.inject(Refuse(2), calls=[1, 3])
 
@@ -74,11 +74,13 @@ def test_calls_are_counted_among_those_that_match() -> None:
     plan = FaultPlan()
     plan.inject(Refuse(2), object_type="coil", calls=2)
 
-    met = [meet(plan, object_type=each) for each in ("coil", "holding_register", "coil")]
-    assert met == [(), (), REFUSE]
+    injected = [
+        meet(plan, object_type=object_type) for object_type in ("coil", "holding_register", "coil")
+    ]
+    assert injected == [(), (), REFUSE]
 
 
-def test_a_rule_happens_so_often_at_most() -> None:
+def test_times_limits_how_often_a_rule_fires() -> None:
     plan = FaultPlan()
     rule = plan.inject(Refuse(2), times=2)
 
@@ -86,7 +88,7 @@ def test_a_rule_happens_so_often_at_most() -> None:
     assert (rule.fired, rule.active, plan.rules) == (2, False, ())
 
 
-def test_a_rule_is_for_reads_or_for_writes() -> None:
+def test_only_write_skips_reads() -> None:
     plan = FaultPlan()
     plan.inject(Refuse(2), only="write")
 
@@ -102,22 +104,22 @@ def test_a_rule_is_for_reads_or_for_writes() -> None:
         (range(100, 110, 5), [(105, 1)], [(101, 4)]),
     ],
 )
-def test_a_rule_is_for_requests_that_touch_an_address(
+def test_addresses_matches_overlapping_requests(
     addresses: Any, hit: list[tuple[int, int]], missed: list[tuple[int, int]]
 ) -> None:
     plan = FaultPlan()
     plan.inject(Refuse(2), addresses=addresses)
 
-    assert [meet(plan, *each) for each in hit] == [REFUSE] * len(hit)
-    assert [meet(plan, *each) for each in missed] == [()] * len(missed)
+    assert [meet(plan, *request) for request in hit] == [REFUSE] * len(hit)
+    assert [meet(plan, *request) for request in missed] == [()] * len(missed)
 
 
-def test_a_rule_is_for_blocks_of_a_size() -> None:
+def test_count_matches_requests_by_size() -> None:
     plan = FaultPlan()
     plan.inject(Refuse(3), count=range(11, 126))
     plan.inject(Refuse(4), count=2)
 
-    assert [meet(plan, 0, each) for each in (1, 2, 10, 11)] == [
+    assert [meet(plan, 0, count) for count in (1, 2, 10, 11)] == [
         (),
         (Refuse(4),),
         (),
@@ -125,7 +127,7 @@ def test_a_rule_is_for_blocks_of_a_size() -> None:
     ]
 
 
-def test_the_first_rule_that_fires_decides_and_all_count() -> None:
+def test_first_rule_wins_and_all_rules_count_the_request() -> None:
     plan = FaultPlan()
     first = plan.inject(Refuse(2), times=1)
     second = plan.inject(Silence(), calls=2)
@@ -135,7 +137,7 @@ def test_the_first_rule_that_fires_decides_and_all_count() -> None:
     assert repr(second) == "<Rule Silence(skip_execution=False): fired 1 of 3>"
 
 
-def test_a_rule_is_lifted_by_hand_at_the_end_of_a_with_or_with_all_others() -> None:
+def test_rule_is_removed_by_exit_lift_and_clear() -> None:
     plan = FaultPlan()
     with plan.inject(Refuse(2)):
         assert meet(plan) == REFUSE
@@ -149,7 +151,7 @@ def test_a_rule_is_lifted_by_hand_at_the_end_of_a_with_or_with_all_others() -> N
 
 
 @pytest.mark.parametrize(
-    ("make", "complaint"),
+    ("make", "message"),
     [
         (lambda: Refuse(0), "Refuse: code 0 is out of range"),
         (lambda: Refuse(True), "Refuse: code True"),
@@ -158,13 +160,14 @@ def test_a_rule_is_lifted_by_hand_at_the_end_of_a_with_or_with_all_others() -> N
         (lambda: WrongUnit(256), "WrongUnit: unit 256"),
         (lambda: WrongCount(-1), "WrongCount: count -1"),
         (lambda: Cut(-1), "Cut: keep -1"),
+        (lambda: FaultPlan().inject(Cut(), object_type="holding"), "object_type='holding'"),  # type: ignore[arg-type]  # the mistake
         (lambda: FaultPlan().inject(), "no fault"),
         (lambda: FaultPlan().inject(Corrupt(), times=0), "inject: times 0"),
         (lambda: FaultPlan().inject(Corrupt(), only="reads"), "only='reads' is invalid"),  # type: ignore[arg-type]  # the mistake
     ],
 )
-def test_invalid_fault_arguments_are_rejected(make: Callable[[], object], complaint: str) -> None:
-    with pytest.raises(ValueError, match=complaint):
+def test_invalid_fault_arguments_are_rejected(make: Callable[[], object], message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         make()
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices with manners of their own: when they take a connection, and how long they keep it."""
+"""Link timing: connect delays, idle disconnects, message spacing and serial line delays."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from heliograph.modboss.virtual import (
     WrongTransaction,
 )
 from heliograph.testing import capture
-from tests.modboss.links.support import FakeBusDevice
+from tests.modboss.links.support import FakeBusDevice, mbap_frame
 from tests.modboss.support import stream_server
 from tests.support.modbus import ScriptedDevice
 from tests.support.virtual_time import real_time, virtual_time
@@ -61,24 +61,28 @@ class Dongle:
     """A device whose holding register N holds N.
 
     Args:
-        answers: After so many it closes the connection.
-        needs: Seconds that it needs after connecting; asked before, it closes the connection.
-        alone: Whether it takes one connection at a time, and closes any other.
+        max_responses: The number of responses after which it closes the connection.
+        needs: Seconds after connecting during which a request makes it disconnect.
+        single_connection: Whether it closes additional connections immediately.
     """
 
-    def __init__(self, *, answers: int = 9999, needs: float = 0.0, alone: bool = False) -> None:
-        self.answers, self.needs, self.alone = answers, needs, alone
+    def __init__(
+        self, *, max_responses: int = 9999, needs: float = 0.0, single_connection: bool = False
+    ) -> None:
+        self.max_responses = max_responses
+        self.needs = needs
+        self.single_connection = single_connection
         self.connections = self.open = 0
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         loop = asyncio.get_running_loop()
         self.connections += 1
-        if self.alone and self.open:
+        if self.single_connection and self.open:
             return
         self.open += 1
         ready = loop.time() + self.needs
         try:
-            for _ in range(self.answers):
+            for _ in range(self.max_responses):
                 request = await reader.readexactly(12)
                 if loop.time() < ready:
                     return
@@ -88,7 +92,7 @@ class Dongle:
                     request[:4]
                     + struct.pack(f">HBBB{count}H", 3 + 2 * count, 1, 3, 2 * count, *values)
                 )
-            await asyncio.sleep(0.01)  # so that the next request is under way when it closes
+            await asyncio.sleep(0.01)  # so that the next request is in flight when it closes
         except asyncio.IncompleteReadError:
             pass
         finally:
@@ -96,28 +100,47 @@ class Dongle:
 
 
 @asynccontextmanager
-async def dongle(**manners: Any) -> AsyncIterator[tuple[Dongle, Tcp]]:
-    device = Dongle(**manners)
+async def dongle(**quirks: Any) -> AsyncIterator[tuple[Dongle, Tcp]]:
+    device = Dongle(**quirks)
     async with stream_server(device.serve) as port:
         yield device, Tcp("127.0.0.1", port)
 
 
-# -- One that closes the connection after each answer ----------------------------------------------
+# -- Devices that disconnect after each response ---------------------------------------------------
 
 
 @virtual_time
-async def test_a_device_that_closes_after_each_answer_is_found_out() -> None:
-    async with dongle(answers=1) as (device, transport), AsyncDevice(Inverter, transport) as found:
+async def test_disconnect_after_each_response_is_detected() -> None:
+    async with (
+        dongle(max_responses=1) as (device, transport),
+        AsyncDevice(Inverter, transport) as inverter,
+    ):
         for _ in range(5):
-            assert await found.read() == VALUES
-        assert not found.link.connected
-    # Each request of the last reads had a connection of its own, and none was lost.
+            assert await inverter.read() == VALUES
+        assert not inverter.link.connected
+    # Once the quirk is detected, each request uses one connection and none is retried.
     assert device.connections <= 15 + 2
 
 
 @virtual_time
-async def test_polling_reads_a_device_that_closes_after_each_answer() -> None:
-    async with dongle(answers=1) as (_, transport), AsyncDevice(Inverter, transport) as device:
+async def test_idle_disconnect_is_not_a_quirk_of_a_unit_with_a_long_timeout() -> None:
+    async def respond_then_idle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(mbap_frame(await reader.readexactly(12), b"\x03\x02\x00\x01"))
+        await asyncio.sleep(5)
+
+    async with stream_server(respond_then_idle) as port, Link(Tcp("127.0.0.1", port)) as link:
+        for _ in range(3):
+            await link.unit(timeout=10).read("holding_register", 1, 1)
+            assert link.connected
+            await asyncio.sleep(6)
+
+
+@virtual_time
+async def test_polling_reads_a_device_that_closes_after_each_response() -> None:
+    async with (
+        dongle(max_responses=1) as (_, transport),
+        AsyncDevice(Inverter, transport) as device,
+    ):
         polling = Polling(max_backoff=0)
         group = polling.add(device, every=0.05)
         async with polling:
@@ -128,10 +151,10 @@ async def test_polling_reads_a_device_that_closes_after_each_answer() -> None:
 
 
 @virtual_time
-async def test_close_after_0_loses_no_request_to_such_a_device() -> None:
+async def test_close_after_0_disconnects_before_the_device_does() -> None:
     with capture("modboss.link.disconnected") as events:
         async with (
-            dongle(answers=1) as (_, transport),
+            dongle(max_responses=1) as (_, transport),
             AsyncDevice(Inverter, transport, retry=None, close_after=0) as device,
         ):
             for _ in range(3):
@@ -139,16 +162,16 @@ async def test_close_after_0_loses_no_request_to_such_a_device() -> None:
     assert {event.metadata["end"] for event in events} == {"closed"}
 
 
-# -- One that needs a while after connecting -------------------------------------------------------
+# -- Devices that need a connect delay -------------------------------------------------------------
 
 
 @pytest.mark.parametrize("option", ["connect_delay", "message_spacing"])
 @virtual_time
-async def test_a_device_gets_the_time_it_needs_after_connecting(option: str) -> None:
+async def test_first_request_waits_for_the_configured_delay(option: str) -> None:
     async with dongle(needs=0.1) as (device, transport):
         options: dict[str, Any] = {option: 0.6}
-        async with AsyncDevice(Inverter, transport, retry=None, **options) as found:
-            assert await found.read("power") == 1
+        async with AsyncDevice(Inverter, transport, retry=None, **options) as inverter:
+            assert await inverter.read("power") == 1
     assert device.connections == 1
 
 
@@ -156,32 +179,32 @@ async def test_a_device_gets_the_time_it_needs_after_connecting(option: str) -> 
 async def test_connect_delay_is_detected() -> None:
     async with (
         dongle(needs=1.0) as (device, transport),
-        AsyncDevice(Inverter, transport) as found,
+        AsyncDevice(Inverter, transport) as inverter,
     ):
-        assert await found.read() == VALUES
-        await found.link.disconnect()
-        assert await found.read() == VALUES
-    assert device.connections == 4, "the third one was without the pause, to find out if it helps"
+        assert await inverter.read() == VALUES
+        await inverter.link.disconnect()
+        assert await inverter.read() == VALUES
+    assert device.connections == 4, "the third connection tests whether the delay is needed"
 
 
 @virtual_time
-async def test_a_device_that_closes_the_connection_meanwhile_is_unreachable() -> None:
+async def test_disconnect_during_the_connect_delay_is_unreachable() -> None:
     async with (
-        dongle(answers=0) as (_, transport),
+        dongle(max_responses=0) as (_, transport),
         Link(transport, connect_delay=30) as link,
     ):
         with pytest.raises(UnreachableError, match="does it accept only one connection"):
             await link.connect()
 
 
-# -- One that others want to reach too -------------------------------------------------------------
+# -- Devices shared with other clients -------------------------------------------------------------
 
 
 @pytest.mark.parametrize("close_after", [0, 0.05])
 @virtual_time
-async def test_a_device_is_released_for_others(close_after: float) -> None:
+async def test_close_after_releases_the_device_for_other_clients(close_after: float) -> None:
     async with (
-        dongle(alone=True) as (_, transport),
+        dongle(single_connection=True) as (_, transport),
         AsyncDevice(Inverter, transport, close_after=close_after) as one,
         AsyncDevice(Inverter, transport, retry=None, close_after=close_after) as other,
     ):
@@ -191,7 +214,7 @@ async def test_a_device_is_released_for_others(close_after: float) -> None:
 
 
 @virtual_time
-async def test_a_connection_in_use_is_not_closed() -> None:
+async def test_close_after_keeps_an_active_connection_open() -> None:
     with capture("modboss.link.connected") as events:
         async with (
             dongle() as (_, transport),
@@ -209,12 +232,12 @@ async def test_a_connection_in_use_is_not_closed() -> None:
 
 @pytest.mark.parametrize("option", ["connect_delay", "close_after", "message_spacing"])
 @pytest.mark.parametrize("value", [-1, 3600, "1", True, float("nan")])
-def test_seconds_that_are_none_are_refused_by_name(option: str, value: Any) -> None:
+def test_invalid_duration_error_names_the_option(option: str, value: Any) -> None:
     with pytest.raises(ValueError, match=f"{option} is .*; it must be a number of seconds from 0"):
         Link(Tcp("127.0.0.1"), **{option: value})
 
 
-# -- Units with needs of their own, on one connection ----------------------------------------------
+# -- Per-unit timing -------------------------------------------------------------------------------
 
 
 @virtual_time
@@ -242,14 +265,14 @@ async def test_message_spacing_is_per_unit() -> None:
         paced, loop = link.unit(2, message_spacing=0.1), asyncio.get_running_loop()
         times = []
         for unit in (link.unit(), paced, paced, link.unit()):
-            began = loop.time()
+            started_at = loop.time()
             await unit.read("holding_register", 1, 1)
-            times.append((began, loop.time()))
-    durations = [end - began for began, end in times]
+            times.append((started_at, loop.time()))
+    durations = [end - started_at for started_at, end in times]
     assert durations == pytest.approx([0, 0.1, 0.1, 0], abs=0.001)
 
 
-def test_a_time_that_is_none_is_refused() -> None:
+def test_zero_timeout_is_rejected() -> None:
     with pytest.raises(ValueError, match="timeout is 0"):
         Device(Inverter, Tcp("127.0.0.1"), timeout=0)
 
@@ -266,24 +289,25 @@ def test_transports_to_same_endpoint_have_equal_place(tmp_path: Any) -> None:
     assert Serial("socket://127.0.0.1:1").place == "serial://socket://127.0.0.1:1"
 
 
-# -- Silence on a serial line ----------------------------------------------------------------------
+# -- Serial line delays ----------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("close_after", [None, 0])
 @virtual_time
-async def test_frames_are_apart_by_silence() -> None:
+async def test_rtu_waits_for_the_inter_frame_gap(close_after: float | None) -> None:
     device = FakeBusDevice("rtu")
     async with device.serve() as transport:
         assert isinstance(transport, Serial)
-        async with Link(replace(transport, baudrate=9600)) as link:
+        async with Link(replace(transport, baudrate=9600), close_after=close_after) as link:
             for address in range(5):
                 await link.unit().read("holding_register", address, 1)
-    pauses = [after - before for before, after in itertools.pairwise(device.frame_times)]
+    delays = [after - before for before, after in itertools.pairwise(device.frame_times)]
     # A character has 10 bits.
-    assert pauses[1::2] == pytest.approx([3.5 * 10 / 9600] * 4, rel=0.01)
+    assert delays[1::2] == pytest.approx([3.5 * 10 / 9600] * 4, rel=0.01)
 
 
 @real_time
-async def test_a_port_that_cannot_do_what_is_wanted_is_unreachable() -> None:
+async def test_serial_port_with_unsupported_settings_is_unreachable() -> None:
     device = FakeBusDevice("rtu")
     async with device.serve() as transport:
         assert isinstance(transport, Serial)
@@ -295,32 +319,32 @@ async def test_a_port_that_cannot_do_what_is_wanted_is_unreachable() -> None:
 
 @pytest.mark.parametrize("route", ["rtu", "ascii", "rtu+tcp"])
 @virtual_time
-async def test_units_get_time_to_carry_out_a_broadcast(route: str) -> None:
+async def test_broadcast_is_followed_by_the_turnaround_delay(route: str) -> None:
     device = FakeBusDevice(route)
     loop = asyncio.get_running_loop()
     async with device.serve() as transport, Link(transport) as link:
         await link.connect()
-        began = loop.time()
+        started_at = loop.time()
         await link.unit(0).write("holding_register", 7, 100)
         assert await link.unit(1).read("holding_register", 7, 1) == [100]
     _, request, _ = device.frame_times
     # The turnaround delay follows the time that it takes to transmit the frame.
-    assert 0.2 <= request - began <= 0.21
+    assert 0.2 <= request - started_at <= 0.21
 
 
-# -- Virtual devices with these manners ------------------------------------------------------------
+# -- Simulated quirks ------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    "manner",
+    "quirk",
     [Close(answered=True), Early(0.5), WrongTransaction(number=0), WrongTransaction(number=65535)],
     ids=repr,
 )
 @virtual_time
-async def test_virtual_devices_have_them_too(manner: Fault) -> None:
+async def test_link_handles_simulated_quirks(quirk: Fault) -> None:
     virtual = VirtualDevice(Inverter, VALUES)
-    virtual.inject(manner)
-    unanswered = manner == WrongTransaction(number=65535)
+    virtual.inject(quirk)
+    unanswered = quirk == WrongTransaction(number=65535)
     async with (
         VirtualServer(virtual) as server,
         AsyncDevice(Inverter, server.transport) as device,
@@ -334,7 +358,7 @@ async def test_virtual_devices_have_them_too(manner: Fault) -> None:
 
 
 @virtual_time
-async def test_a_virtual_device_that_is_asked_early_closes_the_connection() -> None:
+async def test_early_fault_closes_the_connection() -> None:
     virtual = VirtualDevice(Inverter, VALUES)
     virtual.inject(Early(30))
     async with VirtualServer(virtual) as server, Link(server.transport) as link:
@@ -346,17 +370,19 @@ async def test_a_virtual_device_that_is_asked_early_closes_the_connection() -> N
         WrongTransaction(number=-1)
 
 
-@pytest.mark.parametrize(("lost", "paused"), [((1, 3), 3), ((1,), 1)])
+@pytest.mark.parametrize(("lost", "delay_count"), [((1, 3), 3), ((1,), 1)])
 @virtual_time
-async def test_a_pause_after_connecting_is_kept_if_it_helps(
-    monkeypatch: pytest.MonkeyPatch, lost: tuple[int, ...], paused: int
+async def test_detected_connect_delay_is_kept_only_if_needed(
+    monkeypatch: pytest.MonkeyPatch, lost: tuple[int, ...], delay_count: int
 ) -> None:
-    pauses = []
+    delays = []
 
-    async def rest(_client: object, seconds: float) -> None:
-        pauses.append(seconds)
+    async def record_delay(_client: object, seconds: float) -> None:
+        delays.append(seconds)
 
-    monkeypatch.setattr("heliograph.modboss.links.modbus_client.ModbusClient.wait_connected", rest)
+    monkeypatch.setattr(
+        "heliograph.modboss.links.modbus_client.ModbusClient.wait_connected", record_delay
+    )
     virtual = VirtualDevice(Inverter, VALUES)
     virtual.inject(Close(), calls=lost)
     async with (
@@ -366,4 +392,4 @@ async def test_a_pause_after_connecting_is_kept_if_it_helps(
         for _ in range(3):
             assert await device.read("power") == VALUES["power"]
             await device.link.disconnect()
-    assert len(pauses) == paused, "it is left out once, to find out"
+    assert len(delays) == delay_count, "the delay is skipped once as a test"

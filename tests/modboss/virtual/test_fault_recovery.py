@@ -1,8 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every fault of a virtual device, over every transport, as a client meets it.
-
-The exception that its caller gets, the events in their order, and that the next read succeeds.
-"""
+"""The error, events and recovery that a client sees for each fault on each transport."""
 
 from __future__ import annotations
 
@@ -49,8 +46,8 @@ from tests.support.virtual_time import virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
-NUMBERED = {"tcp", "tls", "udp"}
-CONNECTED = {"tcp", "tls", "rtu+tcp", "ascii+tcp"}
+MBAP_TRANSPORTS = {"tcp", "tls", "udp"}
+STREAM_TRANSPORTS = {"tcp", "tls", "rtu+tcp", "ascii+tcp"}
 SERIAL = {"rtu", "ascii"}
 
 
@@ -62,44 +59,44 @@ class Meter(Schema):
 VALUES = {"power": 1, "energy": 2}
 
 
-class Met(NamedTuple):
-    """What a client makes of a fault."""
+class Outcome(NamedTuple):
+    """The effect of a fault on a client."""
 
     error: type[Exception] | None
     reason: object
-    """What the attempt's stop event has; `Ok` values are given as they are."""
+    """The result in the attempt's stop event."""
     lost: bool = False
-    """Whether the connection is given up."""
+    """Whether the connection is dropped."""
 
 
-SILENT = Met(ReplyTimeoutError, Error("timeout"))
-LOST = Met(LinkLostError, Error("lost"), lost=True)
-FINE = Met(None, Ok([1, 2]))
+TIMEOUT = Outcome(ReplyTimeoutError, Error("timeout"))
+LOST = Outcome(LinkLostError, Error("lost"), lost=True)
+SUCCESS = Outcome(None, Ok([1, 2]))
 
 
-def met(fault: Fault, over: Over) -> Met:
-    """The expectation. A serial port stays open; a connection whose bytes are in doubt does not."""
-    doubted = over not in SERIAL
-    corrupt = Met(CorruptReplyError, Error("corrupt"), doubted)
-    desync = Met(DesyncError, Error("desync"), doubted)
+def expected_outcome(fault: Fault, over: Over) -> Outcome:
+    """Return the outcome. Invalid data drops a network connection, but not a serial port."""
+    disconnects = over not in SERIAL
+    corrupt = Outcome(CorruptReplyError, Error("corrupt"), disconnects)
+    desync = Outcome(DesyncError, Error("desync"), disconnects)
     match fault:
         case Refuse():
-            return Met(DeviceBusyError, Error("device_busy"))
+            return Outcome(DeviceBusyError, Error("device_busy"))
         case Silence() | Delay():
-            return SILENT
+            return TIMEOUT
         case WrongUnit():
             return desync
         case WrongTransaction():
-            return desync if over in NUMBERED else FINE
+            return desync if over in MBAP_TRANSPORTS else SUCCESS
         case WrongCount():
-            return Met(WrongCountError, Ok([1])) if over in NUMBERED else desync
+            return Outcome(WrongCountError, Ok([1])) if over in MBAP_TRANSPORTS else desync
         case Cut() | Garbage():
             return corrupt
         case Corrupt():
-            # Modbus/TCP has no checksum of its own.
-            return Met(None, Ok([1, 2 ^ 0xFF])) if over in NUMBERED else corrupt
+            # Modbus/TCP has no checksum.
+            return Outcome(None, Ok([1, 2 ^ 0xFF])) if over in MBAP_TRANSPORTS else corrupt
         case Close() | Reset():
-            return LOST if over in CONNECTED else SILENT
+            return LOST if over in STREAM_TRANSPORTS else TIMEOUT
     raise AssertionError(fault)
 
 
@@ -118,11 +115,11 @@ FAULTS: tuple[Fault, ...] = (
 )
 
 
-def names(seen: Captured) -> list[str]:
-    return [each.event.removeprefix("modboss.") for each in seen]
+def names(events: Captured) -> list[str]:
+    return [entry.event.removeprefix("modboss.") for entry in events]
 
 
-def expected_events(expected: Met) -> list[str]:
+def expected_events(expected: Outcome) -> list[str]:
     end = "read.exception" if expected.error is WrongCountError else "read.stop"
     lost = ["link.disconnected"] if expected.lost else []
     return ["read.start", "read_callback.start", *lost, "read_callback.stop", end]
@@ -131,27 +128,27 @@ def expected_events(expected: Met) -> list[str]:
 @pytest.mark.parametrize("over", TRANSPORTS)
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: type(fault).__name__)
 @virtual_time
-async def test_a_fault_is_met_and_the_next_read_succeeds(fault: Fault, over: Over) -> None:
-    expected = met(fault, over)
+async def test_fault_is_reported_and_next_read_succeeds(fault: Fault, over: Over) -> None:
+    expected = expected_outcome(fault, over)
     async with (
         scripted_server(None, fault, schema=Meter, values=VALUES, over=over, timeout=0.5) as server,
         AsyncDevice(Meter, server.transport) as device,
     ):
         assert await device.read() == VALUES
-        with capture() as seen:
-            error = await failure(device)
+        with capture() as events:
+            error = await read_error(device)
         assert type(error) is (expected.error or type(None))
-        assert names(seen) == expected_events(expected)
-        stop = seen.one("modboss.read_callback.stop")
+        assert names(events) == expected_events(expected)
+        stop = events.one("modboss.read_callback.stop")
         assert stop.metadata["result"] == expected.reason
-        with capture() as seen:
+        with capture() as events:
             assert await device.read() == VALUES
         again = ["link.reconnecting", "link.connected"] if expected.lost else []
-        assert names(seen)[2 : 2 + len(again)] == again
-        assert [each.faults for each in server.device.requests if each.faults] == [(fault,)]
+        assert names(events)[2 : 2 + len(again)] == again
+        assert [entry.faults for entry in server.device.requests if entry.faults] == [(fault,)]
 
 
-async def failure(device: AsyncDevice[Any]) -> Exception | None:
+async def read_error(device: AsyncDevice[Any]) -> Exception | None:
     try:
         await device.read(retry=None)
     except ModbossError as error:
@@ -161,33 +158,33 @@ async def failure(device: AsyncDevice[Any]) -> Exception | None:
 
 @pytest.mark.parametrize("over", ["tcp", "rtu"])
 @virtual_time
-async def test_devices_try_again_by_themselves(over: Over) -> None:
+async def test_device_retries_transient_faults(over: Over) -> None:
     async with (
         scripted_server(Refuse(6), Cut(), schema=Meter, values=VALUES, over=over) as server,
         AsyncDevice(Meter, server.transport) as device,
     ):
-        with capture() as seen:
+        with capture() as events:
             assert await device.read() == VALUES
 
-    attempts = seen.named("modboss.read_callback.stop")
-    assert [each.metadata["result"] for each in attempts] == [
+    attempts = events.named("modboss.read_callback.stop")
+    assert [entry.metadata["result"] for entry in attempts] == [
         Error("device_busy"),
         Error("corrupt"),
         Ok([1, 2]),
     ]
-    stop = seen.one("modboss.read.stop")
+    stop = events.one("modboss.read.stop")
     assert (stop.measurements["total_attempts"], stop.metadata["result"]) == (3, Ok(VALUES))
 
 
-def test_a_device_that_goes_away_and_comes_back_is_read_again() -> None:
+def test_device_reconnects_after_a_server_restart() -> None:
     async def main() -> None:
         server = VirtualServer(VirtualDevice(Meter, VALUES))
         await server.start()
         async with AsyncDevice(Meter, server.transport, retry=None) as device:
             assert await device.read() == VALUES
             await server.stop()
-            assert type(await failure(device)).__name__ in {"LinkLostError", "UnreachableError"}
-            assert type(await failure(device)).__name__ == "UnreachableError"
+            assert type(await read_error(device)).__name__ in {"LinkLostError", "UnreachableError"}
+            assert type(await read_error(device)).__name__ == "UnreachableError"
             await server.start()
             assert await device.read() == VALUES
         await server.stop()
@@ -195,7 +192,7 @@ def test_a_device_that_goes_away_and_comes_back_is_read_again() -> None:
     asyncio.run(main())
 
 
-def test_a_block_that_is_refused_costs_only_what_is_refused() -> None:
+def test_rejected_block_is_split_to_read_the_other_values() -> None:
     virtual = VirtualDevice(Meter, VALUES)
     virtual.inject(Refuse(2), names="energy")
     with (
@@ -207,4 +204,4 @@ def test_a_block_that_is_refused_costs_only_what_is_refused() -> None:
         assert (reading, reading.refused) == ({"power": 1}, {"energy": "illegal_data_address"})
         before = len(virtual.requests)
         assert device.read() == {"power": 1}
-        assert len(virtual.requests) == before + 1, "it remembers"
+        assert len(virtual.requests) == before + 1, "the rejected address is remembered"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Plans are found again by what was asked for, and there are never too many of them."""
+"""Plans are cached by their request, in a bounded cache."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import pytest
 from heliograph.modboss import Schema, read
 from heliograph.modboss.engine.operation_options import MaxGap
 from heliograph.modboss.engine.plan_cache import MAX_PLANS
-from heliograph.modboss.engine.requested_names import IDENTITY_LOOKUP_THRESHOLD, planner_of
+from heliograph.modboss.engine.planner import IDENTITY_LOOKUP_THRESHOLD, planner_of
 
 
-def test_plans_are_kept_by_names_and_gaps() -> None:
+def test_plans_are_cached_by_names_and_gaps() -> None:
     schema = Schema.from_mappings(
-        "S", [{"name": f"n{at}", "type": "coil", "address": at} for at in range(3)]
+        "S", [{"name": f"n{address}", "type": "coil", "address": address} for address in range(3)]
     )
     plans = planner_of(schema).reads
     for names in (["n0", "n2"], ("n0", "n2"), iter(["n0", "n2"])):
@@ -31,12 +31,12 @@ def test_plans_are_kept_by_names_and_gaps() -> None:
     assert len(plans) == 6
 
 
-def test_the_plan_of_many_names_is_found_by_the_very_same_tuple() -> None:
+def test_plan_for_many_names_is_cached_by_tuple_identity() -> None:
     schema = Schema.from_mappings(
         "S",
         [
-            {"name": f"n{at}", "type": "coil", "address": at}
-            for at in range(2 * IDENTITY_LOOKUP_THRESHOLD)
+            {"name": f"n{address}", "type": "coil", "address": address}
+            for address in range(2 * IDENTITY_LOOKUP_THRESHOLD)
         ],
     )
 
@@ -44,12 +44,12 @@ def test_the_plan_of_many_names_is_found_by_the_very_same_tuple() -> None:
         return [address % 2 for address in range(start, start + count)]
 
     planner = planner_of(schema)
-    names = tuple(f"n{at}" for at in range(2 * IDENTITY_LOOKUP_THRESHOLD))
+    names = tuple(f"n{address}" for address in range(2 * IDENTITY_LOOKUP_THRESHOLD))
     other = tuple(reversed(names))
     for _ in range(3):
-        for each in (names, other, list(names)):
+        for requested in (names, other, list(names)):
             for gap in (0, 1):
-                assert list(read(schema, each, read_func, max_gap=gap)) == list(each)
+                assert list(read(schema, requested, read_func, max_gap=gap)) == list(requested)
     assert len(planner.reads) == 4
     assert planner.cached_by_identity(names, 0) is planner.cached_by_identity(
         tuple(reversed(other)), 0
@@ -67,21 +67,21 @@ def test_plans_are_bounded() -> None:
 
 
 @pytest.mark.slow
-def test_a_plan_is_light_for_the_garbage_collector() -> None:
+def test_plan_allocates_few_gc_tracked_objects() -> None:
     schema = Schema.from_mappings(
         "S",
         [
-            {"name": f"n{at}", "type": "input_register", "address": at, "codec": "uint16"}
-            for at in range(1000)
+            {"name": f"n{address}", "type": "input_register", "address": address, "codec": "uint16"}
+            for address in range(1000)
         ],
     )
     names = tuple(schema.mappings)
     gc.collect()
     before = len(gc.get_objects())
     read(schema, names, lambda _t, _s, count: [0] * count)
-    gc.collect()  # which takes tuples of strings and numbers off its lists
+    gc.collect()  # untracks tuples of strings and numbers
     gc.collect()
 
     assert len(planner_of(schema).read_plan(planner_of(schema).readable(names), 0).batches) == 8
-    # One for each name would be 1,000. Threads of earlier tests have added more than 100.
+    # One object per name would be 1,000. The margin allows for threads of earlier tests.
     assert len(gc.get_objects()) - before < 500

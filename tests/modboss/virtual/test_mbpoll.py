@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""mbpoll, which is libmodbus, reads and writes virtual devices."""
+"""Interoperability of virtual devices with mbpoll, which uses libmodbus."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def mbpoll(server: VirtualServer, foreign_tool: Callable[[str, str], Path]) -> M
     return run
 
 
-def test_foreign_client_reads_all_four_tables(server: VirtualServer, mbpoll: Mbpoll) -> None:
+def test_mbpoll_reads_all_four_tables(server: VirtualServer, mbpoll: Mbpoll) -> None:
     with server:
         assert "[1]: \t65533 (-3)" in mbpoll("3", 1).stdout
         assert "[10]: \t21\n[11]: \t26725\n[12]: \t24948" in mbpoll("4", 10, count=3).stdout
@@ -68,7 +68,7 @@ def test_foreign_client_reads_all_four_tables(server: VirtualServer, mbpoll: Mbp
         assert "[6]: \t1" in mbpoll("1", 6).stdout
 
 
-def test_foreign_client_writes_registers_and_coils(server: VirtualServer, mbpoll: Mbpoll) -> None:
+def test_mbpoll_writes_registers_and_coils(server: VirtualServer, mbpoll: Mbpoll) -> None:
     (device,) = server.devices
     with server:
         assert "Written 1 references." in mbpoll("4", 10, 23).stdout
@@ -85,7 +85,7 @@ def test_foreign_client_writes_registers_and_coils(server: VirtualServer, mbpoll
     assert (device["setpoint"], device["label"], device["heating"]) == (23, "cool", True)
 
 
-def test_foreign_client_gets_an_exception_for_unmapped_addresses(
+def test_mbpoll_gets_an_exception_for_unmapped_addresses(
     server: VirtualServer, mbpoll: Mbpoll
 ) -> None:
     (device,) = server.devices

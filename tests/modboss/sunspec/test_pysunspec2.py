@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""All models that the SunSpec Alliance has published, as `pysunspec2` reads them and as we do."""
+"""Compare the decoding of all published SunSpec models with `pysunspec2`."""
 
 from __future__ import annotations
 
@@ -23,46 +23,46 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 MODELS = Path(sunspec2.__file__).parent / "models" / "json"
 
 
-def test_the_models_are_those_of_the_alliance():
+def test_bundled_models_match_the_published_definitions():
     shipped = Path(compact.__code__.co_filename).with_name("models.json")
 
     assert shipped.read_text("utf-8") == compact(MODELS)
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("part", range(8))
-def test_every_model_has_the_values_that_another_client_reads(part):
-    rng = random.Random(part)
-    chosen = [each for each in numbers() if each != 1][part::8]
+@pytest.mark.parametrize("shard", range(8))
+def test_published_models_decode_like_pysunspec2(shard):
+    rng = random.Random(shard)
+    model_ids = [number for number in numbers() if number != 1][shard::8]
     blocks = []
-    for number in chosen:
+    for number in model_ids:
         group = model(number).group
         blocks.append(model_block(number, **random_values(group, rng)))
     virtual = sunspec_device(model_block(1, Mn="Maker"), *blocks)
     with VirtualServer(virtual) as server:
         host, port = server.transport.address
-        other = SunSpecModbusClientDeviceTCP(
+        reference = SunSpecModbusClientDeviceTCP(
             slave_id=1, ipaddr=host, ipport=port, timeout=WAIT_TIMEOUT_S
         )
-        other.scan()
-        other.close()
-        with Device(SunSpec, server.transport) as ours:
-            read = ours.read([str(number) for number in chosen])
-            mappings = ours.schema.mappings
+        reference.scan()
+        reference.close()
+        with Device(SunSpec, server.transport) as device:
+            read = device.read([str(number) for number in model_ids])
+            mappings = device.schema.mappings
 
     assert not read.missing
     compared = 0
-    for number in chosen:
-        for name, point in flatten_points(other.models[number][0], str(number)).items():
+    for number in model_ids:
+        for name, point in flatten_points(reference.models[number][0], str(number)).items():
             if name not in read:
                 continue
             codec = mappings[name].codec
-            found, theirs = read[name], point.cvalue
-            if codec is not None and found is not None:
-                found = codec.to_number(found)
-            if isinstance(theirs, float) and found is not None:
-                assert math.isclose(found, theirs, rel_tol=1e-6, abs_tol=1e-9), name
+            actual, expected = read[name], point.cvalue
+            if codec is not None and actual is not None:
+                actual = codec.to_number(actual)
+            if isinstance(expected, float) and actual is not None:
+                assert math.isclose(actual, expected, rel_tol=1e-6, abs_tol=1e-9), name
             elif point.pdef["type"] not in {"eui48", "ipaddr", "ipv6addr"}:
-                assert found == theirs, name
+                assert actual == expected, name
             compared += 1
     assert compared > 100

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices whose server is pyModbusTCP, which shares no code with what our client is built on."""
+"""Interoperability with pyModbusTCP, which shares no code with heliograph."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ def test_server_address_ranges_are_found_by_bisection(foreign: Tcp) -> None:
     asyncio.run(main())
 
 
-def test_a_client_of_another_library_is_served() -> None:
+def test_pymodbustcp_client_is_served() -> None:
     from pyModbusTCP.client import ModbusClient  # type: ignore[import-untyped]  # it has none
 
     virtual = VirtualDevice(Boiler, {"flow_temp": -2.5, "label": "Öl", "alarm": True}, unit=9)

@@ -1,0 +1,244 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Details of a register table that change a value must be either applied or reported."""
+
+from __future__ import annotations
+
+import pytest
+
+from heliograph.modboss.importing.proposed_device_file import propose
+
+
+@pytest.fixture
+def imported(tmp_path):
+    def import_rows(*rows):
+        (tmp_path / "table.csv").write_text("\n".join(rows), encoding="utf-8")
+        return propose(tmp_path / "table.csv")
+
+    return import_rows
+
+
+@pytest.mark.parametrize("address", ["0x3102-03", "3001–02", "3011/12"])
+def test_abbreviated_range_is_reported_unless_the_type_has_a_size(imported, address):
+    proposal = imported("Address,Name,Unit", f"{address},Heat,W")
+    assert address in proposal.review_notes["heat"]
+    assert not imported("Address,Name,Type", f"{address},Heat,U32").review_notes
+
+
+@pytest.mark.parametrize(
+    "note",
+    [
+        "x0.1",
+        "÷10",
+        "0.1V",
+        "10mV",
+        "value * 0.01",
+        "scale 0.1",
+        "Gain 10",
+        "resolution: 0.1",
+        "tenths of a volt",
+        "in mV",
+        "in 0.1 mV",
+    ],
+)
+def test_unapplied_scale_in_a_note_is_reported(imported, note):
+    proposal = imported("Address,Name,Type,Unit,Notes", f"0,Cell,U16,V,{note}")
+    assert note in proposal.review_notes["cell"]
+
+
+@pytest.mark.parametrize(
+    "note", ["0x10 = off", "default 230V", "in V", "0.5 to 1.5", "scale 1", "(100%)", "a/10/b"]
+)
+def test_note_without_a_scale_is_not_reported(imported, note):
+    assert not imported("Address,Name,Type,Unit,Notes", f"0,Cell,U16,V,{note}").review_notes
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        "0,Heat (x0.1),U16,W",
+        "0,Heat /10,U16,W",
+        "0,Heat [10W],U16,W",
+        "0,Heat (kW),U16,W",
+        "0,Heat,int16 (x10),W",
+        "0,Heat,uint16 / 100,W",
+        "0,Heat,S16 0.1,W",
+        "0,Heat,Int16 Q8.8,W",
+        "0,Heat,INT64 Mod10,W",
+        "0,Heat,uint32 swapped,W",
+        "0,Heat,Float inverse,W",
+        "0,Heat,U16,S16 ×0.1°C",
+    ],
+)
+def test_unapplied_detail_in_a_name_type_or_unit_is_reported(imported, row):
+    assert imported("Address,Name,Type,Unit", row).review_notes
+
+
+def test_scale_in_a_title_is_reported_for_its_table_only(imported):
+    header = "Register,Description,Range"
+    proposal = imported(
+        "Temperatures (×0.1°C)", header, "600,Tank,0-100", "Status", header, "550,Mode,0-3"
+    )
+    assert list(proposal.review_notes) == ["tank"]
+    assert "×0.1" in proposal.review_notes["tank"]
+
+
+def test_resolution_keeps_its_unit_if_the_unit_column_differs(imported):
+    proposal = imported("Address,Name,Type,Unit,Resolution", "0,Cell,U16,V,10mV")
+    assert (proposal.mappings[0]["unit"], proposal.mappings[0]["scale"]) == ("mV", 10)
+    assert "disagree" in proposal.review_notes["cell"]
+
+
+@pytest.mark.parametrize(("tenth", "tenfold"), [("1/10", "10"), ("/10", "x10"), ("÷10", "×10")])
+def test_factor_among_quotients_is_reported(imported, tenth, tenfold):
+    proposal = imported(
+        "Address,Name,Type,Unit,Scale", f"0,Cell,U16,V,{tenth}", f"1,Heat,U16,W,{tenfold}"
+    )
+    assert list(proposal.review_notes) == ["heat"]
+
+
+def test_fraction_after_a_unit_is_a_multiplier(imported):
+    assert imported("Address,Name,Unit", "0,Heat,kWh x 0.01").mappings[0]["scale"] == 0.01
+
+
+@pytest.mark.parametrize(
+    ("cell", "codec", "word_order"),
+    [
+        ("Unsigned 2 bytes", "uint16", None),
+        ("Unsigned 4 bytes", "uint32", None),
+        ("8-byte integer", "int64", None),
+        ("2 words signed", "int32", None),
+        ("UINT32 (2 words)", "uint32", None),
+        ("String 16 bytes", "text", None),
+        ("32-bit uint", "uint32", None),
+        ("U32LE", "uint32", "little"),
+        ("S32_LE", "int32", "little"),
+    ],
+)
+def test_type_cell_determines_width_sign_and_order(imported, cell, codec, word_order):
+    proposal = imported("Address,Name,Type", f"0,Heat,{cell}")
+    assert proposal.mappings[0]["codec"] == codec
+    assert proposal.options.get("word_order") == word_order
+
+
+def test_float_with_a_size_of_four_is_not_silently_a_double(imported):
+    proposal = imported("Address,Name,Type,Size", "0,Heat,Float32,4", "10,Cold,Float,4")
+    assert [mapping["codec"] for mapping in proposal.mappings] == ["float32", "float64"]
+    assert "bytes" in proposal.review_notes["cold"]
+
+
+def test_type_columns_that_disagree_on_the_sign_are_reported(imported):
+    proposal = imported("Address,Name,Type,Sign", "0,Heat,WORD,signed", "1,Cold,WORD,unsigned")
+    assert list(proposal.review_notes) == ["heat"]
+
+
+def test_byte_order_of_the_checksum_is_not_the_word_order(imported):
+    proposal = imported("The CRC is little endian", "Address,Name,Type", "0,Heat,U32")
+    assert "word_order" in proposal.open_options
+
+
+def test_word_order_in_a_note_applies_to_floats(imported):
+    proposal = imported("Big endian", "Address,Name,Type,Notes", "0,Heat,Float,low word first")
+    assert proposal.options["word_order"] == "little"
+
+
+def test_byte_swap_column_does_not_swap_words(imported):
+    proposal = imported("Address,Name,Type,Byte swap", "0,Heat,U32,yes")
+    assert "word_order" not in proposal.options
+    assert "'Byte swap' is not used" in proposal.warnings[0]
+
+
+def test_decimal_address_in_brackets_is_not_hexadecimal(imported):
+    proposal = imported("Address hex (dec),Name,Type", "0x10 (16),Heat,U16")
+    assert proposal.mappings[0]["address"] == 16
+
+
+def test_writable_row_under_a_title_of_input_registers_is_reported(imported):
+    header = "Address,Name,Access"
+    proposal = imported("Input registers", header, "0,Heat,R", "Settings", header, "9,Limit,RW")
+    assert list(proposal.review_notes) == ["limit"]
+
+
+def test_order_of_scale_and_offset_is_reported_as_a_guess(imported):
+    proposal = imported("Address,Name,Type,Scale,Offset", "0,Tank,U16,0.1,-1000")
+    assert any("after scaling" in guess for guess in proposal.guesses)
+
+
+def test_unit_in_a_note_keeps_the_scale(imported):
+    proposal = imported("Address,Name,Type,Multiplier,Remarks", "0,Level,U16,0.1,m")
+    assert (proposal.mappings[0]["unit"], proposal.mappings[0]["scale"]) == ("m", 0.1)
+
+
+def test_scale_in_a_note_with_another_unit_is_reported(imported):
+    assert imported("Address,Name,Type,Unit,Notes", "0,Air,U16,%RH,in 0.1 %").review_notes
+
+
+def test_half_or_phase_in_brackets_is_not_a_unit(imported):
+    proposal = imported("Address,Name,Unit", "0,Pulses (H),", "1,Pulses (L),", "2,Phase (C),")
+    assert [mapping.get("unit") for mapping in proposal.mappings] == [None, None]
+
+
+def test_repeated_header_shares_the_base_of_its_addresses(imported):
+    header = "Address,Name,Type"
+    proposal = imported(header, "0010,Heat,U16", header, "001A,Cold,U16", header, "0020,Wet,U16")
+    assert [mapping["address"] for mapping in proposal.mappings] == [0x10, 0x1A, 0x20]
+
+
+def test_title_about_a_coil_does_not_turn_measurements_into_bits(imported):
+    proposal = imported("Address,Name,Type,Unit", "Evaporator coil", "0,Air,S16,°C", "1,Fan,U16,")
+    assert proposal.mappings[0]["codec"] == "int16"
+    assert list(proposal.review_notes) == ["air", "fan"]
+
+
+@pytest.mark.parametrize(
+    ("heading", "first_row"), [("Size (16-bit words)", "0,Run,U16,1"), ("Size", "0,Run,,Bit 0")]
+)
+def test_mention_of_bits_does_not_shrink_sizes(imported, heading, first_row):
+    proposal = imported(f"Address,Name,Type,{heading}", first_row, "10,Heat,Unsigned,2")
+    assert proposal.mappings[1]["codec"] == "uint32"
+
+
+def test_string_lengths_are_not_bit_widths(imported):
+    proposal = imported("Address,Name,Type,Length", "0,Model,String,8", "20,Serial,String,16")
+    assert [mapping["count"] for mapping in proposal.mappings] == [8, 16]
+
+
+def test_word_order_column_accepts_byte_letters(imported):
+    proposal = imported("Address,Name,Type,Word order", "0,Heat,U32,CDAB")
+    assert proposal.options["word_order"] == "little"
+
+
+def test_little_in_prose_is_not_a_word_order(imported):
+    proposal = imported("Address,Name,Type,Notes", "0,Heat,U32,may lag a little")
+    assert "word_order" in proposal.open_options
+
+
+def test_scientific_notation_keeps_its_fraction(imported):
+    assert imported("Address,Name,Multiplier", "0,Heat,2.50E+00").mappings[0]["scale"] == 2.5
+
+
+def test_write_protected_row_is_read_only(imported):
+    proposal = imported("Address,Name,Access", "0,A,write protected", "1,B,RW", "2,C,R")
+    assert [mapping.get("mode") for mapping in proposal.mappings] == [None, "rw", None]
+
+
+def test_unconverted_modicon_numbers_next_to_address_0_are_reported(imported):
+    proposal = imported("Address,Name,Type", "0,Relay,bool", "30001,Level,U16", "40001,Limit,U16")
+    assert any("first_address" in guess for guess in proposal.guesses)
+
+
+def test_six_digit_modicon_numbers_may_be_multiples_of_10000(imported):
+    proposal = imported("Address,Name,Type", "409999,Level,U16", "410000,Limit,U16")
+    assert proposal.schema().mappings["limit"].starting_address == 9999
+
+
+def test_scale_factor_of_another_object_type_is_reported(imported):
+    rows = ["10,W,int16,W_SF,04", "11,W_SF,int16,,03"]
+    proposal = imported("Address,Name,Type,Scale,Function", *rows)
+    assert "W_SF" in proposal.review_notes["w"]
+    assert len(proposal.schema().mappings) == 2
+
+
+@pytest.mark.parametrize(("name", "is_alarm"), [("Default outputs", False), ("Fault bits", True)])
+def test_default_in_a_name_does_not_make_flags_alarms(imported, name, is_alarm):
+    proposal = imported("Address,Name,Type,Description", f"0,{name},U16,Bit0: Pump; Bit1: Fan")
+    assert ("alarm_above" in proposal.mappings[0]) == is_alarm

@@ -1,0 +1,155 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Requests whose caller, link, event loop or main thread stops before they complete."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+
+from heliograph.modboss import Link, LinkClosedError, ReplyTimeoutError
+from heliograph.modboss.links.blocking_calls import start_blocking
+from heliograph.modboss.sample import Boiler
+from heliograph.modboss.virtual import Delay, VirtualDevice, VirtualServer
+from heliograph.testing import capture
+from tests.modboss.links.support import DROP, FakeBusDevice
+from tests.support.modbus import tls_server_context, tls_transport
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import real_time, virtual_time
+
+_SCRIPT_IMPORTS = """
+import atexit, sys, threading
+import heliograph
+from heliograph.modboss import Device, Tcp, Tls
+from heliograph.modboss.sample import Boiler
+"""
+
+
+def run_script(script: str) -> str:
+    """Run a script in a new process, check that it reports no error, and return its output."""
+    process = subprocess.run(
+        [sys.executable, "-c", _SCRIPT_IMPORTS + script],
+        capture_output=True,
+        text=True,
+        timeout=3 * WAIT_TIMEOUT_S,
+        check=True,
+    )
+    assert not process.stderr
+    return process.stdout
+
+
+@pytest.mark.parametrize(
+    ("delays", "ends"), [((DROP, DROP, DROP), ["silence"]), ((DROP, DROP, 2, DROP), [])]
+)
+@virtual_time
+async def test_consecutive_timeouts_of_cancelled_calls_drop_the_connection(
+    delays: tuple[float, ...], ends: list[str]
+) -> None:
+    async with FakeBusDevice("tcp", *delays).serve(3) as transport, Link(transport) as link:
+        with capture("modboss.link.disconnected") as events:
+            for _ in delays:
+                with pytest.raises(TimeoutError):
+                    await asyncio.wait_for(link.unit().read("holding_register", 1, 1), 1)
+                await asyncio.sleep(3)
+        assert [event.metadata["end"] for event in events] == ends
+
+
+@virtual_time
+async def test_write_waiting_for_its_spacing_is_not_sent_after_close() -> None:
+    device = FakeBusDevice("rtu+tcp", 0, DROP)
+    async with device.serve(3) as transport, Link(transport) as link:
+        await link.unit().read("holding_register", 1, 1)
+        with pytest.raises(ReplyTimeoutError):
+            await link.unit().read("holding_register", 1, 1)
+        writing = asyncio.create_task(
+            link.unit(message_spacing=0.5).write("holding_register", 1, 60)
+        )
+        await asyncio.sleep(0.1)
+        await link.close()
+        with pytest.raises(LinkClosedError):
+            await writing
+    assert [request.function for request in device.requests] == [3, 3]
+
+
+@pytest.mark.medium
+@pytest.mark.usefixtures("quiet_pymodbus")
+def test_response_from_a_closed_loop_is_not_matched_to_the_next_request() -> None:
+    device = VirtualDevice(raw={"holding_register": {0: [11, 22]}})
+    device.inject(Delay(0.1), times=1)
+
+    async def cancel_first_read() -> None:
+        reading = asyncio.create_task(link.unit().read("holding_register", 0, 1))
+        await device.await_requests(1)
+        reading.cancel()
+        with suppress(asyncio.CancelledError):
+            await reading
+
+    async def read_second_register() -> list[int]:
+        async with link:
+            return await link.unit(timeout=WAIT_TIMEOUT_S).read("holding_register", 1, 1)
+
+    with VirtualServer(device, over="rtu") as server:
+        link = Link(server.transport)
+        asyncio.run(cancel_first_read())
+        assert asyncio.run(read_second_register()) == [22]
+
+
+@pytest.mark.thorough
+def test_system_exit_in_a_link_handler_propagates_to_the_caller() -> None:
+    with VirtualServer(VirtualDevice(Boiler)) as server:
+        output = run_script(f"""
+heliograph.attach("exit", "modboss.link.connected", lambda *_: sys.exit(3))
+with Device(Boiler, Tcp("127.0.0.1", {server.port})) as boiler:
+    try:
+        boiler.read("setpoint")
+    except SystemExit as error:
+        print(error.code, boiler.read("setpoint"))
+""")
+    assert output == "3 0.0\n"
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("over", ["tcp", "tls"], ids=["pymodbus client", "tls"])
+def test_device_works_after_the_main_thread_returns(over: str) -> None:
+    device = VirtualDevice(Boiler)
+    server = (
+        VirtualServer(device, over="tls", context=tls_server_context())
+        if over == "tls"
+        else VirtualServer(device)
+    )
+    with server:
+        client = f"ModbusTcpClient('127.0.0.1', port={server.port})"
+        run_script(f"""
+from pymodbus.client import ModbusTcpClient
+
+boiler = Device(Boiler, {repr(tls_transport(server.port)) if over == "tls" else client})
+Device(Boiler, Tcp("127.0.0.1")).close()  # starts the I/O thread without connecting
+
+def write_later():
+    threading.main_thread().join()
+    boiler.write({{"setpoint": 1}})
+
+threading.Thread(target=write_later).start()
+atexit.register(boiler.write, {{"setpoint": 2}})
+""")
+    assert device.written == [("setpoint", 1), ("setpoint", 2)]
+
+
+@real_time
+async def test_blocking_call_runs_inline_only_if_the_executor_has_shut_down(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def fail_to_start(*_: object) -> None:
+        raise RuntimeError("can't start new thread")
+
+    executor = ThreadPoolExecutor()
+    executor.shutdown()
+    assert await start_blocking(lambda: 1, executor) == 1
+
+    monkeypatch.setattr(executor, "submit", fail_to_start)
+    with pytest.raises(RuntimeError, match="new thread"):
+        await start_blocking(lambda: 1, executor)
