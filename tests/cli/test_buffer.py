@@ -80,6 +80,18 @@ def test_show_lists_data_of_a_running_process(run_cli: RunCli, workdir: Path) ->
             )
 
 
+@pytest.mark.usefixtures("left")
+def test_send_rejects_an_invalid_environment_variable(
+    run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "no-value")
+
+    result = run_cli("buffer", "send", "kept", unreachable_endpoint(), "--journal", "memory")
+
+    assert result.exit_code == ExitCode.USAGE
+    assert "OTEL_EXPORTER_OTLP_HEADERS" in result.stderr
+
+
 @pytest.mark.medium
 def test_send_skips_stores_in_use(run_cli: RunCli, workdir: Path) -> None:
     bridge, telemetry = begin(workdir, free_port())

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+import os
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -13,10 +13,13 @@ from heliograph.cli.output import json_option, plural
 from heliograph.cli.seconds import Seconds
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from heliograph.apps.doctor import Finding
     from heliograph.cli.output import Output
 
 _MARKS: Final = {"ok": "ok", "absent": "-", "failed": "FAILED"}
+_UNCHECKED_MARK: Final = "?"
 
 _EPILOG: Final = """\b
 Examples:
@@ -39,30 +42,41 @@ Examples:
 def doctor(ctx: click.Context, file: str | None, timeout: float, output: Output) -> None:
     """Check versions, extras and a gateway's connectivity.
 
-    Given a gateway configuration FILE, it contacts the collector, the devices and the peers. Each
-    device is read with the gateway's settings, unless a running gateway reports on it. Exits with 1
-    if a check fails and with 4 if FILE does not exist. A missing extra is not a failure.
+    Given a gateway configuration FILE, it contacts the collector, the broker, the devices and the
+    peers. Each device is read with the gateway's settings, unless a running gateway uses its
+    address. A check that couldn't be completed is marked with "?". Exits with 1 if a check fails
+    and with 4 if FILE does not exist. A missing extra is not a failure.
     """
     from heliograph.apps.doctor import examine
 
-    found: list[Finding] = []
-    rows = []
-    for finding in examine(file, timeout=timeout):
-        found.append(finding)
-        fix = "" if not finding.fix or finding.status == "ok" else f"; {finding.fix}"
-        rows.append(
-            (_MARKS[finding.status], finding.topic, finding.subject, f"{finding.text}{fix}")
-        )
-    failed = sum(each.status == "failed" for each in found)
+    findings = list(examine(file, timeout=timeout))
+    failed = sum(finding.status == "failed" for finding in findings)
     if output.json:
-        output.document({"failed": failed, "findings": [each.document() for each in found]})
+        documents = [finding.document() for finding in findings]
+        output.document({"failed": failed, "findings": documents})
     else:
-        output.table(("", "topic", "subject", "found"), rows)
-        summary = plural(failed, "error") if failed else "OK"
-        if unchecked := sum(each.topic == "device" and each.status == "absent" for each in found):
-            summary = f"{plural(failed, 'error')}; {plural(unchecked, 'device')} not fully checked"
-        output.note(summary)
-    if file is not None and not Path(file).is_file():
+        output.table(("", "topic", "subject", "found"), map(_format_row, findings))
+        output.note(_summarize(findings, failed))
+    # Unlike `Path.is_file`, this doesn't raise if the directory is unreadable.
+    if file is not None and not os.path.isfile(file):  # noqa: PTH113
         ctx.exit(ExitCode.UNREACHABLE)
     if failed:
         ctx.exit(ExitCode.FINDINGS)
+
+
+def _format_row(finding: Finding) -> tuple[str, str, str, str]:
+    mark = _MARKS[finding.status] if finding.checked else _UNCHECKED_MARK
+    text = f"{finding.text}; {finding.fix}" if finding.fix else finding.text
+    return mark, finding.topic, finding.subject, text
+
+
+def _summarize(findings: Sequence[Finding], failed: int) -> str:
+    """Return "OK" only if there is no failure, no warning and no incomplete check."""
+    details = []
+    if warnings := sum(finding.topic == "setting" for finding in findings):
+        details.append(plural(warnings, "warning"))
+    if incomplete := sum(not finding.checked for finding in findings):
+        details.append(f"{plural(incomplete, 'check')} not completed")
+    if not failed and not details:
+        return "OK"
+    return "; ".join([plural(failed, "error"), *details])

@@ -7,6 +7,9 @@ import asyncio
 import ctypes
 import gc
 import json
+import os
+import re
+import sys
 import time
 from getpass import getuser
 from importlib.util import find_spec
@@ -56,6 +59,11 @@ _LOGGED_EVENTS: Final = (
 
 _WRITE_TIMEOUT_S: Final = 60.0
 """How long to wait for the result of a write, which may need several attempts."""
+
+_SERVICE_STATE_DIRECTORY: Final = Path("/var/lib/heliograph")
+"""The state directory of the documented systemd unit and container image."""
+
+_BROKER_URL: Final = re.compile(r"mqtts?://[^\s/@]+")
 
 _M_ARENA_MAX: Final = -8
 """The glibc `mallopt` parameter that limits the number of malloc arenas."""
@@ -173,13 +181,13 @@ def init(
     units of a serial line may take a minute; use --units to speed it up. Anything that could not
     be detected is noted in comments.
     """
-    transports = [transport_of(ctx, each, timeout) for each in dict.fromkeys(addresses)]
-    ids = () if units is None else parse_units(ctx, units)
-    for transport, unit in product(transports, ids):
+    transports = [transport_of(ctx, address, timeout) for address in dict.fromkeys(addresses)]
+    unit_ids = () if units is None else parse_units(ctx, units)
+    for transport, unit in product(transports, unit_ids):
         check_unit(ctx, transport, unit)
-    if broker is not None and ("@" in broker or not broker.startswith(("mqtt://", "mqtts://"))):
+    if broker is not None and not _BROKER_URL.fullmatch(broker):
         fix = "if the broker requires a login, set mqtt.user and mqtt.password_file in the new file"
-        text = f"expected a URL like mqtt://127.0.0.1:1883, without a user; {fix}"
+        text = f"expected a URL like mqtt://127.0.0.1:1883, without a user or a path; {fix}"
         raise click.BadParameter(text, ctx, param_hint="--mqtt")
     if add and broker is not None:
         raise click.UsageError("--mqtt is for a new file; add the `mqtt` section manually", ctx)
@@ -190,27 +198,27 @@ def init(
     from heliograph.apps.gateway.config.new_file import entries, new_file
 
     existing = load(file).devices if add else {}
-    if not ids:
+    if not unit_ids:
         output.note("Looking for devices; scanning a serial line may take a minute")
-    found = asyncio.run(entries(transports, ids, existing))
+    detected = asyncio.run(entries(transports, unit_ids, existing))
     if not add:
-        Path(file).write_text(new_file(found, broker), encoding="utf-8")
-    elif found.devices:
-        add_devices(ctx, file, found.devices, output)
+        Path(file).write_text(new_file(detected, broker), encoding="utf-8")
+    elif detected.devices:
+        add_devices(ctx, file, detected.devices, output)
     if output.json:
-        count = len(found.devices)
+        count = len(detected.devices)
         output.document({"file": file, "devices": count, "addresses": len(transports)})
     else:
         address_count = plural(len(transports), "address", "addresses")
         noun = "new device" if add else "device"
-        output.note(f"{file}: {plural(len(found.devices), noun)} at {address_count}")
-        if found.devices and not add:
+        output.note(f"{file}: {plural(len(detected.devices), noun)} at {address_count}")
+        if detected.devices and not add:
             output.note(f"Run it: heliograph gateway {file}")
-    for line in found.blanks if add else ():
+    for line in detected.blanks if add else ():
         output.note(line)
-    if found.blanks and not add:
+    if detected.blanks and not add:
         output.note(f"See the comments in {file} for what could not be detected")
-    if found.unknown:
+    if detected.unknown:
         ctx.exit(ExitCode.FINDINGS)
 
 
@@ -252,14 +260,28 @@ def write(
         "device": device,
         "values": {name: parse_value(text) for name, text in pairs},
         "texts": dict(pairs),
-        "writer": f"{getuser()}, by heliograph gateway write",
+        "writer": f"{_user_name()}, by heliograph gateway write",
         "reason": reason,
     }
     try:
         response = command(path, message, _WRITE_TIMEOUT_S)
     except (FileNotFoundError, ConnectionRefusedError):
-        text = f"no gateway is listening at {path}; start it, or specify its socket with --socket"
-        output.fail(ctx, ExitCode.UNREACHABLE, text)
+        # Never fall back to the service's socket, because FILE may describe other devices.
+        service_socket = _SERVICE_STATE_DIRECTORY / f"{Path(file).stem}.socket"
+        fix = (
+            "start it with `writes` in its file, "
+            f"or if it runs as a service, pass --socket {service_socket}"
+        )
+        output.fail(ctx, ExitCode.UNREACHABLE, f"no gateway is listening at {path}; {fix}")
+    except PermissionError:
+        fix = "run this command as the gateway's user or as root"
+        output.fail(ctx, ExitCode.UNREACHABLE, f"permission denied for the socket {path}; {fix}")
+    except TimeoutError:
+        text = (
+            f"the gateway did not respond within {_WRITE_TIMEOUT_S:g} s; "
+            "the values may still be written, so check its log"
+        )
+        output.fail(ctx, ExitCode.TIMEOUT, text)
     if "error" in response:
         output.fail(ctx, ExitCode.FINDINGS, response["error"])
     if output.json:
@@ -269,9 +291,18 @@ def write(
     output.table(("name", "before", "written"), rows)
 
 
+def _user_name() -> str:
+    try:
+        return getuser()
+    except (KeyError, OSError):  # a container's user often has no entry in /etc/passwd
+        if sys.platform == "win32":
+            raise
+        return f"user {os.getuid()}"
+
+
 def _validate_config(config: GatewayConfig, output: Output) -> None:
     from heliograph.apps.gateway import check_export
-    from heliograph.apps.gateway.config.file_reader import warnings
+    from heliograph.apps.gateway.config_warnings import warnings
     from heliograph.catalog import ConfigError
 
     check_export(config)
@@ -279,15 +310,15 @@ def _validate_config(config: GatewayConfig, output: Output) -> None:
         # A gateway would start without these handlers and log them, but --check must fail.
         raise ConfigError(config.handlers.lacking)
     # A SunSpec device's mappings are only known once it has been read.
-    known = [each.schema for each in config.devices.values() if each.place != "sunspec"]
-    mappings = sum(len(each.mappings) for each in known)
+    schemas = [device.schema for device in config.devices.values() if device.place != "sunspec"]
+    mappings = sum(len(schema.mappings) for schema in schemas)
     messages = warnings(config)
     if output.json:
-        found = {"devices": sorted(config.devices), "mappings": mappings, "warnings": messages}
-        output.document(found)
+        document = {"devices": sorted(config.devices), "mappings": mappings, "warnings": messages}
+        output.document(document)
     else:
-        for each in messages:
-            output.note(f"{config.path}: warning: {each}")
+        for message in messages:
+            output.note(f"{config.path}: warning: {message}")
         summary = f"{plural(len(config.devices), 'device')} with {plural(mappings, 'mapping')}"
         output.note(f"{config.path}: {summary}; no errors")
 
@@ -315,42 +346,45 @@ async def _session(config: GatewayConfig, output: Output) -> None:
     from heliograph.catalog import load
     from heliograph.handlers import LogLine
 
-    instance = Gateway(config)
+    running_gateway = Gateway(config)
     loop = asyncio.get_running_loop()
 
     def on_signal(number: int) -> None:
         # A signal handler can interrupt any code, so defer the action to the event loop.
-        loop.call_soon_threadsafe(instance.reload if number == HANG_UP else instance.stop)
+        loop.call_soon_threadsafe(
+            running_gateway.reload if number == HANG_UP else running_gateway.stop
+        )
 
     SIGNALS.serve(on_signal)
     catalog = load("gateway", "heliograph", "modboss", "partisan")
-    lines = LogLine("heliograph.gateway.events", catalog=catalog)
+    log_line = LogLine("heliograph.gateway.events", catalog=catalog)
     log_to(output, "gateway")
 
-    silences = SilenceFilter()
+    silence_filter = SilenceFilter()
 
-    def line(event: str, measurements: Any, metadata: Any, config: Any) -> None:
+    def log_event(event: str, measurements: Any, metadata: Any, config: Any) -> None:
         # The disk buffer logs its own, more informative message about its directory.
         if output.json or not (
-            metadata.get("part") == "store" or silences.take(event, metadata, time.monotonic())
+            metadata.get("part") == "store"
+            or silence_filter.take(event, metadata, time.monotonic())
         ):
-            lines(event, measurements, metadata, config)
+            log_line(event, measurements, metadata, config)
 
-    async def write() -> None:
+    async def log_delayed_events() -> None:
         while True:
-            for each in silences.due(time.monotonic()):
-                lines(*each)
+            for event_arguments in silence_filter.due(time.monotonic()):
+                log_line(*event_arguments)
             await asyncio.sleep(1)
 
-    catalog.attach("heliograph gateway", _LOGGED_EVENTS, line, on_failure="keep")
-    writing = asyncio.create_task(write())
+    catalog.attach("heliograph gateway", _LOGGED_EVENTS, log_event, on_failure="keep")
+    flush_task = asyncio.create_task(log_delayed_events())
     try:
-        await instance.run()
+        await running_gateway.run()
     finally:
-        writing.cancel()
+        flush_task.cancel()
         SIGNALS.end()
         heliograph.detach("heliograph gateway")
-        _print_summary(instance, output)
+        _print_summary(running_gateway, output)
 
 
 def _print_summary(instance: Gateway, output: Output) -> None:
@@ -359,7 +393,7 @@ def _print_summary(instance: Gateway, output: Output) -> None:
         payload = {"version": JSON_VERSION, "command": "gateway", "kind": "summary"}
         output.line(json.dumps({**payload, "gateway": instance.name, "export": exports}))
         return
-    for signal_name, each in exports.items():
-        dropped = sum(each["dropped"].values())
-        buffered = f", {each['queued']} buffered on disk" if each["queued"] else ""
-        output.note(f"{signal_name}: {each['exported']} exported, {dropped} dropped{buffered}")
+    for signal_name, counts in exports.items():
+        dropped = sum(counts["dropped"].values())
+        buffered = f", {counts['queued']} buffered on disk" if counts["queued"] else ""
+        output.note(f"{signal_name}: {counts['exported']} exported, {dropped} dropped{buffered}")

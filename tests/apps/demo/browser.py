@@ -117,7 +117,7 @@ class Browser:
                 return result
             page = self._pages.get(response.get("sessionId", ""))
             if page is not None:
-                page.told(response)
+                page.handle_event(response)
 
     def _read_message(self, deadline: float, method: str) -> dict[str, Any]:
         while b"\0" not in self._buffer:
@@ -132,7 +132,7 @@ class Browser:
         message: dict[str, Any] = json.loads(line)
         return message
 
-    def forget(self, page: Page) -> None:
+    def close_page(self, page: Page) -> None:
         """Close a page."""
         del self._pages[page.session]
         self.call("Target.closeTarget", {"targetId": page.target})
@@ -168,13 +168,13 @@ class Page:
         return self
 
     def __exit__(self, *exc: object) -> None:
-        self._browser.forget(self)
+        self._browser.close_page(self)
 
     def call(self, method: str, parameters: dict[str, Any] | None = None) -> dict[str, Any]:
         """Call a method of the protocol for this page."""
         return self._browser.call(method, parameters, self.session)
 
-    def told(self, message: dict[str, Any]) -> None:
+    def handle_event(self, message: dict[str, Any]) -> None:
         """Handle a protocol event, and record it in `errors` if it reports one."""
         params = message.get("params", {})
         match message.get("method"):

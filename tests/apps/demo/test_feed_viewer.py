@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a page gets of traces, log events, metrics, catalogs and the demo: plain, bounded, true."""
+"""Telemetry, catalogs and the demo's state are converted to bounded, JSON-compatible items."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ from tests.support.otlp_samples import (
 )
 
 
-def shown(viewer: PageViewer) -> dict[str, dict[str, Any]]:
-    """Topic -> key -> data of all that a page gets that opens now."""
-    found: dict[str, dict[str, Any]] = {}
+def feed_items(viewer: PageViewer) -> dict[str, dict[str, Any]]:
+    """Return the data that a new client receives, by topic and key."""
+    published: dict[str, dict[str, Any]] = {}
     for item in viewer.feed.since(0, 10**9):
-        found.setdefault(item.topic, {})[item.key] = json.loads(item.data)
-    return found
+        published.setdefault(item.topic, {})[item.key] = json.loads(item.data)
+    return published
 
 
 def source(name: str) -> Source:
@@ -49,7 +49,7 @@ def event(name: str, **metadata: Any) -> dict[str, Any]:
 # -- Traces ----------------------------------------------------------------------------------------
 
 
-def test_a_trace_has_its_spans_in_order_with_times_from_its_begin() -> None:
+def test_spans_are_sorted_and_timed_from_the_start_of_the_trace() -> None:
     spans = (
         build_span(
             "b", "a", start=1_000_500, end=1_000_900, attributes={"modboss.attempt.number": 2}
@@ -57,26 +57,26 @@ def test_a_trace_has_its_spans_in_order_with_times_from_its_begin() -> None:
         build_span("a", start=1_000_000, end=1_002_000, name="modboss.read"),
         build_span("c", "a", start=1_000_100, end=1_000_300, status="error", status_message="busy"),
     )
-    made: dict[str, Any] = panel_data.trace(Trace("t1", spans))
+    data: dict[str, Any] = panel_data.trace(Trace("t1", spans))
 
-    assert (made["id"], made["name"], made["took"], made["count"]) == (
+    assert (data["id"], data["name"], data["took"], data["count"]) == (
         "t1",
         "modboss.read",
         2000,
         3,
     )
-    assert [(each["id"], each["start"], each["took"]) for each in made["spans"]] == [
+    assert [(span["id"], span["start"], span["took"]) for span in data["spans"]] == [
         ("a", 0, 2000),
         ("c", 100, 200),
         ("b", 500, 400),
     ]
-    assert (made["errors"], made["retries"]) == (1, 1)
-    assert [each["retry"] for each in made["spans"]] == [False, False, True]
-    assert made["spans"][1]["message"] == "busy"
+    assert (data["errors"], data["retries"]) == (1, 1)
+    assert [span["retry"] for span in data["spans"]] == [False, False, True]
+    assert data["spans"][1]["message"] == "busy"
 
 
 @pytest.mark.parametrize(
-    ("attributes", "again"),
+    ("attributes", "retries"),
     [
         ({"modboss.attempt.number": 1}, 0),
         ({"modboss.attempt.number": 3}, 1),
@@ -85,13 +85,14 @@ def test_a_trace_has_its_spans_in_order_with_times_from_its_begin() -> None:
         ({}, 0),
     ],
 )
-def test_a_span_is_a_retry_if_it_says_so(attributes: dict[str, Any], again: int) -> None:
+def test_retry_is_detected_from_span_attributes(attributes: dict[str, Any], retries: int) -> None:
     assert (
-        panel_data.trace(Trace("t", (build_span("a", attributes=attributes),)))["retries"] == again
+        panel_data.trace(Trace("t", (build_span("a", attributes=attributes),)))["retries"]
+        == retries
     )
 
 
-def test_the_first_of_a_trace_is_the_one_without_a_parent_that_is_there() -> None:
+def test_trace_is_named_after_the_span_whose_parent_is_absent() -> None:
     spans = (
         build_span("b", "a", start=5, name="child"),
         build_span("a", "far", start=5, name="first"),
@@ -100,7 +101,7 @@ def test_the_first_of_a_trace_is_the_one_without_a_parent_that_is_there() -> Non
     assert panel_data.trace(Trace("t", spans))["name"] == "first"
 
 
-def test_a_trace_in_a_circle_is_shown_all_the_same() -> None:
+def test_cyclic_trace_is_named_after_its_earliest_span() -> None:
     spans = (
         build_span("a", "b", start=2, name="late"),
         build_span("b", "a", start=1, name="early"),
@@ -109,28 +110,28 @@ def test_a_trace_in_a_circle_is_shown_all_the_same() -> None:
     assert panel_data.trace(Trace("t", spans))["name"] == "early"
 
 
-def test_an_endless_trace_is_cut_and_says_how_much_there_was() -> None:
-    made: dict[str, Any] = panel_data.trace(
+def test_long_trace_is_truncated_and_keeps_its_span_count() -> None:
+    data: dict[str, Any] = panel_data.trace(
         Trace("t", tuple(build_span(str(n), start=n) for n in range(500)))
     )
 
-    assert (made["count"], len(made["spans"])) == (500, 200)
+    assert (data["count"], len(data["spans"])) == (500, 200)
 
 
-def test_attributes_are_cut_and_their_integers_exact() -> None:
-    made = panel_data.attributes({"big": 2**62, "deep": {"list": [2**60, 1]}, "long": "x" * 5000})
+def test_attributes_are_truncated_and_large_integers_become_strings() -> None:
+    data = panel_data.attributes({"big": 2**62, "deep": {"list": [2**60, 1]}, "long": "x" * 5000})
 
-    assert made["big"] == str(2**62)
-    assert made["deep"] == {"list": [str(2**60), 1]}
-    assert len(str(made["long"])) < 500
+    assert data["big"] == str(2**62)
+    assert data["deep"] == {"list": [str(2**60), 1]}
+    assert len(str(data["long"])) < 500
     assert len(panel_data.attributes({str(n): n for n in range(1000)})) < 30
 
 
-def test_a_spans_events_are_there() -> None:
-    one = build_span("a", start=1000, events=(SpanEvent(1500, "retry", {"attempt": 2}),))
-    made: dict[str, Any] = panel_data.trace(Trace("t", (one,)))
+def test_span_events_are_included() -> None:
+    span = build_span("a", start=1000, events=(SpanEvent(1500, "retry", {"attempt": 2}),))
+    data: dict[str, Any] = panel_data.trace(Trace("t", (span,)))
 
-    assert made["spans"][0]["events"] == [
+    assert data["spans"][0]["events"] == [
         {"at": 500, "name": "retry", "attributes": {"attempt": 2}}
     ]
 
@@ -138,12 +139,12 @@ def test_a_spans_events_are_there() -> None:
 # -- Log events and metrics ------------------------------------------------------------------------
 
 
-def test_a_log_event_has_the_time_at_which_it_happened_or_was_seen() -> None:
+def test_log_time_falls_back_to_the_observed_time() -> None:
     assert panel_data.log(build_log())["at"] == 1_700_000_000_123
     assert panel_data.log(build_log(time=0, observed=5_000_000))["at"] == 5
 
 
-def test_metrics_tell_their_latest_in_a_way_that_json_can() -> None:
+def test_number_point_has_its_kind_and_a_finite_value_or_none() -> None:
     gauge = build_metric(kind="gauge", monotonic=None, temporality=None)
 
     assert panel_data.metric(gauge, build_number_point(2.5))["value"] == 2.5
@@ -153,26 +154,26 @@ def test_metrics_tell_their_latest_in_a_way_that_json_can() -> None:
     assert panel_data.metric(build_metric(), build_number_point(1))["kind"] == "counter"
 
 
-def test_a_histogram_tells_how_many_and_where() -> None:
-    one = build_histogram_point((0, 100, 0), (1.0, 2.0), max=2.0, sum=150.0)
-    made: dict[str, Any] = panel_data.metric(build_metric(kind="histogram"), one)
+def test_histogram_has_its_totals_and_quantiles() -> None:
+    point = build_histogram_point((0, 100, 0), (1.0, 2.0), max=2.0, sum=150.0)
+    data: dict[str, Any] = panel_data.metric(build_metric(kind="histogram"), point)
 
-    assert (made["count"], made["sum"], made["max"]) == (100, 150.0, 2.0)
-    assert 1.0 <= made["p50"] <= made["p95"] <= 2.0
+    assert (data["count"], data["sum"], data["max"]) == (100, 150.0, 2.0)
+    assert 1.0 <= data["p50"] <= data["p95"] <= 2.0
     empty: dict[str, Any] = panel_data.metric(
         build_metric(kind="exponential_histogram"), build_exponential_point()
     )
     assert (empty["count"], empty["p95"]) == (0, None)
 
 
-def test_a_summary_tells_the_quantiles_that_its_sender_knows() -> None:
-    one = SummaryPoint({}, 0, 1, 4, 10.0, ((0.5, 2.0), (0.99, math.nan)))
-    made = panel_data.metric(build_metric(kind="summary"), one)
+def test_summary_has_the_reported_quantiles() -> None:
+    point = SummaryPoint({}, 0, 1, 4, 10.0, ((0.5, 2.0), (0.99, math.nan)))
+    data = panel_data.metric(build_metric(kind="summary"), point)
 
-    assert (made["count"], made["sum"], made["p50"], made["p99"]) == (4, 10.0, 2.0, None)
+    assert (data["count"], data["sum"], data["p50"], data["p99"]) == (4, 10.0, 2.0, None)
 
 
-def test_series_are_told_apart_and_remember_what_they_were() -> None:
+def test_series_have_separate_histories() -> None:
     viewer = PageViewer()
     for value in (1, 2, 3):
         viewer.take(
@@ -185,17 +186,17 @@ def test_series_are_told_apart_and_remember_what_they_were() -> None:
             ),
             0,
         )
-    a, b = shown(viewer)["series"].values()
+    a, b = feed_items(viewer)["series"].values()
 
     assert (a["value"], a["history"], a["attributes"]) == (3, [1, 2, 3], {"tag": "a"})
     assert (b["value"], b["history"]) == (30, [10, 20, 30])
 
 
-def test_a_history_has_an_end() -> None:
+def test_history_is_limited_to_32_points() -> None:
     viewer = PageViewer()
     for value in range(100):
         viewer.take(Batch(metrics=(build_metric(build_number_point(value)),)), 0)
-    [series] = shown(viewer)["series"].values()
+    [series] = feed_items(viewer)["series"].values()
 
     assert series["history"] == list(range(68, 100))
 
@@ -203,178 +204,182 @@ def test_a_history_has_an_end() -> None:
 @pytest.mark.thorough
 def test_topics_stay_within_their_capacity() -> None:
     viewer = PageViewer(FlushDelays(quiet=0.0))
-    for each in range(3000):
-        one = build_span(f"s{each}", trace_id=f"t{each}", status="error" if each % 2 else "ok")
-        viewer.take(Batch(spans=(one,)), float(each))
-        viewer.take(Batch(metrics=(build_metric(build_number_point(each, tag=each)),)), float(each))
-        up = {"partisan.node.name": f"n{each}", "partisan.peer.name": f"n{each + 1}"}
+    for index in range(3000):
+        span = build_span(f"s{index}", trace_id=f"t{index}", status="error" if index % 2 else "ok")
+        viewer.take(Batch(spans=(span,)), float(index))
+        viewer.take(
+            Batch(metrics=(build_metric(build_number_point(index, tag=index)),)), float(index)
+        )
+        up = {"partisan.node.name": f"n{index}", "partisan.peer.name": f"n{index + 1}"}
         name = "partisan.membership.peer.up"
-        viewer.take(Batch(logs=(build_log(event_name=name, attributes=up),)), float(each))
-        viewer.due(float(each))
+        viewer.take(Batch(logs=(build_log(event_name=name, attributes=up),)), float(index))
+        viewer.due(float(index))
     viewer.show(Demo())
-    found = {topic: len(items) for topic, items in shown(viewer).items()}
+    sizes = {topic: len(items) for topic, items in feed_items(viewer).items()}
 
     for topic in ("log", "trace", "failed", "series", "link"):
-        assert found[topic] == CAPACITIES[topic]
+        assert sizes[topic] == CAPACITIES[topic]
 
 
 def test_failed_traces_are_not_evicted_by_successful_ones() -> None:
     viewer = PageViewer(FlushDelays(quiet=0.0))
-    for each in range(500):
-        one = build_span("s", trace_id=f"t{each}", status="error" if each == 0 else "ok")
-        viewer.take(Batch(spans=(one,)), 0.0)
+    for index in range(500):
+        span = build_span("s", trace_id=f"t{index}", status="error" if index == 0 else "ok")
+        viewer.take(Batch(spans=(span,)), 0.0)
         viewer.due(0.0)
 
-    assert list(shown(viewer)["failed"]) == ["t0"]
+    assert list(feed_items(viewer)["failed"]) == ["t0"]
 
 
 # -- The demo --------------------------------------------------------------------------------------
 
 
-def demo() -> Demo:
-    made = Demo()
+def running_demo() -> Demo:
+    demo = Demo()
     for name in NAMES:
-        made.scene.told(name, event("gateway.started"))
-    for name, device in zip(NAMES, made.scene.devices, strict=False):
-        made.scene.told(name, event("gateway.device.taken", device=device))
-    return made
+        demo.scene.told(name, event("gateway.started"))
+    for name, device in zip(NAMES, demo.scene.devices, strict=False):
+        demo.scene.told(name, event("gateway.device.taken", device=device))
+    return demo
 
 
-def linked(viewer: PageViewer, node: str, peer: str, *, up: bool = True) -> None:
+def report_link(viewer: PageViewer, node: str, peer: str, *, up: bool = True) -> None:
     name = f"partisan.membership.peer.{'up' if up else 'down'}"
     ends = {"partisan.node.name": node, "partisan.peer.name": peer}
     viewer.take(Batch(logs=(build_log(event_name=name, attributes=ends),)), 0.0)
 
 
-def test_members_and_devices_have_their_places() -> None:
+def test_members_have_positions_and_devices_have_holders() -> None:
     viewer = PageViewer()
-    viewer.show(demo())
-    found = shown(viewer)
+    viewer.show(running_demo())
+    published = feed_items(viewer)
 
-    assert [found["member"][name]["place"] for name in NAMES] == [0, 1, 2]
-    assert found["member"][NAMES[0]]["state"] == "running"
-    assert found["device"]["boiler"]["by"] == [NAMES[0]]
-    assert found["device"]["tank"]["by"] == []
+    assert [published["member"][name]["place"] for name in NAMES] == [0, 1, 2]
+    assert published["member"][NAMES[0]]["state"] == "running"
+    assert published["device"]["boiler"]["by"] == [NAMES[0]]
+    assert published["device"]["tank"]["by"] == []
 
 
 def test_killed_member_has_no_links_even_after_restarting() -> None:
     viewer = PageViewer()
-    made = demo()
+    demo = running_demo()
     for node, peer in ((NAMES[0], NAMES[1]), (NAMES[1], NAMES[0]), (NAMES[0], NAMES[2])):
-        linked(viewer, node, peer)
-    viewer.show(made)
-    assert all(each["up"] for each in shown(viewer)["link"].values())
+        report_link(viewer, node, peer)
+    viewer.show(demo)
+    assert all(item["up"] for item in feed_items(viewer)["link"].values())
 
-    made.scene.killed(NAMES[1])
-    viewer.show(made)
-    found = shown(viewer)
-    assert (found["member"][NAMES[1]]["state"], found["member"][NAMES[1]]["alive"]) == (
+    demo.scene.killed(NAMES[1])
+    viewer.show(demo)
+    published = feed_items(viewer)
+    assert (published["member"][NAMES[1]]["state"], published["member"][NAMES[1]]["alive"]) == (
         "killed",
         False,
     )
-    assert {key for key, each in found["link"].items() if each["up"]} == {f"{NAMES[0]} {NAMES[2]}"}
+    assert {key for key, item in published["link"].items() if item["up"]} == {
+        f"{NAMES[0]} {NAMES[2]}"
+    }
 
-    made.scene.returning()
-    viewer.show(made)
-    found = shown(viewer)
-    assert found["member"][NAMES[1]]["alive"]
-    assert not found["link"][f"{NAMES[1]} {NAMES[0]}"]["up"]
+    demo.scene.returning()
+    viewer.show(demo)
+    published = feed_items(viewer)
+    assert published["member"][NAMES[1]]["alive"]
+    assert not published["link"][f"{NAMES[1]} {NAMES[0]}"]["up"]
 
 
-def test_only_members_that_meet_and_part_make_links() -> None:
+def test_unrelated_log_event_creates_no_link() -> None:
     viewer = PageViewer()
     viewer.take(Batch(logs=(build_log(),)), 0.0)
-    viewer.show(demo())
+    viewer.show(running_demo())
 
-    assert list(shown(viewer)["log"]) == ["1"]
-    assert "link" not in shown(viewer)
+    assert list(feed_items(viewer)["log"]) == ["1"]
+    assert "link" not in feed_items(viewer)
 
 
 def test_values_of_unknown_devices_are_omitted() -> None:
     viewer = PageViewer()
-    made = demo()
-    made.scene.series["stranger", "temperature"] = DeviceSeries("Cel", deque([1.0]))
-    viewer.show(made)
+    demo = running_demo()
+    demo.scene.series["stranger", "temperature"] = DeviceSeries("Cel", deque([1.0]))
+    viewer.show(demo)
 
-    assert [each["values"] for each in shown(viewer)["device"].values()] == [[]] * 6
+    assert [item["values"] for item in feed_items(viewer)["device"].values()] == [[]] * 6
 
 
 def test_events_are_counted() -> None:
     viewer = PageViewer()
     viewer.count({"b": 1, "a": 2})
 
-    assert shown(viewer)["counts"] == {"": {"a": 2, "b": 1}}
+    assert feed_items(viewer)["counts"] == {"": {"a": 2, "b": 1}}
 
 
-def test_a_link_that_is_said_to_be_down_is_down() -> None:
+def test_peer_down_event_marks_the_link_as_down() -> None:
     viewer = PageViewer()
-    linked(viewer, NAMES[0], NAMES[1])
-    linked(viewer, NAMES[0], NAMES[1], up=False)
-    viewer.show(demo())
+    report_link(viewer, NAMES[0], NAMES[1])
+    report_link(viewer, NAMES[0], NAMES[1], up=False)
+    viewer.show(running_demo())
 
-    assert [each["up"] for each in shown(viewer)["link"].values()] == [False]
+    assert [item["up"] for item in feed_items(viewer)["link"].values()] == [False]
 
 
-def test_a_gateway_that_ended_by_itself_has_failed() -> None:
+def test_gateway_that_exited_unexpectedly_is_failed() -> None:
     viewer = PageViewer()
-    made = demo()
-    made.scene.gateways[NAMES[2]].code = 1
-    viewer.show(made)
-    found = shown(viewer)["member"][NAMES[2]]
+    demo = running_demo()
+    demo.scene.gateways[NAMES[2]].code = 1
+    viewer.show(demo)
+    member = feed_items(viewer)["member"][NAMES[2]]
 
-    assert (found["state"], found["alive"]) == ("failed", False)
+    assert (member["state"], member["alive"]) == ("failed", False)
 
 
-def test_a_value_that_is_no_number_is_none() -> None:
+def test_nonfinite_values_become_none() -> None:
     viewer = PageViewer()
-    made = demo()
-    made.scene.series["boiler", "temperature"] = DeviceSeries(
+    demo = running_demo()
+    demo.scene.series["boiler", "temperature"] = DeviceSeries(
         "Cel", deque([1.00005, math.nan, math.inf])
     )
-    made.scene.raised[NAMES[0]]["boiler", "temperature"] = math.inf
-    viewer.show(made)
-    [value] = shown(viewer)["device"]["boiler"]["values"]
+    demo.scene.raised[NAMES[0]]["boiler", "temperature"] = math.inf
+    viewer.show(demo)
+    [value] = feed_items(viewer)["device"]["boiler"]["values"]
 
     assert (value["values"], value["limit"]) == ([1.0001, None, None], None)
 
 
-def test_an_alarm_stands_as_long_as_it_stands_and_its_limit_is_known_from_then_on() -> None:
+def test_limit_is_remembered_after_the_alarm_clears() -> None:
     viewer = PageViewer()
-    made = demo()
+    demo = running_demo()
     point = build_number_point(
         76.0,
         **{"gateway.device.name": "boiler", "gateway.device.mapping": "temperature"},
     )
-    given: dict[str, Any] = {"name": "gateway.device.value", "source": source(NAMES[0])}
-    made.scene.take(Batch(metrics=(build_metric(point, **given),)), 0.0)
+    fields: dict[str, Any] = {"name": "gateway.device.value", "source": source(NAMES[0])}
+    demo.scene.take(Batch(metrics=(build_metric(point, **fields),)), 0.0)
 
-    def told() -> tuple[Any, ...]:
-        viewer.show(made)
-        found = shown(viewer)["device"]["boiler"]
-        [value] = found["values"]
-        return found["alarms"], value["limit"], value["alarm"]
+    def alarm_state() -> tuple[Any, ...]:
+        viewer.show(demo)
+        published = feed_items(viewer)["device"]["boiler"]
+        [value] = published["values"]
+        return published["alarms"], value["limit"], value["alarm"]
 
-    assert told() == ([], None, False)
+    assert alarm_state() == ([], None, False)
     raised = event("gateway.alarm.raised", device="boiler", mapping="temperature", told_by=NAMES[0])
-    made.scene.told(NAMES[1], {**raised, "measurements": {"limit": 75.0}})
-    assert told() == (["temperature"], 75.0, True)
+    demo.scene.told(NAMES[1], {**raised, "measurements": {"limit": 75.0}})
+    assert alarm_state() == (["temperature"], 75.0, True)
     cleared = event("gateway.alarm.cleared", device="boiler", mapping="temperature")
-    made.scene.told(NAMES[1], cleared)
-    assert told() == ([], 75.0, False)
+    demo.scene.told(NAMES[1], cleared)
+    assert alarm_state() == ([], 75.0, False)
 
 
-def test_the_end_says_whether_all_checks_passed() -> None:
+def test_final_state_includes_the_result() -> None:
     viewer = PageViewer()
     viewer.say("A plant begins", 0.04)
     viewer.show(Demo())
-    assert shown(viewer)["head"][""]["ended"] is False
+    assert feed_items(viewer)["head"][""]["ended"] is False
 
     viewer.show(Demo(), kept=False)
-    found = shown(viewer)
+    published = feed_items(viewer)
 
-    assert (found["head"][""]["ended"], found["head"][""]["kept"]) == (True, False)
-    assert len(found["checks"][""]) == 10
-    assert found["story"] == {"1": {"at": 0.0, "text": "A plant begins"}}
+    assert (published["head"][""]["ended"], published["head"][""]["kept"]) == (True, False)
+    assert len(published["checks"][""]) == 10
+    assert published["story"] == {"1": {"at": 0.0, "text": "A plant begins"}}
 
 
 # -- Catalogs --------------------------------------------------------------------------------------
@@ -382,25 +387,36 @@ def test_the_end_says_whether_all_checks_passed() -> None:
 
 def test_catalog_entries_are_complete() -> None:
     catalog = load("modboss")
-    made = declared(catalog)
+    document = declared(catalog)
     by_kind: dict[str, set[str]] = {}
-    for each in made["entries"]:
-        by_kind.setdefault(each["type"], set()).add(each["name"])
+    for entry in document["entries"]:
+        by_kind.setdefault(entry["type"], set()).add(entry["name"])
 
     assert by_kind == {
         "event": set(catalog.events),
         "span": set(catalog.spans),
         "metric": set(catalog.metrics),
     }
-    assert json.loads(json.dumps(made)) == made
+    assert json.loads(json.dumps(document)) == document
 
 
-def test_an_entry_tells_what_it_carries() -> None:
-    entries = {(each["type"], each["name"]): each for each in declared(load("modboss"))["entries"]}
+def test_catalog_entries_have_units_types_and_related_events() -> None:
+    entries = {
+        (entry["type"], entry["name"]): entry for entry in declared(load("modboss"))["entries"]
+    }
     stop = entries["event", "modboss.read.stop"]
-    duration = next(each for each in stop["measurements"] if each["key"] == "duration")
+    duration = next(entry for entry in stop["measurements"] if entry["key"] == "duration")
 
     assert (duration["unit"], duration["type"]) == ("ns", "int")
     assert stop["span"] == "modboss.read"
     assert entries["span", "modboss.read"]["events"][1] == "modboss.read.stop"
     assert entries["metric", "modboss.read.duration"]["unit"] == "s"
+
+
+def test_feed_omits_the_password_of_the_endpoint() -> None:
+    viewer = PageViewer()
+    viewer.show(Demo(endpoint="https://user:hunter2@collector.example"))
+
+    endpoint = feed_items(viewer)["head"][""]["endpoint"]
+    assert "collector.example" in endpoint
+    assert "hunter2" not in endpoint

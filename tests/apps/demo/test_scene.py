@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What was seen, put together; and nothing counts as seen that was not."""
+"""The demo's observations, the checks that use them, and the live view."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from heliograph.apps.demo.terminal import render_live_view, sparkline, summary
 NAMES = ("g1@a", "g2@b", "g3@c")
 
 
-def scene(*, looking: bool = True) -> Scene:
+def create_scene(*, looking: bool = True) -> Scene:
     return Scene(NAMES, ["boiler", "chiller"], looking=looking)
 
 
@@ -29,130 +29,139 @@ def event(name: str, at: float = 0.0, **metadata: Any) -> dict[str, Any]:
 
 
 def alarm(name: str, told_by: str, limit: float = 75.0) -> dict[str, Any]:
-    told = event(name, device="boiler", mapping="temperature", told_by=told_by)
-    return {**told, "measurements": {"value": 76.0, "limit": limit}}
+    line = event(name, device="boiler", mapping="temperature", told_by=told_by)
+    return {**line, "measurements": {"value": 76.0, "limit": limit}}
 
 
-def kept(made: Scene) -> dict[str, bool | None]:
-    return {each.topic: each.kept for each in checks(made)}
+def check_results(scene: Scene) -> dict[str, bool | None]:
+    return {check.topic: check.kept for check in checks(scene)}
 
 
 def test_checks_do_not_pass_without_observations() -> None:
-    assert set(kept(scene()).values()) == {False}
+    assert set(check_results(create_scene()).values()) == {False}
 
 
 def test_telemetry_checks_are_skipped_with_an_external_collector() -> None:
-    found = kept(scene(looking=False))
+    results = check_results(create_scene(looking=False))
 
-    assert {topic for topic, seen in found.items() if seen is None} == {
+    assert {topic for topic, passed in results.items() if passed is None} == {
         "values",
         "retry",
         "signals",
     }
 
 
-def test_a_device_belongs_to_whoever_has_taken_it() -> None:
-    made = scene()
-    made.told("g1@a", event("gateway.device.taken", device="boiler"))
-    made.told("g2@b", event("gateway.device.taken", device="chiller"))
+def test_holders_follow_the_taken_and_released_events() -> None:
+    scene = create_scene()
+    scene.told("g1@a", event("gateway.device.taken", device="boiler"))
+    scene.told("g2@b", event("gateway.device.taken", device="chiller"))
 
-    assert made.holders("boiler") == ["g1@a"]
-    assert kept(made)["shares"]
-    assert not made.shared  # they have not met
+    assert scene.holders("boiler") == ["g1@a"]
+    assert check_results(scene)["shares"]
+    assert not scene.shared  # they have not met
 
-    made.told("g1@a", event("gateway.device.given_up", device="boiler"))
+    scene.told("g1@a", event("gateway.device.given_up", device="boiler"))
 
-    assert made.holders("boiler") == []
+    assert scene.holders("boiler") == []
 
 
-def test_a_failover_is_timed_from_the_kill_to_the_last_device() -> None:
-    made = scene()
+def test_failover_is_timed_from_the_kill_to_the_last_takeover() -> None:
+    scene = create_scene()
     for device in ("boiler", "chiller"):
-        made.told("g1@a", event("gateway.device.taken", device=device))
-    made.killed("g1@a")
-    assert made.failover is not None
-    made.failover.at = 100.0
+        scene.told("g1@a", event("gateway.device.taken", device=device))
+    scene.killed("g1@a")
+    assert scene.failover is not None
+    scene.failover.at = 100.0
 
-    made.told("g2@b", event("gateway.device.taken", 100.5, device="boiler"))
-    assert made.failover.taken.keys() == {"boiler"}
-    made.told("g3@c", event("gateway.device.taken", 101.5, device="chiller"))
+    scene.told("g2@b", event("gateway.device.taken", 100.5, device="boiler"))
+    assert scene.failover.taken.keys() == {"boiler"}
+    scene.told("g3@c", event("gateway.device.taken", 101.5, device="chiller"))
 
-    assert made.failover.over
-    assert made.failover.took == 1.5
-    assert kept(made)["failover"]
-    assert not kept(made)["return"]
+    assert scene.failover.over
+    assert scene.failover.took == 1.5
+    assert check_results(scene)["failover"]
+    assert not check_results(scene)["return"]
 
-    made.returning()
-    made.told("g2@b", event("gateway.device.given_up", 110.0, device="boiler"))
-    made.told("g3@c", event("gateway.device.given_up", 110.2, device="chiller"))
-    made.told("g1@a", event("gateway.device.taken", 110.1, device="boiler"))
-    made.told("g1@a", event("gateway.device.taken", 110.5, device="chiller"))
+    scene.returning()
+    scene.told("g2@b", event("gateway.device.given_up", 110.0, device="boiler"))
+    scene.told("g3@c", event("gateway.device.given_up", 110.2, device="chiller"))
+    scene.told("g1@a", event("gateway.device.taken", 110.1, device="boiler"))
+    scene.told("g1@a", event("gateway.device.taken", 110.5, device="chiller"))
 
-    assert made.failover.ended
-    assert made.failover.overlap == pytest.approx(-0.1)
-    assert kept(made)["return"]
-
-
-@pytest.mark.parametrize(("given_up", "fine"), [(110.4, True), (110.6, False)])
-def test_two_at_a_time_for_more_than_a_period_is_no_return(given_up: float, fine: bool) -> None:
-    made = scene()
-    made.failover = Failover("g1@a", frozenset({"boiler"}), 100.0, back=True)
-    made.failover.given_up["boiler"] = given_up
-    made.failover.returned["boiler"] = 110.0
-
-    assert kept(made)["return"] is fine
+    assert scene.failover.ended
+    assert scene.failover.overlap == pytest.approx(-0.1)
+    assert check_results(scene)["return"]
 
 
-def test_a_late_failover_is_none() -> None:
-    made = scene()
-    made.failover = Failover("g1@a", frozenset({"boiler"}), 100.0, taken={"boiler": 105.1})
+@pytest.mark.parametrize(("given_up", "passed"), [(110.4, True), (110.6, False)])
+def test_failback_fails_if_polling_overlaps_for_more_than_one_interval(
+    given_up: float, passed: bool
+) -> None:
+    scene = create_scene()
+    scene.failover = Failover("g1@a", frozenset({"boiler"}), 100.0, back=True)
+    scene.failover.given_up["boiler"] = given_up
+    scene.failover.returned["boiler"] = 110.0
 
-    assert not kept(made)["failover"]
+    assert check_results(scene)["return"] is passed
 
 
-def test_an_alarm_has_to_be_the_same_on_all_three() -> None:
-    made = scene()
+def test_report_has_no_overlap_until_the_other_gateway_releases_the_device() -> None:
+    demo = Demo()
+    demo.scene.failover = Failover("g2", frozenset({"boiler"}), 0.0, returned={"boiler": 5.0})
+
+    assert demo.document()["failover"]["overlap"] is None
+
+
+def test_failover_check_fails_after_five_seconds() -> None:
+    scene = create_scene()
+    scene.failover = Failover("g1@a", frozenset({"boiler"}), 100.0, taken={"boiler": 105.1})
+
+    assert not check_results(scene)["failover"]
+
+
+def test_alarm_check_requires_the_same_alarm_on_all_gateways() -> None:
+    scene = create_scene()
     for name, told_by in zip(NAMES, ("g1@a", "g1@a", "g2@b"), strict=True):
-        made.told(name, alarm("gateway.alarm.raised", told_by))
-    assert not kept(made)["alarm"]
+        scene.told(name, alarm("gateway.alarm.raised", told_by))
+    assert not check_results(scene)["alarm"]
 
-    made.told("g3@c", alarm("gateway.alarm.raised", "g1@a"))
+    scene.told("g3@c", alarm("gateway.alarm.raised", "g1@a"))
 
-    assert kept(made)["alarm"]
+    assert check_results(scene)["alarm"]
 
 
-def test_an_alarm_goes_from_who_polls_the_device_to_the_others() -> None:
-    made = scene()
+def test_broadcast_records_the_latency_to_each_other_gateway() -> None:
+    scene = create_scene()
     for name, at in (("g3@c", 10.003), ("g1@a", 10.0), ("g2@b", 10.002)):
-        made.told(name, {**alarm("gateway.alarm.raised", "g1@a"), "time": at})
+        scene.told(name, {**alarm("gateway.alarm.raised", "g1@a"), "time": at})
 
-    assert made.broadcast is not None
-    assert (made.broadcast.device, made.broadcast.root) == ("boiler", "g1@a")
-    assert [name for name, _ in made.broadcast.hops] == ["g2@b", "g3@c"]
-    assert [after for _, after in made.broadcast.hops] == pytest.approx([0.002, 0.003])
+    assert scene.broadcast is not None
+    assert (scene.broadcast.device, scene.broadcast.root) == ("boiler", "g1@a")
+    assert [name for name, _ in scene.broadcast.hops] == ["g2@b", "g3@c"]
+    assert [after for _, after in scene.broadcast.hops] == pytest.approx([0.002, 0.003])
 
-    made.told("g1@a", {**alarm("gateway.alarm.raised", "g1@a"), "time": 20.0})
-    assert made.broadcast.hops == []
+    scene.told("g1@a", {**alarm("gateway.alarm.raised", "g1@a"), "time": 20.0})
+    assert scene.broadcast.hops == []
 
 
-def test_an_alarm_stands_until_it_is_cleared_or_its_teller_is_killed() -> None:
-    made = scene()
+def test_alarm_stays_active_on_a_gateway_until_it_clears_or_the_gateway_is_killed() -> None:
+    scene = create_scene()
     for name in NAMES:
-        made.told(name, alarm("gateway.alarm.raised", "g1@a"))
-    made.told("g2@b", alarm("gateway.alarm.cleared", "g1@a"))
-    made.killed("g1@a")
+        scene.told(name, alarm("gateway.alarm.raised", "g1@a"))
+    scene.told("g2@b", alarm("gateway.alarm.cleared", "g1@a"))
+    scene.killed("g1@a")
 
-    assert made.raised == {"g1@a": {}, "g2@b": {}, "g3@c": {("boiler", "temperature"): 75.0}}
+    assert scene.raised == {"g1@a": {}, "g2@b": {}, "g3@c": {("boiler", "temperature"): 75.0}}
 
 
 @pytest.mark.parametrize("dropped", [0, 3])
 def test_dropped_counts_are_summed(dropped: int) -> None:
-    made = scene()
+    scene = create_scene()
     for name in NAMES:
         export = {"traces": {"exported": 5, "dropped": {"queue_full": dropped}}}
-        made.told(name, {"kind": "summary", "export": export})
+        scene.told(name, {"kind": "summary", "export": export})
 
-    (check,) = [each for each in checks(made) if each.topic == "dropped"]
+    (check,) = [check for check in checks(scene) if check.topic == "dropped"]
     assert check.kept is (dropped == 0)
     assert check.text == (
         "The gateways dropped 9 spans, metric points or log events"
@@ -169,7 +178,7 @@ def test_dropped_counts_are_summed(dropped: int) -> None:
             False,
             "The collector refused POST /v1/logs (400: the body is no gzip)",
         ),
-        # A gateway that is killed, or gives up after its time-out, leaves a request unfinished.
+        # A gateway that is killed, or gives up after its timeout, leaves a request unfinished.
         (
             Refusal(400, "POST /v1/traces", "the body ended early", cut_off=True),
             True,
@@ -185,20 +194,20 @@ def test_dropped_counts_are_summed(dropped: int) -> None:
         ),
     ],
 )
-def test_a_refused_request_is_named_with_its_reason(
+def test_rejected_request_is_listed_with_its_reason(
     refusal: Refusal, passed: bool, text: str
 ) -> None:
-    made = scene()
+    scene = create_scene()
     for name in NAMES:
-        made.told(name, {"kind": "summary", "export": {}})
-    made.refusals = [refusal]
+        scene.told(name, {"kind": "summary", "export": {}})
+    scene.refusals = [refusal]
 
-    (check,) = [each for each in checks(made) if each.topic == "dropped"]
+    (check,) = [check for check in checks(scene) if check.topic == "dropped"]
     assert (check.kept, check.text) == (passed, text)
 
 
 @pytest.mark.parametrize("size", [(80, 24), (140, 40)])
-def test_the_pages_address_is_always_visible(size: tuple[int, int]) -> None:
+def test_live_view_shows_the_page_url_at_any_size(size: tuple[int, int]) -> None:
     demo = Demo()
     demo.page = "http://127.0.0.1:8470/"
     demo.stage = "The chiller refuses one request; the trace shows the retry"
@@ -212,7 +221,7 @@ def test_the_pages_address_is_always_visible(size: tuple[int, int]) -> None:
     assert "Ctrl-C to stop" in text
 
 
-def test_a_sparkline_goes_from_the_least_to_the_greatest() -> None:
+def test_sparkline_is_scaled_between_minimum_and_maximum() -> None:
     assert sparkline([1, 2, 3, 4, 5, 6, 7, 8], 8) == "▁▂▃▄▅▆▇█"
     assert sparkline([5, 1, 9], 2) == "▁█"
     assert sparkline([3, 3], 5) == "▁▁"
@@ -251,9 +260,54 @@ def test_live_view_fits_the_terminal(width: int, height: int, panels: set[str]) 
     assert "Ctrl-C to stop" in lines[height - 1]
 
 
-def test_events_are_counted_in_a_file(tmp_path: Path) -> None:
+def test_event_counts_are_read_from_a_file_that_may_be_missing(tmp_path: Path) -> None:
     assert event_counts.read(tmp_path / "none.json") == Counter()
 
     (tmp_path / "some.json").write_text(json.dumps({"a.b": 2}))
 
     assert event_counts.read(tmp_path / "some.json") == Counter({"a.b": 2})
+
+
+def test_one_gateway_that_polls_everything_has_not_shared_the_devices() -> None:
+    scene = create_scene()
+    for device in scene.devices:
+        scene.told("g1@a", event("gateway.device.taken", device=device))
+    assert not check_results(scene)["shares"]
+
+    # The lines of different gateways may arrive in any order.
+    scene.told("g2@b", event("gateway.device.taken", device="chiller"))
+    scene.told("g1@a", event("gateway.device.given_up", device="chiller"))
+
+    assert check_results(scene)["shares"]
+
+
+def test_data_that_is_still_queued_at_exit_fails_the_delivery_check() -> None:
+    scene = create_scene()
+    for name in NAMES:
+        export = {"traces": {"exported": 5, "queued": 2, "dropped": {}, "away": False}}
+        scene.told(name, {"kind": "summary", "export": export})
+
+    assert not check_results(scene)["dropped"]
+
+
+def render(demo: Demo) -> str:
+    """Return the live view with its ANSI styles."""
+    console = Console(width=140, height=40, record=True, file=io.StringIO())
+    console.print(render_live_view(demo))
+    return console.export_text(styles=True)
+
+
+def test_live_view_shows_a_device_in_red_until_its_alarm_clears() -> None:
+    demo = Demo()
+    name = next(iter(demo.scene.gateways))
+    red_boiler = "\x1b[1;31mboiler"
+
+    demo.scene.told(name, alarm("gateway.alarm.raised", name))
+    assert red_boiler in render(demo)
+
+    demo.scene.told(name, alarm("gateway.alarm.cleared", name))
+    assert red_boiler not in render(demo)
+
+
+def test_empty_endpoint_selects_the_builtin_collector() -> None:
+    assert Demo(endpoint="").scene.looking

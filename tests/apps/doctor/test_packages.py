@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which versions there are, and which extras are complete."""
+"""The doctor checks the versions of packages, and which extras are complete."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ import pytest
 from heliograph.apps.doctor import Finding, extras, installation, versions
 
 
-def test_versions_are_those_of_what_is_installed() -> None:
-    found = {each.subject: each for each in versions()}
+def test_installed_dependencies_are_listed_with_their_versions() -> None:
+    findings = {finding.subject: finding for finding in versions()}
 
-    assert found["heliograph"].text == version("heliograph")
-    assert found["pymodbus"].text == version("pymodbus")
-    assert {each.status for each in found.values()} == {"ok"}
-    assert "blinker" not in found, "that is no dependency"
+    assert findings["heliograph"].text == version("heliograph")
+    assert findings["pymodbus"].text == version("pymodbus")
+    assert {finding.status for finding in findings.values()} == {"ok"}
+    assert "blinker" not in findings, "it is not a dependency"
 
 
-def test_packages_whose_versions_do_not_fit_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_violated_pin_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     needs = {"opentelemetry-sdk": ["opentelemetry-api==1.0.1", "typing-extensions>=4"]}
     monkeypatch.setattr(installation, "requires", needs.get)
 
-    (failed,) = [each for each in versions() if each.status == "failed"]
+    (failed,) = [finding for finding in versions() if finding.status == "failed"]
 
     sdk, api = version("opentelemetry-sdk"), version("opentelemetry-api")
     assert failed.subject == "opentelemetry-sdk"
@@ -32,11 +32,11 @@ def test_packages_whose_versions_do_not_fit_are_found(monkeypatch: pytest.Monkey
 
 
 def test_extras_are_all_checked() -> None:
-    found = {each.subject: each for each in extras()}
+    findings = {finding.subject: finding for finding in extras()}
 
     provided = set(metadata("heliograph").get_all("Provides-Extra") or ())
-    assert set(found) == provided - {"instruments"}
-    assert found["catalog"] == Finding("extra", "catalog", "ok", "complete")
+    assert set(findings) == provided - {"instruments"}
+    assert findings["catalog"] == Finding("extra", "catalog", "ok", "complete")
 
 
 @pytest.mark.parametrize(
@@ -51,13 +51,33 @@ def test_extras_are_all_checked() -> None:
         (["heliograph[other, wanted]", "rich[jupyter]"], "lacks nobody-has-this"),
     ],
 )
-def test_an_extra_is_complete_if_all_it_needs_is_there(requirements: list[str], text: str) -> None:
-    found = {
-        each.subject: each
-        for each in extras({"wanted": requirements, "other": ["nobody-has-this"]})
+def test_extra_is_complete_if_its_requirements_are_satisfied(
+    requirements: list[str], text: str
+) -> None:
+    findings = {
+        finding.subject: finding
+        for finding in extras({"wanted": requirements, "other": ["nobody-has-this"]})
     }
 
-    assert found["wanted"].text == text
+    assert findings["wanted"].text == text
     complete = text == "complete"
-    assert found["wanted"].status == ("ok" if complete else "absent")
-    assert found["wanted"].fix == ("" if complete else 'pip install "heliograph[wanted]"')
+    assert findings["wanted"].status == ("ok" if complete else "absent")
+    assert findings["wanted"].fix == ("" if complete else 'pip install "heliograph[wanted]"')
+
+
+def test_missing_pinned_dependency_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(installation, "requires", {"opentelemetry-sdk": ["nobody-has-this==1"]}.get)
+
+    (failed,) = [finding for finding in versions() if finding.status == "failed"]
+
+    assert "nobody-has-this 1, which is not installed" in failed.text
+
+
+def test_unsupported_version_is_not_ok(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        installation, "version", lambda name: "1.0" if name == "click" else version(name)
+    )
+
+    (click,) = [finding for finding in versions() if finding.subject == "click"]
+
+    assert (click.status, click.text) == ("absent", "1.0 is not supported")

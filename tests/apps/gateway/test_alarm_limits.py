@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""It is known of each codec whether a limit on its values can have an effect."""
+"""Every codec is classified by whether a limit on its values can have an effect."""
 
 from typing import get_args
 
@@ -12,12 +12,12 @@ NUMBERS = {"bcd", "bits", "boolean", "raw", "signed_int", "unsigned_int"}
 NUMBERS |= {*get_args(codecs.IntName), *get_args(codecs.FloatName)}
 
 
-def test_a_codec_gives_numbers_or_its_limits_are_reported():
+def test_every_codec_is_numeric_or_listed_as_non_numeric():
     assert set(codecs.NAMES) - _WITHOUT_NUMBERS - TOLERATED_TEXTS == NUMBERS
 
 
 @pytest.mark.parametrize("codec", sorted(NUMBERS - {"bits", "boolean"}))
-def test_a_codec_of_numbers_takes_a_limit_of_what_is_possible(codec):
+def test_numeric_codec_accepts_ignore_above(codec):
     level = {"name": "level", "type": "input_register", "address": 0, "codec": codec}
 
     schema = Schema.from_mappings("Tank", [{**level, "ignore_above": 9}])

@@ -1,4 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
+"""Raising, clearing and serializing alarms."""
+
 from __future__ import annotations
 
 import json
@@ -10,29 +12,29 @@ from heliograph.apps.gateway import Alarm, Alarms
 
 
 def judge(alarms: Alarms, value: float, told_by: str = "g1@a") -> list[tuple[str, bool]]:
-    news = alarms.judge("boiler-1", "flow", value, below=5.0, above=75.0, told_by=told_by)
-    return [(each.side, each.raised) for each in news]
+    changes = alarms.judge("boiler-1", "flow", value, below=5.0, above=75.0, told_by=told_by)
+    return [(item.side, item.raised) for item in changes]
 
 
-def test_an_alarm_is_news_when_it_is_raised_and_when_it_is_cleared() -> None:
+def test_alarm_is_returned_only_when_raised_or_cleared() -> None:
     alarms = Alarms()
 
     assert judge(alarms, 75.0) == []
     assert judge(alarms, 75.1) == [("above", True)]
     assert judge(alarms, 80.0) == []
-    assert [each.value for each in alarms] == [80.0]
+    assert [item.value for item in alarms] == [80.0]
     assert judge(alarms, 75.0) == [("above", False)]
     assert len(alarms) == 0
 
 
-def test_a_value_may_jump_from_one_side_to_the_other() -> None:
+def test_jump_across_both_limits_clears_one_alarm_and_raises_the_other() -> None:
     alarms = Alarms()
     judge(alarms, 80.0)
 
     assert judge(alarms, 4.9) == [("below", True), ("above", False)]
 
 
-def test_without_limits_there_is_no_alarm() -> None:
+def test_value_without_limits_raises_no_alarm() -> None:
     assert Alarms().judge("a", "b", 1e9, below=None, above=None, told_by="g1@a") == []
 
 
@@ -46,19 +48,21 @@ def test_alarm_is_not_raised_again_after_failover() -> None:
 
 
 @pytest.mark.parametrize(
-    ("left", "kept"),
+    ("limited_key", "remaining"),
     [(("boiler-1", "flow", "above"), 1), (("boiler-1", "flow", "below"), 0), (("x", "y", "z"), 0)],
 )
-def test_alarms_without_a_limit_any_more_are_forgotten(left: tuple[str, ...], kept: int) -> None:
+def test_alarm_is_discarded_when_its_limit_is_removed(
+    limited_key: tuple[str, ...], remaining: int
+) -> None:
     alarms = Alarms()
     judge(alarms, 80.0)
 
-    alarms.keep(lambda *key: key == left)
+    alarms.keep(lambda *key: key == limited_key)
 
-    assert len(alarms) == kept
+    assert len(alarms) == remaining
 
 
-def test_an_alarm_survives_being_sent() -> None:
+def test_alarm_survives_a_json_round_trip() -> None:
     alarm = Alarm("boiler-1", "flow", "above", True, 80.0, 75.0, "g2@b")
 
     assert Alarm.parse(json.loads(json.dumps(alarm.message()))) == alarm
@@ -79,10 +83,10 @@ def test_an_alarm_survives_being_sent() -> None:
 def test_invalid_alarm_is_rejected(change: dict[str, Any]) -> None:
     message = Alarm("boiler-1", "flow", "above", True, 80.0, 75.0, "g2@b").message()
 
-    with pytest.raises(ValueError):  # noqa: PT011 - whatever it says, it is only logged
+    with pytest.raises(ValueError):  # noqa: PT011 - the message is only logged
         Alarm.parse({**message, **change})
 
 
-def test_an_alarm_that_lacks_something_is_refused() -> None:
+def test_incomplete_alarm_is_rejected() -> None:
     with pytest.raises(ValueError, match="invalid alarm"):
         Alarm.parse({"device": "boiler-1"})

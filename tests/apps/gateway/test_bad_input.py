@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What goes wrong around a gateway is told in a line and in its health, and the rest goes on."""
+"""A gateway reports failures in its environment concisely, and keeps running where it can."""
 
 from __future__ import annotations
 
@@ -29,41 +29,43 @@ from tests.support.processes import run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import run_in_virtual_time, virtual_time
 
-ME = GATEWAY_NAMES[0]
+GATEWAY_NAME = GATEWAY_NAMES[0]
 
 
 @pytest.fixture
 def fleet(tmp_path: Path) -> Iterator[Fleet]:
-    with Fleet(tmp_path, devices=2) as made:
-        yield made
+    with Fleet(tmp_path, devices=2) as fleet:
+        yield fleet
 
 
-def alone(fleet: Fleet) -> dict[str, Any]:
-    """What a gateway's file holds that waits for nobody."""
-    document = fleet.config(ME)
+def standalone_config(fleet: Fleet) -> dict[str, Any]:
+    """Return the configuration of a gateway that starts without waiting for peers."""
+    document = fleet.config(GATEWAY_NAME)
     document["cluster"]["startup_timeout"] = 0.1
     document["cluster"]["seeds"] = {}
     return document
 
 
-def troubles(fleet: Fleet) -> dict[str, str]:
-    """Part -> failure, as the health endpoint has it."""
-    status, state = fleet.get(ME, "/readyz")
+def failures(fleet: Fleet) -> dict[str, str]:
+    """Return the failures that the health endpoint reports, by component."""
+    status, state = fleet.get(GATEWAY_NAME, "/readyz")
     assert status == 200
-    return {each["part"]: each["failure"] for each in state["troubles"]}
+    return {problem["part"]: problem["failure"] for problem in state["troubles"]}
 
 
-def go_on(fleet: Fleet) -> None:
-    """All devices are polled, as if nothing were."""
+def wait_for_polls(fleet: Fleet) -> None:
+    """Wait until every device has received two more requests."""
     for device in fleet.devices.values():
         device.wait_for_requests(len(device.requests) + 2, timeout=WAIT_TIMEOUT_S)
 
 
 @virtual_time
-async def test_a_peer_that_cannot_be_reached(tmp_path: Path) -> None:
-    peer, address, part = GATEWAY_NAMES[1], f"127.0.0.1:{free_port()}", {"part": "peer"}
+async def test_unreachable_peer_is_reported_once_until_it_joins(tmp_path: Path) -> None:
+    peer = GATEWAY_NAMES[1]
+    address = f"127.0.0.1:{free_port()}"
+    part = {"part": "peer"}
     cluster = {
-        "name": ME,
+        "name": GATEWAY_NAME,
         "listen": "127.0.0.1:0",
         "seeds": {peer: address},
         "startup_timeout": 0.1,
@@ -78,9 +80,9 @@ async def test_a_peer_that_cannot_be_reached(tmp_path: Path) -> None:
             polls = len(device.requests)
             await asyncio.sleep(10)
             assert len(device.requests) >= polls + 90
-            [trouble] = (await gateway.health())["troubles"]
-            assert trouble["part"] == "peer"
-            assert f"could not join {peer} at {address}" in trouble["failure"]
+            [problem] = (await gateway.health())["troubles"]
+            assert problem["part"] == "peer"
+            assert f"could not join {peer} at {address}" in problem["failure"]
 
             peer_config = {**config, "cluster": {"name": peer, "listen": address}}
             async with run_gateway(tmp_path / "peer", peer_config):
@@ -90,72 +92,72 @@ async def test_a_peer_that_cannot_be_reached(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_port_for_its_health_that_is_taken(fleet: Fleet) -> None:
-    document = alone(fleet)
+def test_health_port_in_use_is_reported_and_retried(fleet: Fleet) -> None:
+    document = standalone_config(fleet)
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
-        fleet.health_ports[ME] = taken.getsockname()[1]
-        document["health"] = f"127.0.0.1:{fleet.health_ports[ME]}"
-        process = fleet.start_gateway(ME, document)
+        fleet.health_ports[GATEWAY_NAME] = taken.getsockname()[1]
+        document["health"] = f"127.0.0.1:{fleet.health_ports[GATEWAY_NAME]}"
+        process = fleet.start_gateway(GATEWAY_NAME, document)
         process.wait_for_event("gateway.part.failing", part="health")
-        go_on(fleet)
+        wait_for_polls(fleet)
 
     process.wait_for_event("gateway.part.recovered", part="health")
-    assert fleet.get(ME, "/healthz") == (200, {"alive": True})
+    assert fleet.get(GATEWAY_NAME, "/healthz") == (200, {"alive": True})
 
 
 @pytest.mark.slow
-def test_a_full_disk(fleet: Fleet) -> None:
-    document = alone(fleet)
+def test_unwritable_membership_file_is_reported_and_retried(fleet: Fleet) -> None:
+    document = standalone_config(fleet)
     document["cluster"]["state"] = "membership"
     document["cluster"]["seeds"] = {
         GATEWAY_NAMES[1]: f"127.0.0.1:{fleet.cluster_ports[GATEWAY_NAMES[1]]}"
     }
-    process = fleet.start_gateway(ME, document)
+    process = fleet.start_gateway(GATEWAY_NAME, document)
     process.wait_for_event("gateway.device.taken", count=2)
 
-    # Files of this process may not grow any more.
+    # Simulate a full disk by preventing the process's files from growing.
     before = resource.prlimit(process.popen.pid, resource.RLIMIT_FSIZE, (0, -1))
-    fleet.start_gateway(GATEWAY_NAMES[1])  # a new member is to be written down
+    fleet.start_gateway(GATEWAY_NAMES[1])  # the gateway must save the new member
     process.wait_for_event("gateway.part.failing", part="state")
-    go_on(fleet)
-    assert "File too large" in troubles(fleet)["state"]
+    wait_for_polls(fleet)
+    assert "File too large" in failures(fleet)["state"]
 
     resource.prlimit(process.popen.pid, resource.RLIMIT_FSIZE, before)
     process.wait_for_event("gateway.part.recovered", part="state")
     assert (fleet.directory / "membership").stat().st_size > 0
-    assert troubles(fleet) == {}
+    assert failures(fleet) == {}
     assert process.stop() == 0
 
 
 @pytest.mark.thorough
-def test_a_folder_that_takes_no_readings(fleet: Fleet) -> None:
+def test_unusable_buffer_directory_is_reported_and_polling_continues(fleet: Fleet) -> None:
     (fleet.directory / "taken").write_text("a file")
-    document = alone(fleet)
+    document = standalone_config(fleet)
     document["otlp"] = {"endpoint": f"http://127.0.0.1:{free_port()}"}
     document["disk_buffer"] = {"directory": "taken"}
 
-    process = fleet.start_gateway(ME, document)
+    process = fleet.start_gateway(GATEWAY_NAME, document)
 
     process.wait_for_event("gateway.part.failing", part="store")
-    go_on(fleet)
-    [(part, failure)] = troubles(fleet).items()
+    wait_for_polls(fleet)
+    [(part, failure)] = failures(fleet).items()
     assert part == "store"
     assert failure.startswith(f"cannot buffer data in {fleet.directory / 'taken'}: ")
     assert process.stop() == 0
-    lines = [str(each.get("message")) for each in process.lines if each["kind"] == "log"]
-    [line] = [each for each in lines if "Cannot buffer data" in each]
-    assert line.endswith("Until that is fixed, up to 16 MiB are held in memory.")
+    messages = [str(line.get("message")) for line in process.lines if line["kind"] == "log"]
+    [warning] = [message for message in messages if "Cannot buffer data" in message]
+    assert warning.endswith("Until that is fixed, up to 16 MiB are held in memory.")
 
 
 @pytest.mark.thorough
-def test_a_membership_that_is_none(fleet: Fleet) -> None:
-    document = alone(fleet)
+def test_foreign_membership_file_exits_with_a_one_line_error(fleet: Fleet) -> None:
+    document = standalone_config(fleet)
     document["cluster"]["state"] = "membership"
     (fleet.directory / "membership").write_text("nonsense")
 
-    process = fleet.start_gateway(ME, document)
+    process = fleet.start_gateway(GATEWAY_NAME, document)
 
     assert process.popen.wait(WAIT_TIMEOUT_S) == 3
     process.stop()
@@ -167,15 +169,15 @@ def test_a_membership_that_is_none(fleet: Fleet) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"\0" * 200, None], ids=["empty", "zeros", "half"])
-def test_a_membership_that_was_written_in_part(
+def test_damaged_membership_file_is_set_aside_and_reset(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, content: bytes | None
 ) -> None:
     file = tmp_path / "members.json"
-    cluster = {"name": ME, "listen": "127.0.0.1:0", "state": "members.json"}
+    cluster = {"name": GATEWAY_NAME, "listen": "127.0.0.1:0", "state": "members.json"}
 
     async def main() -> None:
         async with run_gateway(tmp_path, {"devices": {}, "cluster": cluster}) as gateway:
-            assert (await gateway.health())["members"] == {ME: "self"}
+            assert (await gateway.health())["members"] == {GATEWAY_NAME: "self"}
 
     run_in_virtual_time(main)
     whole = file.read_bytes()
@@ -190,14 +192,14 @@ def test_a_membership_that_was_written_in_part(
     assert file.read_bytes()[:1] == whole[:1]
 
 
-def test_a_service_of_systemd_keeps_its_files_where_it_may_write(
+def test_systemd_service_stores_new_files_in_its_state_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     etc, lib = tmp_path / "etc", tmp_path / "lib"
     etc.mkdir()
     lib.mkdir()
     file = etc / "plant.yaml"
-    cluster = {"name": ME, "listen": "127.0.0.1:0", "state": "members"}
+    cluster = {"name": GATEWAY_NAME, "listen": "127.0.0.1:0", "state": "members"}
     file.write_text(json.dumps({"devices": {}, "cluster": cluster}))
 
     assert load(file).alarm_file == etc / "plant.alarms"
@@ -206,7 +208,7 @@ def test_a_service_of_systemd_keeps_its_files_where_it_may_write(
     assert config.alarm_file == lib / "plant.alarms"
     assert config.cluster is not None
     assert config.cluster.state == lib / "members"
-    # What an earlier version has written is read on.
+    # A file that an earlier version wrote next to the configuration is still used.
     (etc / "members").write_bytes(b"")
     config = load(file)
     assert config.cluster is not None
@@ -215,7 +217,7 @@ def test_a_service_of_systemd_keeps_its_files_where_it_may_write(
 
 @pytest.mark.parametrize("fault", [Garbage(), WrongCount(1), Cut()], ids=str)
 @virtual_time
-async def test_a_device_that_answers_nonsense(
+async def test_invalid_responses_fail_only_their_device(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, fault: Fault
 ) -> None:
     options = {"name": "chiller", "attempts": 1, "timeout": 0.3}
@@ -240,43 +242,46 @@ async def test_a_device_that_answers_nonsense(
 
 
 @pytest.mark.slow
-def test_a_device_that_is_not_there(fleet: Fleet) -> None:
-    document = alone(fleet)
+def test_unreachable_device_is_reported_once(fleet: Fleet) -> None:
+    document = standalone_config(fleet)
     document["devices"]["ghost"] = {
         **document["devices"]["chiller"],
         "address": f"tcp://127.0.0.1:{free_port()}",
     }
-    process = fleet.start_gateway(ME, document)
+    process = fleet.start_gateway(GATEWAY_NAME, document)
 
     process.wait_for_event("gateway.device.failing", device="ghost")
 
-    go_on(fleet)
-    # It is asked again and again, which is told once.
+    wait_for_polls(fleet)
+    # The device is polled repeatedly, but its failure is only reported once.
     address = document["devices"]["ghost"]["address"]
     [_] = [line for line in process.lines if address in json.dumps(line)]
-    assert "no connection" in fleet.get(ME, "/readyz")[1]["devices"]["ghost"]["failure"]
+    assert "no connection" in fleet.get(GATEWAY_NAME, "/readyz")[1]["devices"]["ghost"]["failure"]
 
 
 @pytest.mark.slow
-def test_a_file_that_is_wrong_when_it_is_read_again(fleet: Fleet) -> None:
-    document = alone(fleet)
-    process = fleet.start_gateway(ME, document)
+def test_invalid_file_is_rejected_on_reload_and_polling_continues(fleet: Fleet) -> None:
+    document = standalone_config(fleet)
+    process = fleet.start_gateway(GATEWAY_NAME, document)
     process.wait_for_event("gateway.device.taken", count=2)
 
-    fleet.write_config(ME).write_text("devices: [")
+    fleet.write_config(GATEWAY_NAME).write_text("devices: [")
     process.popen.send_signal(signal.SIGHUP)
     process.wait_for_event("gateway.reload.refused")
-    go_on(fleet)
-    assert f"{fleet.write_config(ME, document)}:2:1: invalid YAML: " in troubles(fleet)["file"]
+    wait_for_polls(fleet)
+    assert (
+        f"{fleet.write_config(GATEWAY_NAME, document)}:2:1: invalid YAML: "
+        in failures(fleet)["file"]
+    )
 
     process.popen.send_signal(signal.SIGHUP)
     process.wait_for_event("gateway.reloaded")
-    assert troubles(fleet) == {}
+    assert failures(fleet) == {}
 
 
 @pytest.mark.slow
-def test_handlers_that_cannot_be_attached_are_those_there_were(fleet: Fleet) -> None:
-    document = alone(fleet)
+def test_reload_keeps_the_previous_handlers_if_attaching_fails(fleet: Fleet) -> None:
+    document = standalone_config(fleet)
     notes = fleet.directory / "notes.jsonl"
     handler = {
         "id": "notes",
@@ -285,41 +290,41 @@ def test_handlers_that_cannot_be_attached_are_those_there_were(fleet: Fleet) -> 
         "config": {"path": str(notes)},
     }
     document["handlers"] = [handler]
-    process = fleet.start_gateway(ME, document)
+    process = fleet.start_gateway(GATEWAY_NAME, document)
     process.wait_for_event("gateway.device.taken", count=2)
 
-    # The command itself has this id, which only who attaches can know.
+    # The command's log handler has this ID, so the conflict only appears when attaching.
     document["handlers"] = [{**handler, "id": "heliograph gateway"}]
     document["devices"].pop("chiller")
-    fleet.write_config(ME, document)
+    fleet.write_config(GATEWAY_NAME, document)
     process.popen.send_signal(signal.SIGHUP)
     process.wait_for_event("gateway.reload.refused")
 
-    go_on(fleet)
-    assert "is already attached" in troubles(fleet)["file"]
+    wait_for_polls(fleet)
+    assert "is already attached" in failures(fleet)["file"]
     assert process.stop() == 0
     [note] = notes.read_text().splitlines()
     assert json.loads(note)["event"] == "gateway.reload.refused"
 
 
 @pytest.mark.slow
-def test_a_clock_that_jumps(fleet: Fleet) -> None:
+def test_polling_and_export_continue_across_clock_steps(fleet: Fleet) -> None:
     # Spans keep a reference to their clock, so give them one that follows the steps.
     before = spans.set_sources(time.monotonic_ns, lambda: time.time_ns(), object)  # noqa: PLW0108
     arrived = asyncio.Event()
 
     async def main(receiver: Receiver) -> None:
-        document = alone(fleet)
+        document = standalone_config(fleet)
         document["otlp"] = {
             "endpoint": f"http://{receiver.http}",
             "metric_interval": 0.2,
             "delay": 0.2,
         }
-        gateway = Gateway(load(fleet.write_config(ME, document)))
+        gateway = Gateway(load(fleet.write_config(GATEWAY_NAME, document)))
         running = asyncio.create_task(gateway.run())
         for seconds in (0.0, 7200.0, -7200.0, 3e8):
             with wall_clock_step(seconds):
-                await asyncio.to_thread(go_on, fleet)
+                await asyncio.to_thread(wait_for_polls, fleet)
                 for _ in range(3):
                     arrived.clear()
                     await arrived.wait()
@@ -329,27 +334,27 @@ def test_a_clock_that_jumps(fleet: Fleet) -> None:
         assert gateway.exported is not None
         assert gateway.exported.status == "ok"
 
-    async def bounded() -> None:
+    async def run_with_timeout() -> None:
         loop = asyncio.get_running_loop()
 
-        def take(batch: Batch) -> None:
+        def on_batch(batch: Batch) -> None:
             if batch.spans or batch.metrics:
                 loop.call_soon_threadsafe(arrived.set)
 
-        with Receiver(take) as receiver:
-            # Nothing takes hours, whatever the clock says.
+        with Receiver(on_batch) as receiver:
+            # A step of the wall clock must not delay anything by hours.
             async with asyncio.timeout(WAIT_TIMEOUT_S):
                 await main(receiver)
 
     try:
-        asyncio.run(bounded())
+        asyncio.run(run_with_timeout())
     finally:
         spans.set_sources(*before)
 
 
 @pytest.mark.thorough
-def test_wrong_yaml_is_one_line(fleet: Fleet) -> None:
-    path = fleet.write_config(ME)
+def test_invalid_yaml_exits_with_a_one_line_error(fleet: Fleet) -> None:
+    path = fleet.write_config(GATEWAY_NAME)
     path.write_text("devices: {boiler: {address: tcp://h\n")
 
     process = run_process(sys.executable, "-m", "heliograph", "gateway", path, "--json")

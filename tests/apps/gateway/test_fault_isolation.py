@@ -13,14 +13,15 @@ import pytest
 from pymodbus.server import ModbusSerialServer, ModbusTcpServer
 from pymodbus.simulator import DataType, SimData, SimDevice
 
-from heliograph.apps.gateway import set_points
 from heliograph.apps.gateway.alarms import AlarmWatch
+from heliograph.apps.gateway.device_writer import DeviceWriter
 from heliograph.apps.gateway.devices.values import Values
+from heliograph.apps.gateway.leases import LeaseKeeper
 from heliograph.apps.gateway.mqtt.publisher import Publisher
 from heliograph.apps.gateway.serving.served_devices import ServedDevice
-from heliograph.modboss import AsyncDevice, Link, Polling
+from heliograph.modboss import Link, Polling
 from heliograph.testing import capture
-from tests.support.gateway import modbus_client, run_gateway
+from tests.support.gateway import gateway_with_device, modbus_client, run_gateway
 from tests.support.mqtt import Subscriber
 from tests.support.ports import free_port
 from tests.support.virtual_time import real_time, virtual_time
@@ -124,31 +125,33 @@ def inject(monkeypatch, owner, method, applies):
 
 
 def tracebacks(caplog):
-    return [each.getMessage().partition(" failed")[0] for each in caplog.records if each.exc_info]
+    return [
+        record.getMessage().partition(" failed")[0] for record in caplog.records if record.exc_info
+    ]
 
 
 @virtual_time
 async def test_serial_device_follows_its_symlink_through_unplugging(tmp_path, caplog):
     symlink = tmp_path / "usb-Adapter-if00-port0"
 
-    async with site(tmp_path, {"address": f"rtu://{symlink}?baudrate=9600"}) as found:
-        await found.reaches("failing")  # the gateway starts before the adapter appears
+    async with site(tmp_path, {"address": f"rtu://{symlink}?baudrate=9600"}) as plant:
+        await plant.reaches("failing")  # the gateway starts before the adapter appears
         async with adapter(symlink, 1):
-            await found.exports(1)
-            await found.keeps_polling()
+            await plant.exports(1)
+            await plant.keeps_polling()
             first_port = symlink.readlink()
-        await found.reaches("failing")
-        await found.keeps_polling()
+        await plant.reaches("failing")
+        await plant.keeps_polling()
         taken = os.openpty()  # so that the adapter gets a different port
         async with adapter(symlink, 2):
             assert symlink.readlink() != first_port
-            await found.exports(2)
-            await found.keeps_polling()
-            assert found.device("tank")["state"] == "ok"
+            await plant.exports(2)
+            await plant.keeps_polling()
+            assert plant.device("tank")["state"] == "ok"
         for descriptor in taken:
             os.close(descriptor)
-    assert found.count("gateway.device.given_up", "tank") == 1
-    assert [each for each in tracebacks(caplog) if each.startswith("tank")] == []
+    assert plant.count("gateway.device.given_up", "tank") == 1
+    assert [record for record in tracebacks(caplog) if record.startswith("tank")] == []
 
 
 @virtual_time
@@ -157,18 +160,18 @@ async def test_device_added_after_a_replug_does_not_share_the_wrong_port(tmp_pat
 
     async with adapter(new, 1), adapter(tmp_path / "other", 2):
         old.symlink_to(new.readlink())
-        async with site(tmp_path, {"address": f"rtu://{old}?baudrate=9600"}) as found:
-            await found.exports(1)
+        async with site(tmp_path, {"address": f"rtu://{old}?baudrate=9600"}) as plant:
+            await plant.exports(1)
             old.unlink()
             old.symlink_to((tmp_path / "other").readlink())
             document = json.loads(file.read_text())
             devices = document["devices"]
             devices["valve"] = {**devices["tank"], "address": f"rtu://{new}?baudrate=9600"}
             file.write_text(json.dumps(document))
-            found.gateway.reload()
-            await async_wait_until(lambda: found.count("gateway.device.taken", "valve"))
-            links = [found.gateway._polls.device(each).link for each in ("tank", "valve")]
-            assert [each.transport.address[0] for each in links] == [str(old), str(new)]
+            plant.gateway.reload()
+            await async_wait_until(lambda: plant.count("gateway.device.taken", "valve"))
+            links = [plant.gateway._polls.device(name).link for name in ("tank", "valve")]
+            assert [link.transport.address[0] for link in links] == [str(old), str(new)]
 
 
 @pytest.mark.parametrize(
@@ -186,14 +189,14 @@ async def test_exception_fails_one_device_until_it_stops(
 ):
     inject(monkeypatch, owner, method, applies)
 
-    async with site(tmp_path) as found:
-        await found.reaches("failing")
-        await found.keeps_polling()
-        assert found.device("tank")["failure"] == "injected"
-        assert found.count("gateway.device.recovered", "tank") == 0
+    async with site(tmp_path) as plant:
+        await plant.reaches("failing")
+        await plant.keeps_polling()
+        assert plant.device("tank")["failure"] == "injected"
+        assert plant.count("gateway.device.recovered", "tank") == 0
         monkeypatch.undo()
-        await found.reaches("ok")
-        await found.exports(7)
+        await plant.reaches("ok")
+        await plant.exports(7)
     assert tracebacks(caplog) == [f"tank: {operation}"]
 
 
@@ -201,17 +204,17 @@ async def test_exception_fails_one_device_until_it_stops(
 async def test_exception_in_a_delayed_alarm_does_not_stop_the_gateway(
     tmp_path, monkeypatch, caplog
 ):
-    inject(monkeypatch, AlarmWatch, "_execute", lambda *_: True)
+    inject(monkeypatch, AlarmWatch, "_report_change", lambda *_: True)
 
-    async with site(tmp_path, {"alarms": {"level": {"above": 5, "for": 0.1}}}) as found:
+    async with site(tmp_path, {"alarms": {"level": {"above": 5, "for": 0.1}}}) as plant:
         await async_wait_until(lambda: tracebacks(caplog))
-        await found.keeps_polling()
+        await plant.keeps_polling()
     assert tracebacks(caplog) == ["tank: alarms"]
 
 
 @pytest.mark.parametrize(
     ("operation", "owner", "method"),
-    [("serving", ServedDevice, "answer"), ("writing", AsyncDevice, "write")],
+    [("serving", ServedDevice, "answer"), ("writing", DeviceWriter, "forward")],
 )
 @virtual_time
 async def test_exception_in_a_request_becomes_a_device_failure_response(
@@ -221,28 +224,28 @@ async def test_exception_in_a_request_becomes_a_device_failure_response(
     serve = [{"listen": f"127.0.0.1:{port}", "writes": ["level"]}]
     inject(monkeypatch, owner, method, lambda *_: True)
 
-    async with site(tmp_path, {"serve": serve, "writes": {"level": {}}}) as found:
-        await found.reaches("ok")
+    async with site(tmp_path, {"serve": serve, "writes": {"level": {}}}) as plant:
+        await plant.reaches("ok")
         async with modbus_client(port) as client:
             for _ in range(2):
                 assert (await client.write_register(0, 3)).exception_code == 4
             monkeypatch.undo()
             assert not (await client.write_register(0, 3)).isError()
-        await found.exports(3)
+        await plant.exports(3)
     assert tracebacks(caplog) == [f"tank: {operation}"]
 
 
 @virtual_time
 async def test_lease_is_reverted_after_an_exception(tmp_path, monkeypatch, caplog):
-    inject(monkeypatch, set_points.SetPoints, "_revert", lambda *_: True)
+    inject(monkeypatch, LeaseKeeper, "_revert", lambda *_: True)
 
-    async with site(tmp_path, {"writes": {"level": {"for": 0.1, "safe": 5}}}) as found:
-        await found.reaches("ok")
-        await found.gateway._set_points.write("tank", {"level": 3}, "test")
-        await async_wait_until(lambda: found.count("gateway.write.refused", "tank"))
-        await found.keeps_polling()
+    async with site(tmp_path, {"writes": {"level": {"for": 0.1, "safe": 5}}}) as plant:
+        await plant.reaches("ok")
+        await plant.gateway._set_points.write("tank", {"level": 3}, "test")
+        await async_wait_until(lambda: plant.count("gateway.write.refused", "tank"))
+        await plant.keeps_polling()
         monkeypatch.undo()
-        await found.exports(5)
+        await plant.exports(5)
     assert tracebacks(caplog) == ["tank: writing"]
 
 
@@ -252,14 +255,14 @@ async def test_mqtt_exception_does_not_affect_other_devices(tmp_path, monkeypatc
     inject(monkeypatch, Publisher, "_publish_state", lambda _, device, __: device == "tank")
 
     with Subscriber(broker) as listener:
-        async with site(tmp_path, mqtt={"broker": broker.url, "topic": "site"}) as found:
+        async with site(tmp_path, mqtt={"broker": broker.url, "topic": "site"}) as plant:
             await async_wait_until(lambda: listener.payloads("site/pump/state"))
-            await found.exports(7)
-            found.gateway.reload()  # publishes every device again
-            await found.events.until("gateway.reloaded")
+            await plant.exports(7)
+            plant.gateway.reload()  # publishes every device again
+            await plant.events.until("gateway.reloaded")
             assert not listener.payloads("site/tank/state")
             monkeypatch.undo()
-            found.gateway.reload()
+            plant.gateway.reload()
             await async_wait_until(lambda: listener.payloads("site/tank/state"))
     assert set(tracebacks(caplog)) == {"tank: mqtt"}
 
@@ -268,9 +271,9 @@ async def test_mqtt_exception_does_not_affect_other_devices(tmp_path, monkeypatc
 async def test_shutdown_continues_after_an_exception(tmp_path, monkeypatch, caplog):
     close = Link.close
 
-    async with site(tmp_path) as found:
-        await found.reaches("ok")
-        tank = found.gateway._polls.device("tank").link
+    async with site(tmp_path) as plant:
+        await plant.reaches("ok")
+        tank = plant.gateway._polls.device("tank").link
 
         async def faulty(link):
             await close(link)
@@ -278,6 +281,35 @@ async def test_shutdown_continues_after_an_exception(tmp_path, monkeypatch, capl
                 raise RuntimeError("injected")
 
         monkeypatch.setattr(Link, "close", faulty)
-    assert [found.count("gateway.device.given_up", each) for each in ("tank", "pump")] == [1, 1]
-    assert "gateway.stopped" in found.events.names
+    assert [plant.count("gateway.device.given_up", name) for name in ("tank", "pump")] == [1, 1]
+    assert "gateway.stopped" in plant.events.names
     assert tracebacks(caplog) == ["tank: closing the connection"]
+
+
+@virtual_time
+async def test_reload_with_an_inaccessible_path_keeps_the_gateway_running(tmp_path):
+    # Accessing this fails with an OSError, like a path in a private directory, but also for root.
+    path = "x" * 300
+
+    async with gateway_with_device(tmp_path, SCHEMA) as (gateway, _):
+        gateway.config["disk_buffer"] = {"directory": path}
+        gateway.config["mqtt"] = {"broker": "mqtts://127.0.0.1:1", "ca_file": path}
+        gateway.reload()
+        health = await gateway.wait_for_health(lambda health: health["troubles"])
+
+    [problem] = health["troubles"]
+    assert "mqtt.ca_file" in problem["failure"]
+
+
+@virtual_time
+async def test_unexpected_exception_while_reloading_keeps_the_configuration(tmp_path, monkeypatch):
+    def fail(_path):
+        raise RuntimeError("unexpected")
+
+    async with gateway_with_device(tmp_path, SCHEMA) as (gateway, _):
+        monkeypatch.setattr("heliograph.apps.gateway.gateway.load", fail)
+        gateway.reload()
+        health = await gateway.wait_for_health(lambda health: health["troubles"])
+
+    assert health["troubles"][0]["failure"] == "RuntimeError: unexpected"
+    assert health["devices"]["pump"]["state"] == "ok"

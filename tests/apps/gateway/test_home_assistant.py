@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a broker retains for Home Assistant: each value once, under an id that stays."""
+"""Home Assistant discovery: entity configurations, stable IDs and removal."""
 
 from __future__ import annotations
 
@@ -22,25 +22,25 @@ from tests.support.gateway import run_gateway
 from tests.support.mqtt import Broker, Subscriber
 from tests.support.waiting import async_wait_until
 
-PLACE = "homeassistant/device/heliograph_pump/config"
+DISCOVERY_TOPIC = "homeassistant/device/heliograph_pump/config"
 
 
-def schema(folder: Path, *names: str, mode: str = "rw") -> str:
-    """A device file with these values."""
+def schema(directory: Path, *names: str, mode: str = "rw") -> str:
+    """Write a device file with these values, and return its name."""
     rows = {name: {"address": at, "codec": "uint16", "mode": mode} for at, name in enumerate(names)}
-    path = folder / f"{'-'.join(names)}.yaml"
+    path = directory / f"{'-'.join(names)}.yaml"
     path.write_text(json.dumps({"holding_registers": rows}))
     return path.name
 
 
-def kinds(described: dict[str, Any]) -> dict[str, str]:
-    """Entity -> its kind; `gone` if Home Assistant is told to remove it."""
+def platforms(described: dict[str, Any]) -> dict[str, str]:
+    """Return each entity's platform, or `gone` if the payload removes the entity."""
     return {
         name: part["p"] if len(part) > 1 else "gone" for name, part in described["cmps"].items()
     }
 
 
-def test_a_value_that_changes_its_kind_or_goes_is_removed_first(
+def test_retyped_and_deleted_entities_are_removed_before_the_update(
     tmp_path: Path, broker: Broker
 ) -> None:
     before = schema(tmp_path, "speed", "power", "power_l1", "limit")
@@ -57,19 +57,19 @@ def test_a_value_that_changes_its_kind_or_goes_is_removed_first(
                 "mqtt": {"broker": broker.url, "home_assistant": True},
             }
             async with run_gateway(tmp_path, file):
-                found = await asyncio.to_thread(subscriber.wait_for, PLACE)
+                discovered = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
             was = {"speed": "sensor", "power": "sensor", "power_l1": "sensor", "limit": "number"}
-            assert kinds(found) == was
+            assert platforms(discovered) == was
 
             pump |= {"schema": after, "writes": {"speed": {}}}
-            count = len(subscriber.payloads(PLACE))
+            count = len(subscriber.payloads(DISCOVERY_TOPIC))
             async with run_gateway(tmp_path, file):
-                new = lambda _: len(subscriber.payloads(PLACE)) > count + 1  # noqa: E731
-                await asyncio.to_thread(subscriber.wait_for, PLACE, new)
-            [removing, last] = subscriber.payloads(PLACE)[count:]
+                new = lambda _: len(subscriber.payloads(DISCOVERY_TOPIC)) > count + 1  # noqa: E731
+                await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC, new)
+            [removing, last] = subscriber.payloads(DISCOVERY_TOPIC)[count:]
             now = {"speed": "number", "load": "sensor", "power_l1": "sensor", "limit": "sensor"}
-            assert kinds(last) == now
-            assert kinds(removing) == {**now, "speed": "gone", "power": "gone", "limit": "gone"}
+            assert platforms(last) == now
+            assert platforms(removing) == {**now, "speed": "gone", "power": "gone", "limit": "gone"}
 
     asyncio.run(main())
 
@@ -92,15 +92,15 @@ def test_discovery_is_republished_if_the_broker_loses_it_at_night(
             mqtt = {"broker": broker.url, "home_assistant": True}
             async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}):
                 with Subscriber(broker) as subscriber:
-                    await asyncio.to_thread(subscriber.wait_for, PLACE)
+                    await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
                     device["power"] = None
-                    missing = lambda each: each["values"]["power"] is None  # noqa: E731
+                    missing = lambda payload: payload["values"]["power"] is None  # noqa: E731
                     await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state", missing)
                 broker.stop()
                 broker.start()
                 with Subscriber(broker) as subscriber:
-                    found = await asyncio.to_thread(subscriber.wait_for, PLACE)
-        assert [*found["cmps"]] == ["power", "speed"]
+                    discovered = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
+        assert [*discovered["cmps"]] == ["power", "speed"]
 
     asyncio.run(main())
 
@@ -108,7 +108,7 @@ def test_discovery_is_republished_if_the_broker_loses_it_at_night(
 @pytest.mark.medium
 @pytest.mark.parametrize("in_use", [False, True])
 def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_use: bool) -> None:
-    """Joined by `_`, each pair of these has one id."""
+    """The names in each pair collide when they are joined with `_`."""
     values = {"heat": "pump_power", "heat_pump": "power", "hall/1": "speed", "hall_1": "speed"}
     devices = {
         name: VirtualDevice(Schema.from_file(tmp_path / schema(tmp_path, value)), unit=unit)
@@ -116,22 +116,22 @@ def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_
     }
 
     async def ids(file: dict[str, Any]) -> dict[str, tuple[str, str]]:
-        """Device -> its id and that of its value, as a new program finds them."""
+        """Return each device's ID and its entity's ID, as a new subscriber sees them."""
 
         def described() -> dict[str, Any]:
-            found = {
+            by_device = {
                 payload["dev"]["name"]: payload
                 for topic, payload, _ in subscriber.messages
                 if topic.startswith("homeassistant/") and payload
             }
-            return found if found.keys() == values.keys() else {}
+            return by_device if by_device.keys() == values.keys() else {}
 
         async with run_gateway(tmp_path, file):
             with Subscriber(broker) as subscriber:
-                found = await async_wait_until(described)
+                by_device = await async_wait_until(described)
         return {
-            name: (each["dev"]["ids"][0], *(part["unique_id"] for part in each["cmps"].values()))
-            for name, each in found.items()
+            name: (item["dev"]["ids"][0], *(part["unique_id"] for part in item["cmps"].values()))
+            for name, item in by_device.items()
         }
 
     async def main() -> None:
@@ -141,7 +141,7 @@ def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_
                 for unit, (name, value) in enumerate(values.items(), 1)
             }
             file = {"devices": described, "mqtt": {"broker": broker.url, "home_assistant": True}}
-            if in_use:  # release 0.1.0 has described the pump alone
+            if in_use:  # release 0.1.0 has only announced the pump
                 topic, entity = "heliograph/heat_pump", "heliograph_heat_pump_power"
                 part = {
                     "p": "sensor",
@@ -155,7 +155,7 @@ def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_
                     text = json.dumps({**old, "cmps": {"power": part}})
                     subscriber.client.publish(place, text, qos=1, retain=True).wait_for_publish()
             first = await ids(file)
-            assert len({each for pair in first.values() for each in pair}) == 8
+            assert len({item for pair in first.values() for item in pair}) == 8
             keeps = "heat_pump" if in_use else "heat"
             assert first[keeps][1] == "heliograph_heat_pump_power"
             assert first["hall/1"][0] == "heliograph_hall_1"
@@ -165,7 +165,9 @@ def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_
     asyncio.run(main())
 
 
-def test_a_value_becomes_a_setting_with_the_reload(tmp_path: Path, broker: Broker) -> None:
+def test_reload_makes_an_entity_writable_and_removes_a_device(
+    tmp_path: Path, broker: Broker
+) -> None:
     name = schema(tmp_path, "speed")
     device = VirtualDevice(Schema.from_file(tmp_path / name), {"speed": 7})
 
@@ -174,27 +176,27 @@ def test_a_value_becomes_a_setting_with_the_reload(tmp_path: Path, broker: Broke
             pump = {"address": server.url, "schema": name, "groups": {"all": {"every": 3600}}}
             mqtt = {"broker": broker.url, "home_assistant": True}
             async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}) as gateway:
-                found = await asyncio.to_thread(subscriber.wait_for, PLACE)
-                assert kinds(found) == {"speed": "sensor"}
+                discovered = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
+                assert platforms(discovered) == {"speed": "sensor"}
                 pump["writes"] = {"speed": {}}
                 file = {"devices": {"pump": pump}, "mqtt": mqtt}
                 (tmp_path / "gateway.yaml").write_text(json.dumps(file))
                 gateway.gateway.reload()
-                is_number = lambda each: kinds(each) == {"speed": "number"}  # noqa: E731
-                await asyncio.to_thread(subscriber.wait_for, PLACE, is_number)
+                is_number = lambda payload: platforms(payload) == {"speed": "number"}  # noqa: E731
+                await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC, is_number)
 
                 # Home Assistant logs an error for each value of an empty state.
                 (tmp_path / "gateway.yaml").write_text(json.dumps({"devices": {}, "mqtt": mqtt}))
                 gateway.gateway.reload()
                 state = "heliograph/pump/state"
-                await asyncio.to_thread(subscriber.wait_for, state, lambda each: each == "")
+                await asyncio.to_thread(subscriber.wait_for, state, lambda payload: payload == "")
                 removed = [topic for topic, payload, _ in subscriber.messages if payload == ""]
-                assert removed[:2] == [PLACE, state]
+                assert removed[:2] == [DISCOVERY_TOPIC, state]
 
     asyncio.run(main())
 
 
-def test_a_written_value_is_shown_before_the_next_reading(tmp_path: Path, broker: Broker) -> None:
+def test_written_value_is_published_before_the_next_reading(tmp_path: Path, broker: Broker) -> None:
     (tmp_path / "pump.yaml").write_text(
         "holding_registers:\n"
         "  limit: {address: 0, codec: uint16, scale: 0.5, mode: rw}\n"
@@ -218,16 +220,14 @@ def test_a_written_value_is_shown_before_the_next_reading(tmp_path: Path, broker
                     ("valve", "true", True),
                 ):
                     subscriber.client.publish(f"heliograph/pump/{name}/set", text, qos=1)
-                    shown = lambda each, n=name, v=value: each["values"][n] == v  # noqa: E731
+                    shown = lambda payload, n=name, v=value: payload["values"][n] == v  # noqa: E731
                     await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state", shown)
 
     asyncio.run(main())
 
 
-def test_a_device_stays_available_while_another_gateway_takes_it_over(
-    tmp_path: Path, broker: Broker
-) -> None:
-    """Home Assistant takes a status that it has not heard yet for `offline`."""
+def test_device_stays_available_during_a_takeover(tmp_path: Path, broker: Broker) -> None:
+    """Home Assistant treats an availability topic as `offline` until it receives a status."""
     name = schema(tmp_path, "speed")
     device = VirtualDevice(Schema.from_file(tmp_path / name), {"speed": 7})
     former = [{"topic": "heliograph/gateways/g1@a/status"}, {"topic": "heliograph/pump/status"}]
@@ -238,28 +238,33 @@ def test_a_device_stays_available_while_another_gateway_takes_it_over(
             mqtt = {"broker": broker.url, "home_assistant": True}
             file = {"devices": {"pump": pump}, "mqtt": mqtt}
             async with run_gateway(tmp_path, file):
-                found = await asyncio.to_thread(subscriber.wait_for, PLACE)
-            text = json.dumps({**found, "availability": former})
-            subscriber.client.publish(PLACE, text, qos=1, retain=True).wait_for_publish()
+                discovered = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
+            text = json.dumps({**discovered, "availability": former})
+            subscriber.client.publish(DISCOVERY_TOPIC, text, qos=1, retain=True).wait_for_publish()
             await asyncio.to_thread(
-                subscriber.wait_for, PLACE, lambda each: each["availability"] == former
+                subscriber.wait_for,
+                DISCOVERY_TOPIC,
+                lambda payload: payload["availability"] == former,
             )
-            count = len(subscriber.payloads(PLACE))
+            count = len(subscriber.payloads(DISCOVERY_TOPIC))
             async with run_gateway(tmp_path, file):
-                last = lambda each: len(subscriber.payloads(PLACE)) >= count + 2  # noqa: E731
-                await asyncio.to_thread(subscriber.wait_for, PLACE, last)
-            [both, alone] = subscriber.payloads(PLACE)[count:]
-        own = found["availability"]
-        assert (both["availability"], both["availability_mode"]) == ([own[0], *former], "any")
-        assert (alone["availability"], alone["availability_mode"]) == (own, "all")
+                last = lambda payload: len(subscriber.payloads(DISCOVERY_TOPIC)) >= count + 2  # noqa: E731
+                await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC, last)
+            [both, alone] = subscriber.payloads(DISCOVERY_TOPIC)[count:]
+        availability = discovered["availability"]
+        assert (both["availability"], both["availability_mode"]) == (
+            [availability[0], *former],
+            "any",
+        )
+        assert (alone["availability"], alone["availability_mode"]) == (availability, "all")
         assert both["cmps"] == alone["cmps"]
         with Subscriber(broker) as later:
-            assert await asyncio.to_thread(later.wait_for, PLACE) == alone
+            assert await asyncio.to_thread(later.wait_for, DISCOVERY_TOPIC) == alone
 
     asyncio.run(main())
 
 
-def test_counters_are_noted_while_the_broker_is_away(tmp_path: Path) -> None:
+def test_counters_are_available_without_a_broker(tmp_path: Path) -> None:
     rows = {
         "energy": {"address": 0, "codec": "uint16", "unit": "kWh"},
         "energy_left": {"address": 1, "codec": "uint16", "unit": "W.h"},
@@ -270,16 +275,18 @@ def test_counters_are_noted_while_the_broker_is_away(tmp_path: Path) -> None:
     mqtt = {"broker": "mqtt://127.0.0.1:9", "home_assistant": True}
     file = tmp_path / "gateway.yaml"
     file.write_text(json.dumps({"devices": {"pump": device}, "mqtt": mqtt}))
-    config, known = load(file), DeviceValues()
+    config, device_values = load(file), DeviceValues()
     units = {"energy": "kWh", "energy_left": "W.h"}
-    known.take(DeviceReading("pump", 1, {"energy": 7, "energy_left": 9, "starts": 3}, units))
+    device_values.take(
+        DeviceReading("pump", 1, {"energy": 7, "energy_left": 9, "starts": 3}, units)
+    )
     mappings = config.devices["pump"].schema.mappings
     discovery = Discovery(
         config.mqtt,
         lambda: config,
         "g",
         "heliograph/gateways/g",
-        {"pump": known},
+        {"pump": device_values},
         lambda _: mappings,
     )
 
@@ -321,23 +328,25 @@ CASES = {
 }
 
 
-def part_of(folder: Path, row: str, value: Any, rule: dict[str, Any] | None = None) -> Any:
-    """What Home Assistant is told of one value."""
+def entity_config(directory: Path, row: str, value: Any, rule: dict[str, Any] | None = None) -> Any:
+    """Return the discovery configuration of one value's entity."""
     name, _, options = row.partition(": {")
-    (folder / "pump.yaml").write_text(
+    (directory / "pump.yaml").write_text(
         f"holding_registers: {{{name}: {{address: 0-1, mode: rw, {options}}}", encoding="utf-8"
     )
     device = {"address": "tcp://127.0.0.1:9", "schema": "pump.yaml"}
     device["writes"] = {} if rule is None else {name: rule}
-    (folder / "gateway.yaml").write_text(json.dumps({"devices": {"pump": device}}))
-    config = load(folder / "gateway.yaml").devices["pump"]
+    (directory / "gateway.yaml").write_text(json.dumps({"devices": {"pump": device}}))
+    config = load(directory / "gateway.yaml").devices["pump"]
     mappings = config.schema.mappings
-    known = DeviceValues()
+    device_values = DeviceValues()
     unit = mappings[name].unit
-    known.take(DeviceReading("pump", 1, {name: value}, {} if unit is None else {name: unit}))
-    found = home_assistant.description(
+    device_values.take(
+        DeviceReading("pump", 1, {name: value}, {} if unit is None else {name: unit})
+    )
+    payload = home_assistant.description(
         config,
-        known,
+        device_values,
         mappings,
         name="pump",
         topic="heliograph/pump",
@@ -345,12 +354,12 @@ def part_of(folder: Path, row: str, value: Any, rule: dict[str, Any] | None = No
         before={},
         taken=lambda _: False,
     )
-    return found["cmps"][name]
+    return payload["cmps"][name]
 
 
 @pytest.mark.parametrize("row", CASES)
-def test_a_number_has_its_class(tmp_path: Path, row: str) -> None:
-    part = part_of(tmp_path, row, 5)
+def test_sensor_has_its_device_class_state_class_and_unit(tmp_path: Path, row: str) -> None:
+    part = entity_config(tmp_path, row, 5)
 
     assert CASES[row] == (
         part.get("device_class"),
@@ -372,20 +381,20 @@ def test_a_number_has_its_class(tmp_path: Path, row: str) -> None:
     ],
 )
 def test_entity_has_its_declared_name_class_and_category(tmp_path, row, value, rule, expected):
-    part = part_of(tmp_path, row, value, rule)
+    part = entity_config(tmp_path, row, value, rule)
 
     assert {key: part.get(key) for key in expected} == expected
 
 
 @pytest.mark.parametrize("options", ["codec: timestamp", "codec: timestamp, missing: 0"])
-def test_a_moment_is_a_time_and_no_number(tmp_path: Path, options: str) -> None:
-    part = part_of(tmp_path, f"started: {{{options}}}", 1796119200.0)
+def test_timestamp_is_not_a_numeric_sensor(tmp_path: Path, options: str) -> None:
+    part = entity_config(tmp_path, f"started: {{{options}}}", 1796119200.0)
 
     assert part["device_class"] == "timestamp"
     assert "state_class" not in part
 
 
-def test_a_coil_without_a_codec_is_a_switch(tmp_path: Path, broker: Broker) -> None:
+def test_writable_coil_without_a_codec_is_a_switch(tmp_path: Path, broker: Broker) -> None:
     (tmp_path / "pump.yaml").write_text("coils: {pump: {address: 0, mode: rw}, valve: 1}")
     device = VirtualDevice(Schema.from_file(tmp_path / "pump.yaml"), {"pump": 0, "valve": 1})
 
@@ -395,11 +404,11 @@ def test_a_coil_without_a_codec_is_a_switch(tmp_path: Path, broker: Broker) -> N
             pump["groups"] = {"all": {"every": 0.1}}
             mqtt = {"broker": broker.url, "home_assistant": True}
             async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}):
-                found = await asyncio.to_thread(subscriber.wait_for, PLACE)
-                assert kinds(found) == {"pump": "switch", "valve": "binary_sensor"}
-                part = found["cmps"]["pump"]
+                discovered = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
+                assert platforms(discovered) == {"pump": "switch", "valve": "binary_sensor"}
+                part = discovered["cmps"]["pump"]
                 subscriber.client.publish(part["command_topic"], part["payload_on"], qos=1)
-                is_on = lambda each: each["values"]["pump"] == 1  # noqa: E731
+                is_on = lambda payload: payload["values"]["pump"] == 1  # noqa: E731
                 await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state", is_on)
 
     asyncio.run(main())
@@ -414,9 +423,9 @@ def test_a_coil_without_a_codec_is_a_switch(tmp_path: Path, broker: Broker) -> N
         ("limit: {codec: float32, minimum: 1}", {}, (1, 2**32, 0.01)),
     ],
 )
-def test_a_number_is_set_within_its_limits_and_in_its_steps(
+def test_number_entity_has_the_limits_and_step_of_its_mapping(
     tmp_path: Path, row: str, rule: dict[str, Any], limits: tuple[float, ...]
 ) -> None:
-    part = part_of(tmp_path, row, 5.5, rule)
+    part = entity_config(tmp_path, row, 5.5, rule)
 
     assert (part["min"], part["max"], part["step"]) == limits

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A Home Assistant file that is imported and announced again keeps its classes."""
+"""Entities imported from Home Assistant keep their classes in MQTT discovery."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ KEYS = ("unit_of_measurement", "device_class", "state_class")
 
 def test_imported_entities_are_announced_with_their_classes(tmp_path: Path, broker: Broker) -> None:
     sensors = [
-        {"name": name, "address": at, **dict(zip(KEYS, classes, strict=True))}
-        for at, (name, classes) in enumerate(SENSORS.items())
+        {"name": name, "address": address, **dict(zip(KEYS, classes, strict=True))}
+        for address, (name, classes) in enumerate(SENSORS.items())
     ]
     door = {"name": "Klappe", "address": 0, "device_class": "door"}
     hub = {"type": "tcp", "host": "127.0.0.1", "sensors": sensors, "binary_sensors": [door]}
@@ -55,7 +55,7 @@ def test_imported_entities_are_announced_with_their_classes(tmp_path: Path, brok
                 return await asyncio.to_thread(listener.wait_for, topic)
 
     announced = {
-        each["name"]: tuple(map(each.get, KEYS))
-        for each in asyncio.run(announce())["cmps"].values()
+        component["name"]: tuple(map(component.get, KEYS))
+        for component in asyncio.run(announce())["cmps"].values()
     }
     assert announced == {**SENSORS, "Klappe": (None, "door", None)}

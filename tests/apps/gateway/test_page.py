@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The page of a gateway: what it shows of real devices, and to whom."""
+"""The data and the access control of a running gateway's page."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import json
 import re
 import signal
 import socket
+import sys
 import time
 from collections.abc import Callable
 from itertools import count
@@ -20,13 +21,14 @@ from heliograph.apps.gateway.device_assignment import owner
 from heliograph.apps.gateway.page.event_stats import EventStats, SlidingWindow
 from heliograph.apps.gateway.page.failover import carry_over_state
 from heliograph.apps.gateway.page.gateway_page import files
-from heliograph.apps.gateway.page.traffic import Traffic, rows
+from heliograph.apps.gateway.page.traffic import Traffic, to_rows
 from heliograph.apps.gateway.page.value_history import MAX_POINTS, ValueHistory
 from heliograph.modboss.virtual import Refuse, WrongCount
 from heliograph.testing import capture
 from heliograph.web.routes import WebRequest
 from tests.apps.gateway.clock_steps import wall_clock_step
 from tests.apps.gateway.fleet import Fleet
+from tests.support.collectors import FakeCollector
 from tests.support.gateway import run_cluster, run_gateway, serve_device
 from tests.support.http_client import http_request
 from tests.support.mqtt import Broker
@@ -49,7 +51,7 @@ def get(port: int | None, path: str = "/state", **headers: str) -> tuple[int, by
 
 
 @virtual_time
-async def test_curves_and_writes_outlast_a_clock_that_is_set_back(tmp_path: Path) -> None:
+async def test_charts_and_write_order_survive_a_backward_clock_step(tmp_path: Path) -> None:
     schema = "holding_registers: {speed: {address: 0, codec: uint16, mode: rw}}"
 
     async with (
@@ -61,33 +63,124 @@ async def test_curves_and_writes_outlast_a_clock_that_is_set_back(tmp_path: Path
         with wall_clock_step(-3600):
             await run.write("pump", speed=3)
             state = await run.wait_for_page(lambda state: len(state["writes"]) == 2)
-        assert [each["new"] for each in state["writes"]] == ["3", "2"]
+        assert [row["new"] for row in state["writes"]] == ["3", "2"]
         assert state["curves"]["since"] <= state["now"]
 
 
 @virtual_time
-async def test_a_value_of_two_groups_is_that_of_the_latest_reading(tmp_path: Path) -> None:
+async def test_value_in_two_groups_shows_the_latest_reading(tmp_path: Path) -> None:
     groups = {"fast": {"every": 0.1, "names": ["level"]}, "slow": {"every": 3600}}
 
-    def named(device: dict[str, Any]) -> dict[str, Any]:
-        return {each["name"]: each for each in device["values"]}
+    def values_by_name(device: dict[str, Any]) -> dict[str, Any]:
+        return {value["name"]: value for value in device["values"]}
 
     async with (
         serve_device(tmp_path, SCHEMA, {"level": 1}, groups=groups) as (device, document),
         run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
     ):
         path = "/device?name=pump"
-        await run.wait_for_page(lambda it: "temp" in named(it), path)
+        await run.wait_for_page(lambda entry: "temp" in values_by_name(entry), path)
         device["level"] = 2
-        found = await run.wait_for_page(lambda it: named(it)["level"]["value"] == 2, path)
-        assert {name for name, each in named(found).items() if "age" in each} == {
+        details = await run.wait_for_page(
+            lambda entry: values_by_name(entry)["level"]["value"] == 2, path
+        )
+        assert {name for name, value in values_by_name(details).items() if "age" in value} == {
             "temp",
             "running",
         }
 
 
 @virtual_time
-async def test_a_silence_keeps_its_length_when_the_clock_is_set(tmp_path: Path) -> None:
+async def test_missing_value_is_not_charted_from_a_slower_group(tmp_path: Path) -> None:
+    schema = "input_registers: {level: {address: 0, codec: uint16, missing: 65535}}"
+    groups = {"fast": {"every": 1}, "slow": {"every": 3600}}
+
+    async with (
+        serve_device(tmp_path, schema, {"level": 1}, groups=groups) as (device, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        await asyncio.sleep(3)
+        device["level"] = None
+        await asyncio.sleep(5)
+        [level] = (await run.page("/device?name=pump"))["values"]
+    assert 1 in level["curve"]
+    assert level["curve"][-1] is None
+
+
+@pytest.mark.parametrize("slow_interval_s", [10, 3600])
+@virtual_time
+async def test_failing_device_shows_its_last_readings_and_ends_its_charts(
+    tmp_path: Path, slow_interval_s: int
+) -> None:
+    groups = {"fast": {"every": 1, "names": ["level"]}, "slow": {"every": slow_interval_s}}
+
+    async with (
+        serve_device(tmp_path, SCHEMA, {"level": 1}, groups=groups, attempts=1) as (device, config),
+        run_gateway(tmp_path, {**config, "page": "127.0.0.1:0"}) as run,
+    ):
+        await asyncio.sleep(2)
+        device["level"] = 2
+        await asyncio.sleep(3)
+        device.inject(Refuse(4))
+        await asyncio.sleep(3)
+        for _ in range(15):
+            await asyncio.sleep(1)
+            values = (await run.page("/device?name=pump"))["values"]
+            assert {value["name"]: value["value"] for value in values}["level"] == 2
+            assert all(value["curve"][-1] is None for value in values)
+            assert not any("current" in value for value in values)
+            # A failed attempt is not a reading.
+            assert all(value.get("age", 4) > 3 for value in values)
+
+
+@virtual_time
+async def test_values_of_a_working_group_stay_current_while_another_fails(tmp_path: Path) -> None:
+    groups = {"fast": {"every": 1, "names": ["level"]}, "slow": {"every": 3, "names": ["temp"]}}
+
+    async with (
+        serve_device(tmp_path, SCHEMA, {"level": 1}, groups=groups, attempts=1) as (device, config),
+        run_gateway(tmp_path, {**config, "page": "127.0.0.1:0"}) as run,
+    ):
+        await asyncio.sleep(2)
+        device.inject(Refuse(4), names="temp")
+        await asyncio.sleep(6)
+        details = await run.page("/device?name=pump")
+    assert details["state"] == "failing"
+    assert {
+        value["name"]: (value.get("current"), value["curve"][-1]) for value in details["values"]
+    } == {"level": (True, 1), "temp": (None, None)}
+
+
+@pytest.mark.parametrize(
+    ("options", "value", "text"),
+    [
+        ('address: 0-1, codec: "int16[2]", scale: 0.1', [1.1, -3.3], "1.1, -3.3"),
+        (
+            "address: 0, bits: {ready: 0, speed: 1-3}",
+            {"ready": 1, "speed": 5},
+            "ready: 1, speed: 5",
+        ),
+        ("address: 0-4, codec: bits", [index == 70 for index in range(80)], "bit70"),
+        ("address: 0-4, codec: bits", [False] * 80, "none"),
+        ("address: 0-1, codec: ipv4", "192.0.2.1", "192.0.2.1"),
+    ],
+)
+@virtual_time
+async def test_composite_value_is_shown_as_plain_text(
+    tmp_path: Path, options: str, value: object, text: str
+) -> None:
+    schema = f"input_registers: {{parts: {{{options}}}}}"
+
+    async with (
+        serve_device(tmp_path, schema, {"parts": value}) as (_, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        state = await run.wait_for_page(lambda state: state["devices"][0]["values"])
+    assert state["devices"][0]["values"][0]["value"] == text
+
+
+@virtual_time
+async def test_outage_does_not_start_in_the_future_after_a_clock_step(tmp_path: Path) -> None:
     async with serve_device(tmp_path, SCHEMA, attempts=1) as (device, document):
         device.inject(Refuse(4))
         async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
@@ -106,12 +199,12 @@ async def test_page_shows_values_with_alarm_limits_first(tmp_path: Path) -> None
     ):
         document["devices"]["pump"]["tags"] = {"plant.hall": "north"}
         async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-            found = await run.wait_for_page(lambda state: state["alarms"])
+            overview = await run.wait_for_page(lambda state: state["alarms"])
             detail = await run.wait_for_page(
                 lambda device: 90 in device["values"][0].get("curve", ()),
                 "/device?name=pump",
             )
-    [device], [alarm] = found["devices"], found["alarms"]
+    [device], [alarm] = overview["devices"], overview["alarms"]
     assert (device["state"], device["group"]) == ("ok", "north")
     assert device["values"] == [
         {"name": "temp", "unit": "Cel", "value": 90, "above": 85, "alarm": True},
@@ -121,12 +214,12 @@ async def test_page_shows_values_with_alarm_limits_first(tmp_path: Path) -> None
     assert (alarm["device"], alarm["value"], alarm["now"], alarm["limit"]) == (
         ("pump", "temp", 90, 85)
     )
-    assert found["since"] <= alarm["since"] <= found["now"]
+    assert overview["since"] <= alarm["since"] <= overview["now"]
     assert detail["name"] == "pump"
 
 
 @virtual_time
-async def test_only_browsers_on_this_machine_see_it(tmp_path: Path) -> None:
+async def test_page_is_local_only_unless_authenticated_is_set(tmp_path: Path) -> None:
     async with (
         serve_device(tmp_path, SCHEMA, {}) as (_, document),
         run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
@@ -146,11 +239,11 @@ async def test_only_browsers_on_this_machine_see_it(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_at_another_address_it_has_a_token_that_outlives_a_restart(
+async def test_public_address_requires_a_token_that_survives_a_restart(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level("INFO", "heliograph.gateway")
-    # A test listens at no address that others reach, so this one is taken for such an address.
+    # Tests only listen on loopback, so treat that address as a public one.
     monkeypatch.setattr("heliograph.apps.gateway.page.gateway_page.is_loopback", lambda _: False)
 
     tokens: list[str] = []
@@ -158,8 +251,8 @@ async def test_at_another_address_it_has_a_token_that_outlives_a_restart(
         for _ in range(2):
             async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 port = await async_wait_until(lambda: run.gateway.page_port)
-                [said] = [text for text in caplog.messages if f":{port}/" in text]
-                tokens.append(said.rpartition(f":{port}/")[2].strip("/"))
+                [message] = [text for text in caplog.messages if f":{port}/" in text]
+                tokens.append(message.rpartition(f":{port}/")[2].strip("/"))
                 for path, status in (("/state", 403), (f"/{tokens[-1]}/state", 200)):
                     assert (await asyncio.to_thread(get, port, path))[0] == status
     assert tokens[0] == tokens[1]
@@ -172,19 +265,19 @@ async def test_page_includes_devices_polled_by_another_gateway(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names = ["g1@127.0.0.1", "g2@127.0.0.1"]
-    name = next(each for each in map("pump-{}".format, count()) if owner(each, names) == names[1])
-    more = "holding_registers:\n" + "".join(
-        f"  set_{at}: {{address: {at}, codec: uint16}}\n" for at in range(3)
+    name = next(pump for pump in map("pump-{}".format, count()) if owner(pump, names) == names[1])
+    settings = "holding_registers:\n" + "".join(
+        f"  set_{index}: {{address: {index}, codec: uint16}}\n" for index in range(3)
     )
 
-    async with serve_device(tmp_path, SCHEMA + more, {"temp": 40}, name=name) as (_, document):
+    async with serve_device(tmp_path, SCHEMA + settings, {"temp": 40}, name=name) as (_, document):
         configs = {names[0]: {**document, "page": "127.0.0.1:0"}, names[1]: document}
         async with run_cluster(tmp_path, configs) as gateways:
             first, second = gateways.values()
 
-            # No browser has asked yet: the curves of all values must grow without one.
-            await async_wait_until(lambda: first.gateway._page_state._curves.of(name, "set_2"))
-            whole = await first.wait_for_page(
+            # The history of every value must grow before any browser has sent a request.
+            await async_wait_until(lambda: first.gateway._page_state._history.points(name, "set_2"))
+            details = await first.wait_for_page(
                 lambda device: (
                     device["by"] == names[1]
                     and len(device["values"]) == 6
@@ -192,32 +285,33 @@ async def test_page_includes_devices_polled_by_another_gateway(
                 ),
                 f"/device?name={name}",
             )
-            assert whole["state"] == "ok"
+            assert details["state"] == "ok"
             state = await first.wait_for_page(lambda state: state["gateways"][-1]["devices"])
             [device] = state["devices"]
             assert (device["values"][0]["value"], len(device["values"])) == (40, 4)
-            assert [each["devices"] for each in state["gateways"]] == [0, 1]
+            assert [row["devices"] for row in state["gateways"]] == [0, 1]
 
-            # After it has stood still, the other gateway describes a reading that is old.
-            peers, old = second.gateway._fleet.peers, {**device, "age": 30.0}
-            read_here, peers.describe_local_devices = (
-                peers.describe_local_devices,
-                lambda _: [old],
+            # A gateway that was suspended reports an outdated reading, which isn't charted.
+            peers = second.gateway._fleet.peers
+            describe_local_devices = peers.describe_local_devices
+            outdated_report = {**device, "age": 30.0}
+            peers.describe_local_devices = lambda _: [outdated_report]
+            await first.wait_for_page(
+                lambda body: body["curves"][name]["temp"][-1] is None, "/curves"
             )
-            await first.wait_for_page(lambda it: it["curves"][name]["temp"][-1] is None, "/curves")
-            # A gateway that hangs says nothing, and its last word on the device runs out.
-            monkeypatch.setattr("heliograph.apps.gateway.page.page_state.STALE_AFTER_S", 0)
+            # A gateway that hangs stops reporting, so its last report expires.
+            monkeypatch.setattr("heliograph.apps.gateway.page.device_reports.STALE_AFTER_S", 0)
             state = await first.page()
             assert (state["devices"][0]["state"], state["lines"]) == ("elsewhere", [])
             monkeypatch.undo()
-            peers.describe_local_devices = read_here
+            peers.describe_local_devices = describe_local_devices
 
-            def back(state: dict[str, Any]) -> bool:
+            def is_taken_over(state: dict[str, Any]) -> bool:
                 [device] = state["devices"]
                 return (device["by"], device["state"]) == (names[0], "ok")
 
             await second.stop()
-            await first.wait_for_page(back)
+            await first.wait_for_page(is_taken_over)
             curves = await first.page("/curves")
             assert 40 in curves["curves"][name]["temp"]
 
@@ -236,58 +330,58 @@ def test_page_includes_a_peers_traffic_until_the_peer_is_killed(tmp_path: Path) 
 
     with Fleet(tmp_path) as fleet:
         del fleet.cluster_ports["g3@127.0.0.1"]
-        name = next(each for each in fleet.devices if owner(each, names) == two)
-        documents = {each: fleet.config(each) for each in names}
+        name = next(device for device in fleet.devices if owner(device, names) == two)
+        documents = {gateway: fleet.config(gateway) for gateway in names}
         documents[one]["page"] = f"127.0.0.1:{page}"
         documents[two]["otlp"] = {"endpoint": f"http://127.0.0.1:{collector}"}
         documents[two]["devices"][name]["serve"] = [{"listen": f"127.0.0.1:{serve}"}]
-        for each in names:
-            fleet.start_gateway(each, documents[each])
+        for gateway in names:
+            fleet.start_gateway(gateway, documents[gateway])
         fleet.wait_until_shared(*names)
-        wait_for_page(lambda state: all(each["state"] == "ok" for each in state["devices"]))
+        wait_for_page(lambda state: all(row["state"] == "ok" for row in state["devices"]))
         with socket.create_connection(("127.0.0.1", serve), WAIT_TIMEOUT_S) as client:
             for function in (4, 4, 6):  # two reads, and a write that the file does not allow
                 client.sendall(bytes((0, 1, 0, 0, 0, 6, 1, function, 0, 0, 0, 1)))
                 assert client.recv(100)
         state = wait_for_page(
             lambda state: (
-                [each["requests"] for each in state["clients"]] == [3]
-                and state["sending"][0]["away"]
+                [row["requests"] for row in state["clients"]] == [3] and state["sending"][0]["away"]
             )
         )
         [reader], [write], [target] = state["clients"], state["writes"], state["sending"]
-        assert {each["gateway"] for each in (reader, write, target)} == {two}
+        assert {row["gateway"] for row in (reader, write, target)} == {two}
         assert (reader["refused"], write["device"], "refused" in write) == (1, name, True)
 
         fleet.gateways[two].stop(signal.SIGKILL)
-        state = wait_for_page(lambda state: all(each["by"] == one for each in state["devices"]))
-        assert [each["state"] for each in state["gateways"]] == ["here", "gone"]
+        state = wait_for_page(lambda state: all(row["by"] == one for row in state["devices"]))
+        assert [row["state"] for row in state["gateways"]] == ["here", "gone"]
         assert name in state["gateways"][1]["took"]
         assert (state["clients"], state["writes"], state["sending"]) == ([], [write], [])
 
 
-def test_rows_of_another_gateway_are_limited_checked_and_soon_old(
+def test_peer_rows_are_truncated_validated_and_expire(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     traffic = Traffic()
     client = {"client": "c" * 999, "device": "pump", "listens": "", "requests": 1, "memory": 0.5}
     write = {"device": "pump", "value": "speed", "new": "1", "writer": "operator"}
-    for first in (0, 0, 70):  # the same again, and then those after a restart
+    for first in (0, 0, 70):  # a report, its duplicate, and one after a restart
         lists: dict[str, Any] = {
             "gateway": [{"since": first, "clients": 600}],
             "clients": [client] * 600,
-            "writes": [{**write, "at": first + at} for at in range(70)],
+            "writes": [{**write, "at": first + index} for index in range(70)],
             "of a later version": [{}],
         }
-        traffic.take("g2", rows(lists))
-    assert [each["at"] for each in traffic.writes] == [*range(139, 39, -1)]
-    assert [len(each["client"]) for each in traffic.present()["g2"]["clients"]] == [301] * 500
+        traffic.receive("g2", to_rows(lists))
+    assert [row["at"] for row in traffic.writes] == [*range(139, 39, -1)]
+    clients = traffic.current_reports()["g2"]["clients"]
+    assert [len(row["client"]) for row in clients] == [301] * 500
 
-    for wrong in ({"requests": "many"}, {"memory": float("nan")}, {"device": 7}, {"as": []}):
+    for invalid in ({"requests": "many"}, {"memory": float("nan")}, {"device": 7}, {"as": []}):
         with pytest.raises(ValueError, match="invalid page row"):
-            traffic.take("g2", rows({**lists, "clients": [{**client, **wrong}]}))
+            traffic.receive("g2", to_rows({**lists, "clients": [{**client, **invalid}]}))
     monkeypatch.setattr("heliograph.apps.gateway.page.traffic.STALE_AFTER_S", 0)
-    assert traffic.present() == {}
+    assert traffic.current_reports() == {}
 
 
 @pytest.mark.medium
@@ -296,8 +390,8 @@ async def test_page_reports_the_backlog_of_an_unreachable_collector(tmp_path: Pa
     port = free_port()
     async with serve_device(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
         otlp = {"endpoint": f"http://127.0.0.1:{port}", "metric_interval": 1}
-        given = {**document, "otlp": otlp, "page": "127.0.0.1:0"}
-        async with run_gateway(tmp_path, given) as run:
+        config = {**document, "otlp": otlp, "page": "127.0.0.1:0"}
+        async with run_gateway(tmp_path, config) as run:
             state = await run.wait_for_page(
                 lambda state: state["sending"][0]["away"] and state["sending"][0]["waiting"],
             )
@@ -308,21 +402,21 @@ async def test_page_reports_the_backlog_of_an_unreachable_collector(tmp_path: Pa
 
 @real_time
 async def test_page_reports_an_unwritable_disk_buffer(tmp_path: Path) -> None:
-    (tmp_path / "gateway.kept").write_text("a file in the place of the folder")
+    (tmp_path / "gateway.kept").write_text("a file instead of the directory")
 
     port = free_port()
     async with serve_device(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
         otlp = {"endpoint": f"http://127.0.0.1:{port}"}
         mqtt = {"broker": f"mqtt://127.0.0.1:{port}"}
-        given = {**document, "otlp": otlp, "mqtt": mqtt, "page": "127.0.0.1:0"}
-        async with run_gateway(tmp_path, given) as run:
+        config = {**document, "otlp": otlp, "mqtt": mqtt, "page": "127.0.0.1:0"}
+        async with run_gateway(tmp_path, config) as run:
             state = await run.wait_for_page(lambda state: state["sending"][-1]["waiting"])
-    assert [(bool(each["unkept"]), each["lost"]) for each in state["sending"]] == [(True, 0)] * 2
+    assert [(bool(row["unkept"]), row["lost"]) for row in state["sending"]] == [(True, 0)] * 2
 
 
 @pytest.mark.slow
 @real_time
-async def test_a_broker_is_away_while_it_hangs_and_no_longer(
+async def test_broker_is_unavailable_only_while_it_hangs(
     tmp_path: Path, foreign_tool: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("heliograph.apps.gateway.mqtt.broker_connection._CONNECT_TIMEOUT_S", 0.2)
@@ -331,8 +425,8 @@ async def test_a_broker_is_away_while_it_hangs_and_no_longer(
     broker.process.send_signal(signal.SIGSTOP)
     try:
         async with serve_device(tmp_path, SCHEMA, {}) as (_, document):
-            given = {**document, "mqtt": {"broker": broker.url}, "page": "127.0.0.1:0"}
-            async with run_gateway(tmp_path, given) as run:
+            config = {**document, "mqtt": {"broker": broker.url}, "page": "127.0.0.1:0"}
+            async with run_gateway(tmp_path, config) as run:
                 state = await run.wait_for_page(lambda state: state["sending"][0]["away"])
                 assert state["sending"][0]["error"] == "no response"
                 monkeypatch.undo()
@@ -346,7 +440,7 @@ async def test_a_broker_is_away_while_it_hangs_and_no_longer(
 
 
 @virtual_time
-async def test_a_reload_adds_the_page_and_takes_it_away(tmp_path: Path) -> None:
+async def test_reload_enables_and_disables_the_page(tmp_path: Path) -> None:
     async with (
         serve_device(tmp_path, SCHEMA, {}) as (_, document),
         run_gateway(tmp_path, document) as run,
@@ -360,7 +454,7 @@ async def test_a_reload_adds_the_page_and_takes_it_away(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_a_taken_port_costs_the_page_alone(tmp_path: Path) -> None:
+async def test_page_port_in_use_is_reported_and_retried(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken, capture("gateway.part.*") as events:
         page = f"127.0.0.1:{taken.getsockname()[1]}"
         async with (
@@ -373,14 +467,14 @@ async def test_a_taken_port_costs_the_page_alone(tmp_path: Path) -> None:
             assert (await run.page())["devices"]
 
 
-def test_a_browser_keeps_all_files_but_the_page_that_names_them() -> None:
+def test_static_files_are_cacheable_except_for_the_index() -> None:
     routes, request = files(), WebRequest("GET", "/")
     page = routes[""](request)
-    named = re.findall(r'(?:src|href)="([^"#]+)"', page.body.decode())
+    urls = re.findall(r'(?:src|href)="([^"#]+)"', page.body.decode())
 
     assert page.headers["Cache-Control"] == "no-cache"
-    assert any(each.endswith("/app.js") for each in named)
-    assert all("immutable" in routes[each](request).headers["Cache-Control"] for each in named)
+    assert any(url.endswith("/app.js") for url in urls)
+    assert all("immutable" in routes[url](request).headers["Cache-Control"] for url in urls)
 
 
 @virtual_time
@@ -393,7 +487,7 @@ async def test_device_with_invalid_responses_is_not_shown_as_unresponsive(tmp_pa
 
 
 @virtual_time
-async def test_a_device_that_refuses_has_failed_since_its_last_values(tmp_path: Path) -> None:
+async def test_rejecting_device_is_failing_since_its_last_reading(tmp_path: Path) -> None:
     async with (
         serve_device(tmp_path, SCHEMA, {}) as (device, document),
         run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
@@ -408,32 +502,33 @@ async def test_a_device_that_refuses_has_failed_since_its_last_values(tmp_path: 
 
 
 @virtual_time
-async def test_a_refused_file_is_shown_until_another_one_is_taken(tmp_path: Path) -> None:
+async def test_rejected_reload_is_shown_until_a_reload_succeeds(tmp_path: Path) -> None:
     async with (
         serve_device(tmp_path, SCHEMA, {}) as (_, document),
         run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
     ):
         await run.page()
         file = tmp_path / "gateway.yaml"
-        right = file.read_text()
-        file.write_text(right.replace('"prometheus"', '"promethium"'))
+        valid_text = file.read_text()
+        file.write_text(valid_text.replace('"prometheus"', '"promethium"'))
         run.gateway.reload()
         state = await run.wait_for_page(lambda state: "promethium" in str(state))
         assert state["problems"][0]["part"] == "file"
-        file.write_text(right)
+        file.write_text(valid_text)
         run.gateway.reload()
         await run.wait_for_page(lambda state: "promethium" not in str(state))
 
 
-def test_a_silent_device_stays_silent_when_it_changes_its_gateway() -> None:
-    device = {"by": "g1", "state": "failing", "since": 5, "failure": "no answer", "values": [1]}
+def test_failing_device_keeps_its_state_during_a_failover() -> None:
+    values = [{"name": "level", "current": True}]
+    device = {"by": "g1", "state": "failing", "since": 5, "failure": "no answer", "values": values}
     for by, state in ((None, "elsewhere"), ("g2", "starting"), ("g2", "failing")):
         device = carry_over_state(device, {"by": by, "state": state, "since": 90, "values": []})
         assert [device[key] for key in ("by", "state", "since", "values")] == [
             by,
             "failing",
             5,
-            [1],
+            [{"name": "level"}],
         ]
 
     for state in ("ok", "failing"):
@@ -442,44 +537,126 @@ def test_a_silent_device_stays_silent_when_it_changes_its_gateway() -> None:
         assert device == read
 
 
-def test_the_last_minute_slides() -> None:
+def test_sliding_window_counts_the_last_minute() -> None:
     minute = SlidingWindow()
     for second in range(100):
         minute.add(second, {"requests": 1, "failed": second >= 90})
 
     assert minute.counts(100) == {"requests": 60, "failed": 10}
-    assert [minute.counts(100.5 + at)["requests"] for at in range(5)] == [59, 58, 57, 56, 55]
+    assert [minute.counts(100.5 + step)["requests"] for step in range(5)] == [59, 58, 57, 56, 55]
     assert minute.counts(150) == {"requests": 10, "failed": 10}
     assert not minute.counts(160)
 
 
-def test_the_wait_behind_a_silent_device_is_not_counted_for_its_neighbour() -> None:
-    observed = EventStats(lambda _: ("converter", 502, 2))
-    for unit in (1, 2):  # both were asked ten seconds ago, and the first has held the line
-        about = {"server_address": "converter", "server_port": 502, "unit_id": unit, "result": []}
-        observed._on_request("modboss.read_callback.stop", {"duration": 10**10}, about, None)
-    first, second = (observed.requests(("converter", 502, unit)) for unit in (1, 2))
+def test_latency_excludes_the_wait_for_another_unit_on_the_line() -> None:
+    stats = EventStats(lambda _: ("converter", 502, 2))
+    for unit in (1, 2):  # both requests started ten seconds ago, and the first blocked the line
+        metadata = {
+            "server_address": "converter",
+            "server_port": 502,
+            "unit_id": unit,
+            "result": [],
+        }
+        stats._on_request("modboss.read_callback.stop", {"duration": 10**10}, metadata, None)
+    first, second = (stats.requests(("converter", 502, unit)) for unit in (1, 2))
     assert second["p95"] < 10_000 <= first["p95"]
 
-    # The device comes back from another gateway: what was known of it has a gap.
-    observed._on_device_taken("gateway.device.taken", {}, {"device": "pump"}, None)
-    assert observed.requests(("converter", 502, 2))["requests"] == 0
+    # Taking the device back from another gateway resets its incomplete statistics.
+    stats._on_device_taken("gateway.device.taken", {}, {"device": "pump"}, None)
+    assert stats.requests(("converter", 502, 2))["requests"] == 0
 
 
 @pytest.mark.medium
-def test_a_curve_grows_to_six_hours() -> None:
+def test_history_grows_to_six_hours() -> None:
     curves = ValueHistory()
     for value in range(10_000):
         curves.add({"pump": {"temp": value}})
-        points = curves.of("pump", "temp") or []
+        points = curves.points("pump", "temp") or []
         assert points[-1] == value
         assert len(points) <= MAX_POINTS
     assert MAX_POINTS * curves.step == 6 * 3600
 
 
-def test_a_curve_has_gaps_where_nothing_was_read() -> None:
+def test_history_has_gaps_for_missing_readings() -> None:
     curves = ValueHistory()
     for numbers in ({}, {"temp": 1.0}, {}, {"temp": 2.0}):
         curves.add({"pump": numbers})
-    assert curves.of("pump", "temp") == [None, 1.0, None, 2.0]
-    assert curves.of("pump", "other") is None
+    assert curves.points("pump", "temp") == [None, 1.0, None, 2.0]
+    assert curves.points("pump", "other") is None
+
+
+@pytest.mark.parametrize(
+    ("options", "value"),
+    [("", 3_012_345_678), (", scale: 0.001", 3_012_345.678), (", scale: 0.000001", 0.000025)],
+)
+@virtual_time
+async def test_value_and_chart_keep_their_digits(
+    tmp_path: Path, options: str, value: float
+) -> None:
+    schema = f"input_registers: {{level: {{address: 0, codec: uint32{options}}}}}"
+    async with (
+        serve_device(tmp_path, schema, {"level": value}) as (_, config),
+        run_gateway(tmp_path, {**config, "page": "127.0.0.1:0"}) as gateway,
+    ):
+        device = await gateway.wait_for_page(
+            lambda device: any("curve" in entry for entry in device["values"]), "/device?name=pump"
+        )
+    [level] = device["values"]
+    assert (level["value"], level["curve"][-1]) == (value, value)
+
+
+@virtual_time
+async def test_plant_is_named_after_its_directory_even_in_a_relative_path(tmp_path: Path) -> None:
+    (tmp_path / "subdirectory").mkdir()
+    config = {"devices": {}, "page": "127.0.0.1:0"}
+    async with run_gateway(tmp_path / "subdirectory" / "..", config) as gateway:
+        assert (await gateway.page())["name"] == tmp_path.name
+
+
+@virtual_time
+async def test_page_keeps_the_gateway_name_until_a_restart(tmp_path: Path) -> None:
+    cluster = {"name": "g1@127.0.0.1", "listen": "127.0.0.1:0", "startup_timeout": 0.1}
+    config = {"devices": {}, "page": "127.0.0.1:0", "cluster": cluster}
+    with capture("gateway.reloaded") as events:
+        async with run_gateway(tmp_path, config) as gateway:
+            cluster["name"] = "g2@127.0.0.1"
+            gateway.reload()
+            await events.until("gateway.reloaded")
+            state = await gateway.wait_for_page(lambda state: state["gateways"])
+    assert state["gateway"] == "g1@127.0.0.1"
+    assert [entry["state"] for entry in state["gateways"]] == ["here"]
+
+
+@pytest.mark.medium
+@real_time
+async def test_page_and_reload_tolerate_an_invalid_environment_variable(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, collector: FakeCollector
+) -> None:
+    monkeypatch.setenv("OTEL_BSP_MAX_QUEUE_SIZE", "many")
+    config = {"devices": {}, "page": "127.0.0.1:0", "otlp": {"endpoint": collector.endpoint()}}
+    with capture("gateway.reloaded") as events:
+        async with run_gateway(tmp_path, config) as gateway:
+            assert (await gateway.page())["sending"][0]["address"] == collector.endpoint()
+            gateway.reload()
+            await events.until("gateway.reloaded")
+
+
+@virtual_time
+async def test_reload_rejects_an_invalid_collector_url(tmp_path: Path) -> None:
+    async with run_gateway(tmp_path, {"devices": {}}) as gateway:
+        gateway.config["otlp"] = {"endpoint": "http://127.0.0.1:43l8"}
+        gateway.reload()
+        health = await gateway.wait_for_health(lambda health: health["troubles"])
+    assert "not a valid URL" in health["troubles"][0]["failure"]
+
+
+@virtual_time
+async def test_largest_float_is_shown(tmp_path: Path) -> None:
+    schema = "holding_registers: {total: {address: 0, codec: float64}}"
+    async with (
+        serve_device(tmp_path, schema, {"total": sys.float_info.max}) as (_, config),
+        run_gateway(tmp_path, {**config, "page": "127.0.0.1:0"}) as gateway,
+    ):
+        await gateway.wait_for_device("pump")
+        [device] = (await gateway.page())["devices"]
+    assert device["values"][0]["value"] == sys.float_info.max

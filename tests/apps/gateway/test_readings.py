@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the parts of a gateway get of each reading: all values, with their types and times."""
+"""The readings that subscribers receive: values, types, units and timestamps."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ START = {
 READ = {**START, "fan": "FAST", "faults": frozenset({"DRY", "HOT"})}
 
 
-class Taker:
-    """A part that keeps all readings."""
+class Recorder:
+    """A subscriber that stores all readings."""
 
     def __init__(self) -> None:
         self.readings: list[DeviceReading] = []
@@ -42,25 +42,27 @@ class Taker:
         self.readings.append(reading)
 
     async def until(self, mapping: str, value: Any) -> DeviceReading:
-        """Wait for the reading that says so."""
+        """Wait for a reading with this value."""
         matches = await async_wait_until(
-            lambda: [each for each in self.readings if each.values.get(mapping, "") == value]
+            lambda: [
+                reading for reading in self.readings if reading.values.get(mapping, "") == value
+            ]
         )
         return matches[0]
 
 
-def document(server: VirtualServer, **group: Any) -> dict[str, Any]:
-    """A gateway's file with the pump."""
+def gateway_config(server: VirtualServer, **group: Any) -> dict[str, Any]:
+    """Return a gateway configuration that polls the pump."""
     groups = {"all": {"every": 0.05, **group}}
     schema = "tests.apps.gateway.pump_schema:Pump"
     return {"devices": {"pump": {"address": server.url, "schema": schema, "groups": groups}}}
 
 
-def taking(**takers: Callable[[DeviceReading], object]) -> Callable[[Gateway], None]:
-    """Let these parts take all readings of a gateway."""
+def with_subscribers(**callbacks: Callable[[DeviceReading], object]) -> Callable[[Gateway], None]:
+    """Return a function that subscribes these callbacks to a gateway's readings."""
 
     def add(gateway: Gateway) -> None:
-        for name, take in takers.items():
+        for name, take in callbacks.items():
             gateway._polls.subscribers.add(name, take)
 
     return add
@@ -68,36 +70,36 @@ def taking(**takers: Callable[[DeviceReading], object]) -> Callable[[Gateway], N
 
 @pytest.mark.parametrize("log", [True, False])
 @virtual_time
-async def test_a_reading_has_all_values_as_the_device_file_types_them(
-    tmp_path: Path, *, log: bool
-) -> None:
-    taker = Taker()
+async def test_reading_has_typed_values_units_and_timestamps(tmp_path: Path, *, log: bool) -> None:
+    recorder = Recorder()
     device = VirtualDevice(Pump, START)
     async with (
         VirtualServer(device) as server,
-        run_gateway(tmp_path, document(server, log=log), taking(test=taker.take)),
+        run_gateway(
+            tmp_path, gateway_config(server, log=log), with_subscribers(test=recorder.take)
+        ),
     ):
-        first = await taker.until("speed", 50)
+        first = await recorder.until("speed", 50)
         device["name"] = "B2"
-        second = await taker.until("name", "B2")
+        second = await recorder.until("name", "B2")
         device["flow"] = None
-        third = await taker.until("flow", None)
+        third = await recorder.until("flow", None)
     assert first.values == READ
-    assert {name: type(each) for name, each in first.values.items()} == {
-        name: type(each) for name, each in READ.items()
+    assert {name: type(value) for name, value in first.values.items()} == {
+        name: type(value) for name, value in READ.items()
     }
     assert first.units == {"speed": "Hz"}
-    # What alone has changed has its own time, whatever it is.
+    # Each later reading has only the changed value, and a new timestamp.
     assert (second.values, third.values) == ({"name": "B2"}, {"flow": None})
     assert first.at < second.at < third.at
 
 
 @virtual_time
-async def test_a_part_that_fails_is_named_once_and_costs_the_others_nothing(
+async def test_failing_subscriber_is_logged_once_and_does_not_affect_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def fail(*_: Any) -> None:
-        raise RuntimeError("a fault of its own")
+        raise RuntimeError("injected")
 
     monkeypatch.setattr(AlarmWatch, "check_limits", fail)
 
@@ -105,21 +107,23 @@ async def test_a_part_that_fails_is_named_once_and_costs_the_others_nothing(
         caplog.at_level(logging.ERROR, "heliograph.gateway"),
         capture("gateway.device.value") as events,
     ):
-        taker, device = Taker(), VirtualDevice(Pump, START)
+        recorder, device = Recorder(), VirtualDevice(Pump, START)
         async with (
             VirtualServer(device) as server,
-            run_gateway(tmp_path, document(server), taking(page=fail, test=taker.take)),
+            run_gateway(
+                tmp_path, gateway_config(server), with_subscribers(page=fail, test=recorder.take)
+            ),
         ):
             for speed in (50, 70, 71):
                 device["speed"] = speed
-                await taker.until("speed", speed)
-        found = {
-            each.measurements["value"] for each in events if each.metadata["mapping"] == "speed"
+                await recorder.until("speed", speed)
+        speeds = {
+            event.measurements["value"] for event in events if event.metadata["mapping"] == "speed"
         }
-        assert found == {50, 70, 71}
-    failures = [each for each in caplog.records if each.exc_info]
-    assert sorted(each.getMessage().split(" failed")[0] for each in failures) == [
+        assert speeds == {50, 70, 71}
+    failures = [record for record in caplog.records if record.exc_info]
+    assert sorted(record.getMessage().split(" failed")[0] for record in failures) == [
         "pump: alarms",
         "pump: page",
     ]
-    assert all("a fault of its own" in str(each.exc_info[1]) for each in failures)
+    assert all("injected" in str(record.exc_info[1]) for record in failures)

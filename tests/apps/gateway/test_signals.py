@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Signals at any moment of a gateway's start and end."""
+"""Signals that arrive while a gateway starts or shuts down."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ shutdown_timeout: 2
 """
 
 
-def catches(pid: int, number: int) -> bool:
-    """Whether a process has a handler for a signal."""
+def has_handler(pid: int, number: int) -> bool:
+    """Return whether a process has a handler for a signal."""
     status = Path(f"/proc/{pid}/status").read_text()
     [caught] = [line.split()[1] for line in status.splitlines() if line.startswith("SigCgt:")]
     return bool(int(caught, 16) >> (number - 1) & 1)
@@ -29,17 +29,19 @@ def catches(pid: int, number: int) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("loop", ["uvloop", "asyncio"])
-def test_a_hangup_during_the_start_and_signals_during_the_end(tmp_path: Path, loop: str) -> None:
+def test_signals_during_startup_and_shutdown_do_not_crash_the_gateway(
+    tmp_path: Path, loop: str
+) -> None:
     file, log = tmp_path / "gateway.yaml", tmp_path / "log"
     file.write_text(FILE.replace("PORT", str(free_port())))
-    without = "import sys; sys.modules['uvloop'] = None; " if loop == "asyncio" else ""
-    code = f"{without}import sys; from heliograph.cli import main; sys.exit(main())"
+    prelude = "import sys; sys.modules['uvloop'] = None; " if loop == "asyncio" else ""
+    code = f"{prelude}import sys; from heliograph.cli import main; sys.exit(main())"
     with (
         log.open("w") as errors,
         subprocess.Popen([sys.executable, "-c", code, "gateway", file], stderr=errors) as process,
     ):
-        wait_until(lambda: catches(process.pid, signal.SIGHUP), interval=0, process=process)
-        process.send_signal(signal.SIGHUP)  # a second before its loop runs
+        wait_until(lambda: has_handler(process.pid, signal.SIGHUP), interval=0, process=process)
+        process.send_signal(signal.SIGHUP)  # before the event loop is running
         wait_until(
             lambda: "gateway.reloaded" in log.read_text(), process=process, describe=log.read_text
         )

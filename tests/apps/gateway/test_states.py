@@ -51,7 +51,7 @@ VALUES = {
 
 @pytest.fixture
 def make_database(monkeypatch: pytest.MonkeyPatch, foreign_tool: Callable[..., Path]) -> Any:
-    """The benchmarks' database, wherever the tests were started."""
+    """Return the benchmarks' database class, regardless of the working directory."""
     foreign_tool("victoria-metrics", "victoria-metrics")
     monkeypatch.syspath_prepend(str(REPOSITORY))
     from benchmarks.gateway.database import Database
@@ -59,26 +59,26 @@ def make_database(monkeypatch: pytest.MonkeyPatch, foreign_tool: Callable[..., P
     return Database
 
 
-async def seen(events: Any, name: str, **metadata: Any) -> Any:
+async def wait_for_event(events: Any, name: str, **metadata: Any) -> Any:
     """Wait for an event with this metadata."""
     return await events.until(f"gateway.device.{name}", None, metadata, timeout=WAIT_TIMEOUT_S)
 
 
 def changes(events: Any) -> list[tuple[str, str | None, str]]:
-    """Mapping, the value before and the present one of each log event."""
+    """Return the mapping, the previous value and the new value of each log event."""
     return [
-        (each.metadata["mapping"], each.metadata.get("before"), each.metadata["present"])
-        for each in events
-        if "present" in each.metadata
+        (event.metadata["mapping"], event.metadata.get("before"), event.metadata["present"])
+        for event in events
+        if "present" in event.metadata
     ]
 
 
 def statuses(events: Any, mapping: str) -> dict[str, int]:
-    """What the metric last said of each state."""
+    """Return the latest metric value of each state."""
     return {
-        each.metadata["status"]: each.measurements["state_now"]
-        for each in events
-        if each.event == "gateway.device.status" and each.metadata["mapping"] == mapping
+        event.metadata["status"]: event.measurements["state_now"]
+        for event in events
+        if event.event == "gateway.device.status" and event.metadata["mapping"] == mapping
     }
 
 
@@ -89,7 +89,7 @@ async def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) ->
             gateway,
             boiler,
         ):
-            await gateway.wait_for_metric("gateway_device_value", lambda found: len(found) == 3)
+            await gateway.wait_for_metric("gateway_device_value", lambda metrics: len(metrics) == 3)
             assert await gateway.metric("gateway_device_value") == {
                 "pump": 1,
                 "drive.running": 1,
@@ -97,18 +97,18 @@ async def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) ->
             }
             first = changes(events)
             boiler["state"] = "heating"
-            await seen(events, "changed", before="off")
+            await wait_for_event(events, "changed", before="off")
             boiler["alarms"] = {"hot"}
-            warned = await seen(events, "warned")
+            warned = await wait_for_event(events, "warned")
             boiler["alarms"] = {"hot", "dry"}
-            await seen(events, "warned", present="dry, hot")
+            await wait_for_event(events, "warned", present="dry, hot")
             boiler["alarms"] = {"dry"}
-            await seen(events, "changed", present="dry")
+            await wait_for_event(events, "changed", present="dry")
             for number in (8, 9):
                 boiler.set_raw("holding_register", 0, number)
-                await seen(events, "changed", present=str(number))
+                await wait_for_event(events, "changed", present=str(number))
             boiler["firmware"] = "1.3"
-            await seen(events, "changed", present="1.3")
+            await wait_for_event(events, "changed", present="1.3")
             assert "state" not in await gateway.metric("gateway_device_value")
 
         assert sorted(first) == [
@@ -130,8 +130,8 @@ async def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) ->
             ("firmware", "1.2", "1.3"),
         ]
         assert statuses(events, "state") == {"off": 0, "heating": 0, "broken": 0, "8": 0, "9": 1}
-        unnamed = [each for each in events if each.metadata.get("status") == "8"]
-        assert [each.measurements["state_now"] for each in unnamed] == [1, 0]
+        unnamed = [event for event in events if event.metadata.get("status") == "8"]
+        assert [event.measurements["state_now"] for event in unnamed] == [1, 0]
         assert statuses(events, "alarms") == {"dry": 1, "hot": 0}
         kinds = {
             (e.metadata["mapping"], e.metadata["kind"]) for e in events if "kind" in e.metadata
@@ -140,7 +140,7 @@ async def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) ->
 
 
 @virtual_time
-async def test_after_a_gap_the_present_state_is_reported_and_nothing_is_made_up(
+async def test_recovery_reports_only_the_current_state(
     tmp_path: Path,
 ) -> None:
     present = [("state", None, "off"), ("alarms", None, "none"), ("valves", None, "inlet")]
@@ -149,21 +149,21 @@ async def test_after_a_gap_the_present_state_is_reported_and_nothing_is_made_up(
         async with serve_device(tmp_path, BOILER, VALUES, attempts=1) as (boiler, document):
             boiler["alarms"] = {"hot"}
             async with run_gateway(tmp_path, document) as gateway:
-                await seen(events, "warned", present="hot")
+                await wait_for_event(events, "warned", present="hot")
                 with boiler.inject(Refuse(4)):
                     await gateway.wait_for_metric(STATUS, {})
                     boiler["alarms"] = {"dry"}  # no reading sees it
                     boiler["alarms"] = set()
                     events.clear()
                 for mapping, _, _ in present:
-                    await seen(events, "changed", mapping=mapping)
+                    await wait_for_event(events, "changed", mapping=mapping)
                 back = changes(events)
             events.clear()
-            async with run_gateway(tmp_path, document):  # the gateway has started anew
-                await seen(events, "changed", mapping="valves")
+            async with run_gateway(tmp_path, document):  # a restart
+                await wait_for_event(events, "changed", mapping="valves")
 
-        # A reading that was under way when the fault ended may have had a part of them.
-        assert sorted(each for each in back if each[0] in {"state", "alarms", "valves"}) == sorted(
+        # A reading that was in flight when the fault ended may have had only some values.
+        assert sorted(item for item in back if item[0] in {"state", "alarms", "valves"}) == sorted(
             present
         )
         assert changes(events)[:3] == present
@@ -230,36 +230,36 @@ def test_values_are_formatted_for_log_events(
     name: str, registers: list[int], text: str | None, active: set[str] | None
 ) -> None:
     mapping = Room.mappings[name]
-    found = to_text_value(mapping, mapping.decode(registers))
+    text_value = to_text_value(mapping, mapping.decode(registers))
     if text is None:
-        assert found is None
+        assert text_value is None
     else:
-        assert found is not None
-        assert (found.text, found.active) == (text, active)
+        assert text_value is not None
+        assert (text_value.text, text_value.active) == (text, active)
 
 
-def test_a_list_of_numbers_is_no_set_of_bits() -> None:
+def test_list_of_numbers_or_of_many_booleans_is_not_a_bit_set() -> None:
     mapping = Room.mappings["relays"]
     assert to_text_value(mapping, [1, 2]) is None
     assert to_text_value(mapping, [True] * 65) is None
 
 
 @virtual_time
-async def test_a_profile_has_alarm_bits(tmp_path: Path) -> None:
+async def test_profile_reports_alarm_bits(tmp_path: Path) -> None:
     with capture("gateway.device.*") as events:
         virtual = VirtualDevice(profile("huawei/sun2000").schema, {"alarms_1": {"grid loss"}})
         async with VirtualServer(virtual) as server:
             barn = {"address": server.url, "schema": "huawei/sun2000", "connect_delay": 0}
             async with run_gateway(tmp_path, {"devices": {"barn": barn}}) as gateway:
-                warned = await seen(events, "warned", bits=["grid loss"])
+                warned = await wait_for_event(events, "warned", bits=["grid loss"])
                 assert warned.metadata["mapping"] == "alarms_1"
                 await gateway.wait_for_metric(
-                    "gateway_alarm_active", lambda found: found["alarms_1"] == 1
+                    "gateway_alarm_active", lambda metrics: metrics["alarms_1"] == 1
                 )
 
 
 def inverter(events: int) -> Any:
-    """An inverter with SunSpec that runs, and has set these bits."""
+    """Return a running SunSpec inverter with these event bits set."""
     return sunspec_device(
         model_block(1, Mn="Maker", Md="Inverter", Vr="1.0", SN="0"),
         model_block(103, W=1200, W_SF=0, St=4, Evt1=events),
@@ -267,7 +267,7 @@ def inverter(events: int) -> Any:
 
 
 def change(server: VirtualServer, events: int) -> None:
-    """Set other bits."""
+    """Change the inverter's event bits."""
     with Device(SunSpec, server.transport) as reader:
         reader.read("103.Evt1")
         [high, low] = reader.schema.mappings["103.Evt1"].addresses
@@ -276,13 +276,13 @@ def change(server: VirtualServer, events: int) -> None:
 
 
 @pytest.mark.thorough
-def test_a_collector_gets_the_alarm_bits_of_a_sunspec_inverter(tmp_path: Path) -> None:
+def test_sunspec_alarm_bits_reach_the_collector(tmp_path: Path) -> None:
     async def main(endpoint: str) -> None:
         with VirtualServer(inverter(0)) as server:
             roof = {"address": server.url, "schema": "sunspec", "groups": {"all": {"every": 0.1}}}
             otlp = {"endpoint": endpoint, "metric_interval": 0.1, "delay": 0.1}
             async with run_gateway(tmp_path, {"devices": {"roof": roof}, "otlp": otlp}):
-                await seen(events, "changed", mapping="103.Evt1")
+                await wait_for_event(events, "changed", mapping="103.Evt1")
                 await asyncio.to_thread(change, server, 1 << 7)
                 await asyncio.to_thread(backend.wait_until, lambda: status("OVER_TEMP")[-1:] == [1])
                 await asyncio.to_thread(change, server, 0)
@@ -313,12 +313,12 @@ def test_a_collector_gets_the_alarm_bits_of_a_sunspec_inverter(tmp_path: Path) -
 
 
 @pytest.mark.slow
-def test_the_alert_on_alarm_bits_finds_them_in_a_database(
+def test_device_alarm_rule_matches_alarm_bits_in_a_database(
     tmp_path: Path, make_database: Callable[..., Any]
 ) -> None:
     rules = yaml.safe_load((REPOSITORY / "catalogs" / "devices" / "alerts.yaml").read_text("utf-8"))
     [expression] = [
-        each["expr"] for each in rules["groups"][0]["rules"] if each["alert"] == "DeviceAlarm"
+        rule["expr"] for rule in rules["groups"][0]["rules"] if rule["alert"] == "DeviceAlarm"
     ]
     database = make_database(
         tmp_path / "database", "-opentelemetry.usePrometheusNaming", "-search.latencyOffset=0s"
@@ -327,8 +327,8 @@ def test_the_alert_on_alarm_bits_finds_them_in_a_database(
     def firing() -> list[str]:
         query = urllib.parse.urlencode({"query": expression, "nocache": 1})
         url = f"http://127.0.0.1:{database.port}/api/v1/query?{query}"
-        found = json.loads(http_get(url))["data"]["result"]
-        return [each["metric"]["gateway_device_state"] for each in found]
+        series = json.loads(http_get(url))["data"]["result"]
+        return [item["metric"]["gateway_device_state"] for item in series]
 
     async def main() -> None:
         with VirtualServer(inverter(1 << 5 | 1 << 7)) as server:

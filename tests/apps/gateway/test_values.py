@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a gateway makes of the values of its devices: gauges, alarms, and gaps that are seen."""
+"""Exporting device values: gauges, alarms, missing and stale values, and slow lines."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ SPEED = "holding_registers: {speed: {address: 0, codec: uint16}}"
 
 
 @virtual_time
-async def test_a_dead_band_moves_no_limit(tmp_path: Path) -> None:
+async def test_dead_band_does_not_delay_an_alarm(tmp_path: Path) -> None:
     schema = "holding_registers: {temp: {address: 0, codec: int16, scale: 0.1, alarm_above: 85}}"
     groups = {"all": {"every": 0.1, "dead_bands": {"temp": 5}}}
 
@@ -51,7 +51,7 @@ async def test_a_dead_band_moves_no_limit(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "well", "ill", "value"),
+    ("options", "normal", "alarming", "value"),
     [
         ("codec: uint16, enum: {0: ok, 3: broken}, alarm_above: 0", "ok", "broken", 3.0),
         ("codec: uint16, flags: {1: leak, 4: dry}, alarm_above: 0", set(), {"dry"}, 16.0),
@@ -60,22 +60,22 @@ async def test_a_dead_band_moves_no_limit(tmp_path: Path) -> None:
     ],
 )
 @virtual_time
-async def test_a_limit_holds_for_whatever_has_numbers(
-    tmp_path: Path, options: str, well: Any, ill: Any, value: float
+async def test_alarm_limit_applies_to_enums_flags_bits_and_booleans(
+    tmp_path: Path, options: str, normal: Any, alarming: Any, value: float
 ) -> None:
     with capture("gateway.alarm.*") as events:
         schema = f"holding_registers: {{state: {{address: 0, {options}}}}}"
-        async with gateway_with_device(tmp_path, schema, {"state": well}) as (gateway, device):
+        async with gateway_with_device(tmp_path, schema, {"state": normal}) as (gateway, device):
             await gateway.wait_for_metric("gateway_alarm_active", {"state": 0.0})
-            device["state"] = ill
+            device["state"] = alarming
             raised = await events.until("gateway.alarm.raised")
             assert raised.measurements["value"] == value
-            device["state"] = well
+            device["state"] = normal
             await events.until("gateway.alarm.cleared")
 
 
 @virtual_time
-async def test_the_worst_element_of_a_list_is_judged(tmp_path: Path) -> None:
+async def test_alarm_limit_applies_to_the_extremes_of_a_list(tmp_path: Path) -> None:
     schema = (
         "holding_registers: {cells: {address: 0-2, codec: 'int16[]', alarm_above: 50, "
         "alarm_below: 5}}"
@@ -91,7 +91,7 @@ async def test_the_worst_element_of_a_list_is_judged(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_an_impossible_value_reaches_no_database(tmp_path: Path) -> None:
+async def test_impossible_value_is_not_exported(tmp_path: Path) -> None:
     schema = """
     holding_registers:
       temp: {address: 0, codec: int16, scale: 0.1, ignore_below: -40, alarm_above: 85}
@@ -111,13 +111,13 @@ async def test_an_impossible_value_reaches_no_database(tmp_path: Path) -> None:
                 assert f"an impossible value: {impossible}.0 is" in str(missing["temp"])
                 device["temp"] = possible
                 await gateway.wait_for_metric(VALUE, {"temp": possible, "speed": speed})
-            found = await gateway.get("/metrics")
-            assert re.search(r'\nmodboss_values_ignored_total{.*modboss_mapping="temp"', found)
+            exposition = await gateway.get("/metrics")
+            assert re.search(r'\nmodboss_values_ignored_total{.*modboss_mapping="temp"', exposition)
     assert [event.event for event in events] == ["gateway.value.missing", "gateway.value.returned"]
 
 
 @virtual_time
-async def test_lists_and_moments_are_numbers_too(tmp_path: Path) -> None:
+async def test_lists_and_timestamps_are_exported_as_numbers(tmp_path: Path) -> None:
     schema = """
     holding_registers:
       cells: {address: 0-2, codec: 'int16[]', missing: 0x7FFF}
@@ -131,21 +131,21 @@ async def test_lists_and_moments_are_numbers_too(tmp_path: Path) -> None:
     }
 
     async with gateway_with_device(tmp_path, schema, values) as (gateway, device):
-        await gateway.wait_for_metric(VALUE, lambda found: len(found) == 5)
+        await gateway.wait_for_metric(VALUE, lambda metrics: len(metrics) == 5)
         assert await gateway.metric(VALUE) == {
             "cells.1": 20,
             "cells.2": 61,
             "cells.3": 20,
             "clock": 1767312000,
-            "service": datetime(2025, 3, 4).timestamp(),  # noqa: DTZ001 - as it is here
+            "service": datetime(2025, 3, 4).timestamp(),  # noqa: DTZ001 - local time
         }
         device["cells"] = [20, None, 21]
-        await gateway.wait_for_metric(VALUE, lambda found: found.get("cells.3") == 21)
+        await gateway.wait_for_metric(VALUE, lambda metrics: metrics.get("cells.3") == 21)
         assert "cells.2" not in await gateway.metric(VALUE)
 
 
 @virtual_time
-async def test_a_limit_that_nothing_can_be_compared_with_is_refused(tmp_path: Path) -> None:
+async def test_alarm_limit_on_a_string_is_rejected(tmp_path: Path) -> None:
     schema = "holding_registers: {label: {address: 0-3, codec: utf8, alarm_above: 5}}"
     async with serve_device(tmp_path, schema, {"label": "a"}) as (_, document):
         (tmp_path / "gateway.yaml").write_text(str(document))
@@ -169,7 +169,7 @@ async def test_a_limit_that_nothing_can_be_compared_with_is_refused(tmp_path: Pa
     ],
 )
 @virtual_time
-async def test_a_value_that_is_missing_ends(
+async def test_missing_value_ends_its_series(
     tmp_path: Path, schema: str, good: list[int], raw: list[int], reason: str
 ) -> None:
     text = (
@@ -182,7 +182,7 @@ async def test_a_value_that_is_missing_ends(
             device.set_raw("holding_register", 0, good)
             async with run_gateway(tmp_path, document) as gateway:
                 await gateway.wait_for_metric(
-                    VALUE, lambda found: found.keys() == {"vibration", "speed"}
+                    VALUE, lambda metrics: metrics.keys() == {"vibration", "speed"}
                 )
                 device.set_raw("holding_register", 0, raw)
                 lost = await events.until("gateway.value.missing")
@@ -196,7 +196,7 @@ async def test_a_value_that_is_missing_ends(
                 device.set_raw("holding_register", 0, good)
                 await events.until("gateway.value.returned")
                 await gateway.wait_for_metric(
-                    VALUE, lambda found: found.keys() == {"vibration", "speed"}
+                    VALUE, lambda metrics: metrics.keys() == {"vibration", "speed"}
                 )
                 assert "missing" not in (await gateway.health())["devices"]["pump"]
 
@@ -219,7 +219,7 @@ async def test_value_that_was_never_available_emits_no_event(tmp_path: Path) -> 
 
 
 @virtual_time
-async def test_the_values_of_a_device_that_fails_end_until_it_answers(tmp_path: Path) -> None:
+async def test_failing_device_exports_no_values_until_it_recovers(tmp_path: Path) -> None:
     text = (
         "holding_registers: {speed: {address: 0, codec: uint16, alarm_above: 5}, "
         "load: {address: 1, codec: uint16}}"
@@ -232,7 +232,7 @@ async def test_the_values_of_a_device_that_fails_end_until_it_answers(tmp_path: 
         with device.inject(Refuse(4)):
             await gateway.wait_for_metric("gateway_device_failing", {"pump": 1.0})
             assert await gateway.metric(VALUE) == {}
-            # It is not known to be gone.
+            # The alarm stays raised, because the value is unknown.
             assert await gateway.metric("gateway_alarm_active") == {"speed": 1.0}
             assert "exception 4" in (await gateway.health())["devices"]["pump"]["failure"]
         await gateway.wait_for_metric(VALUE, {"speed": 9.0, "load": 2.0})
@@ -241,7 +241,7 @@ async def test_the_values_of_a_device_that_fails_end_until_it_answers(tmp_path: 
 
 
 @virtual_time
-async def test_a_register_that_the_device_lacks_costs_only_itself(tmp_path: Path) -> None:
+async def test_rejected_register_does_not_affect_other_values(tmp_path: Path) -> None:
     text = (
         "holding_registers: {temp: {address: 1, codec: int16, alarm_above: 75}, "
         "humidity: {address: 2, codec: uint16}}"
@@ -277,9 +277,9 @@ async def test_units_at_one_address_share_a_connection_whatever_their_options(
                     "address": f"{server.url}?timeout={unit * 30}",
                     "schema": "room.yaml",
                     "unit": unit,
-                    **given,
+                    **unit_options,
                 }
-                for unit, given in options.items()
+                for unit, unit_options in options.items()
             }
             async with run_gateway(tmp_path, {"devices": devices}):
                 await events.until("gateway.device.value", count=2)
@@ -287,7 +287,7 @@ async def test_units_at_one_address_share_a_connection_whatever_their_options(
 
 
 @virtual_time
-async def test_a_register_that_was_refused_is_tried_again(tmp_path: Path) -> None:
+async def test_rejected_register_is_retried_after_ten_minutes(tmp_path: Path) -> None:
     text = "holding_registers: {a: {address: 0, codec: uint16}, b: {address: 1, codec: uint16}}"
     groups = {"all": {"every": 5}}
     async with serve_device(tmp_path, text, {"a": 1, "b": 2}, groups=groups) as (device, document):
@@ -303,7 +303,7 @@ async def test_a_register_that_was_refused_is_tried_again(tmp_path: Path) -> Non
 
 @pytest.mark.medium
 @virtual_time(timeout=7200)
-async def test_a_register_that_the_device_was_silent_about_is_tried_again(tmp_path: Path) -> None:
+async def test_unanswered_register_is_retried_after_an_hour(tmp_path: Path) -> None:
     text = "holding_registers: {a: {address: 0, codec: uint16}, b: {address: 1, codec: uint16}}"
     options = {"attempts": 1, "timeout": 0.3, "groups": {"all": {"every": 10}}}
     async with serve_device(tmp_path, text, {"a": 1, "b": 2}, **options) as (device, document):
@@ -319,7 +319,7 @@ async def test_a_register_that_the_device_was_silent_about_is_tried_again(tmp_pa
 
 
 @virtual_time
-async def test_a_value_that_does_not_change_is_reported_again(tmp_path: Path) -> None:
+async def test_unchanged_value_is_repeated(tmp_path: Path) -> None:
     groups = {"all": {"every": 0.05, "repeat": 0.4, "dead_bands": {"speed": 5}}}
 
     with capture("gateway.device.value") as events:
@@ -328,23 +328,23 @@ async def test_a_value_that_does_not_change_is_reported_again(tmp_path: Path) ->
             device,
         ):
             first = await events.until("gateway.device.value")
-            device["speed"] = 73  # within the dead band, so that it is no news
+            device["speed"] = 73  # within the dead band, so it is not exported immediately
             second = await events.until("gateway.device.value", count=2)
             third = await events.until("gateway.device.value", count=3)
-        assert [each.measurements["value"] for each in (first, second, third)] == [70, 73, 73]
-        times = [each.measurements["system_time"] for each in (first, second, third)]
+        assert [item.measurements["value"] for item in (first, second, third)] == [70, 73, 73]
+        times = [item.measurements["system_time"] for item in (first, second, third)]
         for before, after in pairwise(times):
             assert 0.399e9 <= after - before <= 0.451e9, "the first poll after `repeat` reports it"
 
 
 @pytest.mark.medium
 @real_time
-async def test_a_collector_and_prometheus_get_the_same_values(tmp_path: Path) -> None:
-    found: list[float] = []
+async def test_collector_and_prometheus_get_the_same_values(tmp_path: Path) -> None:
+    exported: list[float] = []
 
     def take(batch: Batch) -> None:
-        values = [each for each in batch.metrics if each.name == "gateway.device.value"]
-        found.extend(point.value for each in values for point in each.points)
+        values = [metric for metric in batch.metrics if metric.name == "gateway.device.value"]
+        exported.extend(point.value for item in values for point in item.points)
 
     with Receiver(take) as receiver:
         endpoint = f"http://{receiver.http}"
@@ -353,17 +353,17 @@ async def test_a_collector_and_prometheus_get_the_same_values(tmp_path: Path) ->
             async with run_gateway(tmp_path, {**document, "otlp": otlp}) as gateway:
                 await gateway.wait_for_metric(VALUE, {"speed": 7.0})
                 # The series ends with the gateway, so it must have been exported before.
-                await async_wait_until(lambda: found)
-    assert {*found} == {7.0}
+                await async_wait_until(lambda: exported)
+    assert {*exported} == {7.0}
 
 
 @pytest.mark.slow
 @real_time
-async def test_a_device_that_is_away_makes_few_log_events(tmp_path: Path) -> None:
+async def test_unreachable_device_causes_one_log_event(tmp_path: Path) -> None:
     logs: list[str] = []
 
     with (
-        Receiver(lambda batch: logs.extend(each.event_name for each in batch.logs)) as receiver,
+        Receiver(lambda batch: logs.extend(log.event_name for log in batch.logs)) as receiver,
         capture() as seen,
     ):
         endpoint = f"http://{receiver.http}"
@@ -371,13 +371,11 @@ async def test_a_device_that_is_away_makes_few_log_events(tmp_path: Path) -> Non
             document["devices"]["pump"]["address"] = f"tcp://127.0.0.1:{free_port()}"
             async with run_gateway(tmp_path, {**document, "otlp": {"endpoint": endpoint}}):
                 await seen.until("modboss.link.unreachable", count=5, timeout=WAIT_TIMEOUT_S)
-    assert [each for each in logs if "failing" in each or "link" in each] == [
-        "gateway.device.failing"
-    ]
+    assert [log for log in logs if "failing" in log or "link" in log] == ["gateway.device.failing"]
 
 
 @virtual_time
-async def test_values_end_while_a_device_is_asked_for_too_long(tmp_path: Path) -> None:
+async def test_values_become_stale_during_a_slow_request(tmp_path: Path) -> None:
     async with gateway_with_device(tmp_path, SPEED, {"speed": 7}, timeout=60) as (gateway, device):
         with device.inject(Delay(20)):
             await asyncio.sleep(9.5)
@@ -391,7 +389,7 @@ async def test_values_end_while_a_device_is_asked_for_too_long(tmp_path: Path) -
 
 
 @virtual_time
-async def test_a_gateway_that_was_stopped_for_a_while_blames_no_device(
+async def test_suspended_gateway_does_not_mark_devices_as_failing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     later = SimpleNamespace(**{**vars(time), "monotonic": lambda: time.monotonic() + 60})
@@ -415,7 +413,7 @@ def test_slow_line_is_attributed_to_timeouts_only_in_the_minute_that_had_them() 
         assert hint in str(line.problem)
 
 
-def test_a_minute_in_which_many_readings_are_left_out_is_a_problem() -> None:
+def test_line_is_overloaded_after_a_minute_with_many_skipped_readings() -> None:
     line = polls.DeviceLine("key", Link(Tcp("127.0.0.1")))
     line.count(due=120, skipped=60)
     line.check_load(59)
@@ -431,7 +429,7 @@ def test_a_minute_in_which_many_readings_are_left_out_is_a_problem() -> None:
 
 
 @virtual_time
-async def test_a_line_that_is_too_slow_for_its_readings_is_named(tmp_path: Path) -> None:
+async def test_overloaded_line_is_reported_until_it_recovers(tmp_path: Path) -> None:
     groups, line = {"all": {"every": 1}}, {"part": "line"}
     with capture("gateway.part.*") as events:
         async with gateway_with_device(tmp_path, SPEED, groups=groups) as (gateway, device):
@@ -440,3 +438,83 @@ async def test_a_line_that_is_too_slow_for_its_readings_is_named(tmp_path: Path)
             await events.until("gateway.part.recovered", metadata=line, timeout=61)
     assert failing.metadata["about"] == gateway.config["devices"]["pump"]["address"]
     assert "of the readings were skipped" in str(failing.metadata["failure"])
+
+
+@virtual_time
+async def test_change_equal_to_the_dead_band_is_not_exported(tmp_path: Path) -> None:
+    schema = "holding_registers: {temp: {address: 0, codec: int16, scale: 0.1}, step: 1}"
+    groups = {"all": {"every": 0.1, "dead_bands": {"temp": 0.1}}}
+    values = {"temp": 20.0, "step": 0}
+
+    async with gateway_with_device(tmp_path, schema, values, groups=groups) as (gateway, device):
+        await gateway.wait_for_metric(VALUE, values)
+        device["temp"] = 20.1
+        device["step"] = 1
+        await gateway.wait_for_metric(VALUE, {"temp": 20.0, "step": 1})
+
+
+@virtual_time
+async def test_slow_group_is_not_stale_between_its_polls(tmp_path: Path) -> None:
+    with capture("gateway.device.failing") as events:
+        async with gateway_with_device(tmp_path, SPEED, groups={"all": {"every": 30}}):
+            await asyncio.sleep(100)
+    events.assert_none("gateway.device.failing")
+
+
+@pytest.mark.parametrize(
+    ("options", "normal", "alarming", "compared"),
+    [
+        ("bit: 8-10, enum: {0: idle, 1: run, 3: fault}, alarm_above: 2", "run", "fault", 3.0),
+        ("codec: float32, alarm_above: 1.1", 1.1, 1.2, 1.2),
+        ("codec: float32, alarm_below: 0.9", 0.9, 0.8, 0.8),
+        ("codec: float32, scale: 1000.0, alarm_above: 5", 0.0, 1e41, pytest.approx(1e41)),
+    ],
+)
+@virtual_time
+async def test_limit_is_compared_with_the_number_as_the_device_file_writes_it(
+    tmp_path: Path, options: str, normal: Any, alarming: Any, compared: float
+) -> None:
+    schema = f"holding_registers: {{level: {{address: 0, {options}}}}}"
+    with capture("gateway.alarm.raised") as events:
+        async with gateway_with_device(tmp_path, schema, {"level": normal}) as (_, device):
+            device["level"] = alarming
+            await asyncio.sleep(2)
+
+    assert [event.measurements["value"] for event in events] == [compared]
+
+
+@virtual_time
+async def test_value_that_does_not_return_after_an_outage_is_reported(tmp_path: Path) -> None:
+    schema = "holding_registers: {temp: {address: 0, codec: uint16, missing: 65535}}"
+    with capture("gateway.value.missing") as events:
+        async with gateway_with_device(tmp_path, schema, {"temp": 20}) as (gateway, device):
+            with device.inject(Refuse(4)):
+                await gateway.wait_for_device("pump", "failing")
+                device["temp"] = None
+            await gateway.wait_for_device("pump")
+
+    assert [event.metadata["mapping"] for event in events] == ["temp"]
+
+
+@virtual_time
+async def test_repeat_is_not_skipped_if_a_response_is_slightly_faster(tmp_path: Path) -> None:
+    groups = {"all": {"every": 10, "repeat": 10}}
+    with capture("gateway.device.value") as events:
+        async with gateway_with_device(tmp_path, SPEED, groups=groups) as (_, device):
+            with device.inject(Delay(0.2)):
+                await asyncio.sleep(15)
+            await asyncio.sleep(20)
+
+    assert len(list(events)) == 4
+
+
+@virtual_time
+async def test_equal_limits_raise_an_alarm_for_every_other_value(tmp_path: Path) -> None:
+    alarms = {"speed": {"below": 1, "above": 1}}
+    with capture("gateway.alarm.*") as events:
+        async with gateway_with_device(tmp_path, SPEED, {"speed": 1}, alarms=alarms) as (_, device):
+            for speed in (0, 1, 2, 1):
+                device["speed"] = speed
+                await asyncio.sleep(2)
+
+    assert [event.measurements["value"] for event in events] == [0, 1, 2, 1]

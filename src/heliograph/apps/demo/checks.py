@@ -3,11 +3,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from heliograph.apps.demo.observations import POLL_INTERVAL_S, VALUES
+from heliograph.apps.demo.observations import POLL_INTERVAL_S, VALUES, short_name
 
 if TYPE_CHECKING:
     from heliograph.apps.collect.intake import Refusal
@@ -36,14 +35,30 @@ class Check:
 
 def checks(scene: Observations) -> list[Check]:
     """Evaluate all checks against the current state."""
-    return list(_checks(scene))
+
+    def if_received(check: Check) -> Check:
+        """Skip a check of the telemetry if an external collector receives it."""
+        return check if scene.looking else replace(check, kept=None)
+
+    return [
+        _check_cluster(scene),
+        _check_sharing(scene),
+        if_received(_check_values(scene)),
+        if_received(_check_retry(scene)),
+        _check_alarm(scene),
+        _check_failover(scene.failover),
+        _check_failback(scene.failover),
+        if_received(_check_signals(scene)),
+        _check_delivery(scene),
+        _check_shutdown(scene),
+    ]
 
 
-def summarize_checks(found: list[Check], *, interrupted: bool = False) -> str:
+def summarize_checks(results: list[Check], *, interrupted: bool = False) -> str:
     """Summarize the checks in one line."""
-    passed = sum(check.kept is True for check in found)
-    skipped = sum(check.kept is None for check in found)
-    total = len(found) - skipped
+    passed = sum(check.kept is True for check in results)
+    skipped = sum(check.kept is None for check in results)
+    total = len(results) - skipped
     skipped_note = f"; {skipped} need the built-in collector" if skipped else ""
     if interrupted:
         return f"Interrupted: {passed} of {total} checks had passed{skipped_note}"
@@ -52,81 +67,75 @@ def summarize_checks(found: list[Check], *, interrupted: bool = False) -> str:
     return f"All {total} checks passed{skipped_note}"
 
 
-def _checks(scene: Observations) -> Iterator[Check]:
-    gateways, devices = len(scene.gateways), len(scene.devices)
+def _check_cluster(scene: Observations) -> Check:
+    text = f"{len(scene.met)} of {len(scene.gateways)} gateways found each other"
+    return Check("cluster", text, len(scene.met) == len(scene.gateways))
 
-    peer_count = len(scene.met)
-    yield Check(
-        "cluster", f"{peer_count} of {gateways} gateways found each other", peer_count == gateways
-    )
 
-    yield Check(
-        "shares",
-        f"The gateways shared {devices} devices; exactly one gateway polled each"
-        if scene.was_shared
-        else f"No moment was seen when exactly one gateway polled each of the {devices} devices",
-        scene.was_shared,
-    )
+def _check_sharing(scene: Observations) -> Check:
+    count = len(scene.devices)
+    if scene.was_shared:
+        text = f"The gateways shared {count} devices; exactly one gateway polled each"
+    else:
+        text = f"The gateways never shared the {count} devices so that exactly one polled each"
+    return Check("shares", text, scene.was_shared)
 
-    def telemetry_check(topic: str, text: str, passed: bool) -> Check:
-        return Check(topic, text, passed if scene.looking else None)
 
+def _check_values(scene: Observations) -> Check:
     expected = {(device, mapping) for device in scene.devices for mapping in VALUES}
     received = {
-        key
-        for key, series in scene.series.items()
-        if series.values and series.unit == (VALUES.get(key[1]) or "")
+        (device, mapping)
+        for (device, mapping), series in scene.series.items()
+        if series.values and series.unit == (VALUES.get(mapping) or "")
     }
-    yield telemetry_check(
-        "values",
-        f"{len(received & expected)} of {len(expected)} measured values arrived, with their units",
-        received >= expected,
-    )
-    yield telemetry_check(
-        "retry",
-        "A device was busy once; one trace shows the failed request and the retry"
-        if scene.retry is not None
-        else "No trace shows the request that a busy device rejected, and its retry",
-        scene.retry is not None,
-    )
+    count = len(received & expected)
+    text = f"{count} of {len(expected)} measured values arrived, with their units"
+    return Check("values", text, received >= expected)
 
-    raised_everywhere = set.intersection(*scene.alarms.values())
-    yield Check(
-        "alarm",
-        f"A device got too hot; all {gateways} gateways raised the alarm"
-        if raised_everywhere
-        else f"No alarm was raised on all {gateways} gateways",
-        bool(raised_everywhere),
-    )
-    yield _check_failover(scene.failover)
-    yield _check_failback(scene.failover)
 
+def _check_retry(scene: Observations) -> Check:
+    if scene.retry is None:
+        text = "No trace shows the request that a busy device rejected, and its retry"
+    else:
+        text = "A device was busy once; one trace shows the failed request and the retry"
+    return Check("retry", text, scene.retry is not None)
+
+
+def _check_alarm(scene: Observations) -> Check:
+    count = len(scene.gateways)
+    if set.intersection(*scene.alarms.values()):
+        return Check("alarm", f"A device got too hot; all {count} gateways raised the alarm", True)
+    return Check("alarm", f"No alarm was raised on all {count} gateways", False)
+
+
+def _check_signals(scene: Observations) -> Check:
     missing = [
-        f"{_SIGNALS[kind]} of {name.partition('@')[0]}"
+        f"{_SIGNALS[kind]} of {short_name(name)}"
         for kind, senders in scene.senders.items()
         for name in sorted(scene.gateways.keys() - senders)
     ]
-    yield telemetry_check(
-        "signals",
-        f"Missing: {', '.join(missing)}"
-        if missing
-        else f"Traces, metrics and logs of all {gateways} gateways arrived",
-        not missing,
-    )
-    yield _check_delivery(scene)
+    if missing:
+        return Check("signals", f"Missing: {', '.join(missing)}", False)
+    text = f"Traces, metrics and logs of all {len(scene.gateways)} gateways arrived"
+    return Check("signals", text, True)
 
-    codes = {name: each.code for name, each in scene.gateways.items() if each.code != 0}
-    ended = ", ".join(
-        f"{name.partition('@')[0]} {'did not stop' if code is None else f'ended with code {code}'}"
-        for name, code in codes.items()
-    )
-    yield Check("end", ended or f"All {gateways} gateways stopped cleanly", not codes)
+
+def _check_shutdown(scene: Observations) -> Check:
+    problems = []
+    for name, gateway in scene.gateways.items():
+        if gateway.code is None:
+            problems.append(f"{short_name(name)} did not stop")
+        elif gateway.code != 0:
+            problems.append(f"{short_name(name)} ended with code {gateway.code}")
+    text = ", ".join(problems) or f"All {len(scene.gateways)} gateways stopped cleanly"
+    return Check("end", text, not problems)
 
 
 def _check_failover(failover: Failover | None) -> Check:
     if failover is None:
         return Check("failover", "No gateway was killed yet", False)
-    victim, count = failover.victim.partition("@")[0], len(failover.devices)
+    victim = short_name(failover.victim)
+    count = len(failover.devices)
     return Check(
         "failover",
         f"Gateway {victim} was killed; the others took over {len(failover.taken)} of its {count} "
@@ -146,24 +155,28 @@ def _check_failback(failover: Failover | None) -> Check:
 
 
 def _check_delivery(scene: Observations) -> Check:
-    summaries = [each.summary for each in scene.gateways.values() if each.summary is not None]
-    dropped = sum(sum(signal["dropped"].values()) for each in summaries for signal in each.values())
-    unreachable = any(signal.get("away") for each in summaries for signal in each.values())
-    refused = [each for each in scene.refusals if each.lost]
+    summaries = [
+        gateway.summary for gateway in scene.gateways.values() if gateway.summary is not None
+    ]
+    exports = [export for summary in summaries for export in summary.values()]
+    passed = False
     if len(summaries) < len(scene.gateways):
         text = "Not every gateway has reported yet what it delivered"
-    elif dropped:
+    elif dropped := sum(sum(export["dropped"].values()) for export in exports):
         text = f"The gateways dropped {dropped} spans, metric points or log events"
-    elif unreachable:
-        text = "The collector could not be reached; the gateways keep their data"
-    elif refused:
-        text = f"The collector refused {_format_rejections(refused)}"
+    elif any(export.get("away") for export in exports):
+        text = "The collector could not be reached"
+    elif queued := sum(export.get("queued", 0) for export in exports):
+        text = f"The gateways stopped with {queued} spans, metric points or log events unsent"
+    elif rejected := [refusal for refusal in scene.refusals if refusal.lost]:
+        text = f"The collector refused {_format_rejections(rejected)}"
     elif scene.refusals:
         # The sender of such a request was either killed or will retry it.
         text = f"Nothing was dropped; interrupted or delayed: {_format_rejections(scene.refusals)}"
+        passed = True
     else:
         text = "Nothing was lost on the way to the collector"
-    passed = len(summaries) == len(scene.gateways) and not (dropped or unreachable or refused)
+        passed = True
     return Check("dropped", text, passed)
 
 

@@ -17,18 +17,51 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 _WRITE_INTERVAL_S: Final = 0.25
-_counts: Final[Counter[str]] = Counter()
-_start_lock: Final = threading.Lock()
-_files: Final[list[Path]] = []
+
+
+class _EventCounter:
+    """The counts of this process, and the thread that saves them."""
+
+    def __init__(self) -> None:
+        self._counts: Counter[str] = Counter()
+        self._start_lock: threading.Lock = threading.Lock()
+        self._stopping: threading.Event = threading.Event()
+        self._writer: threading.Thread | None = None
+
+    def add(self, event: str, file: str) -> None:
+        if self._writer is None:
+            self._start_writer(Path(file))
+        self._counts[event] += 1
+
+    def _start_writer(self, file: Path) -> None:
+        with self._start_lock:
+            if self._writer is None:
+                self._writer = threading.Thread(target=self._write, args=(file,), daemon=True)
+                self._writer.start()
+                atexit.register(self._stop_writer, self._writer)
+
+    def _stop_writer(self, writer: threading.Thread) -> None:
+        self._stopping.set()
+        writer.join()
+
+    def _write(self, file: Path) -> None:
+        """Save the counts periodically, and once more at exit."""
+        temporary = file.with_suffix(".new")
+        stopping = False
+        while not stopping:
+            stopping = self._stopping.wait(_WRITE_INTERVAL_S)
+            temporary.write_text(json.dumps(self._counts.copy()), encoding="utf-8")
+            temporary.replace(file)  # atomic, so that readers never see a partial file
+
+
+_counter: Final = _EventCounter()
 
 
 def count(
     event: str, _measurements: Mapping[str, Any], _metadata: Mapping[str, Any], config: Any
 ) -> None:
     """Count an event. The counts are written to `config["file"]`."""
-    if not _files:
-        _start(Path(config["file"]))
-    _counts[event] += 1
+    _counter.add(event, config["file"])
 
 
 def read(file: Path) -> Counter[str]:
@@ -37,29 +70,3 @@ def read(file: Path) -> Counter[str]:
         return Counter(json.loads(file.read_text(encoding="utf-8")))
     except FileNotFoundError:
         return Counter()
-
-
-def _start(file: Path) -> None:
-    with _start_lock:
-        if _files:
-            return
-        _files.append(file)
-        stopping = threading.Event()
-        thread = threading.Thread(target=_write_periodically, args=(file, stopping), daemon=True)
-        thread.start()
-
-    def stop() -> None:
-        stopping.set()
-        thread.join()
-
-    atexit.register(stop)
-
-
-def _write_periodically(file: Path, stopping: threading.Event) -> None:
-    while True:
-        last = stopping.wait(_WRITE_INTERVAL_S)
-        new = file.with_suffix(".new")
-        new.write_text(json.dumps(_counts.copy()), encoding="utf-8")
-        new.replace(file)  # atomic, so that readers never see a partial file
-        if last:
-            return

@@ -19,6 +19,7 @@ from heliograph.apps.collect.model import NumberPoint
 from heliograph.apps.collect.traces import FlushDelays, Traces
 from heliograph.apps.demo.checks import checks
 from heliograph.apps.page import panel_data
+from heliograph.otel.settings.variable_parsing import without_password
 from heliograph.web.panels.display_data import finite, series_key
 
 if TYPE_CHECKING:
@@ -193,7 +194,7 @@ class PageViewer:
         """Track the connections that members report between each other."""
         if log.event_name in {_UP, _DOWN}:
             ends = [log.attributes.get(f"partisan.{end}.name") for end in ("node", "peer")]
-            node, peer = (str(each)[:80] for each in ends)
+            node, peer = (str(name)[:80] for name in ends)
             self._links[node, peer] = log.event_name == _UP
             self._links.move_to_end((node, peer))
             while len(self._links) > CAPACITIES["link"]:
@@ -217,7 +218,7 @@ class PageViewer:
         self._head(demo, kept)
         self._members(scene)
         self._devices(scene)
-        self.feed.put("checks", "", [_check(each) for each in checks(scene)])
+        self.feed.put("checks", "", [_check(check) for check in checks(scene)])
 
     def _head(self, demo: Demo, passed: bool | None) -> None:
         counts = demo.scene.counts
@@ -225,7 +226,7 @@ class PageViewer:
             "stage": demo.stage[:400],
             "elapsed": round(demo.elapsed, 1),
             "seconds": demo.seconds,
-            "endpoint": demo.endpoint[:200],
+            "endpoint": without_password(demo.endpoint)[:200],
             "looking": demo.scene.looking,
             "spans": counts["spans"],
             "points": counts["metrics"],
@@ -237,17 +238,17 @@ class PageViewer:
 
     def _members(self, scene: Scene) -> None:
         for position, gateway in enumerate(scene.gateways.values()):
-            alive = gateway.state in _ALIVE and gateway.code is None
+            crashed = gateway.state in _ALIVE and gateway.code is not None
             data: dict[str, Plain] = {
                 "name": gateway.name,
                 "place": position,
-                "state": gateway.state if alive or gateway.state not in _ALIVE else "failed",
-                "alive": alive,
+                "state": "failed" if crashed else gateway.state,
+                "alive": gateway.state in _ALIVE and not crashed,
                 "sees": gateway.living,
                 "devices": [*sorted(gateway.devices)],
             }
             self.feed.put("member", gateway.name, data)
-        down = {name for name, each in scene.gateways.items() if each.state not in _ALIVE}
+        down = {name for name, gateway in scene.gateways.items() if gateway.state not in _ALIVE}
         for (node, peer), up in self._links.items():
             if node in down and up:
                 # A killed member never reports that its links went down, even after a restart.
@@ -267,13 +268,13 @@ class PageViewer:
         self._limits.update(active_alarms)
         values: dict[str, list[Plain]] = {name: [] for name in scene.devices}
         for (device, mapping), series in scene.series.items():
-            found = values.get(device)
-            if found is not None and len(found) < _MAX_VALUES_PER_DEVICE:
-                found.append(
+            device_values = values.get(device)
+            if device_values is not None and len(device_values) < _MAX_VALUES_PER_DEVICE:
+                device_values.append(
                     {
                         "name": mapping[:80],
                         "unit": series.unit[:40],
-                        "values": [finite(round(each, 4)) for each in series.values],
+                        "values": [finite(round(value, 4)) for value in series.values],
                         "limit": finite(self._limits.get((device, mapping))),
                         "alarm": (device, mapping) in active_alarms,
                     }

@@ -128,7 +128,8 @@ class WebServer:
             hello = {"run": feed.run, "anew": number == 0, "capacities": dict(feed.capacities)}
             yield f"event: hello\ndata: {json.dumps(hello)}\n\n".encode()
             while True:
-                changed, closing = self._changed, self._closing
+                changed = self._changed
+                closing = self._closing
                 while items := feed.since(number, _MESSAGE_SIZE_CHARS):
                     number = items[-1].number
                     data = ",".join(item.text() for item in items)

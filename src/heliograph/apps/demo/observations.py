@@ -31,6 +31,11 @@ _MAX_SERIES_VALUES: Final = 48
 _MAX_LOG_LINES: Final = 40
 
 
+def short_name(name: str) -> str:
+    """Return a gateway's name without its host."""
+    return name.partition("@")[0]
+
+
 @dataclass(slots=True)
 class GatewayView:
     """The observed state of one gateway."""
@@ -89,6 +94,7 @@ class Failover:
     returned: dict[str, float] = field(default_factory=dict)
     """When the restarted gateway resumed polling each device."""
     back: bool = False
+    """Whether the killed gateway has been restarted."""
 
     @property
     def over(self) -> bool:
@@ -119,6 +125,18 @@ class Observations:
 
     Args:
         looking: Whether the built-in collector receives the telemetry, rather than an external one.
+
+    Attributes:
+        series: The recent values, by device and mapping.
+        retry: The trace of a failed request and its successful retry.
+        latest: The most recent traces.
+        lines: The most recent log events, formatted for the terminal.
+        senders: The gateways from which each kind of telemetry has arrived.
+        alarms: The alarms that each gateway has ever raised, as the device and the gateway that
+            polled it.
+        raised: The limits of each gateway's active alarms, by device and mapping.
+        met: The gateways that have seen all others.
+        was_shared: Whether several gateways have ever polled the devices, exactly one for each.
     """
 
     gateways: dict[str, GatewayView]
@@ -146,11 +164,11 @@ class Observations:
 
     def holders(self, device: str) -> list[str]:
         """Return the gateways that poll a device."""
-        return [each.name for each in self.gateways.values() if device in each.devices]
+        return [gateway.name for gateway in self.gateways.values() if device in gateway.devices]
 
     @property
     def shared(self) -> bool:
         """Whether the cluster has formed and exactly one gateway polls each device."""
         return len(self.met) == len(self.gateways) and all(
-            len(self.holders(each)) == 1 for each in self.devices
+            len(self.holders(device)) == 1 for device in self.devices
         )

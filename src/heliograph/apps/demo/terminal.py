@@ -13,7 +13,7 @@ from rich.table import Table
 from rich.text import Text
 
 from heliograph.apps.collect.terminal_text import metric_row, trace_lines
-from heliograph.apps.demo.observations import VALUES
+from heliograph.apps.demo.observations import VALUES, short_name
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -49,8 +49,8 @@ def sparkline(values: Iterable[float], width: int) -> str:
     visible = list(values)[-width:]
     if not visible:
         return ""
-    minimum, maximum = min(visible), max(visible)
-    step = (maximum - minimum) / (len(_BLOCKS) - 1)
+    minimum = min(visible)
+    step = (max(visible) - minimum) / (len(_BLOCKS) - 1)
     if not step:
         return _BLOCKS[0] * len(visible)
     return "".join(_BLOCKS[round((value - minimum) / step)] for value in visible)
@@ -136,27 +136,23 @@ def _alarm_path(scene: Scene) -> RenderableType:
     broadcast = scene.broadcast
     if broadcast is None:
         return Text("no alarm yet", "dim")
-    hops = ", ".join(f"{_short_name(name)} {1000 * after:.1f} ms" for name, after in broadcast.hops)
+    hops = ", ".join(f"{short_name(name)} {1000 * after:.1f} ms" for name, after in broadcast.hops)
     return Text.assemble(
         ("last alarm ", "dim"),
         (f"{broadcast.device} {broadcast.mapping}  ", "red"),
-        f"{_short_name(broadcast.root)} ─▸ {hops or '–'}",
+        f"{short_name(broadcast.root)} ─▸ {hops or '–'}",
         no_wrap=True,
         overflow="ellipsis",
     )
-
-
-def _short_name(name: str) -> str:
-    return name.partition("@")[0]
 
 
 def _devices(scene: Scene) -> RenderableType:
     table = Table(box=None, padding=(0, 1, 0, 0), pad_edge=False, header_style="dim")
     for column in ("device", "by", *VALUES):
         table.add_column(column, no_wrap=True)
-    alarms = {device for raised in scene.alarms.values() for device, _ in raised}
+    alarms = {device for raised in scene.raised.values() for device, _ in raised}
     for device in scene.devices:
-        holder_names = ", ".join(_short_name(name) for name in scene.holders(device))
+        holder_names = ", ".join(short_name(name) for name in scene.holders(device))
         row = [
             Text(device, "bold red" if device in alarms else "bold"),
             Text(holder_names or "–", "cyan" if holder_names else "bold red"),
@@ -179,11 +175,12 @@ def _devices(scene: Scene) -> RenderableType:
 
 
 def _traces(scene: Scene) -> RenderableType:
-    found = list(scene.latest)[-2:]
+    traces = list(scene.latest)[-2:]
     if scene.retry is not None:
-        found = [scene.retry, *[each for each in found if each is not scene.retry][-1:]]
+        others = [trace for trace in traces if trace is not scene.retry]
+        traces = [scene.retry, *others[-1:]]
     lines: list[Line] = []
-    for trace in found:
+    for trace in traces:
         lines += trace_lines(trace)
     return _lines(lines, 14)
 
@@ -210,10 +207,10 @@ def result_label(check: Check) -> str:
     return {True: "ok", False: "FAILED", None: "not checked"}[check.kept]
 
 
-def summary(found: Iterable[Check]) -> RenderableType:
+def summary(results: Iterable[Check]) -> RenderableType:
     """List the checks."""
     table = Table(box=None, pad_edge=False, show_header=False)
-    for check in found:
+    for check in results:
         label = result_label(check)
         table.add_row(Text(f"  {label}", _RESULT_STYLES.get(label, "dim")), Text(check.text))
     return table

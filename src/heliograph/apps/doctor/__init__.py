@@ -11,6 +11,7 @@ checking a gateway configuration requires the `gateway` extra.
 from __future__ import annotations
 
 from heliograph.apps.doctor.examination import examine
-from heliograph.apps.doctor.installation import Finding, Status, extras, versions
+from heliograph.apps.doctor.findings import Finding, Status
+from heliograph.apps.doctor.installation import extras, versions
 
 __all__ = ["Finding", "Status", "examine", "extras", "versions"]

@@ -3,17 +3,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from heliograph.apps.doctor.installation import Finding, extras, one_line, versions
+from heliograph.apps.doctor.findings import Finding, one_line
+from heliograph.apps.doctor.installation import extras, versions
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from heliograph.apps.gateway import GatewayConfig
 
 DEFAULT_TIMEOUT_S: Final = 5.0
 """The default timeout of each connectivity check, in seconds."""
@@ -52,15 +51,23 @@ def _check_libraries() -> Iterator[Finding]:
 
 def _check_gateway(file: str, timeout: float) -> Iterator[Finding]:
     try:
+        from heliograph.apps.doctor.gateway_checks import check_gateway
         from heliograph.apps.gateway import check_export, load
         from heliograph.catalog import ConfigError
     except ImportError as error:
+        # This counts as a failure, because the gateway can't run without these packages either.
         fix = 'pip install "heliograph[gateway]"'
         yield Finding("file", file, "failed", f"cannot be checked: {one_line(error)}", fix)
         return
-    if not Path(file).is_file():
+    try:
+        Path(file).open("rb").close()
+    except FileNotFoundError:
         fix = "correct the path, or create one with heliograph gateway --print-default"
         yield Finding("file", file, "failed", "no such file", fix)
+        return
+    except OSError as error:
+        fix = "check the path, and that the current user may read the file"
+        yield Finding("file", file, "failed", f"cannot be read: {one_line(error)}", fix)
         return
     try:
         config = load(file)
@@ -69,27 +76,4 @@ def _check_gateway(file: str, timeout: float) -> Iterator[Finding]:
         for fault in error.faults:
             yield Finding("file", file, "failed", str(fault), "correct the file")
         return
-    count = len(config.devices)
-    yield Finding("file", file, "ok", f"{count} device{'s' if count != 1 else ''}")
-    yield from _check_state_file(config)
-    from heliograph.apps.doctor.gateway_checks import (
-        check_collector,
-        check_connectivity,
-        check_disk_buffer,
-    )
-
-    yield from check_collector(config, timeout)
-    yield from check_disk_buffer(config, timeout)
-    yield from asyncio.run(check_connectivity(config, timeout))
-
-
-def _check_state_file(config: GatewayConfig) -> Iterator[Finding]:
-    """Check that the cluster's state file can be written."""
-    state = None if config.cluster is None else config.cluster.state
-    if state is None:
-        return
-    if state.parent.is_dir() and os.access(state.parent, os.W_OK):
-        yield Finding("state", str(state), "ok", "can be written")
-    else:
-        fix = f"create the directory {state.parent} and make it writable for the gateway's user"
-        yield Finding("state", str(state), "failed", "cannot be written", fix)
+    yield from check_gateway(config, file, timeout)

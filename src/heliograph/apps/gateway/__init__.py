@@ -13,7 +13,7 @@ from heliograph._util.import_errors import Extra
 
 with Extra("gateway", "heliograph.apps.gateway"):
     from heliograph.apps.gateway.alarms import Alarm, Alarms
-    from heliograph.apps.gateway.config.file_reader import doubled, incomplete_meters, load
+    from heliograph.apps.gateway.config.file_reader import load
     from heliograph.apps.gateway.config.gateway_config import (
         Cluster,
         DeviceConfig,
@@ -22,6 +22,7 @@ with Extra("gateway", "heliograph.apps.gateway"):
         Otlp,
     )
     from heliograph.apps.gateway.config.settings import DEFAULT, GATEWAY, format_reference
+    from heliograph.apps.gateway.config_warnings import doubled, incomplete_meters
     from heliograph.apps.gateway.device_assignment import Sharing, owner, weight
     from heliograph.apps.gateway.export_settings import check_export
     from heliograph.apps.gateway.gateway import Gateway

@@ -40,7 +40,7 @@ class AlarmFile:
         """Return the alarms that were raised at the last shutdown. A corrupt file yields none."""
         try:
             document: Any = parse_json(read_bytes(self.path))
-            return [Alarm.parse(each) for each in document["alarms"]]
+            return [Alarm.parse(message) for message in document["alarms"]]
         except FileNotFoundError:
             return []
         except (OSError, ValueError, TypeError, KeyError) as error:
@@ -50,7 +50,7 @@ class AlarmFile:
 
     def save_soon(self, alarms: Iterable[Alarm]) -> None:
         """Schedule these alarms to be written."""
-        document = {"version": _VERSION, "alarms": [each.message() for each in alarms]}
+        document = {"version": _VERSION, "alarms": [alarm.message() for alarm in alarms]}
         self._pending = json.dumps(document, indent=1).encode()
         self._changed.set()
 

@@ -29,6 +29,10 @@ Side: TypeAlias = Literal["above", "below"]
 Key: TypeAlias = tuple[str, str, Side]
 """The device, mapping and side that identify an alarm."""
 
+_SIDES: Final[tuple[Side, ...]] = ("below", "above")
+_ROUNDING_MARGIN: Final = 1 - 1e-7
+"""Narrows a hysteresis, because in floats, 2.3 - 2.1 is less than 0.2."""
+
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
@@ -72,9 +76,11 @@ class Alarm:
             ValueError: The data is not a valid alarm.
         """
         try:
-            side, raised = given["side"], given["raised"]
+            side = given["side"]
+            raised = given["raised"]
             texts = [given[name] for name in ("device", "mapping", "told_by")]
-            value, limit = float(given["value"]), float(given["limit"])
+            value = float(given["value"])
+            limit = float(given["limit"])
             since = float(given.get("since", time.time()))  # earlier versions omit it
         except (KeyError, TypeError) as error:
             raise ValueError(f"invalid alarm {given!r}: {error!r}") from None
@@ -88,6 +94,8 @@ class Alarm:
 
 @dataclass(frozen=True, slots=True)
 class _Pending:
+    """An alarm that is raised at the monotonic time `until`, unless its value recovers first."""
+
     until: float
     alarm: Alarm
 
@@ -141,68 +149,75 @@ class Alarms:
         for side, limit in sides:
             if limit is None:
                 continue
-            found = min(samples) if side == "below" else max(samples)
-            excess = limit - found if side == "below" else found - limit
-            known = (device, mapping, side) in self._raised
-            exceeded = excess > (-hysteresis if known else 0.0)
-            if not (exceeded or known or device in self._pending):
-                continue
-            alarm = Alarm(device, mapping, side, exceeded, found, limit, told_by)
-            if exceeded and not known and hold:
-                pending = self._pending.get(device, {}).get(alarm.key)
-                until = now + hold if pending is None else pending.until
-                if pending is not None:
-                    alarm = replace(alarm, since=pending.alarm.since)
-                if now < until:
-                    self._pending.setdefault(device, {})[alarm.key] = _Pending(until, alarm)
+            sample = min(samples) if side == "below" else max(samples)
+            excess = limit - sample if side == "below" else sample - limit
+            was_raised = (device, mapping, side) in self._raised
+            exceeded = excess > (-hysteresis * _ROUNDING_MARGIN if was_raised else 0.0)
+            if not (exceeded or was_raised or device in self._pending):
+                continue  # fast path: there is nothing to raise, clear or cancel
+            alarm = Alarm(device, mapping, side, exceeded, sample, limit, told_by)
+            if exceeded and not was_raised and hold:
+                pending = self._update_pending(alarm, now + hold)
+                if now < pending.until:
                     continue
+                alarm = pending.alarm
             if self.note(alarm):
                 changes.append(alarm)
         return changes
+
+    def _update_pending(self, alarm: Alarm, until: float) -> _Pending:
+        """Start an alarm's hold time, or only update its value if that time is already running."""
+        pending_by_key = self._pending.setdefault(alarm.device, {})
+        if (previous := pending_by_key.get(alarm.key)) is not None:
+            until = previous.until
+            alarm = replace(alarm, since=previous.alarm.since)
+        pending = pending_by_key[alarm.key] = _Pending(until, alarm)
+        return pending
 
     def due(self, now: float) -> list[Alarm]:
         """Raise and return the pending alarms whose hold time has elapsed.
 
         `judge` alone would miss them, because an unchanged value may not be reported again.
         """
-        pending = [each for device in self._pending.values() for each in device.values()]
-        elapsed = [each.alarm for each in pending if each.until <= now]
+        pending = [entry for device in self._pending.values() for entry in device.values()]
+        elapsed = [entry.alarm for entry in pending if entry.until <= now]
         return [alarm for alarm in elapsed if self.note(alarm)]
 
     def interrupt(self, device: str, mapping: str | None = None) -> None:
         """Cancel the pending alarms of a device, or of one mapping, whose value is now unknown."""
         pending = self._pending.pop(device, {})
-        if remaining := {
-            key: each for key, each in pending.items() if mapping not in (None, key[1])
-        }:
+        if mapping is None:
+            return
+        remaining = {key: entry for key, entry in pending.items() if entry.alarm.mapping != mapping}
+        if remaining:
             self._pending[device] = remaining
 
     def note(self, alarm: Alarm) -> bool:
         """Record an alarm as raised or cleared, and return whether its state changed."""
         before = self._raised.get(alarm.key)
-        known = before is not None
+        was_raised = before is not None
         self._pending.get(alarm.device, {}).pop(alarm.key, None)
         if alarm.raised:
             since = alarm.since if before is None else before.since
             self._raised[alarm.key] = replace(alarm, since=since)
         else:
             self._raised.pop(alarm.key, None)
-        return known is not alarm.raised
+        return was_raised is not alarm.raised
 
     def keep(self, limited: Callable[[str, str, Side], bool]) -> list[Alarm]:
-        """Clear and return the alarms whose limits have been removed.
+        """Clear and return the alarms of values that are no longer monitored.
 
         Args:
-            limited: Returns whether a device's mapping has a limit on the given side.
+            limited: Returns whether a device's mapping is compared with a limit on a side.
         """
-        obsolete = [each for key, each in self._raised.items() if not limited(*key)]
+        obsolete = [alarm for key, alarm in self._raised.items() if not limited(*key)]
         self._pending = {
-            device: {key: each for key, each in pending.items() if limited(*key)}
+            device: {key: entry for key, entry in pending.items() if limited(*key)}
             for device, pending in self._pending.items()
         }
-        cleared = [replace(each, raised=False) for each in obsolete]
-        for each in cleared:
-            self.note(each)
+        cleared = [replace(alarm, raised=False) for alarm in obsolete]
+        for alarm in cleared:
+            self.note(alarm)
         return cleared
 
 
@@ -216,8 +231,8 @@ class AlarmWatch:
         gateway: This gateway's name.
         config: Returns the current configuration.
         share: Sends an alarm that was raised or cleared locally to the other gateways.
-        kept: The alarms that were raised when this gateway last stopped.
-        keep: Persists all raised alarms. It is called whenever one is raised or cleared.
+        restored: The alarms that were raised when this gateway last stopped.
+        persist: Saves all raised alarms. It is called whenever one is raised or cleared.
     """
 
     def __init__(
@@ -226,27 +241,38 @@ class AlarmWatch:
         config: Callable[[], GatewayConfig],
         share: Callable[[Alarm], object],
         restored: Iterable[Alarm] = (),
-        keep: Callable[[Iterable[Alarm]], object] = lambda _: None,
+        persist: Callable[[Iterable[Alarm]], object] = lambda _: None,
     ) -> None:
         self.alarms: Alarms = Alarms()
         for alarm in restored:
             self.alarms.note(alarm)
-        self._persist = keep
+        self._persist = persist
         self._faults = FaultIsolator()
         self._gateway = gateway
         self._config = config
         self._share = share
         self._evaluated: dict[str, dict[Key, bool]] = defaultdict(dict)
         """Whether each locally evaluated alarm is raised, by device. Reset on handover."""
+        self._polled: set[str] = set()
+        """The devices that this gateway polls, and whose alarm metrics it therefore exports."""
         self._warned_incomparable: dict[str, set[str]] = defaultdict(set)
 
     # -- Locally polled devices -------------------------------------------------------------------
 
+    def take_device(self, device: DeviceConfig) -> None:
+        """Export a device's raised alarms now, because it may not deliver a reading for hours."""
+        self._polled.add(device.name)
+        for mapping in device.limits:
+            for side in _SIDES:
+                key = (device.name, mapping, side)
+                if key in self.alarms and self._is_monitored(*key):
+                    self._export_metric(key)
+
     def check_limits(self, device: DeviceConfig, mapping: str, value: Any) -> None:
         """Compare a value with its limits."""
         limits = device.limits[mapping]
-        found = comparable_numbers(device.schema.mappings[mapping], value)
-        if not found:
+        numbers = comparable_numbers(device.schema.mappings[mapping], value)
+        if not numbers:
             if mapping not in self._warned_incomparable[device.name]:
                 self._warned_incomparable[device.name].add(mapping)
                 text = "%s: %s is %r, which cannot be compared with its limit"
@@ -255,7 +281,7 @@ class AlarmWatch:
         changes = self.alarms.judge(
             device.name,
             mapping,
-            found,
+            numbers,
             below=limits.below,
             above=limits.above,
             told_by=self._gateway,
@@ -263,7 +289,7 @@ class AlarmWatch:
             hysteresis=limits.hysteresis,
             now=time.monotonic(),
         )
-        self._emit(changes)
+        self._publish_local(changes)
         sides: tuple[tuple[Side, float | None], ...] = (
             ("below", limits.below),
             ("above", limits.above),
@@ -279,6 +305,7 @@ class AlarmWatch:
     def release_device(self, device: str) -> None:
         """Discard the local evaluation state of a device that this gateway no longer polls."""
         self.alarms.interrupt(device)
+        self._polled.discard(device)
         self._evaluated.pop(device, None)
         self._warned_incomparable.pop(device, None)
 
@@ -286,12 +313,13 @@ class AlarmWatch:
         """Raise the pending alarms whose hold time has elapsed."""
         for alarm in self.alarms.due(time.monotonic()):
             with self._faults.isolate(alarm.device, "alarms"):
-                self._emit([alarm])
+                self._publish_local([alarm])
                 self._update_metric(alarm.key)
 
-    def _emit(self, changes: list[Alarm]) -> None:
+    def _publish_local(self, changes: list[Alarm]) -> None:
+        """Report and count changes that this gateway detected, and share them with its peers."""
         for alarm in changes:
-            self._execute(alarm)
+            self._report_change(alarm)
             if alarm.raised:
                 device, mapping, side = alarm.key
                 DEVICE_ALARM.execute({}, {"device": device, "mapping": mapping, "side": side})
@@ -300,12 +328,17 @@ class AlarmWatch:
     def _update_metric(self, key: Key) -> None:
         """Update an alarm's metric if its state has changed or has not been exported yet."""
         raised = key in self.alarms
-        device, mapping, side = key
+        device, _, _ = key
         if self._evaluated[device].get(key) is not raised:
             self._evaluated[device][key] = raised
-            STATE_ALARM.execute(
-                {"raised_now": int(raised)}, {"device": device, "mapping": mapping, "side": side}
-            )
+            self._export_metric(key)
+
+    def _export_metric(self, key: Key) -> None:
+        device, mapping, side = key
+        raised = key in self.alarms
+        STATE_ALARM.execute(
+            {"raised_now": int(raised)}, {"device": device, "mapping": mapping, "side": side}
+        )
 
     # -- Peer messages and reloads ----------------------------------------------------------------
 
@@ -318,21 +351,23 @@ class AlarmWatch:
         # A local reading is newer than a message from the gateway that polled the device before.
         if not self._is_local(alarm) and self.alarms.note(alarm):
             with self._faults.isolate(alarm.device, "alarms"):
-                self._execute(alarm)
+                self._report_change(alarm)
+                if alarm.device in self._polled and self._is_monitored(*alarm.key):
+                    self._export_metric(alarm.key)
 
     def receive_reminder(self, alarm: Alarm) -> None:
         """Handle another gateway's reminder that an alarm is still raised."""
         # The sender's configuration may still have a limit that this gateway has already removed.
-        if self._config().limited(*alarm.key):
+        if self._is_monitored(*alarm.key):
             self.receive_alarm(alarm)
 
     def local_alarms(self) -> list[Alarm]:
         """Return the raised alarms that this gateway evaluates itself."""
-        return [each for each in self.alarms if self._is_local(each)]
+        return [alarm for alarm in self.alarms if self._is_local(alarm)]
 
     def remote_alarms(self) -> list[Alarm]:
         """Return the raised alarms whose current state only another gateway can confirm."""
-        return [each for each in self.alarms if not self._is_local(each)]
+        return [alarm for alarm in self.alarms if not self._is_local(alarm)]
 
     def answer_query(self, alarm: Alarm) -> Alarm | None:
         """Return the cleared alarm if another gateway wrongly considers it raised, or else None.
@@ -346,13 +381,21 @@ class AlarmWatch:
     def _is_local(self, alarm: Alarm) -> bool:
         return alarm.key in self._evaluated.get(alarm.device, {})
 
-    def reloaded(self) -> None:
-        """Clear the alarms whose device or limit has been removed from the configuration."""
-        for alarm in self.alarms.keep(self._config().limited):
-            with self._faults.isolate(alarm.device, "alarms"):
-                self._execute(alarm)
+    def _is_monitored(self, device: str, mapping: str, side: Side) -> bool:
+        """Return whether a value has a limit on this side, and a group polls it."""
+        config = self._config()
+        if not config.limited(device, mapping, side):
+            return False
+        return mapping in config.devices[device].polled_names()
 
-    def _execute(self, alarm: Alarm) -> None:
+    def reloaded(self) -> None:
+        """Clear the alarms whose limit has been removed, or whose value is no longer polled."""
+        for alarm in self.alarms.keep(self._is_monitored):
+            with self._faults.isolate(alarm.device, "alarms"):
+                self._report_change(alarm)
+
+    def _report_change(self, alarm: Alarm) -> None:
+        """Save the raised alarms, and emit the event for one that was raised or cleared."""
         self._persist(self.alarms)
         event = ALARM_RAISED if alarm.raised else ALARM_CLEARED
         metadata: AlarmRaisedMetadata = {
@@ -363,7 +406,7 @@ class AlarmWatch:
             "told_by": alarm.told_by,
         }
         device = self._config().devices.get(alarm.device)
-        known = None if device is None else device.schema.mappings.get(alarm.mapping)
-        if known is not None and known.unit is not None:
-            metadata["unit"] = known.unit
+        mapping = None if device is None else device.schema.mappings.get(alarm.mapping)
+        if mapping is not None and mapping.unit is not None:
+            metadata["unit"] = mapping.unit
         event.execute({"value": alarm.value, "limit": alarm.limit}, metadata)

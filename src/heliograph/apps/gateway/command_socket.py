@@ -47,11 +47,11 @@ class CommandSocket:
                 sock.connect(_shortest_path(self.path))
                 return OSError("another gateway with the same file is already listening")
             self.path.unlink(missing_ok=True)
-            before = os.umask(0o177)  # other users must not be able to write to devices
+            previous_umask = os.umask(0o177)  # other users must not be able to write to devices
             try:
                 sock.bind(_shortest_path(self.path))
             finally:
-                os.umask(before)
+                os.umask(previous_umask)
             self._server = await asyncio.start_unix_server(
                 self._serve, sock=sock, limit=_MAX_LINE_BYTES
             )
@@ -73,9 +73,8 @@ class CommandSocket:
         with suppress(OSError):
             try:
                 if line := await reader.readline():  # empty if another gateway is only probing
-                    writer.write(
-                        json.dumps(await self._handler(_parse_line(line))).encode() + b"\n"
-                    )
+                    response = await self._handler(_parse_line(line))
+                    writer.write(json.dumps(response).encode() + b"\n")
             except ValueError as error:
                 writer.write(json.dumps({"error": str(error)}).encode() + b"\n")
             await writer.drain()

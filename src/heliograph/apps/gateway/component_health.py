@@ -32,10 +32,10 @@ class ComponentHealth:
     def update(self, part: Part, failures: Mapping[str, Exception]) -> None:
         """Set a component's current failures, keyed by address, path or name. Empty if healthy."""
         for about, failure in failures.items():
-            known = self._failures.get((part, about))
-            since = time.monotonic_ns() if known is None else known.since
+            previous = self._failures.get((part, about))
+            since = time.monotonic_ns() if previous is None else previous.since
             self._failures[part, about] = _Failure(failure, since)
-            if known is None:
+            if previous is None:
                 PART_FAILING.execute(
                     {},
                     {"gateway": self._gateway, "part": part, "about": about, "failure": failure},

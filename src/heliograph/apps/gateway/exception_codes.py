@@ -36,6 +36,10 @@ class RefusedError(Exception):
         self.code = code
 
 
+class RegisterSettlingError(RefusedError):
+    """A write must wait until another bit of its register has settled."""
+
+
 def to_client_exception(error: DeviceError) -> RefusedError:
     """Map an error between the gateway and a device to the exception code for the client."""
     if isinstance(error, ExceptionReplyError):

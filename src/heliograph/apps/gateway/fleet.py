@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
     from heliograph.apps.gateway.alarms import Alarm, AlarmWatch
     from heliograph.apps.gateway.config.gateway_config import GatewayConfig
-    from heliograph.apps.gateway.set_points import SetPoint, SetPoints
+    from heliograph.apps.gateway.set_points import SetPoints
+    from heliograph.apps.gateway.write_state import SetPoint
     from heliograph.partisan import Node
 
 
@@ -35,7 +36,8 @@ class Fleet:
 
     def __init__(self, config: GatewayConfig) -> None:
         self._config = config
-        self._cluster = cluster = config.cluster
+        cluster = config.cluster
+        self._cluster = cluster
         self._name = config.name
         self.node: Node | None = None if cluster is None else make_node(cluster)
         self.peers: Peers | None = None
@@ -59,7 +61,7 @@ class Fleet:
             on_polls_reported=self._rebalance_event.set,
             on_difference=self._report_difference,
             on_alarm=watch.receive_alarm,
-            initial_alarms=lambda: [each for each in watch.alarms if each.device in self.mine],
+            initial_alarms=lambda: [alarm for alarm in watch.alarms if alarm.device in self.mine],
             answer_query=watch.answer_query,
             on_reminder=watch.receive_reminder,
             set_points=set_points,
@@ -77,7 +79,8 @@ class Fleet:
 
     def reloaded(self, config: GatewayConfig) -> None:
         """Switch to a new configuration."""
-        self._config, self._identities = config, identities(config)
+        self._config = config
+        self._identities = identities(config)
 
     # -- Device assignment ------------------------------------------------------------------------
 
@@ -109,14 +112,17 @@ class Fleet:
             async with asyncio.timeout(timeout):
                 await self._rebalance_event.wait()
         self._rebalance_event.clear()
-        changed, self._changed = self._changed, False
+        changed = self._changed
+        self._changed = False
         return changed
 
     def rebalance(self) -> frozenset[str]:
         """Reassign the devices among the live gateways, and return the ones to release."""
-        others, files = set[str](), {self._name: self._identities}
+        others: set[str] = set()
+        files = {self._name: self._identities}
         if self.peers is not None:
-            others, files = self.peers.living, {**self.peers.files, **files}
+            others = self.peers.living
+            files = self.peers.files | files
         return self._sharing.see(self._identities, others, time.monotonic_ns(), files)
 
     def take(self) -> frozenset[str]:
@@ -172,7 +178,7 @@ class Fleet:
         """The members of the cluster, and their states."""
         if self.node is None or not self.node.running:
             return {}
-        return {each.name: each.state for each in self.node.members()}
+        return {member.name: member.state for member in self.node.members()}
 
     def save_errors(self) -> dict[str, Exception]:
         """Return the error that prevents saving the membership, if any, keyed by its file."""
@@ -182,10 +188,10 @@ class Fleet:
 
     def report(self) -> None:
         """Emit the number of gateways with a different configuration, if it has changed."""
-        if (
-            self.peers is not None
-            and (differing := len(self.peers.differences)) != self._differing_count
-        ):
+        if self.peers is None:
+            return
+        differing = len(self.peers.differences)
+        if differing != self._differing_count:
             self._differing_count = differing
             events.STATE_PEERS.execute({"peers_differing": differing}, {})
 

@@ -42,8 +42,8 @@ class PrometheusMetrics:
     ) -> None:
         from opentelemetry.sdk.resources import Resource
 
-        named = {} if service is None else {"service.name": service}
-        resource = Resource.create({**named, "service.instance.id": instance})
+        service_attributes = {} if service is None else {"service.name": service}
+        resource = Resource.create({**service_attributes, "service.instance.id": instance})
         self._target = target_info(resource.attributes, "The gateway")
         definitions = from_catalog(with_tags(Catalog(load_installed()), tags))
         self._aggregate = Aggregate(definitions, telemetry=telemetry)

@@ -26,12 +26,9 @@ def state_file_path(directory: Path, name: str) -> Path:
     The file goes next to the gateway file or, under systemd, into `STATE_DIRECTORY`, because other
     directories are read-only for the service. An existing file next to the gateway file wins.
     """
-    default_path, state_directory = (
-        directory / name,
-        os.environ.get("STATE_DIRECTORY", "").partition(":")[0],
-    )
-    return (
-        default_path
-        if default_path.exists() or not state_directory
-        else Path(state_directory) / name
-    )
+    default_path = directory / name
+    state_directory = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
+    # Unlike `Path.exists`, this doesn't raise if a parent directory is inaccessible.
+    if not state_directory or os.path.exists(default_path):  # noqa: PTH110
+        return default_path
+    return Path(state_directory) / name

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the gateway's page says, and how it is used, in a browser."""
+"""The content and the navigation of the gateway's page, in a browser."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from heliograph.modboss.virtual import Refuse
 from tests.apps.demo.browser import Browser
 from tests.apps.gateway.page.sample_plants import (
     SLOW_LINE_PROBLEM,
@@ -36,13 +37,13 @@ def test_healthy_plant_needs_no_attention(chromium: Browser) -> None:
 
 
 @real_time
-async def test_a_real_gateway_shows_a_device_with_a_text(chromium: Browser, tmp_path: Path) -> None:
-    # The other tests have made-up plants, which could differ from what a gateway gives.
+async def test_real_gateway_shows_a_string_value(chromium: Browser, tmp_path: Path) -> None:
+    # The other tests use sample data, which could differ from what a gateway returns.
     schema = """input_registers:
       temp: {address: 0, codec: int16, unit: Cel}
       serial: {address: 1, codec: text, count: 2}"""
 
-    def look(port: int | None) -> None:
+    def check_page(port: int | None) -> None:
         with chromium.page(f"http://127.0.0.1:{port}/#device=pump") as page:
             page.wait(
                 "document.querySelectorAll('.series').length || document.body.matches('.lost')"
@@ -58,15 +59,53 @@ async def test_a_real_gateway_shows_a_device_with_a_text(chromium: Browser, tmp_
         run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
     ):
         await run.wait_for_page(lambda state: state["devices"][0]["state"] == "ok")
-        await asyncio.to_thread(look, run.gateway.page_port)
+        await asyncio.to_thread(check_page, run.gateway.page_port)
+
+
+@real_time
+async def test_details_show_a_working_groups_long_value_in_full(
+    chromium: Browser, tmp_path: Path
+) -> None:
+    schema = """input_registers:
+      axis: {address: 0, codec: uint16}
+      model: {address: 1, codec: text, count: 20}
+      broken: {address: 100, codec: uint16}"""
+    values = {"axis": 7, "model": "CIRCULATION-PUMP-2000-SERIES-B"}
+    groups = {
+        "working": {"every": 0.2, "names": list(values)},
+        "failing": {"every": 1, "names": ["broken"]},
+    }
+
+    def check_page(port: int | None) -> None:
+        with chromium.page(f"http://127.0.0.1:{port}/") as page:
+            page.wait("document.querySelector('#sending')")
+            assert "not being exported" not in page.text("#sending")
+            page.click(".card")
+            page.wait("document.querySelector('#axis')")
+            assert "Some of its values" in page.text("#values .whole")
+            assert (page.count("#values .now"), page.count("#values .old")) == (2, 0)
+            assert page.do(
+                "[...document.querySelectorAll('.now')]"
+                ".every((node) => node.scrollWidth <= node.clientWidth)"
+            )
+            assert page.errors == []
+
+    async with serve_device(tmp_path, schema, values, groups=groups) as (device, document):
+        device.inject(Refuse(4), names="broken")
+        document |= {"page": "127.0.0.1:0", "health": "127.0.0.1:0", "prometheus": True}
+        async with run_gateway(tmp_path, document) as run:
+            await run.wait_for_page(
+                lambda state: any("current" in value for value in state["devices"][0]["values"])
+            )
+            await asyncio.to_thread(check_page, run.gateway.page_port)
 
 
 def test_problems_come_with_troubleshooting_hints(chromium: Browser) -> None:
     with serve_plant(sample_plant(30, trouble=True)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert page.text("h1").split("\n") == ["1 alarm", "1 of 30 devices is not responding"]
-        said = page.text("#needs")
-        for each in (
+        text = page.text("#needs")
+        for expected in (
             "boiler-2: flow_temp is 82.4 °C",
             "chiller-15 is not responding",
             "6 other devices on the same line are responding, so check this device",
@@ -75,7 +114,7 @@ def test_problems_come_with_troubleshooting_hints(chromium: Browser) -> None:
             "41,200 items are queued on disk, with capacity for 29 days. Nothing has been lost.",
             "meter-30 has no value for load",
         ):
-            assert each in said
+            assert expected in text
         assert "was " in page.text(".tile.failing")
 
 
@@ -102,7 +141,7 @@ def test_page_reports_a_full_disk_and_lost_readings(chromium: Browser) -> None:
 
 
 @real_time
-async def test_alarms_and_missing_values_of_a_real_gateway(
+async def test_real_gateway_shows_alarms_and_missing_values(
     chromium: Browser, tmp_path: Path
 ) -> None:
     schema = """input_registers:
@@ -112,11 +151,13 @@ async def test_alarms_and_missing_values_of_a_real_gateway(
       stage: {address: 3, enum: {1: heating}}
       spare: {address: 4, codec: uint16, missing: 0}"""
 
-    def look(port: int | None) -> None:
+    def check_page(port: int | None) -> None:
         with chromium.page(f"http://127.0.0.1:{port}/") as page:
             page.wait("document.querySelector('#needs')")
-            whats = "[...document.querySelectorAll('.what')].map((each) => each.firstChild.data)"
-            assert sorted(each.strip() for each in page.do(whats)) == [
+            headlines = (
+                "[...document.querySelectorAll('.what')].map((node) => node.firstChild.data)"
+            )
+            assert sorted(text.strip() for text in page.do(headlines)) == [
                 "pump is missing 2 values: probe, stage",
                 "pump: faults is dry",
                 "pump: grid is 49.97",
@@ -130,10 +171,10 @@ async def test_alarms_and_missing_values_of_a_real_gateway(
         run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
     ):
         await run.wait_for_page(lambda state: len(state["alarms"]) == 2)
-        await asyncio.to_thread(look, run.gateway.page_port)
+        await asyncio.to_thread(check_page, run.gateway.page_port)
 
 
-def test_a_doubted_value_needs_attention(chromium: Browser) -> None:
+def test_implausible_value_needs_attention(chromium: Browser) -> None:
     state = sample_plant(3)
     state["devices"][0] |= {"doubt": "frequency is 500 Hz: a grid has 50 or 60 Hz", "doubted": 2}
     state["devices"][0]["doubted_since"] = state["now"]
@@ -147,18 +188,18 @@ def test_a_doubted_value_needs_attention(chromium: Browser) -> None:
         assert (page.count("h1 .good"), page.count(".card .now.implausible")) == (0, 1)
 
 
-def test_a_silent_line_is_one_entry(chromium: Browser) -> None:
+def test_unresponsive_line_is_one_entry(chromium: Browser) -> None:
     state = sample_plant(30)
-    for each in state["devices"]:
-        if each["group"] == "cold store":
-            make_unresponsive(each, state["now"], 17)
+    for device in state["devices"]:
+        if device["group"] == "cold store":
+            make_unresponsive(device, state["now"], 17)
     with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert page.count("#needs a") == 1
         assert "None of the 7 devices behind 10.0.4.12 is responding" in page.text("#needs")
 
 
-def test_a_sleeping_inverter_is_no_trouble(chromium: Browser) -> None:
+def test_sleeping_device_needs_no_attention(chromium: Browser) -> None:
     state = sample_plant(3)
     make_unresponsive(state["devices"][0], state["now"], 60, "silent")
     with serve_plant(state) as url, chromium.page(url) as page:
@@ -168,7 +209,7 @@ def test_a_sleeping_inverter_is_no_trouble(chromium: Browser) -> None:
         assert page.count("#needs") == 0
 
 
-def test_a_fleet_says_who_reads_what_and_who_is_gone(chromium: Browser) -> None:
+def test_cluster_shows_device_assignments_and_down_gateways(chromium: Browser) -> None:
     state = with_cluster(sample_plant(6))
     with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
@@ -194,7 +235,7 @@ def test_a_fleet_says_who_reads_what_and_who_is_gone(chromium: Browser) -> None:
         assert (page.text("#state"), page.count("#lost")) == ("ended", 0)
 
 
-def test_good_news_needs_the_word_of_each_gateway(chromium: Browser) -> None:
+def test_delivery_summary_depends_on_every_gateway(chromium: Browser) -> None:
     state = sample_plant(3)
     [collector] = state["sending"]
     other = {"name": "g2", "state": "mute", "devices": 0}
@@ -219,22 +260,22 @@ def test_good_news_needs_the_word_of_each_gateway(chromium: Browser) -> None:
         assert page.errors == []
 
 
-def test_a_device_differs_only_from_neighbours_that_agree(chromium: Browser) -> None:
+def test_outlier_is_reported_only_if_similar_devices_agree(chromium: Browser) -> None:
     state = sample_plant(40)
-    meters = [each["values"][0] for each in state["devices"] if each["group"] == "energy"]
+    meters = [device["values"][0] for device in state["devices"] if device["group"] == "energy"]
     meters[0]["value"] = 12.0
     with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert "meter-31 reports 12 kW power" in page.text("#needs")
-        for number, each in enumerate(meters):
-            each["value"] = 2.0**number
+        for number, meter in enumerate(meters):
+            meter["value"] = 2.0**number
         page.wait("!document.querySelector('#needs')")
 
 
-def test_the_first_reading_and_no_device(chromium: Browser) -> None:
+def test_page_explains_startup_and_an_empty_configuration(chromium: Browser) -> None:
     state = sample_plant(30)
-    for each in state["devices"]:
-        each |= {"state": "starting", "values": [], "age": None}
+    for device in state["devices"]:
+        device |= {"state": "starting", "values": [], "age": None}
     with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#devices')")
         assert page.text("h1") == "Reading 30 devices for the first time"
@@ -244,7 +285,7 @@ def test_the_first_reading_and_no_device(chromium: Browser) -> None:
         assert page.errors == []
 
 
-def test_the_keyboard_is_enough(chromium: Browser) -> None:
+def test_page_is_navigable_by_keyboard(chromium: Browser) -> None:
     with serve_plant(sample_plant(30, trouble=True)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         page.press("Tab", "Enter", "ArrowDown", "Enter")
@@ -261,7 +302,7 @@ def test_the_keyboard_is_enough(chromium: Browser) -> None:
         page.wait("document.querySelector('#subject')?.textContent === 'chiller-15'")
 
 
-def test_numbers_change_in_place(chromium: Browser) -> None:
+def test_update_keeps_the_elements_and_the_focus(chromium: Browser) -> None:
     state = sample_plant(30, trouble=True)
     with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.tile')")
@@ -272,10 +313,10 @@ def test_numbers_change_in_place(chromium: Browser) -> None:
         state["alarms"] = []
         page.wait("document.querySelector('.tile .now').textContent.trim() === '61.7 °C'")
         assert page.do("document.activeElement === before[0]")
-        assert page.do("tiles().every((each, at) => each === before[at])")
+        assert page.do("tiles().every((tile, index) => tile === before[index])")
 
 
-def test_a_device_has_an_address(chromium: Browser) -> None:
+def test_url_fragment_selects_a_device(chromium: Browser) -> None:
     state = sample_plant(300)
     with serve_plant(state) as url, chromium.page(f"{url}#device=boiler-7") as page:
         page.wait("document.querySelector('.series')")
@@ -289,7 +330,7 @@ def test_a_device_has_an_address(chromium: Browser) -> None:
         page.wait("document.querySelectorAll('.inner a').length === 75")
 
 
-def test_an_outage_is_said_and_ends_by_itself(chromium: Browser) -> None:
+def test_page_reports_an_outage_and_reconnects(chromium: Browser) -> None:
     state = sample_plant(3)
     with serve_plant(state) as url:
         page = chromium.page(url)
@@ -304,10 +345,10 @@ def test_an_outage_is_said_and_ends_by_itself(chromium: Browser) -> None:
             page.wait("document.querySelector('body.live')")
 
 
-def test_a_gateway_that_hangs_is_not_shown_as_live(chromium: Browser) -> None:
+def test_hanging_gateway_is_not_shown_as_live(chromium: Browser) -> None:
     with serve_plant(sample_plant(3)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.live .card')")
-        # The page's timers run ten times as fast, and the browser holds each request back.
+        # The page's timers run ten times as fast, and the browser stalls every request.
         page.do("((later) => { setTimeout = (work, time) => later(work, time / 10); })(setTimeout)")
         page.do(
             "window.seen = new Set(); new MutationObserver(() => seen.add(document.body.className))"
@@ -320,19 +361,19 @@ def test_a_gateway_that_hangs_is_not_shown_as_live(chromium: Browser) -> None:
         page.wait(f"{age} !== {page.do(age)!r}")
 
 
-def test_a_hint_names_the_cause_and_not_what_follows_from_it(chromium: Browser) -> None:
+def test_hints_name_causes_instead_of_their_symptoms(chromium: Browser) -> None:
     state = sample_plant(30)
-    refusing, silent = state["devices"][0], state["devices"][10]
-    for each in (refusing, silent):
-        make_unresponsive(each, state["now"], 17)
-    refusing |= {"refused": 4, "failure": "exception 4"}
+    rejecting, unresponsive = state["devices"][0], state["devices"][10]
+    for device in (rejecting, unresponsive):
+        make_unresponsive(device, state["now"], 17)
+    rejecting |= {"refused": 4, "failure": "exception 4"}
     for line, busy in zip(state["lines"][1:], (0.9, 0.1, 0.1), strict=True):
         line |= {"problem": SLOW_LINE_PROBLEM, "busy": busy}
     with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert page.text("h1") == "2 of 30 devices return no values"
-        whats = "[...document.querySelectorAll('.what')].map((each) => each.firstChild.data)"
-        assert page.do(whats) == [
+        headlines = "[...document.querySelectorAll('.what')].map((node) => node.firstChild.data)"
+        assert page.do(headlines) == [
             "chiller-11 is not responding",
             "boiler-1 rejects read requests",
             "Polls were skipped on 2 connections",
@@ -354,7 +395,7 @@ def test_hints_name_invalid_responses_and_timeouts(chromium: Browser) -> None:
     assert "load" not in text
 
 
-def test_texts_stay_texts(chromium: Browser) -> None:
+def test_markup_in_names_is_shown_as_text(chromium: Browser) -> None:
     state = sample_plant(3)
     state["devices"][0] |= {"name": "<img src=x onerror=alert(1)>", "group": "<b>hall</b>"}
     with serve_plant(state) as url, chromium.page(url) as page:
@@ -366,7 +407,7 @@ def test_texts_stay_texts(chromium: Browser) -> None:
 def test_device_page_has_a_filter_an_axis_and_settings_last(chromium: Browser) -> None:
     state = sample_plant(12)
     noise = {"unit": "Hz", "value": 50.02, "curve": [50.02, 49.99] * 36}
-    state["devices"][0]["values"] += [{**noise, "name": f"grid_{each}"} for each in range(5)]
+    state["devices"][0]["values"] += [{**noise, "name": f"grid_{index}"} for index in range(5)]
     state["devices"][0]["values"] += [{**noise, "name": "x", "label": "Limit", "secondary": True}]
     with serve_plant(state) as url, chromium.page(f"{url}#device=boiler-1") as page:
         page.wait("document.querySelector('#secondary')")
@@ -384,11 +425,11 @@ def test_device_page_has_a_filter_an_axis_and_settings_last(chromium: Browser) -
 
 def test_tiles_do_not_truncate_names(chromium: Browser) -> None:
     state = sample_plant(30)
-    for each in state["devices"]:
-        each["name"] = f"huawei-smartlogger-building-north-{each['name']}"
-        each["values"][0]["name"] = "WP_Heizkreis_Istwerte_kombiniert_Vorlauf_2"
+    for device in state["devices"]:
+        device["name"] = f"huawei-smartlogger-building-north-{device['name']}"
+        device["values"][0]["name"] = "WP_Heizkreis_Istwerte_kombiniert_Vorlauf_2"
     make_unresponsive(state["devices"][0], state["now"], 17)
     with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.tile')")
         names = "[...document.querySelectorAll('.tile .head b, .tile .name')]"
-        assert page.do(f"{names}.filter((each) => each.scrollWidth > each.clientWidth).length") == 0
+        assert page.do(f"{names}.filter((name) => name.scrollWidth > name.clientWidth).length") == 0

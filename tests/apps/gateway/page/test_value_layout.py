@@ -8,8 +8,8 @@ from heliograph.modboss.profiles import named_schema
 
 def layout(device, values):
     rows = [
-        {"name": name, "type": "input_register", "address": at, **options}
-        for at, (name, options) in enumerate(values.items())
+        {"name": name, "type": "input_register", "address": address, **options}
+        for address, (name, options) in enumerate(values.items())
     ]
     return ValueLayout(Schema.from_mappings(device, rows))
 
@@ -41,25 +41,25 @@ def test_power_charge_energy_and_temperature_lead_and_diagnostics_trail():
 def test_limited_values_come_first_and_only_available_values_lead():
     names = ["Kühlkörper", "Peak power", "Phase A power", "Export limit"]
 
-    found = layout("roof", INVERTER).order(names, {"Export limit"})
+    ordered = layout("roof", INVERTER).order(names, {"Export limit"})
 
-    assert found == ["Export limit", "Phase A power", "Kühlkörper", "Peak power"]
+    assert ordered == ["Export limit", "Phase A power", "Kühlkörper", "Peak power"]
 
 
 def test_meter_profile_leads_with_its_power_and_counters():
     schema = named_schema("eastron/sdm120")
 
-    found = ValueLayout(schema).order(schema.mappings, ())
+    ordered = ValueLayout(schema).order(schema.mappings, ())
 
-    assert found[:4] == ["active_power", "energy_import", "energy_export", "voltage"]
+    assert ordered[:4] == ["active_power", "energy_import", "energy_export", "voltage"]
 
 
 def test_labels_omit_the_device_name_that_most_values_start_with():
     values = {"we517_power": {}, "we517_id": {}, "we517_e": {"display_name": "Import"}, "x": {}}
 
-    found = layout("we517", values)
+    value_layout = layout("we517", values)
 
-    assert [found.attributes(name) for name in values] == [
+    assert [value_layout.attributes(name) for name in values] == [
         {"label": "power"},
         {"label": "id", "secondary": True},
         {"label": "Import"},

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clients that know one maker's meter read another device through the gateway."""
+"""Meter emulation: clients read a device through the registers of another meter model."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from heliograph.modboss import AsyncDevice, Tcp
+from heliograph.modboss import AsyncDevice, Schema, Tcp
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
@@ -33,9 +33,10 @@ VALUES = {
 
 @asynccontextmanager
 async def emulated_meters(directory, source, values, *kinds, unit=30, device_timeout=0.2, **serve):
-    """Let a gateway poll a device, and yield the device and a port for each kind of meter."""
+    """Run a gateway that polls a device, and yield the device and a port per meter model."""
     ports = [free_port() for _ in kinds]
-    device = VirtualDevice(named_schema(source), values, unit=unit)
+    schema = named_schema(source) or Schema.from_file(directory / source)
+    device = VirtualDevice(schema, values, unit=unit)
     async with VirtualServer(device) as server:
         entry = {
             "address": server.url,
@@ -64,20 +65,20 @@ async def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
         gavazzi,
         sunspec,
     ):
-        wanted = {"active_power": 900, **VALUES}
+        expected = {"active_power": 900, **VALUES}
         schemas = named_schema(kinds[0]), named_schema(kinds[1]), SunSpec
         for port, schema in zip((eastron, gavazzi, sunspec), schemas, strict=True):
             async with AsyncDevice(schema, Tcp("127.0.0.1", port)) as meter:
-                found = await meter.read([*wanted])
+                reading = await meter.read([*expected])
                 assert {
-                    name: pytest.approx(value, abs=0.06) for name, value in wanted.items()
-                } == found
+                    name: pytest.approx(value, abs=0.06) for name, value in expected.items()
+                } == reading
         async with AsyncDevice(SunSpec, Tcp("127.0.0.1", sunspec)) as meter:
             assert (await meter.read("current")) == pytest.approx(3.9)
 
 
 @virtual_time
-async def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path):
+async def test_meter_serves_its_id_codes_and_nan_for_unsupplied_values(tmp_path):
     kinds = "eastron/sdm630", "carlo-gavazzi/em24-ethernet"
     async with emulated_meters(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, cache_ttl=30) as (
         _,
@@ -91,8 +92,8 @@ async def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path
             assert (await client.read_holding_registers(0x9000)).exception_code == 2
             assert (await client.write_register(0xA000, 7)).exception_code == 1
         async with modbus_client(eastron) as client:
-            found = await client.read_input_registers(18, count=2, device_id=7)
-            assert str(struct.unpack(">f", struct.pack(">HH", *found.registers))[0]) == "nan"
+            response = await client.read_input_registers(18, count=2, device_id=7)
+            assert str(struct.unpack(">f", struct.pack(">HH", *response.registers))[0]) == "nan"
 
 
 @virtual_time
@@ -107,8 +108,8 @@ async def test_single_phase_device_is_served_as_phase_one(tmp_path):
         ),
         AsyncDevice(named_schema("eastron/sdm630"), Tcp("127.0.0.1", port)) as meter,
     ):
-        found = await meter.read(["active_power_l1", "active_power_l2", "voltage_l1"])
-        assert [*found.values()] == [460, 0, 230]
+        reading = await meter.read(["active_power_l1", "active_power_l2", "voltage_l1"])
+        assert [*reading.values()] == [460, 0, 230]
 
 
 @pytest.mark.parametrize(
@@ -117,7 +118,7 @@ async def test_single_phase_device_is_served_as_phase_one(tmp_path):
     ids=["poll fails", "poll hangs"],
 )
 @virtual_time
-async def test_an_old_value_is_not_given_out(tmp_path, device_timeout, served_at, refused_at):
+async def test_stale_value_is_exception_11(tmp_path, device_timeout, served_at, refused_at):
     meter = "victron/gx-grid-meter", VALUES, "eastron/sdm630"
     async with (
         emulated_meters(tmp_path, *meter, device_timeout=device_timeout, cache_ttl=1) as (
@@ -131,3 +132,102 @@ async def test_an_old_value_is_not_given_out(tmp_path, device_timeout, served_at
             assert not (await client.read_input_registers(52, count=2)).isError()
             await asyncio.sleep(refused_at - served_at)
             assert (await client.read_input_registers(52, count=2)).exception_code == 11
+
+
+INVERTER_FILE = """\
+holding_registers:
+  active_power: {address: 0, codec: int16, unit: W}
+  grid_active_power: {address: 1, codec: int16, scale: 0.001, unit: kW, ignore_above: 20}
+  grid_energy_import: {address: 2, codec: uint32, scale: 0.01, unit: kWh}
+  grid_voltage: {address: 4, codec: uint16}
+  grid_current: {address: 5, codec: uint16, unit: mA, missing: 0}
+  grid_power_factor: {address: 6, codec: uint16, unit: "%"}
+"""
+INVERTER_VALUES = {
+    "active_power": 3200,
+    "grid_active_power": 1.5,
+    "grid_energy_import": 123.4,
+    "grid_voltage": 230,
+    "grid_current": 6500,
+    "grid_power_factor": 95,
+}
+SDM630_CURRENT_L1 = 6
+SDM630_TOTAL_POWER = 52
+
+
+def emulated_inverter(directory, kind="eastron/sdm630", **values):
+    (directory / "inverter.yaml").write_text(INVERTER_FILE)
+    return emulated_meters(directory, "inverter.yaml", INVERTER_VALUES | values, kind)
+
+
+@pytest.mark.parametrize("kind", ["eastron/sdm630", "carlo-gavazzi/em24-ethernet", "sunspec/213"])
+@virtual_time
+async def test_values_are_converted_to_the_units_of_the_meter(tmp_path, kind):
+    expected = {"active_power": 1500, "energy_import": 123_400, "voltage_l1": 230}
+    expected |= {"current_l1": 6.5, "power_factor": 0.95}
+    schema = SunSpec if kind == "sunspec/213" else named_schema(kind)
+    async with (
+        emulated_inverter(tmp_path, kind) as (_, port),
+        AsyncDevice(schema, Tcp("127.0.0.1", port)) as meter,
+    ):
+        assert dict(await meter.read(list(expected))) == pytest.approx(expected)
+
+
+@virtual_time
+async def test_filtered_grid_power_is_not_replaced_by_the_inverter_power(tmp_path):
+    async with (
+        emulated_inverter(tmp_path, grid_active_power=30) as (_, port),
+        modbus_client(port) as client,
+    ):
+        response = await client.read_input_registers(SDM630_TOTAL_POWER, count=2)
+        assert response.exception_code == 11
+
+
+@virtual_time
+async def test_missing_value_is_exception_11_once_the_device_has_supplied_it(tmp_path):
+    async with (
+        emulated_inverter(tmp_path, grid_current=None) as (device, port),
+        modbus_client(port) as client,
+    ):
+        exception_codes = []
+        for current in (None, 6500, None, 6500):
+            device["grid_current"] = current
+            await asyncio.sleep(0.5)
+            response = await client.read_input_registers(SDM630_CURRENT_L1, count=2)
+            exception_codes.append(response.exception_code)
+            assert not (await client.read_input_registers(SDM630_TOTAL_POWER, count=2)).isError()
+        assert exception_codes == [0, 0, 11, 0]
+
+
+@pytest.mark.parametrize(("name", "address"), [("active_power_l1", 12), ("active_power_l2", 14)])
+@virtual_time
+async def test_missing_phase_is_not_derived_from_the_total(tmp_path, name, address):
+    """This device has only one voltage, like a single-phase device."""
+    (tmp_path / "meter.yaml").write_text(
+        "holding_registers:\n"
+        "  voltage: 0\n"
+        "  active_power: 1\n"
+        "  active_power_l1: {address: 2, codec: int16, missing: 0}\n"
+        "  active_power_l2: {address: 3, codec: int16, missing: 0}\n"
+    )
+    values = {"voltage": 230, "active_power": 900, "active_power_l1": 400, "active_power_l2": 500}
+    async with (
+        emulated_meters(tmp_path, "meter.yaml", values, "eastron/sdm630") as (device, port),
+        modbus_client(port) as client,
+    ):
+        device[name] = None
+        await asyncio.sleep(0.5)
+        assert (await client.read_input_registers(address, count=2)).exception_code == 11
+
+
+@virtual_time
+async def test_grid_power_limit_is_not_taken_for_the_grid_power(tmp_path):
+    (tmp_path / "meter.yaml").write_text(
+        "holding_registers: {active_power: 0, grid_active_power_limit: 1}"
+    )
+    values = {"active_power": 900, "grid_active_power_limit": 5000}
+    async with (
+        emulated_meters(tmp_path, "meter.yaml", values, "eastron/sdm630") as (_, port),
+        AsyncDevice(named_schema("eastron/sdm630"), Tcp("127.0.0.1", port)) as meter,
+    ):
+        assert await meter.read("active_power") == 900

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Foreign clients use one device at once through a gateway; the device counts its requests."""
+"""The Modbus proxy's cache, connections and reloads, tested with third-party clients."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+import time
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import pytest
@@ -41,7 +42,7 @@ def plant():
 
 
 @asynccontextmanager
-async def serving(directory, plant, *, more=None, otlp=None, **serve):
+async def serving(directory, plant, *, device_settings=None, otlp=None, **serve):
     """Start the device and a gateway that reads its input registers 0 to 3, and yield its port."""
     (directory / "inverter.yaml").write_text(DEVICE_FILE)
     device = {
@@ -50,7 +51,7 @@ async def serving(directory, plant, *, more=None, otlp=None, **serve):
         "groups": {"all": {"every": 3600}},
         "attempts": 1,
         "serve": [proxy_entry(**{"cache_ttl": 60, **serve})],
-        **(more or {}),
+        **(device_settings or {}),
     }
     config = {"devices": {"inverter": device}, **({"otlp": otlp} if otlp else {})}
     async with plant, run_gateway(directory, config) as gateway:
@@ -59,7 +60,7 @@ async def serving(directory, plant, *, more=None, otlp=None, **serve):
 
 
 @virtual_time
-async def test_many_clients_cost_the_device_one_request(tmp_path, plant):
+async def test_concurrent_and_cached_reads_share_one_device_request(tmp_path, plant):
     async with serving(tmp_path, plant) as (port, _):
 
         async def read(address, count):
@@ -68,12 +69,12 @@ async def test_many_clients_cost_the_device_one_request(tmp_path, plant):
 
         plant.inject(Delay(0.05))
         assert await asyncio.gather(*(read(10, 8) for _ in range(10))) == [[*range(10, 18)]] * 10
-        assert len(plant.device.requests) == 2  # the gateway's own is the first
-        assert await read(12, 3) == [12, 13, 14]  # a part of an answer is from one moment
+        assert len(plant.device.requests) == 2  # the first was the gateway's poll
+        assert await read(12, 3) == [12, 13, 14]  # part of a cached response
         assert len(plant.device.requests) == 2
-        assert await read(15, 30) == [*range(15, 45)]  # two answers are never joined
+        assert await read(15, 30) == [*range(15, 45)]  # responses are never combined
         assert len(plant.device.requests) == 3
-        async with modbus_client(port) as client:  # what the gateway polls needs no request
+        async with modbus_client(port) as client:  # polled registers are cached too
             assert (await client.read_input_registers(1, count=3)).registers == [1, 2, 3]
             assert len(plant.device.requests) == 3
 
@@ -87,12 +88,12 @@ async def test_cached_response_is_never_older_than_the_ttl(tmp_path, plant):
 
 
 @virtual_time
-async def test_refusals_and_silence_of_the_device_reach_the_client(tmp_path, plant):
-    options = {"more": {"timeout": 0.3}}
+async def test_device_exceptions_and_timeouts_reach_the_client(tmp_path, plant):
+    options = {"device_settings": {"timeout": 0.3}}
     async with serving(tmp_path, plant, **options) as (port, _), modbus_client(port) as client:
         for _ in range(2):
             assert (await client.read_holding_registers(500)).exception_code == 2
-        assert len(plant.device.requests) == 2  # it was not asked again
+        assert len(plant.device.requests) == 2  # the exception was cached
         assert (await client.write_register(7, 1)).exception_code == 1  # no client may write
         other = await client.read_holding_registers(7, device_id=9)
         assert other.exception_code == 11
@@ -100,14 +101,14 @@ async def test_refusals_and_silence_of_the_device_reach_the_client(tmp_path, pla
         with plant.inject(Silence()):
             assert (await client.read_holding_registers(8)).exception_code == 11
             requests = len(plant.device.requests)
-            # Polls get the time that other requests to a silent device would cost.
+            # Further reads are rejected immediately, which leaves time for the polls.
             assert (await client.read_holding_registers(9)).exception_code == 11
             assert len(plant.device.requests) == requests
 
 
 @pytest.mark.thorough
 @real_time
-async def test_garbage_and_strangers_are_disconnected_and_reported_once(tmp_path, plant):
+async def test_malformed_requests_close_the_connection_and_are_reported_once(tmp_path, plant):
     async def refused(port, garbage):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(garbage)
@@ -116,7 +117,7 @@ async def test_garbage_and_strangers_are_disconnected_and_reported_once(tmp_path
             assert await reader.read() == b""
         writer.close()
 
-    with capture("gateway.client.refused") as seen:
+    with capture("gateway.client.refused") as events:
         async with serving(tmp_path, plant) as (port, _):
             async with modbus_client(port):
                 pass
@@ -124,61 +125,61 @@ async def test_garbage_and_strangers_are_disconnected_and_reported_once(tmp_path
                 await refused(port, garbage)
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(b"\0\7\0\0\0\6\1\3\0\7\0\1" * 10_000)
-            found = await reader.readexactly(11 * 10_000)
-            assert found == b"\0\7\0\0\0\5\1\3\2\0\7" * 10_000
+            response = await reader.readexactly(11 * 10_000)
+            assert response == b"\0\7\0\0\0\5\1\3\2\0\7" * 10_000
             writer.close()
-    assert [each.metadata["reason"] for each in seen] == [
+    assert [event.metadata["reason"] for event in events] == [
         "it sent data that is not Modbus/TCP",
         "it sent an incomplete request",
     ]
 
 
 @virtual_time
-async def test_a_client_that_vanished_makes_room_for_the_next_one(tmp_path, plant):
+async def test_idlest_client_is_evicted_at_the_connection_limit(tmp_path, plant):
     request = bytes([0, 1, 0, 0, 0, 6, 1, 4, 0, 0, 0, 2])
 
-    async def ask(reader, writer):
+    async def send_request(reader, writer):
         writer.write(request)
         return await reader.readexactly(13)
 
-    with capture("gateway.client.refused") as seen:
+    with capture("gateway.client.refused") as events:
         async with serving(tmp_path, plant) as (port, _), AsyncExitStack() as stack:
-            async with modbus_client(port):  # it listens by now
+            async with modbus_client(port):  # wait until the proxy is listening
                 pass
             clients = []
             for _ in range(64):
                 clients.append(await asyncio.open_connection("127.0.0.1", port))
                 stack.callback(clients[-1][1].close)
-                await ask(*clients[-1])
+                await send_request(*clients[-1])
             first, second, *others = clients
-            await ask(*first)  # so the second one is silent for longest
+            await send_request(*first)  # the second client is now the idlest
             for _ in range(2):
                 clients.append(await asyncio.open_connection("127.0.0.1", port))
                 stack.callback(clients[-1][1].close)
-                await ask(*clients[-1])
+                await send_request(*clients[-1])
             assert await second[0].read() == b""
             assert await others[0][0].read() == b""
-            await ask(*first)
-            await ask(*others[1])
+            await send_request(*first)
+            await send_request(*others[1])
     reason = "it was idle the longest when the limit of 64 clients was reached"
-    assert [each.metadata["reason"] for each in seen] == [reason]
+    assert [event.metadata["reason"] for event in events] == [reason]
 
 
 @virtual_time
-async def test_only_allowed_clients_get_in(tmp_path, plant):
-    with capture("gateway.client.refused") as seen:
+async def test_client_outside_the_allowlist_is_disconnected(tmp_path, plant):
+    with capture("gateway.client.refused") as events:
         serve = serving(tmp_path, plant, allow=["192.0.2.0/24"])
         async with serve as (port, _), modbus_client(port):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             with suppress(ConnectionResetError):
                 assert await reader.read() == b""
             writer.close()
-    assert [each.metadata["reason"] for each in seen] == ["its address is not in `allow`"]
+    assert [event.metadata["reason"] for event in events] == ["its address is not in `allow`"]
 
 
 @virtual_time
 async def test_client_requests_and_their_cost_are_observable(tmp_path, plant):
-    with capture("gateway.client.*") as seen:
+    with capture("gateway.client.*") as events:
         async with serving(tmp_path, plant) as (port, gateway), modbus_client(port) as client:
             for _ in range(3):
                 await client.read_holding_registers(7)
@@ -191,35 +192,37 @@ async def test_client_requests_and_their_cost_are_observable(tmp_path, plant):
             ]
             assert {line.rpartition(" ")[2] for line in series if '"memory"' in line} == {"2"}
             assert {line.rpartition(" ")[2] for line in series if '"request"' in line} == {"1"}
-    names = [each.event.rpartition(".")[2] for each in seen]
+    names = [event.event.rpartition(".")[2] for event in events]
     assert names == ["connected", *["served"] * 3, "disconnected"]
 
 
 @real_time
-async def test_requests_of_clients_count_at_the_collector_and_are_no_spans(tmp_path, plant):
+async def test_client_requests_are_exported_as_metrics_but_not_spans(tmp_path, plant):
     batches = []
     with Receiver(batches.append) as receiver:
         endpoint = f"http://{receiver.http}"
-        otlp, slow = {"endpoint": endpoint}, {"timeout": WAIT_TIMEOUT_S}
+        otlp = {"endpoint": endpoint}
+        slow = {"timeout": WAIT_TIMEOUT_S}
         async with (
-            serving(tmp_path, plant, otlp=otlp, more=slow) as (port, _),
+            serving(tmp_path, plant, otlp=otlp, device_settings=slow) as (port, _),
             modbus_client(port) as client,
         ):
             for _ in range(3):
                 await client.read_holding_registers(7)
-    metrics = {each.name: each for batch in batches for each in batch.metrics}
-    assert [each.value for each in metrics["modbus.server.requests"].points] == [3]
+    metrics = {metric.name: metric for batch in batches for metric in batch.metrics}
+    assert [point.value for point in metrics["modbus.server.requests"].points] == [3]
     assert "modbus.server.operation.duration" in metrics
-    spans = {each.name for batch in batches for each in batch.spans}
+    spans = {span.name for batch in batches for span in batch.spans}
     assert "modboss.read" in spans
     assert "modboss.serve" not in spans
 
 
 @virtual_time
-async def test_a_file_may_change_what_is_served_while_clients_are_connected(tmp_path, plant):
+async def test_reload_disconnects_only_the_clients_of_removed_addresses(tmp_path, plant):
     async with serving(tmp_path, plant) as (port, gateway), modbus_client(port) as client:
         assert (await client.read_holding_registers(7)).registers == [7]
-        file, other = tmp_path / "gateway.yaml", free_port()
+        file = tmp_path / "gateway.yaml"
+        other = free_port()
         text = file.read_text()
         file.write_text(
             text.replace('"serve": [', f'"serve": [{{"listen": "127.0.0.1:{other}"}}, ')
@@ -236,14 +239,14 @@ async def test_a_file_may_change_what_is_served_while_clients_are_connected(tmp_
 
 
 @virtual_time
-async def test_a_port_that_is_taken_is_a_trouble_until_it_is_free(tmp_path, plant):
+async def test_port_in_use_is_reported_as_a_problem(tmp_path, plant):
     async with serving(tmp_path, plant, listen=plant.url.partition("//")[2]) as (_, gateway):
         troubles = await async_wait_until(lambda: gateway.gateway.state()["troubles"])
-        assert [each["part"] for each in troubles] == ["serve"]
+        assert [problem["part"] for problem in troubles] == ["serve"]
 
 
 @virtual_time
-async def test_a_client_learns_who_made_the_device(tmp_path):
+async def test_device_identification_is_forwarded(tmp_path):
     identity = ModbusDeviceIdentification(info_name={"VendorName": "Acme", "ModelName": "M3"})
     unit = SimDevice(1, [SimData(0, count=10, values=7, datatype=DataType.REGISTERS)])
     server = ModbusTcpServer(unit, identity=identity, address=("127.0.0.1", 0))
@@ -251,25 +254,25 @@ async def test_a_client_learns_who_made_the_device(tmp_path):
     try:
         address = f"tcp://127.0.0.1:{server.transport.sockets[0].getsockname()[1]}"
         async with gateway_with_proxy(tmp_path, DEVICE_FILE, address=address) as (*_, client):
-            found = await client.read_device_information(read_code=1)
-            assert found.information[0] == b"Acme"
-            found = await client.read_device_information(read_code=2)
-            assert found.information[5] == b"M3"
+            response = await client.read_device_information(read_code=1)
+            assert response.information[0] == b"Acme"
+            response = await client.read_device_information(read_code=2)
+            assert response.information[5] == b"M3"
     finally:
         await server.shutdown()
-        # All servers of a process share it, those of other tests too.
+        # pymodbus shares the identity among all servers of a process.
         server.control.Identity.update(ModbusDeviceIdentification())
 
 
 @virtual_time
-async def test_a_device_can_be_served_from_a_reload_on(tmp_path, plant):
+async def test_reload_that_adds_serve_enables_the_cache(tmp_path, plant):
     async with serving(tmp_path, plant) as (port, gateway):
         file = tmp_path / "gateway.yaml"
         served = json.loads(file.read_text())
         unserved = {**served, "devices": {"inverter": {**served["devices"]["inverter"]}}}
         del unserved["devices"]["inverter"]["serve"]
-        for given in (unserved, served):
-            file.write_text(json.dumps(given))
+        for config in (unserved, served):
+            file.write_text(json.dumps(config))
             gateway.gateway.reload()
             requests = len(plant.device.requests)
             await async_wait_until(lambda: len(plant.device.requests) > requests)  # noqa: B023
@@ -280,9 +283,12 @@ async def test_a_device_can_be_served_from_a_reload_on(tmp_path, plant):
 
 
 @virtual_time
-async def test_the_devices_of_a_serial_line_share_an_address_by_their_ids(tmp_path):
+async def test_serial_devices_on_one_address_are_routed_by_unit_id(tmp_path):
     (tmp_path / "inverter.yaml").write_text(DEVICE_FILE)
-    units = [VirtualDevice(raw={"input_register": {0: [at] * 4}}, unit=at) for at in (3, 4)]
+    units = [
+        VirtualDevice(raw={"input_register": {0: [unit_id] * 4}}, unit=unit_id)
+        for unit_id in (3, 4)
+    ]
 
     async with VirtualServer(*units, over="rtu") as line:
         port = free_port()
@@ -291,10 +297,80 @@ async def test_the_devices_of_a_serial_line_share_an_address_by_their_ids(tmp_pa
             "schema": "inverter.yaml",
             "serve": [{"listen": f"127.0.0.1:{port}"}],
         }
-        devices = {f"meter-{each.unit}": {**entry, "unit": each.unit} for each in units}
+        devices = {f"meter-{device.unit}": {**entry, "unit": device.unit} for device in units}
         async with run_gateway(tmp_path, {"devices": devices}), modbus_client(port) as client:
             for unit in (3, 4):
-                found = await client.read_input_registers(0, count=2, device_id=unit)
-                assert found.registers == [unit, unit]
-            # No device is "the device itself" here.
+                response = await client.read_input_registers(0, count=2, device_id=unit)
+                assert response.registers == [unit, unit]
+            # Unit ID 255 is ambiguous with two devices.
             assert (await client.read_input_registers(0, device_id=255)).exception_code == 11
+
+
+@virtual_time
+async def test_reads_are_forwarded_again_after_an_outage(tmp_path, plant):
+    settings = {"timeout": 0.3}
+    async with (
+        serving(tmp_path, plant, device_settings=settings) as (port, _),
+        modbus_client(port) as client,
+    ):
+        with plant.inject(Silence()):
+            assert (await client.read_holding_registers(8)).exception_code == 11
+        await asyncio.sleep(5)
+        assert (await client.read_holding_registers(8)).registers == [8]
+
+
+@virtual_time
+async def test_reload_while_an_address_is_being_resolved_keeps_the_gateway_running(
+    tmp_path, plant, monkeypatch
+):
+    start_server = asyncio.start_server
+    resolving = asyncio.Event()
+
+    async def start_slowly(*args):
+        resolving.set()
+        await asyncio.sleep(3)
+        return await start_server(*args)
+
+    async with serving(tmp_path, plant) as (port, gateway), modbus_client(port) as client:
+        monkeypatch.setattr(asyncio, "start_server", start_slowly)
+        entries = gateway.config["devices"]["inverter"]["serve"]
+        removed_port = free_port()
+        entries.append({"listen": f"127.0.0.1:{removed_port}"})
+        gateway.reload()
+        await resolving.wait()
+        entries.pop()
+        gateway.reload()
+        await asyncio.sleep(5)
+        assert (await client.read_holding_registers(7)).registers == [7]
+        with pytest.raises(ConnectionRefusedError):
+            await asyncio.open_connection("127.0.0.1", removed_port)
+
+
+@virtual_time
+async def test_status_is_available_while_a_reload_adds_an_address(tmp_path, plant):
+    statuses = []
+    async with serving(tmp_path, plant) as (_, gateway):
+        entry = gateway.config["devices"]["inverter"]
+        entry["serve"].append(proxy_entry())
+        entry["attempts"] = 2  # the reload has to close the device's connection first
+        gateway.reload()
+        for _ in range(20):
+            await asyncio.sleep(0)
+            statuses.append(gateway.gateway.state())
+    assert len(statuses[-1]["devices"]["inverter"]["clients"]) == 2
+
+
+@virtual_time
+async def test_reloaded_spacing_applies_to_client_reads_on_a_shared_connection(tmp_path, plant):
+    async with serving(tmp_path, plant) as (port, gateway), modbus_client(port) as client:
+        devices = gateway.config["devices"]
+        devices["other"] = {**devices["inverter"], "serve": [proxy_entry()]}
+        gateway.reload()
+        await asyncio.sleep(2)
+        devices["inverter"]["spacing"] = 0.5
+        gateway.reload()
+        await asyncio.sleep(3)
+        started_at = time.monotonic()
+        for address in (20, 30, 40):
+            await client.read_holding_registers(address)
+        assert time.monotonic() - started_at >= 1

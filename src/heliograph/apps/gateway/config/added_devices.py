@@ -4,10 +4,12 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+
+_UNSUPPORTED_LAYOUT: Final = "the layout of its `devices` section is not supported"
 
 
 def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
@@ -19,23 +21,29 @@ def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
     import yaml
 
     root: Any = yaml.compose(text)
-    end = "\r\n" if "\r\n" in text else "\n"
+    newline = "\r\n" if "\r\n" in text else "\n"
     lines = [line for device in devices.values() for line in device]
     section = next(value for key, value in root.value if key.value == "devices")
-    start, after = section.start_mark.index, section.end_mark.index
+    start = section.start_mark.index
+    end = section.end_mark.index
     if not section.flow_style:
         column = section.start_mark.column
-        at = _past_comments(text, _end_of_last_value(section), column)
-        result = _insert_lines(text, at, [" " * column + line[2:] for line in lines], end)
+        offset = _past_comments(text, _end_of_last_value(section), column)
+        result = _insert_lines(text, offset, [" " * column + line[2:] for line in lines], newline)
     elif section.value or root.flow_style:
-        comma = "" if text[: after - 1].rstrip().endswith((",", "{")) else ", "
-        result = f"{text[: after - 1]}{comma}{_flow_style(lines)}{text[after - 1 :]}"
+        comma = "" if text[: end - 1].rstrip().endswith((",", "{")) else ", "
+        result = f"{text[: end - 1]}{comma}{_flow_style(lines)}{text[end - 1 :]}"
     else:  # `devices: {}`, which `gateway init` writes if no device responds
         head = text[:start].rstrip(" ")
-        result = _insert_lines(head + text[after:], len(head), lines, end)
-    before, found = yaml.safe_load(text), yaml.safe_load(result)
-    if None in [found["devices"].pop(name, None) for name in devices] or found != before:
-        raise ValueError("the layout of its `devices` section is not supported")
+        result = _insert_lines(head + text[end:], len(head), lines, newline)
+    # The result must contain the new devices, and otherwise be the same document.
+    try:
+        document = yaml.safe_load(result)
+    except yaml.YAMLError:
+        raise ValueError(_UNSUPPORTED_LAYOUT) from None
+    added = [document["devices"].pop(name, None) for name in devices]
+    if None in added or document != yaml.safe_load(text):
+        raise ValueError(_UNSUPPORTED_LAYOUT)
     return result
 
 
@@ -53,21 +61,21 @@ def _end_of_last_value(node: Any) -> int:
     return int(node.end_mark.index)
 
 
-def _past_comments(text: str, at: int, column: int) -> int:
+def _past_comments(text: str, offset: int, column: int) -> int:
     """Skip the last device's trailing comments, which are indented further than its name."""
-    while text[at - 1] == "\n":  # the end of a multiline string
-        at -= 1
-    while (following := text.find("\n", at)) >= 0:
-        line = text[following + 1 :].partition("\n")[0]
+    while text[offset - 1] == "\n":  # the end of a multiline string
+        offset -= 1
+    while (line_end := text.find("\n", offset)) >= 0:
+        line = text[line_end + 1 :].partition("\n")[0]
         if not line.lstrip().startswith("#") or len(line) - len(line.lstrip()) <= column:
             break
-        at = following + 1
-    return at
+        offset = line_end + 1
+    return offset
 
 
-def _insert_lines(text: str, at: int, lines: Sequence[str], end: str) -> str:
-    """Insert lines after the line that contains the offset `at`."""
-    following = text.find("\n", at)
-    if following < 0:
-        return f"{text}{end}{end.join(lines)}{end}"
-    return f"{text[: following + 1]}{end.join(lines)}{end}{text[following + 1 :]}"
+def _insert_lines(text: str, offset: int, lines: Sequence[str], newline: str) -> str:
+    """Insert lines after the line that contains `offset`."""
+    line_end = text.find("\n", offset)
+    if line_end < 0:
+        return f"{text}{newline}{newline.join(lines)}{newline}"
+    return f"{text[: line_end + 1]}{newline.join(lines)}{newline}{text[line_end + 1 :]}"

@@ -25,22 +25,24 @@ def imported_entries(devices: Iterable[ConfiguredDevice]) -> Entries:
     A device whose address or unit ID is missing or invalid is commented out, because a guess could
     reach a different device.
     """
-    found = Entries()
+    entries = Entries()
     for device in devices:
         if device.address is None or device.unit is None:
             missing_key = "address" if device.address is None else "unit"
             problem = f"the configuration does not specify its {missing_key}"
         else:
             problem = unit_problem(transport_from_url(device.address), device.unit)
-        lines = [*_entry(device)]
+        lines = list(_entry(device))
         if problem:
-            found.blanks.append(f"# {device.name}: {problem}; complete the entry and uncomment it")
-            found.blanks += [f"#{line}" for line in lines]
+            entries.blanks.append(
+                f"# {device.name}: {problem}; complete the entry and uncomment it"
+            )
+            entries.blanks += [f"#{line}" for line in lines]
         else:
-            found.devices[device.name] = lines
-    if found.blanks and not found.devices:
-        found.blanks.append("# If the file has `devices: {}`, remove the braces, too.")
-    return found
+            entries.devices[device.name] = lines
+    if entries.blanks and not entries.devices:
+        entries.blanks.append("# If the file has `devices: {}`, remove the braces, too.")
+    return entries
 
 
 def names_with_capped_interval(device: ConfiguredDevice) -> list[str]:
@@ -55,12 +57,12 @@ def _entry(device: ConfiguredDevice) -> Iterator[str]:
         yield f"    unit: {'ID' if device.unit is None else device.unit}"
     yield f"    schema: {device.name}.yaml"
     by_interval: dict[float | None, list[str]] = {}
-    for each in device.mappings:
-        every = device.intervals.get(each["name"])
-        by_interval.setdefault(None if every is None else min(every, _MAX_INTERVAL_S), []).append(
-            each["name"]
-        )
-    if {*by_interval} == {None}:
+    for mapping in device.mappings:
+        every = device.intervals.get(mapping["name"])
+        if every is not None:
+            every = min(every, _MAX_INTERVAL_S)
+        by_interval.setdefault(every, []).append(mapping["name"])
+    if set(by_interval) == {None}:
         return
     yield "    groups:"
     for every, names in by_interval.items():
@@ -68,7 +70,7 @@ def _entry(device: ConfiguredDevice) -> Iterator[str]:
         if every is not None:
             yield f"        every: {every:g}"
         if len(by_interval) > 1:
-            yield from _wrap_names("        names: [", [*map(inline_yaml, names)])
+            yield from _wrap_names("        names: [", [inline_yaml(name) for name in names])
 
 
 def _wrap_names(line: str, names: list[str]) -> Iterator[str]:

@@ -61,36 +61,41 @@ async def entries(
         units: The unit IDs to try. If empty, all IDs on a line are tried.
         existing: The devices that the file already contains.
     """
-    targets = [*transports]
-    found = await asyncio.gather(*[_probe(each, units) for each in targets])
-    result, taken = Entries(), {(each.transport.place, each.unit) for each in existing.values()}
-    for transport, (at, response) in zip(targets, found, strict=True):
+    targets = list(transports)
+    probes = await asyncio.gather(*[_probe(target, units) for target in targets])
+    result = Entries()
+    taken = {(device.transport.place, device.unit) for device in existing.values()}
+    for transport, (responding, response) in zip(targets, probes, strict=True):
         if isinstance(response, Exception):
             result.blanks += _unresponsive_comments(transport, response)
             result.unknown += 1
             continue
-        new = [each for each in response if (at.place, each.unit) not in taken]
-        for each in new:
-            if each.known:
-                name = _name(each, {*existing, *result.devices})
+        new_devices = [
+            device for device in response if (responding.place, device.unit) not in taken
+        ]
+        for device in new_devices:
+            if device.known:
+                name = _name(device, {*existing, *result.devices})
                 result.devices[name] = [
-                    *_device(at, each, name),
-                    *await _plausibility_comments(at, each),
+                    *_device(responding, device, name),
+                    *await _plausibility_comments(responding, device),
                 ]
             else:
-                result.blanks += _unrecognized_comments(at, each)
-        result.unknown += len(new) == len(response) and not any(each.known for each in new)
+                result.blanks += _unrecognized_comments(responding, device)
+        has_existing_device = len(new_devices) < len(response)
+        if not has_existing_device and not any(device.known for device in new_devices):
+            result.unknown += 1
     return result
 
 
-def new_file(found: Entries, broker: str | None = None) -> str:
+def new_file(generated: Entries, broker: str | None = None) -> str:
     """Return the text of a gateway file with these devices."""
     lines = ["# A gateway that polls these devices.", ""]
-    lines += ["devices:" if found.devices else "devices: {}"]
-    lines += [line for device in found.devices.values() for line in device]
+    lines += ["devices:" if generated.devices else "devices: {}"]
+    lines += [line for device in generated.devices.values() for line in device]
     mqtt = f'mqtt: {{broker: "{broker or "mqtt://127.0.0.1:1883"}", home_assistant: true}}'
-    rest = _FOOTER.replace("MQTT", mqtt if broker else f"# {mqtt}     # needs heliograph[mqtt]")
-    return "\n".join([*lines, *found.blanks]) + "\n" + rest
+    footer = _FOOTER.replace("MQTT", mqtt if broker else f"# {mqtt}     # needs heliograph[mqtt]")
+    return "\n".join([*lines, *generated.blanks]) + "\n" + footer
 
 
 async def _probe(
@@ -102,42 +107,45 @@ async def _probe(
         return transport, error
 
 
-def _likely_profiles(found: Identification) -> list[Profile]:
-    return [each.profile for each in found.candidates if each.likely]
+def _likely_profiles(identified: Identification) -> list[Profile]:
+    return [candidate.profile for candidate in identified.candidates if candidate.likely]
 
 
-def _name(found: Identification, taken: set[str]) -> str:
+def _name(identified: Identification, taken: set[str]) -> str:
     """Name a device after its model, appending a number if the name is taken."""
-    schema = "" if found.sunspec is not None else _likely_profiles(found)[0].name
-    model = str(found.sunspec.get("model") or "device") if found.sunspec else schema
+    schema = "" if identified.sunspec is not None else _likely_profiles(identified)[0].name
+    model = str(identified.sunspec.get("model") or "device") if identified.sunspec else schema
     name = re.sub(r"[^a-z0-9]+", "-", model.rpartition("/")[2].lower()).strip("-") or "device"
     names = (name if number == 1 else f"{name}-{number}" for number in count(1))
-    return next(each for each in names if each not in taken)
+    return next(candidate for candidate in names if candidate not in taken)
 
 
-def _device(transport: Transport, found: Identification, name: str) -> Iterator[str]:
-    likely = _likely_profiles(found)
-    schema = "sunspec" if found.sunspec is not None else likely[0].name
-    about = (
-        " ".join(str(found.sunspec.get(key) or "") for key in ("manufacturer", "model"))
-        if (found.sunspec)
-        else likely[0].device
-    )
-    yield f"  {name}:".ljust(42) + f"# {about}"
+def _device(transport: Transport, identified: Identification, name: str) -> Iterator[str]:
+    likely = _likely_profiles(identified)
+    schema = "sunspec" if identified.sunspec is not None else likely[0].name
+    if identified.sunspec:
+        description = " ".join(
+            str(identified.sunspec.get(key) or "") for key in ("manufacturer", "model")
+        )
+    else:
+        description = likely[0].device
+    yield f"  {name}:".ljust(42) + f"# {description}"
     yield f"    address: {full_url(transport)}"
-    if found.unit != 1:
-        yield f"    unit: {found.unit}"
+    yield f"    unit: {identified.unit}"  # even if it is 1, since a profile may default to another
     yield f"    schema: {schema}"
-    for each in likely[1:] if found.sunspec is None else ():
-        yield f"    # or {each.name}: compare the values with the device's display"
+    if identified.sunspec is None:
+        for profile in likely[1:]:
+            yield f"    # or {profile.name}: compare the values with the device's display"
 
 
-async def _plausibility_comments(transport: Transport, found: Identification) -> list[str]:
+async def _plausibility_comments(transport: Transport, identified: Identification) -> list[str]:
     """Return comments about implausible values, which suggest that the profile is wrong."""
-    if found.sunspec is not None:
+    if identified.sunspec is not None:
         return []
     try:
-        async with AsyncDevice(_likely_profiles(found)[0].schema, transport, found.unit) as device:
+        async with AsyncDevice(
+            _likely_profiles(identified)[0].schema, transport, identified.unit
+        ) as device:
             implausible = await inspect(device)
     except (ModbossError, OSError):  # the device has just responded, and the gateway will retry
         return []
@@ -151,9 +159,10 @@ def _unresponsive_comments(transport: Transport, error: Exception) -> Iterator[s
         yield f"#   or, behind a transparent serial converter: heliograph modbus scan {other}"
 
 
-def _unrecognized_comments(transport: Transport, last: Identification) -> Iterator[str]:
-    yield f"# {transport}: unit {last.unit} responds, but no profile is a certain match."
-    for each in last.candidates[:3]:
-        yield f"#   perhaps {each.profile.name}: {each.profile.device}"
+def _unrecognized_comments(transport: Transport, identified: Identification) -> Iterator[str]:
+    yield f"# {transport}: unit {identified.unit} responds, but no profile is a certain match."
+    for candidate in identified.candidates[:3]:
+        yield f"#   perhaps {candidate.profile.name}: {candidate.profile.device}"
     yield "#   To describe it yourself, see `heliograph modbus import`, or write a device file:"
-    yield f"#   device: {{address: {full_url(transport)}, unit: {last.unit}, schema: device.yaml}}"
+    address = full_url(transport)
+    yield f"#   device: {{address: {address}, unit: {identified.unit}, schema: device.yaml}}"

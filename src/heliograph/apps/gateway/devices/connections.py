@@ -3,31 +3,25 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections import defaultdict
+from dataclasses import fields
+from typing import TYPE_CHECKING, Any
 
-from heliograph.modboss import AsyncDevice, RetryPolicy, is_transient
+from heliograph.apps.gateway.retries import retry_policy
+from heliograph.modboss import AsyncDevice
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Collection, Mapping
 
     from heliograph.apps.gateway.config.gateway_config import DeviceConfig
-    from heliograph.modboss import Link
-
-_RETRY_DELAY_S: Final = 0.05
+    from heliograph.modboss import Link, Transport
 
 
 def configure_link(link: Link, devices: Collection[DeviceConfig]) -> None:
     """Set a link's timing. The most demanding of the devices on it determines each setting."""
-    closing = [each.close_after for each in devices if each.close_after is not None]
-    link.connect_delay = max(each.connect_delay for each in devices)
+    closing = [device.close_after for device in devices if device.close_after is not None]
+    link.connect_delay = max(device.connect_delay for device in devices)
     link.close_after = min(closing, default=None)
-
-
-def retry_policy(config: DeviceConfig) -> RetryPolicy | None:
-    """Return the policy for a device's requests, or None if they are not retried."""
-    if config.attempts == 1:
-        return None
-    return RetryPolicy(config.attempts, initial_delay=_RETRY_DELAY_S, retry_on=is_transient)
 
 
 def create_device(config: DeviceConfig, link: Link) -> AsyncDevice[Any]:
@@ -42,3 +36,39 @@ def create_device(config: DeviceConfig, link: Link) -> AsyncDevice[Any]:
         ignore=config.ignore,
         **config.options,
     )
+
+
+def differing_options(first: Transport, second: Transport) -> list[str]:
+    """Return the settings in which two addresses of one connection conflict."""
+    if type(first) is not type(second):
+        return ["the scheme"]
+    # The host and port may be different spellings of one endpoint, and timeouts are per device.
+    return [
+        option.name
+        for option in fields(first)
+        if option.name not in {"host", "port", "timeout"}
+        and getattr(first, option.name) != getattr(second, option.name)
+    ]
+
+
+def devices_to_restart(
+    before: Mapping[str, DeviceConfig], after: Mapping[str, DeviceConfig]
+) -> set[str]:
+    """Return the devices that a reload changes or removes, or whose connection it must replace.
+
+    A connection keeps the settings of the device that opened it until all devices have released
+    it. If that device's address is corrected, the others must therefore release it too.
+    """
+    devices_by_place: dict[str, list[DeviceConfig]] = defaultdict(list)
+    for device in before.values():
+        devices_by_place[device.transport.place].append(device)
+    names = set()
+    for name, device in before.items():
+        replacement = after.get(name)
+        if replacement is None or not device.same(replacement):
+            names.add(name)
+        if replacement is None or replacement.transport != device.transport:
+            neighbors = devices_by_place.pop(device.transport.place, [])
+            if any(differing_options(device.transport, other.transport) for other in neighbors):
+                names.update(other.name for other in neighbors)
+    return names

@@ -88,7 +88,7 @@ class SilenceFilter:
 
     def due(self, now: float) -> list[EventLine]:
         """Return the lines to log now. Call about once a second."""
-        return [line for each in self._devices.values() for line in _due_lines(each, now)]
+        return [line for device in self._devices.values() for line in _due_lines(device, now)]
 
 
 _DEBOUNCED_EVENTS: Final = frozenset(
@@ -102,17 +102,18 @@ _DEBOUNCED_EVENTS: Final = frozenset(
 
 
 def _due_lines(device: _Device, now: float) -> list[EventLine]:
-    stable_s, silent_since = now - device.changed, device.silent_since
-    new = [each for each in device.missing if each not in device.logged_missing]
+    stable_s = now - device.changed
+    silent_since = device.silent_since
+    is_starting = now - device.taken <= STABLE_AFTER_S
+    newly_missing = [mapping for mapping in device.missing if mapping not in device.logged_missing]
     if device.failing and silent_since is None:
         # Wait out flapping and weak links, but log a failure soon after startup immediately.
-        required_s = (
-            STABLE_AFTER_S
-            if device.lines
-            else _MIN_OUTAGE_S
-            if now - device.taken > STABLE_AFTER_S
-            else 0.0
-        )
+        if device.lines:
+            required_s = STABLE_AFTER_S
+        elif is_starting:
+            required_s = 0.0
+        else:
+            required_s = _MIN_OUTAGE_S
         if stable_s < required_s:
             return []
         device.lines += 1
@@ -123,27 +124,29 @@ def _due_lines(device: _Device, now: float) -> list[EventLine]:
     if not device.failing and silent_since is not None:
         silent = device.changed - silent_since
         # A device that responds but lacks values may be about to go offline again.
-        if stable_s < (STABLE_AFTER_S if device.lines > 1 or new else min(silent, _MIN_OUTAGE_S)):
+        is_unsettled = device.lines > 1 or newly_missing
+        if stable_s < (STABLE_AFTER_S if is_unsettled else min(silent, _MIN_OUTAGE_S)):
             return []
         device.lines += 1
         device.silent_since = None
         return [
             EventLine("gateway.device.recovered", {"since_silent": _to_ns(silent)}, device.labels)
         ]
-    if device.failing or stable_s < (
-        STABLE_AFTER_S if now - device.taken > STABLE_AFTER_S else _STARTUP_GRACE_S
-    ):
+    if device.failing or stable_s < (_STARTUP_GRACE_S if is_starting else STABLE_AFTER_S):
         return []
-    found = []
-    if new:
-        device.logged_missing |= dict.fromkeys(new, device.changed)
-        reasons = {"mapping": _format_names(new), "reason": device.missing[new[0]]}
-        found.append(EventLine("gateway.value.missing", {}, {**device.labels, **reasons}))
-    if recovered := [each for each in device.logged_missing if each not in device.missing]:
-        missed = device.changed - min(device.logged_missing.pop(each) for each in recovered)
+    lines = []
+    if newly_missing:
+        device.logged_missing |= dict.fromkeys(newly_missing, device.changed)
+        reasons = {
+            "mapping": _format_names(newly_missing),
+            "reason": device.missing[newly_missing[0]],
+        }
+        lines.append(EventLine("gateway.value.missing", {}, {**device.labels, **reasons}))
+    if recovered := [mapping for mapping in device.logged_missing if mapping not in device.missing]:
+        missed = device.changed - min(device.logged_missing.pop(mapping) for mapping in recovered)
         names = {**device.labels, "mapping": _format_names(recovered)}
-        found.append(EventLine("gateway.value.returned", {"since_missing": _to_ns(missed)}, names))
-    return found
+        lines.append(EventLine("gateway.value.returned", {"since_missing": _to_ns(missed)}, names))
+    return lines
 
 
 def _format_names(names: list[str]) -> str:

@@ -25,16 +25,16 @@ def load_client_id(file: Path, name: str) -> str:
             the original gateway still uses that ID.
         name: The prefix of the ID.
     """
-    place = location_digest(file)
+    location = location_digest(file)
     try:
-        known = parse_json(read_bytes(file))
-        if known["place"] == place and isinstance(known["name"], str):
-            return known["name"]
+        stored = parse_json(read_bytes(file))
+        if stored["place"] == location and isinstance(stored["name"], str):
+            return stored["name"]
     except (OSError, ValueError, TypeError, KeyError):
         pass  # the file doesn't exist yet, or a power failure has corrupted it
     generated = f"{name}-{secrets.token_hex(4)}"
     try:
-        write_bytes(file, json.dumps({"name": generated, "place": place}).encode())
+        write_bytes(file, json.dumps({"name": generated, "place": location}).encode())
     except OSError:  # in a read-only directory, use a suffix that is stable across restarts
-        return f"{name}-{place[:8]}"
+        return f"{name}-{location[:8]}"
     return generated

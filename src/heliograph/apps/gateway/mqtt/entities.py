@@ -66,9 +66,9 @@ _UNITS: Final = {
     "deg": _Unit("°"),
     "{revolutions}/min": _Unit("rpm"),
     "1": _Unit(None),
-    **{each: _Unit(each) for each in ("kW", "mV", "A", "mA", "kvar", "Hz", "Pa", "hPa", "kPa")},
-    **{each: _Unit(each) for each in ("bar", "mbar", "kg", "mm", "cm", "m", "km", "m/s", "km/h")},
-    **{each: _Unit(each) for each in ("ms", "s", "min", "h", "d")},
+    **{code: _Unit(code) for code in ("kW", "mV", "A", "mA", "kvar", "Hz", "Pa", "hPa", "kPa")},
+    **{code: _Unit(code) for code in ("bar", "mbar", "kg", "mm", "cm", "m", "km", "m/s", "km/h")},
+    **{code: _Unit(code) for code in ("ms", "s", "min", "h", "d")},
 }
 """Keyed by UCUM code. Other units are passed through."""
 _CONVERSIONS: Final = {
@@ -93,10 +93,10 @@ _ALARM_NAMES: Final = re.compile(r"(^|_)(alarm|error|fault|fail|failure|warning|
 _SERIES: Final = re.compile(r"\.get\((\"(?:[^\"\\]|\\.)*\")\)")
 
 
-def series_of(part: dict[str, Any]) -> str | None:
+def series_of(component: dict[str, Any]) -> str | None:
     """Return the series that an entity displays, or None if the entity is being removed."""
-    found = _SERIES.search(part.get("value_template", ""))
-    return None if found is None else json.loads(found[1])
+    match = _SERIES.search(component.get("value_template", ""))
+    return None if match is None else json.loads(match[1])
 
 
 def entities(
@@ -111,7 +111,8 @@ def entities(
         value: The last known value.
         unit: The value's unit, if any.
     """
-    rule, unit = device.writes.get(series), _ucum_code(unit)
+    rule = device.writes.get(series)
+    unit = _ucum_code(unit)
     if isinstance(value, frozenset):
         entity = {"p": "sensor", "value_template": _text_template(series)}
     elif isinstance(value, str):
@@ -147,10 +148,10 @@ def _is_bit(mapping: Mapping | None) -> bool:
     )
 
 
-def _value_template(series: str, expression: str, part: str = "value_json['values']") -> str:
+def _value_template(series: str, expression: str, source: str = "value_json['values']") -> str:
     """Build a template that evaluates `expression` with the value as `x`, or none if missing."""
-    found = f"{part}.get({json.dumps(series)})"
-    return f"{{% set x = {found} %}}{{{{ none if x is none else {expression} }}}}"
+    lookup = f"{source}.get({json.dumps(series)})"
+    return f"{{% set x = {lookup} %}}{{{{ none if x is none else {expression} }}}}"
 
 
 def _text_template(series: str) -> str:
@@ -186,7 +187,8 @@ def _boolean_entity(mapping: Mapping | None, series: str, rule: WriteRule | None
 def _string_entity(mapping: Mapping | None, series: str, rule: WriteRule | None) -> dict[str, Any]:
     if rule is None:
         return {"p": "sensor", "value_template": _text_template(series)}
-    if options := () if mapping is None else labels(mapping):
+    options = () if mapping is None else labels(mapping)
+    if options:
         # An unnamed state is not a valid option, so Home Assistant would keep the previous one.
         template = _value_template(series, f"x if x in {json.dumps(options)} else none")
         return {"p": "select", "options": [*options], "value_template": template}
@@ -218,12 +220,13 @@ def _sensor_entity(
     if mapping is not None and series in device.ignore:
         mapping = replace(mapping, ignore=device.ignore[series])
     quantity, kind = classify(series, mapping, unit)
-    found, standard = _unit(unit), meaning(series)
+    converted = _unit(unit)
+    standard = meaning(series)
     if unit == "1" and (quantity == "battery" or (standard and standard.quantity == "health")):
-        found = _Unit("%", 1, 100)
+        converted = _Unit("%", 1, 100)
     elif mapping is not None:
-        found = _CONVERSIONS.get((mapping.quantity or "", found.name or ""), found)
-    display_unit, decimals, factor = found
+        converted = _CONVERSIONS.get((mapping.quantity or "", converted.name or ""), converted)
+    display_unit, decimals, factor = converted
     state_class = None if quantity in METERED_QUANTITIES else "measurement"
     if kind not in {"setting", "diagnostic"}:
         state_class = kind
@@ -248,13 +251,14 @@ def _number_entity(
     limits = getattr(None if mapping is None else mapping.codec, "limits", lambda: None)()
     minimum, maximum, step = limits or (None, None, None)
     lowest = max(
-        (each for each in (minimum, rule.minimum) if each is not None), default=_DEFAULT_MINIMUM
+        (bound for bound in (minimum, rule.minimum) if bound is not None), default=_DEFAULT_MINIMUM
     )
     highest = min(
-        (each for each in (maximum, rule.maximum) if each is not None), default=_DEFAULT_MAXIMUM
+        (bound for bound in (maximum, rule.maximum) if bound is not None), default=_DEFAULT_MAXIMUM
     )
-    found = _unit(unit)
-    display_unit = found if found.factor == 1 else _Unit(unit)  # writes use the device's own unit
+    converted = _unit(unit)
+    # Writes use the device's unit, so it must not be converted.
+    display_unit = converted if converted.factor == 1 else _Unit(unit)
     return {
         "p": "number",
         "value_template": _value_template(series, f"x if {lowest!r} <= x <= {highest!r} else none"),
@@ -267,6 +271,6 @@ def _number_entity(
     }
 
 
-def has_running_sum(part: dict[str, Any]) -> bool:
+def has_running_sum(component: dict[str, Any]) -> bool:
     """Return whether Home Assistant keeps a running sum for an entity."""
-    return part.get("state_class") in _SUMMED_KINDS
+    return component.get("state_class") in _SUMMED_KINDS

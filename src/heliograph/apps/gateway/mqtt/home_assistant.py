@@ -52,7 +52,7 @@ def fallback_id(topic: str) -> str:
 
 def description(
     device: DeviceConfig,
-    known: DeviceValues,
+    device_values: DeviceValues,
     mappings: Mapping[str, modboss.Mapping],
     *,
     name: str,
@@ -65,7 +65,7 @@ def description(
 
     Args:
         device: The device's configuration.
-        known: The device's values.
+        device_values: The device's values.
         mappings: The device's mappings, by name.
         name: The device's ID.
         topic: The prefix of the device's topics.
@@ -74,37 +74,35 @@ def description(
             temporarily missing, for example at night.
         taken: Returns whether another device has an entity with the given ID.
     """
-    old: dict[str, Any] = before.get("cmps", {})
-    parts = {
-        key: part
-        for key, part in old.items()
-        if series_of(part) not in known.latest and _is_polled(device, mappings, part)
+    previous: dict[str, Any] = before.get("cmps", {})
+    components = {
+        key: component
+        for key, component in previous.items()
+        if series_of(component) not in device_values.latest
+        and _is_polled(device, mappings, component)
     }
-    for series, value in known.latest.items():
-        base = _find_mapping(mappings, series)
-        mapping, unit = mappings.get(base or ""), known.units.get(series)
-        for each, about in entities(device, mapping, series, value, unit):
-            key = identity(each)
-            entity = old.get(key, {}).get("unique_id") or identity(f"{default_id(topic)}_{each}")
-            if "unique_id" not in old.get(key, {}) and taken(entity):
-                entity = f"{entity}_{_digest(f'{topic}/{each}')}"
-            command = {"command_topic": f"{topic}/{series}/set"}
-            parts[key] = {
-                "unique_id": entity,
-                "name": _title(each, mapping),
-                **about,
-                **(
-                    command if series in device.writes and about["p"] in _WRITABLE_PLATFORMS else {}
-                ),
-            }
+    for series, value in device_values.latest.items():
+        mapping = mappings.get(_find_mapping(mappings, series) or "")
+        unit = device_values.units.get(series)
+        for entity_name, entity_config in entities(device, mapping, series, value, unit):
+            key = identity(entity_name)
+            unique_id = previous.get(key, {}).get("unique_id")
+            if not unique_id:
+                unique_id = identity(f"{default_id(topic)}_{entity_name}")
+                if taken(unique_id):
+                    unique_id = f"{unique_id}_{_digest(f'{topic}/{entity_name}')}"
+            title = _title(entity_name, mapping)
+            components[key] = {"unique_id": unique_id, "name": title, **entity_config}
+            if series in device.writes and entity_config["p"] in _WRITABLE_PLATFORMS:
+                components[key]["command_topic"] = f"{topic}/{series}/set"
     return {
-        "dev": {"ids": [name], "name": device.name, **_device_info(device, known)},
+        "dev": {"ids": [name], "name": device.name, **_device_info(device, device_values)},
         "o": {"name": "heliograph", "sw": version("heliograph")},
         "state_topic": f"{topic}/state",
         "availability": [{"topic": gateway}, {"topic": f"{topic}/status"}],
         "availability_mode": "all",
         "qos": 1,
-        "cmps": parts,
+        "cmps": components,
     }
 
 
@@ -112,18 +110,18 @@ _WRITABLE_PLATFORMS: Final = frozenset({"number", "select", "switch", "text"})
 """The entity platforms that accept commands."""
 
 
-def removal_payload(found: dict[str, Any], before: dict[str, Any]) -> dict[str, Any] | None:
+def removal_payload(payload: dict[str, Any], before: dict[str, Any]) -> dict[str, Any] | None:
     """Return a payload that removes deleted or retyped entities, or None if there are none.
 
     Home Assistant removes an entity whose entry contains only its platform. Without this step, it
     would keep a retyped entity under both platforms.
     """
     removed = {
-        key: {"p": part["p"]}
-        for key, part in before.get("cmps", {}).items()
-        if len(part) > 1 and found["cmps"].get(key, {}).get("p") != part["p"]
+        key: {"p": component["p"]}
+        for key, component in before.get("cmps", {}).items()
+        if len(component) > 1 and payload["cmps"].get(key, {}).get("p") != component["p"]
     }
-    return {**found, "cmps": {**found["cmps"], **removed}} if removed else None
+    return {**payload, "cmps": {**payload["cmps"], **removed}} if removed else None
 
 
 def _find_mapping(mappings: Iterable[str], series: str) -> str | None:
@@ -137,17 +135,17 @@ def _find_mapping(mappings: Iterable[str], series: str) -> str | None:
 
 
 def _is_polled(
-    device: DeviceConfig, mappings: Mapping[str, modboss.Mapping], part: dict[str, Any]
+    device: DeviceConfig, mappings: Mapping[str, modboss.Mapping], component: dict[str, Any]
 ) -> bool:
     """Return whether the gateway still polls an entity's value."""
-    series = series_of(part)
+    series = series_of(component)
     if series is None:
         return False
     if not mappings:
         return True  # a SunSpec device whose models have not been discovered yet
-    found = _find_mapping(mappings, series)
-    return found is not None and any(
-        group.names is None or found in group.names for group in device.groups
+    mapping = _find_mapping(mappings, series)
+    return mapping is not None and any(
+        group.names is None or mapping in group.names for group in device.groups
     )
 
 
@@ -158,24 +156,25 @@ def _title(name: str, mapping: modboss.Mapping | None) -> str:
     return default_display_name(name)
 
 
-def _device_info(device: DeviceConfig, known: DeviceValues) -> dict[str, str]:
+def _device_info(device: DeviceConfig, device_values: DeviceValues) -> dict[str, str]:
     """Return the manufacturer, model and similar details, from the device or else its profile."""
     reported = {
-        key: str(known.latest[name])
+        key: str(device_values.latest[name])
         for key, name in (
             ("mf", "manufacturer"),
             ("mdl", "model"),
             ("sn", "serial_number"),
             ("sw", "firmware"),
         )
-        if name in known.latest
+        if name in device_values.latest
     }
     settings = device.schema.schema_settings
     model = str(settings.about.get("device", device.schema.schema_name))
-    manufacturer, words = device.place.partition("/")[0].replace("-", " "), model.split()
-    named = " ".join(words[: len(manufacturer.split())])
+    # A profile's directory names the manufacturer, and its model has the proper capitalization.
+    manufacturer = device.place.partition("/")[0].replace("-", " ")
+    named = " ".join(model.split()[: len(manufacturer.split())])
     return {
-        **({"mf": named} if named.lower() == manufacturer.lower() else {}),
+        **({"mf": named} if named and named.lower() == manufacturer.lower() else {}),
         "mdl": model,
         **reported,
     }

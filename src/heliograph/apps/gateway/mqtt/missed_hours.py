@@ -18,7 +18,6 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from websockets.asyncio.client import connect
-from websockets.exceptions import WebSocketException
 
 from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
 
@@ -35,6 +34,8 @@ _MAX_SAMPLE_OFFSET_S: Final = 60
 _STATISTICS_DELAY_S: Final = 180
 """How long after the full hour Home Assistant is assumed to have compiled its statistics."""
 _TIMEOUT_S: Final = 30.0
+_ROUNDING_TOLERANCE: Final = 1e-6
+"""How far floating-point errors may move a counter or a sum, in its unit."""
 _UNIT_FACTORS: Final = {
     "Wh": 1,
     "kWh": 1e3,
@@ -70,16 +71,18 @@ def backfill_rows(rows: Sequence[Row], recorded: Mapping[int, float]) -> list[Ro
         rows: The existing rows, in chronological order.
         recorded: The recorded counter values, by seconds since the epoch.
     """
-    found = []
+    missing_rows = []
     for before, after in pairwise(rows):
         for start in range(before.start + _HOUR_S, after.start, _HOUR_S):
             state = recorded.get(start + _HOUR_S)
-            if state is None or not before.state <= state <= after.state:
+            if state is None:
                 continue
-            total = before.sum + state - before.state
-            if total <= after.sum:  # otherwise the sum was reset
-                found.append(Row(start, state, total))
-    return found
+            if not before.state - _ROUNDING_TOLERANCE <= state <= after.state + _ROUNDING_TOLERANCE:
+                continue
+            total = before.sum + max(0.0, state - before.state)
+            if total <= after.sum + _ROUNDING_TOLERANCE:  # otherwise the sum was reset
+                missing_rows.append(Row(start, state, min(total, after.sum)))
+    return missing_rows
 
 
 class MissedHours:
@@ -95,7 +98,8 @@ class MissedHours:
     def __init__(
         self, url: str, token: str, file: Path, totals: Callable[[], Mapping[str, Total]]
     ) -> None:
-        self.failure: Exception | None = None
+        self._backfill_error: Exception | None = None
+        self._save_error: OSError | None = None
         self._url = _websocket_url(url)
         self._token = token
         self._file = file
@@ -103,9 +107,14 @@ class MissedHours:
         self._samples: dict[str, dict[int, Total]] = {}
         try:
             for name, hours in parse_json(read_bytes(file)).items():
-                self._samples[name] = {int(hour): Total(*each) for hour, each in hours.items()}
+                self._samples[name] = {int(hour): Total(*total) for hour, total in hours.items()}
         except (OSError, ValueError, TypeError, AttributeError):
             self._samples = {}  # the file doesn't exist yet, or a power failure has corrupted it
+
+    @property
+    def failure(self) -> Exception | None:
+        """The error from the last backfill or the last write of the state file, if any."""
+        return self._backfill_error or self._save_error
 
     async def run(self) -> None:
         """Record and backfill every hour until canceled."""
@@ -113,18 +122,17 @@ class MissedHours:
             await asyncio.sleep(_HOUR_S - time.time() % _HOUR_S)
             now = time.time()
             hour = round(now / _HOUR_S) * _HOUR_S
-            if (
-                abs(now - hour) > _MAX_SAMPLE_OFFSET_S
-            ):  # the clock was stepped, or the machine was suspended
-                continue
-            self.record_hour(hour)
-            await asyncio.sleep(_STATISTICS_DELAY_S)
+            if abs(now - hour) > _MAX_SAMPLE_OFFSET_S:
+                continue  # the clock was stepped, or the machine was suspended
             try:
+                self.record_hour(hour)
+                await asyncio.sleep(_STATISTICS_DELAY_S)
                 async with asyncio.timeout(_TIMEOUT_S):
                     await self.fill()
-                self.failure = None
-            except (OSError, ValueError, WebSocketException) as error:
-                self.failure = error
+            except Exception as error:  # noqa: BLE001 - a new Home Assistant may change its API
+                self._backfill_error = error
+            else:
+                self._backfill_error = None
 
     def record_hour(self, hour: int) -> None:
         """Record the current counter values for `hour`, given in seconds since the epoch."""
@@ -134,12 +142,20 @@ class MissedHours:
         self._samples = {
             name: recent
             for name, hours in self._samples.items()
-            if (recent := {each: total for each, total in hours.items() if each >= oldest})
+            if (
+                recent := {
+                    recorded_hour: total
+                    for recorded_hour, total in hours.items()
+                    if recorded_hour >= oldest
+                }
+            )
         }
         try:
             write_bytes(self._file, json.dumps(self._samples).encode())
         except OSError as error:
-            self.failure = error
+            self._save_error = error
+        else:
+            self._save_error = None
 
     async def fill(self) -> int:
         """Import the missing hours into Home Assistant, and return their number.
@@ -152,25 +168,30 @@ class MissedHours:
             await session.log_in(self._token)
             registry = await session.call("config/entity_registry/list")
             entities = {
-                each["entity_id"]: self._samples[each["unique_id"]]
-                for each in registry
-                if each["platform"] == "mqtt" and each["unique_id"] in self._samples
+                entry["entity_id"]: self._samples[entry["unique_id"]]
+                for entry in registry
+                if entry["platform"] == "mqtt" and entry["unique_id"] in self._samples
             }
             if not entities:
                 return 0
-            known = await session.call(
+            statistics = await session.call(
                 "recorder/get_statistics_metadata", statistic_ids=[*entities]
             )
             return sum(
-                [await self._fill(session, each, entities[each["statistic_id"]]) for each in known]
+                [
+                    await self._fill(session, entry, entities[entry["statistic_id"]])
+                    for entry in statistics
+                ]
             )
 
     async def _fill(
-        self, session: _Session, about: Mapping[str, Any], hours: Mapping[int, Total]
+        self, session: _Session, statistic: Mapping[str, Any], hours: Mapping[int, Total]
     ) -> int:
-        name, unit = about["statistic_id"], about["statistics_unit_of_measurement"]
-        kind, factor = about.get("unit_class"), _UNIT_FACTORS.get(unit)
-        if factor is None or not about["has_sum"]:
+        name = statistic["statistic_id"]
+        unit = statistic["statistics_unit_of_measurement"]
+        kind = statistic.get("unit_class")
+        factor = _UNIT_FACTORS.get(unit)
+        if factor is None or not statistic["has_sum"]:
             return 0
         response = await session.call(
             "recorder/statistics_during_period",
@@ -181,28 +202,28 @@ class MissedHours:
             units={kind: unit} if kind else {},
         )
         rows = [
-            Row(each["start"] // 1000, each["state"], each["sum"])
-            for each in response.get(name, ())
-            if each.get("state") is not None and each.get("sum") is not None
+            Row(entry["start"] // 1000, entry["state"], entry["sum"])
+            for entry in response.get(name, ())
+            if entry.get("state") is not None and entry.get("sum") is not None
         ]
         recorded = {
-            hour: each.value * _UNIT_FACTORS[each.unit] / factor
-            for hour, each in hours.items()
-            if each.unit in _UNIT_FACTORS  # the counter may have had no unit at that time
+            hour: entry.value * _UNIT_FACTORS[entry.unit] / factor
+            for hour, entry in hours.items()
+            if entry.unit in _UNIT_FACTORS  # the counter may have had no unit at that time
         }
-        found = backfill_rows(rows, recorded)
-        if not found:
+        missing_rows = backfill_rows(rows, recorded)
+        if not missing_rows:
             return 0
         metadata = {
             "has_sum": True,
-            "name": about.get("name"),
+            "name": statistic.get("name"),
             "source": "recorder",
             "statistic_id": name,
             "unit_of_measurement": unit,
         }
         stats = [
-            {"start": _isoformat(each.start), "state": each.state, "sum": each.sum}
-            for each in found
+            {"start": _isoformat(entry.start), "state": entry.state, "sum": entry.sum}
+            for entry in missing_rows
         ]
         # Home Assistant versions require different keys, and reject unknown ones.
         forms: list[dict[str, Any]] = [
@@ -218,7 +239,7 @@ class MissedHours:
             except RefusedCommandError:
                 if form is forms[-1]:
                     raise
-        return len(found)
+        return len(missing_rows)
 
 
 def _websocket_url(url: str) -> str:
@@ -269,8 +290,8 @@ class _Session:
         return response["result"]
 
     async def _receive(self) -> dict[str, Any]:
-        found: dict[str, Any] = json.loads(await self._socket.recv())
-        return found
+        message: dict[str, Any] = json.loads(await self._socket.recv())
+        return message
 
 
 def _isoformat(seconds: int) -> str:

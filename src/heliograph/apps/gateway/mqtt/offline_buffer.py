@@ -17,9 +17,11 @@ if TYPE_CHECKING:
     from heliograph.store import DiskBuffer
 
 _MAX_FILE_READINGS: Final = 2000
-"""The maximum number of readings per file. It exceeds ten seconds of data from 100 devices."""
-_ROTATE_AFTER_S: Final = 10.0
-"""How long a file is appended to before rotation. Old readings are evicted a file at a time."""
+_MAX_FILE_BYTES: Final = 2**20
+"""These limit how long the replay of one file blocks the event loop."""
+_MAX_FILE_SHARE: Final = 0.01
+"""The fraction of the buffer's `size` and `age` after which a file is rotated. Readings are evicted
+a file at a time, and each eviction scans the directory, so files must be neither few nor many."""
 _RETRY_DELAY_S: Final = 1.0
 """The delay before retrying after a disk write has failed."""
 _SUFFIX: Final = ".jsonl"
@@ -46,11 +48,12 @@ class OfflineBuffer:
         self._retry_at = 0.0
         self._path: Path | None = None
         """The file that is currently being appended to, if any."""
-        self._written = 0
-        self._since = 0.0
-        self._latest = 0
+        self._written_readings = 0
+        self._written_bytes = 0
+        self._rotated_at = 0.0
+        self._newest_name_ns = 0
         """The timestamp in the newest file's name, in nanoseconds since the epoch."""
-        self._sent: set[Path] = set()
+        self._undeletable: set[Path] = set()
         """Files that were delivered but can't be deleted, for example on a read-only disk."""
         self.has_previous_run: bool = bool(self._files())
         """Whether a previous run may have left readings. Counting them would take too long."""
@@ -83,25 +86,30 @@ class OfflineBuffer:
             return
         now = time.monotonic()
         try:
-            if (
-                self._path is None
-                or self._written >= _MAX_FILE_READINGS
-                or now - self._since > _ROTATE_AFTER_S
-            ):
+            if self._path is None or self._should_rotate(self._settings, now):
                 self._evict(self._directory, self._settings)
                 # Keep the names in order even if the clock was set back.
-                self._latest = max(time.time_ns(), self._latest + 1)
-                self._path = self._directory / f"{self._latest:020}{_SUFFIX}"
-                self._written, self._since = 0, now
+                self._newest_name_ns = max(time.time_ns(), self._newest_name_ns + 1)
+                self._path = self._directory / f"{self._newest_name_ns:020}{_SUFFIX}"
+                self._written_readings = self._written_bytes = 0
+                self._rotated_at = now
             self._directory.mkdir(parents=True, exist_ok=True)
             _append(self._path, b"".join(self._lines))
         except OSError as error:
             self._retry_at = now + _RETRY_DELAY_S
             self._trim_memory(str(error))
             return
-        self._written += len(self._lines)
+        self._written_readings += len(self._lines)
+        self._written_bytes += sum(map(len, self._lines))
         self._saved[self._path.name] += len(self._lines)
         self._lines = []
+
+    def _should_rotate(self, settings: DiskBuffer, now: float) -> bool:
+        return (
+            self._written_readings >= _MAX_FILE_READINGS
+            or self._written_bytes >= min(_MAX_FILE_BYTES, _MAX_FILE_SHARE * settings.size)
+            or now - self._rotated_at > _MAX_FILE_SHARE * settings.age
+        )
 
     def next(self) -> tuple[Path | None, list[Reading]]:
         """Return the oldest file and its readings. The path is None for in-memory readings."""
@@ -111,31 +119,32 @@ class OfflineBuffer:
         self._check_files(files)
         for path in files:
             with suppress(OSError):
-                if found := [*_parse_lines(path.read_bytes())]:
-                    return path, found
+                if readings := _parse_lines(path.read_bytes()):
+                    return path, readings
                 path.unlink()
-        found, self._lines = [*_parse_lines(b"".join(self._lines))], []
+        readings = _parse_lines(b"".join(self._lines))
+        self._lines = []
         self._saved.clear()
         self.has_previous_run = False
-        return None, found
+        return None, readings
 
     def keep_unacknowledged(self, path: Path | None, readings: list[Reading]) -> None:
         """Keep only the unacknowledged readings from `next`, so that no others are sent twice."""
         if path is None:
-            self._lines[:0] = [_encode_line(*each) for each in readings]
+            self._lines[:0] = [_encode_line(*reading) for reading in readings]
             return
         del self._saved[path.name]
         if readings:
             self._saved[path.name] = len(readings)
         with suppress(OSError):  # on failure, readings may be duplicated but are not lost
             if not readings:
-                self._sent.add(path)
+                self._undeletable.add(path)
                 path.unlink()
-                self._sent.remove(path)
+                self._undeletable.remove(path)
                 return
-            rest = path.with_suffix(".new")
-            rest.write_bytes(b"".join(_encode_line(*each) for each in readings))
-            rest.replace(path)
+            replacement = path.with_suffix(".new")
+            replacement.write_bytes(b"".join(_encode_line(*reading) for reading in readings))
+            replacement.replace(path)
 
     def _check_directory(self) -> None:
         """Report the buffered readings as dropped if their directory has been deleted."""
@@ -146,21 +155,19 @@ class OfflineBuffer:
                 if error.errno == errno.ENOENT:
                     self._report_dropped(self._saved.total(), f"{self._directory} was removed")
                     self._saved.clear()
-                    self.lost_previous_run, self.has_previous_run = (
-                        self.lost_previous_run or self.has_previous_run,
-                        False,
-                    )
+                    self.lost_previous_run |= self.has_previous_run
+                    self.has_previous_run = False
 
     def _check_files(self, files: list[Path]) -> None:
         """Report the readings of any known file that is not in `files` as dropped."""
-        if deleted := self._saved.keys() - {each.name for each in files}:
+        if deleted := self._saved.keys() - {path.name for path in files}:
             self._report_dropped(
                 sum(map(self._saved.pop, deleted)), f"files of {self._directory} were removed"
             )
 
     def _files(self) -> list[Path]:
-        found = () if self._directory is None else self._directory.glob(f"*{_SUFFIX}")
-        return sorted({*found} - self._sent)
+        paths = () if self._directory is None else self._directory.glob(f"*{_SUFFIX}")
+        return sorted(set(paths) - self._undeletable)
 
     def _evict(self, directory: Path, settings: DiskBuffer) -> None:
         oldest = f"{max(0, time.time_ns() - round(settings.age * 1e9)):020}"
@@ -205,9 +212,10 @@ def _encode_line(device: str, message: dict[str, Any]) -> bytes:
 
 def _parse_lines(content: bytes) -> list[Reading]:
     """Parse the lines of a file, skipping any that a power failure has corrupted."""
-    found = []
+    readings = []
     for line in content.splitlines():
-        with suppress(ValueError, KeyError):
+        with suppress(ValueError):
             reading = json.loads(line)
-            found.append((reading.pop("device"), reading))
-    return found
+            if isinstance(reading, dict) and "device" in reading:
+                readings.append((reading.pop("device"), reading))
+    return readings

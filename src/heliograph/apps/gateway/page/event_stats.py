@@ -11,9 +11,13 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import heliograph
 from heliograph.apps.gateway import events
+from heliograph.apps.gateway.page.entries import to_ms
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
+
+    from heliograph.apps.gateway.devices.polls import Polls
+    from heliograph.apps.gateway.page.entries import Attempt, RequestStats, Row
 
 DeviceAddress: TypeAlias = tuple[object, object, object]
 """A device's address: the host or serial port, the TCP port and the unit ID."""
@@ -32,14 +36,14 @@ _REQUEST_EVENTS: Final = tuple(
     f"modboss.{kind}_callback.{end}" for kind in ("read", "write") for end in ("stop", "exception")
 )
 _WRITE_EVENTS: Final = tuple(
-    f"gateway.write.{each}" for each in ("done", "refused", "reverted", "overruled")
+    f"gateway.write.{kind}" for kind in ("done", "adjusted", "refused", "reverted", "overruled")
 )
 
 
 class SlidingWindow:
     """Counters over a one-minute sliding window that advances in one-second slots.
 
-    The keys are `requests`, `failed`, `remembered` (client requests served from the cache), `busy`
+    The keys are `requests`, `failed`, `cached` (client requests served from the cache), `busy`
     (total request time in microseconds), and an integer for each latency bucket.
     """
 
@@ -55,10 +59,10 @@ class SlidingWindow:
         if not self._slots or now - self._slots[-1][0] >= _SLOT_S:
             self.counts(now)
             self._slots.append((now, {}))
-        slot, total = self._slots[-1][1], self._total
+        _, slot = self._slots[-1]
         for key, count in counts.items():
             slot[key] = slot.get(key, 0) + count
-            total[key] += count
+            self._total[key] += count
 
     def counts(self, now: float) -> Counter[str | int]:
         """Expire old slots and return the totals for the minute before `now`."""
@@ -70,10 +74,11 @@ class SlidingWindow:
 def _p95_ms(counts: Mapping[str | int, int]) -> float | None:
     """Return the p95 latency in milliseconds, or None if no request succeeded."""
     steps = sorted((key, count) for key, count in counts.items() if isinstance(key, int))
-    wanted, counted = 0.95 * sum(count for _, count in steps), 0
+    rank = 0.95 * sum(count for _, count in steps)
+    counted = 0
     for step, count in steps:
         counted += count
-        if counted >= wanted:
+        if counted >= rank:
             return math.ceil(10_000 * 2 ** (step / _BUCKETS_PER_DOUBLING)) / 10
     return None
 
@@ -82,31 +87,31 @@ class EventStats:
     """Attaches event handlers and collects their statistics until `detach` is called.
 
     Args:
-        place: Returns the address of a device that this gateway polls.
+        address_of_device: Returns the address of a device that this gateway polls.
 
     Attributes:
         writes: Completed and rejected writes, newest first.
         file_problems: Why the last configuration reload was rejected; empty after a successful one.
     """
 
-    def __init__(self, place: Callable[[str], DeviceAddress]) -> None:
-        self._place = place
+    def __init__(self, address_of_device: Callable[[str], DeviceAddress]) -> None:
+        self._address_of_device = address_of_device
         self._polling_since: dict[DeviceAddress, float] = {}
         """The monotonic time at which this gateway started polling each device."""
-        self.writes: deque[dict[str, Any]] = deque(maxlen=MAX_WRITES)
-        self.file_problems: list[dict[str, Any]] = []
+        self.writes: deque[Row] = deque(maxlen=MAX_WRITES)
+        self.file_problems: list[Row] = []
         self._requests: defaultdict[DeviceAddress, SlidingWindow] = defaultdict(SlidingWindow)
         self._line_free_at: dict[tuple[object, object], float] = {}
         """The monotonic time at which the latest request on each line finished."""
         self._last_success_at: dict[DeviceAddress, float] = {}
-        self._started = time.monotonic()
-        self._attempts: dict[DeviceAddress, list[dict[str, Any]]] = {}
+        self._started_at = time.monotonic()
+        self._attempts: dict[DeviceAddress, list[Attempt]] = {}
         """The requests of each device's last failed poll, up to the first that succeeded."""
         self._clients: defaultdict[tuple[str, str], SlidingWindow] = defaultdict(SlidingWindow)
 
     def attach_frequent(self) -> None:
         """Start counting requests, which adds some overhead to each of them."""
-        self._started = time.monotonic()
+        self._started_at = time.monotonic()
         heliograph.attach_many((id(self), "requests"), _REQUEST_EVENTS, self._on_request)
         heliograph.attach((id(self), "clients"), "gateway.client.served", self._on_client_served)
         heliograph.attach((id(self), "taken"), events.DEVICE_TAKEN.name, self._on_device_taken)
@@ -119,9 +124,9 @@ class EventStats:
 
     def detach(self) -> None:
         """Detach all handlers."""
-        for each in ("requests", "writes", "clients", "taken", "file"):
+        for handler in ("requests", "writes", "clients", "taken", "file"):
             with suppress(heliograph.HandlerNotFoundError):  # it crashed or was never attached
-                heliograph.detach((id(self), each))
+                heliograph.detach((id(self), handler))
 
     def _on_reload(
         self, _event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
@@ -134,15 +139,15 @@ class EventStats:
                 "about": about,
                 "failure": " ".join(faults[:_MAX_CONFIG_ERRORS_SHOWN]),
             }
-            self.file_problems.append({**problem, "since": round(1000 * time.time())})
+            self.file_problems.append({**problem, "since": to_ms(time.time())})
 
     # -- Requests to devices ----------------------------------------------------------------------
 
-    def requests(self, place: DeviceAddress) -> dict[str, Any]:
+    def requests(self, address: DeviceAddress) -> RequestStats:
         """Return a device's request statistics for the last `counted` seconds, at most 60."""
         now = time.monotonic()
-        counts = self._requests[place].counts(now)
-        seconds = min(_WINDOW_S, max(1.0, now - self._polling_since.get(place, self._started)))
+        counts = self._requests[address].counts(now)
+        seconds = min(_WINDOW_S, max(1.0, now - self._polling_since.get(address, self._started_at)))
         return {
             "counted": round(seconds),
             "requests": counts["requests"],
@@ -151,23 +156,23 @@ class EventStats:
             "busy": round(counts["busy"] / 1e6 / seconds, 4),
         }
 
-    def unanswered(self, place: DeviceAddress) -> float:
+    def seconds_since_success(self, address: DeviceAddress) -> float:
         """Return the seconds since a request to a device last succeeded, or 0 if none has."""
         now = time.monotonic()
-        return now - self._last_success_at.get(place, now)
+        return now - self._last_success_at.get(address, now)
 
-    def recent_attempts(self, place: DeviceAddress) -> list[dict[str, Any]]:
+    def recent_attempts(self, address: DeviceAddress) -> list[Attempt]:
         """Return the requests of the last failed poll, and the successful request after them."""
-        return self._attempts.get(place, [])
+        return self._attempts.get(address, [])
 
     def _on_device_taken(
         self, _event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
     ) -> None:
         # Another gateway may have polled the device in between, so older statistics have a gap.
-        place = self._place(metadata["device"])
-        self._polling_since[place] = time.monotonic()
-        self._requests.pop(place, None)
-        self._last_success_at.pop(place, None)
+        address = self._address_of_device(metadata["device"])
+        self._polling_since[address] = time.monotonic()
+        self._requests.pop(address, None)
+        self._last_success_at.pop(address, None)
 
     def _on_request(
         self,
@@ -176,61 +181,62 @@ class EventStats:
         metadata: Mapping[str, Any],
         _config: object,
     ) -> None:
-        place = address_of(metadata)
+        address = _address_of(metadata)
+        line = address[:2]  # without the unit ID
         # A line carries one request at a time, so exclude the time queued behind another request.
         now = time.monotonic()
         duration_s = min(
-            measurements["duration"] / 1e9, now - self._line_free_at.get(place[:2], -math.inf)
+            measurements["duration"] / 1e9, now - self._line_free_at.get(line, -math.inf)
         )
-        self._line_free_at[place[:2]] = now
+        self._line_free_at[line] = now
         failure = metadata["reason"] if event.endswith(".exception") else None
         if failure is None:
             failure = getattr(metadata["result"], "reason", None)
         outcome = _latency_bucket(duration_s) if failure is None else "failed"
         counts: dict[str | int, int] = {"requests": 1, "busy": round(1e6 * duration_s), outcome: 1}
-        self._requests[place].add(now, counts)
+        self._requests[address].add(now, counts)
         if failure is None:
-            self._last_success_at[place] = now
-        known = self._attempts.get(place)
-        if failure is None and (known is None or "good" in known[-1]):
+            self._last_success_at[address] = now
+        attempts = self._attempts.get(address)
+        if failure is None and (attempts is None or "good" in attempts[-1]):
             return
-        attempt = {
-            "at": round(1000 * (time.time() - duration_s)),
+        attempt: Attempt = {
+            "at": to_ms(time.time() - duration_s),
             "asked": _describe_request(event, metadata),
             "took": round(1000 * duration_s, 2),
             "said": "responded" if failure is None else str(failure) or type(failure).__name__,
         }
         if failure is None:
             attempt["good"] = True
-        if known is None or "good" in known[-1]:
-            known = self._attempts[place] = []
-        known.append(attempt)
-        del known[:-_MAX_ATTEMPTS_SHOWN]
+        if attempts is None or "good" in attempts[-1]:
+            attempts = self._attempts[address] = []
+        attempts.append(attempt)
+        del attempts[:-_MAX_ATTEMPTS_SHOWN]
 
     # -- Clients ----------------------------------------------------------------------------------
 
     def clients(self) -> list[tuple[str, str, Mapping[str | int, int]]]:
         """Return the last minute's counts per client and device, and evict idle clients."""
         now = time.monotonic()
-        for key in [key for key, minute in self._clients.items() if not minute.counts(now)]:
+        for key in [key for key, window in self._clients.items() if not window.counts(now)]:
             del self._clients[key]
-        return [(*key, minute.counts(now)) for key, minute in self._clients.items()]
+        return [(*key, window.counts(now)) for key, window in self._clients.items()]
 
     def _on_client_served(
         self, _event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
     ) -> None:
         cached = metadata["source"] in {"memory", "joined"}
-        minute = self._clients[metadata["client"], metadata["device"]]
+        window = self._clients[metadata["client"], metadata["device"]]
         failed = metadata["source"] == "refused"
-        minute.add(time.monotonic(), {"requests": 1, "remembered": cached, "failed": failed})
+        window.add(time.monotonic(), {"requests": 1, "cached": cached, "failed": failed})
 
     # -- Writes -----------------------------------------------------------------------------------
 
     def _on_write(
         self, event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
     ) -> None:
-        found = {
-            "at": round(1000 * time.time()),
+        write = {
+            "at": to_ms(time.time()),
             "device": metadata["device"],
             "value": metadata["mapping"],
             "old": metadata.get("old", ""),
@@ -239,34 +245,44 @@ class EventStats:
             "reason": metadata.get("reason", ""),
         }
         if event == "gateway.write.refused":
-            found["refused"], found["reason"] = found["reason"], ""
+            write["refused"] = write["reason"]
+            write["reason"] = ""
         elif event == "gateway.write.reverted":
-            found["reason"] = f"the lease held by {found['writer']} expired"
-            found["writer"] = "the gateway"
+            write["reason"] = f"the lease held by {write['writer']} expired"
+            write["writer"] = "the gateway"
+        elif event == "gateway.write.adjusted":
+            write["writer"] = "the device"
         elif event == "gateway.write.overruled":
-            found["reason"] = f"{found['writer']} had written a different value"
-            found["writer"] = "another client"
-        if self.writes and found["at"] < (before := _write_order(self.writes[0])):
-            found["order"] = before + 1  # the clock was set back
-        self.writes.appendleft(found)
+            write["reason"] = f"{write['writer']} had written a different value"
+            write["writer"] = "another client"
+        if self.writes and write["at"] < (before := _write_order(self.writes[0])):
+            write["order"] = before + 1  # the clock was set back
+        self.writes.appendleft(write)
 
 
-def latest_writes(writes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def latest_writes(writes: Iterable[Row]) -> list[Row]:
     """Return the most recent writes, newest first."""
-    return sorted(writes, key=lambda each: -_write_order(each))[:MAX_WRITES]
+    return sorted(writes, key=lambda write: -_write_order(write))[:MAX_WRITES]
 
 
 def _write_order(write: Mapping[str, Any]) -> float:
     return float(write.get("order", write["at"]))
 
 
-def address_of(about: Mapping[str, Any]) -> DeviceAddress:
+def device_address(polls: Polls, name: str) -> DeviceAddress:
+    """Return the address of a device, which consists of None if this gateway doesn't poll it."""
+    device = polls.device(name)
+    return _address_of({} if device is None else device.unit.operation)
+
+
+def _address_of(metadata: Mapping[str, Any]) -> DeviceAddress:
     """Return a device's address from the metadata of a request event."""
-    return about.get("server_address"), about.get("server_port"), about.get("unit_id")
+    return metadata.get("server_address"), metadata.get("server_port"), metadata.get("unit_id")
 
 
 def _describe_request(event: str, metadata: Mapping[str, Any]) -> str:
-    count, kind = metadata["address_count"], metadata["object_type"].replace("_", " ")
+    count = metadata["address_count"]
+    kind = metadata["object_type"].replace("_", " ")
     verb = "write " if ".write_" in event else ""
     return f"{verb}{count} {kind}{'s' * (count != 1)} from {metadata['starting_address']}"
 

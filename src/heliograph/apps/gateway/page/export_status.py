@@ -51,27 +51,31 @@ class ExportStatusReporter:
 
     def poll_state(self) -> None:
         """Record which destinations are unavailable. Call this about once per second."""
-        failures = {each["to"]: each["error"] for each in self._targets()}
+        failures = {target["to"]: target["error"] for target in self._targets()}
         self._unavailable_since = {
-            to: self._unavailable_since.get(to, time.time()) for to in failures if failures[to]
+            name: self._unavailable_since.get(name, time.time())
+            for name in failures
+            if failures[name]
         }
 
     def state(self) -> list[dict[str, Any]]:
         """Return the status of each destination as JSON-compatible data."""
-        found = []
-        for each in self._targets():
-            since = self._unavailable_since.get(each["to"], 0.0)
-            found.append({**each, "away": round(1000 * since)})
-        return found
+        rows = []
+        for target in self._targets():
+            since = self._unavailable_since.get(target["to"], 0.0)
+            rows.append({**target, "away": round(1000 * since)})
+        return rows
 
     def _targets(self) -> Iterator[dict[str, Any]]:
         if exports := self._exports():
             yield {"to": "Collector", "address": self._collector, **self._export_summary(exports)}
-        broker, mqtt = self._broker(), self._config.mqtt
+        broker = self._broker()
+        mqtt = self._config.mqtt
         if broker is not None and mqtt is not None:
+            host = f"[{mqtt.host}]" if ":" in mqtt.host else mqtt.host
             yield {
                 "to": "MQTT broker",
-                "address": f"{'mqtts' if mqtt.encrypted else 'mqtt'}://{mqtt.host}:{mqtt.port}",
+                "address": f"{'mqtts' if mqtt.encrypted else 'mqtt'}://{host}:{mqtt.port}",
                 "error": _describe_failure(broker.failure),
                 "waiting": broker.missed.waiting,
                 "sent": broker.sent,
@@ -86,39 +90,43 @@ class ExportStatusReporter:
     @cached_property
     def _collector(self) -> str:
         """The collector's address, without a path or a password."""
-        destination = next(iter(settings(self._config).destinations.values()))
+        destination = next(iter(settings(self._config, strict=False).destinations.values()))
         if "://" not in destination.endpoint:
             return destination.shown
-        found = urlsplit(destination.shown)
-        return f"{found.scheme}://{found.netloc}"
+        url = urlsplit(destination.shown)
+        return f"{url.scheme}://{url.netloc}"
 
     def _export_summary(self, exports: Mapping[str, Any]) -> dict[str, Any]:
-        errors = [each.get("error") or "no response" for each in exports.values() if each["away"]]
-        self._sent = max(self._sent, sum(each["exported"] for each in exports.values()))
-        found: dict[str, Any] = {
+        errors = [
+            signal.get("error") or "no response" for signal in exports.values() if signal["away"]
+        ]
+        self._sent = max(self._sent, sum(signal["exported"] for signal in exports.values()))
+        summary: dict[str, Any] = {
             "error": errors[0] if errors else "",
             # Items are metric points, spans and log records, including the gateway's own.
             "noun": "item",
             "sent": self._sent,
-            "lost": sum(sum(each["dropped"].values()) for each in exports.values()),
+            "lost": sum(sum(signal["dropped"].values()) for signal in exports.values()),
             "kept": self._config.disk_buffer is not None,
         }
         if self._config.disk_buffer is None:
-            return {**found, "waiting": sum(each["queued"] for each in exports.values())}
+            return {**summary, "waiting": sum(signal["queued"] for signal in exports.values())}
         buffer = self._buffer_state()
         signals = buffer.get("waiting", {}).values()
-        oldest = min((each["since"] for each in signals if "since" in each), default=time.time())
+        oldest = min(
+            (signal["since"] for signal in signals if "since" in signal), default=time.time()
+        )
         backlog_age_s = time.time() - oldest
         has_backlog = errors or backlog_age_s > _BACKLOG_THRESHOLD_S
-        found["waiting"] = sum(each["items"] for each in signals) if has_backlog else 0
-        found["unkept"] = buffer.get("problem", "")
-        size = sum(each["bytes"] for each in signals)
+        summary["waiting"] = sum(signal["items"] for signal in signals) if has_backlog else 0
+        summary["unkept"] = buffer.get("problem", "")
+        size = sum(signal["bytes"] for signal in signals)
         if has_backlog and backlog_age_s > _MIN_ESTIMATE_WINDOW_S and size:
             remaining_s = (buffer["limit"] - size) / size * backlog_age_s
-            found["room"] = _format_duration(
+            summary["room"] = _format_duration(
                 min(remaining_s, self._config.disk_buffer.age - backlog_age_s)
             )
-        return found
+        return summary
 
 
 def _describe_failure(failure: Exception | None) -> str:

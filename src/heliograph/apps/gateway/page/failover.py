@@ -3,10 +3,15 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
+
+from heliograph.apps.gateway.page.entries import as_stale
+
+if TYPE_CHECKING:
+    from heliograph.apps.gateway.page.entries import DeviceEntry
 
 
-def carry_over_state(before: dict[str, Any] | None, now: dict[str, Any]) -> dict[str, Any]:
+def carry_over_state(before: DeviceEntry | None, now: DeviceEntry) -> DeviceEntry:
     """Carry over a moved device's last values and failure until its new gateway has read it.
 
     Args:
@@ -17,10 +22,19 @@ def carry_over_state(before: dict[str, Any] | None, now: dict[str, Any]) -> dict
         return now
     if before["by"] == now["by"] and "moved" not in before:
         return now
-    merged = {**now, "moved": True, "values": now["values"] or before["values"]}
-    if before["state"] == "failing" and now["state"] != "silent":
-        carried_keys = (
-            ("since",) if now["state"] == "failing" else ("since", "state", "failure", "refused")
-        )
-        merged |= {key: before[key] for key in carried_keys if key in before}
+    merged: DeviceEntry = {
+        **now,
+        "moved": True,
+        "values": now["values"] or as_stale(before["values"]),
+    }
+    if before["state"] != "failing" or now["state"] == "silent":
+        return merged
+    if "since" in before:
+        merged["since"] = before["since"]
+    if now["state"] != "failing":
+        merged["state"] = "failing"
+        if "failure" in before:
+            merged["failure"] = before["failure"]
+        if "refused" in before:
+            merged["refused"] = before["refused"]
     return merged

@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
+from heliograph.apps.gateway.page.entries import Row
 from heliograph.apps.gateway.page.event_stats import latest_writes
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator
+
+Report: TypeAlias = dict[str, list[Row]]
+"""A gateway's lists by name, such as its clients and its problems."""
 
 STALE_AFTER_S: Final = 5.0
 """The age at which another gateway's report is considered stale."""
@@ -22,20 +26,27 @@ _MAX_STRING_CHARS: Final = 300
 """Longer strings are truncated before they are sent to another gateway."""
 _MAX_ROWS: Final = {"clients": 500, "problems": 50}
 """The maximum number of rows sent per list. The other lists are already bounded."""
+
+
+class _Fields(NamedTuple):
+    strings: tuple[str, ...] = ()
+    numbers: tuple[str, ...] = ()
+
+
 _REQUIRED_FIELDS: Final = {
-    "gateway": ("", "since clients"),
-    "sending": ("to address", "away waiting sent lost"),
-    "clients": ("client device listens", "requests memory"),
-    "writes": ("device value new writer", "at"),
-    "problems": ("part about failure", ""),
+    "gateway": _Fields(numbers=("since", "clients")),
+    "sending": _Fields(strings=("to", "address"), numbers=("away", "waiting", "sent", "lost")),
+    "clients": _Fields(strings=("client", "device", "listens"), numbers=("requests", "memory")),
+    "writes": _Fields(strings=("device", "value", "new", "writer"), numbers=("at",)),
+    "problems": _Fields(strings=("part", "about", "failure")),
 }
-"""The required string fields and numeric fields for the rows of each list."""
+"""The required fields for the rows of each list."""
 
 
-def rows(lists: Mapping[str, Iterable[Mapping[str, Any]]]) -> Iterator[dict[str, Any]]:
+def to_rows(report: Report) -> Iterator[Row]:
     """Flatten a gateway's lists into rows for sending to another gateway."""
-    for name, found in lists.items():
-        for row in [*found][: _MAX_ROWS.get(name)]:
+    for name, rows in report.items():
+        for row in rows[: _MAX_ROWS.get(name)]:
             yield {"list": name, **{key: _truncate(value) for key, value in row.items()}}
 
 
@@ -55,39 +66,41 @@ class Traffic:
     """
 
     def __init__(self) -> None:
-        self.writes: list[dict[str, Any]] = []
-        self._reports: dict[str, tuple[float, dict[str, list[dict[str, Any]]]]] = {}
+        self.writes: list[Row] = []
+        self._reports: dict[str, tuple[float, Report]] = {}
 
-    def take(self, gateway: str, found: Iterable[dict[str, Any]]) -> None:
-        """Replace a gateway's report. Raise ValueError and keep the old one if a row is invalid."""
-        lists: dict[str, list[dict[str, Any]]] = {name: [] for name in _REQUIRED_FIELDS}
-        for row in found:
+    def receive(self, gateway: str, rows: Iterable[Row]) -> None:
+        """Replace a gateway's report, or raise ValueError and keep it if a row is invalid."""
+        lists: Report = {name: [] for name in _REQUIRED_FIELDS}
+        for row in rows:
             if row["list"] in lists:  # later versions may send additional lists
                 lists[row["list"]].append({**_validate(row), "gateway": gateway})
         if len(lists["gateway"]) != 1:
             raise ValueError("expected exactly one `gateway` row")
-        known = {tuple(each.items()): each for each in (*lists.pop("writes"), *self.writes)}
-        self.writes = latest_writes(known.values())
-        self.present()
+        unique_writes = {tuple(row.items()): row for row in (*lists.pop("writes"), *self.writes)}
+        self.writes = latest_writes(unique_writes.values())
+        self.current_reports()  # evicts the reports of gateways that are down
         self._reports[gateway] = time.monotonic(), lists
 
-    def present(self) -> dict[str, dict[str, list[dict[str, Any]]]]:
+    def current_reports(self) -> dict[str, Report]:
         """Evict stale reports, and return the lists of the remaining gateways."""
         now = time.monotonic()
         self._reports = {
-            name: each for name, each in self._reports.items() if now - each[0] < STALE_AFTER_S
+            name: (received_at, report)
+            for name, (received_at, report) in self._reports.items()
+            if now - received_at < STALE_AFTER_S
         }
         return {name: lists for name, (_, lists) in self._reports.items()}
 
 
-def _validate(row: dict[str, Any]) -> dict[str, Any]:
-    strings, numbers = (each.split() for each in _REQUIRED_FIELDS[row["list"]])
+def _validate(row: Row) -> Row:
+    strings, numbers = _REQUIRED_FIELDS[row["list"]]
     if not (
         all(isinstance(row.get(key), str) for key in strings)
         and all(isinstance(row.get(key), int | float) for key in numbers)
         and all(
-            isinstance(each, str | int) or (isinstance(each, float) and math.isfinite(each))
-            for each in row.values()
+            isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value))
+            for value in row.values()
         )
     ):
         raise ValueError(f"invalid page row: {str(row)[:200]}")

@@ -55,10 +55,17 @@ class ValueHistory:
                 points.append(numbers.get(name, math.nan))
                 del points[: -self._count]
 
-    def of(self, device: str, name: str) -> list[float | None] | None:
+    def points(self, device: str, name: str) -> list[float | None] | None:
         """Return a value's points, with None for gaps, or None if it was never sampled."""
         points = self._series.get(device, {}).get(name)
         if points is None:
             return None
-        known = [None if math.isnan(each) else round(each, 4) for each in points]
-        return [*[None] * (self._count - len(known)), *known]
+        json_points = [_to_json(point) for point in points]
+        return [*[None] * (self._count - len(json_points)), *json_points]
+
+
+def _to_json(point: float) -> float | None:
+    """Round a point to shorten the response, and convert a gap to None."""
+    if math.isnan(point):
+        return None
+    return float(f"{point:.4g}") if abs(point) < 0.1 else round(point, 4)

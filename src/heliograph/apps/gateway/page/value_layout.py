@@ -5,13 +5,15 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final
+from enum import IntEnum, auto
+from typing import TYPE_CHECKING, Final
 
 from heliograph.modboss.profiles.classification import classify, is_qualified, standard_names
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
+    from heliograph.apps.gateway.page.entries import ValueAttributes
     from heliograph.modboss import Schema
 
 _LEADING_QUANTITIES: Final = ("power", "battery", "energy", "temperature")
@@ -24,6 +26,18 @@ _MIN_PREFIX_SHARE: Final = 0.75
 """The share of names that must start with the device's name for their labels to omit it."""
 
 
+class _Tier(IntEnum):
+    """The importance of a value. Lower tiers come first."""
+
+    LEADING = auto()
+    PRIORITY = auto()
+    KNOWN_QUANTITY = auto()
+    WITH_UNIT = auto()
+    WITHOUT_UNIT = auto()
+    PROBABLY_SECONDARY = auto()
+    SECONDARY = auto()
+
+
 class ValueLayout:
     """Orders and labels the values of one schema."""
 
@@ -31,9 +45,10 @@ class ValueLayout:
         mappings = schema.mappings
         standard = standard_names(mappings)
         prefix = _device_prefix(schema.schema_name, mappings)
-        self._attributes: dict[str, dict[str, Any]] = {}
-        self._ranks: dict[str, tuple[int, int]] = {}
-        self._candidates: dict[str, list[str]] = {each: [] for each in _LEADING_QUANTITIES}
+        self._attributes: dict[str, ValueAttributes] = {}
+        self._ranks: dict[str, tuple[_Tier, int]] = {}
+        """The tier of each value, and its position within the tier."""
+        self._candidates: dict[str, list[str]] = {quantity: [] for quantity in _LEADING_QUANTITIES}
         for name, mapping in mappings.items():
             quantity, kind = classify(name, mapping, mapping.unit)
             label = prefix.sub("", mapping.display_name or name)
@@ -42,50 +57,50 @@ class ValueLayout:
                 self._attributes[name]["total"] = True
             if kind in _SECONDARY_KINDS:
                 self._attributes[name]["secondary"] = True
-                self._ranks[name] = 4, _SECONDARY_KINDS.index(kind)
+                self._ranks[name] = _Tier.SECONDARY, _SECONDARY_KINDS.index(kind)
                 continue
             if name in _PRIORITY_NAMES:
-                self._ranks[name] = 2, _PRIORITY_NAMES.index(name)
+                self._ranks[name] = _Tier.PRIORITY, _PRIORITY_NAMES.index(name)
             elif classify(name, None, mapping.unit).kind in _SECONDARY_KINDS:
                 # Imported files often declare everything a measurement, even a serial number.
-                self._ranks[name] = 3, 3
+                self._ranks[name] = _Tier.PROBABLY_SECONDARY, 0
             elif quantity not in {None, "duration"} or mapping.unit == "%":
-                self._ranks[name] = 3, 0
+                self._ranks[name] = _Tier.KNOWN_QUANTITY, 0
             else:
-                self._ranks[name] = 3, 1 if mapping.unit else 2
+                self._ranks[name] = _Tier.WITH_UNIT if mapping.unit else _Tier.WITHOUT_UNIT, 0
             if quantity in self._candidates:
                 self._candidates[quantity].append(name)
 
         def specificity(name: str) -> int:
             """Rank the device's overall value before a component's, and both before a phase's."""
-            if (found := standard[name]) is None:
+            if (standard_name := standard[name]) is None:
                 return 4 if is_qualified(name) else 2
-            if found.quantity in {"reactive_power", "apparent_power"}:
+            if standard_name.quantity in {"reactive_power", "apparent_power"}:
                 return 4  # some files give them the unit W
-            return 3 if found.place else found.part is not None
+            return 3 if standard_name.place else standard_name.part is not None
 
         for names in self._candidates.values():
             names.sort(key=specificity)
 
     def order(self, names: Iterable[str], limited: Collection[str]) -> list[str]:
         """Sort values by importance, starting with the `limited` ones, which have alarm limits."""
-        ranks = {name: self._ranks.get(name, (3, 2)) for name in names}
+        ranks = {name: self._ranks.get(name, (_Tier.WITHOUT_UNIT, 0)) for name in names}
         for position, candidates in enumerate(self._candidates.values()):
             if leader := next((name for name in candidates if name in ranks), None):
-                ranks[leader] = 1, position
+                ranks[leader] = _Tier.LEADING, position
         return sorted(ranks, key=lambda name: (name not in limited, ranks[name]))
 
-    def attributes(self, name: str) -> dict[str, Any]:
+    def attributes(self, name: str) -> ValueAttributes:
         """Return a value's `label` and its `total` and `secondary` flags, if it has them."""
         return self._attributes.get(name, {})
 
 
 def _device_prefix(schema_name: str, names: Collection[str]) -> re.Pattern[str]:
     """Return a pattern for the device's name at the start of most names, as in `we517_voltage`."""
-    own_words = {*re.split(r"[\W_]+", schema_name.lower())}
+    device_words = set(re.split(r"[\W_]+", schema_name.lower()))
     first_words = Counter(re.split(r"[\W_]", name.lower())[0] for name in names)
     for word, count in first_words.most_common(1):
-        if word in own_words and count > 1 and count >= _MIN_PREFIX_SHARE * len(names):
-            words = "|".join(own_words - {""})
+        if word in device_words and count > 1 and count >= _MIN_PREFIX_SHARE * len(names):
+            words = "|".join(device_words - {""})
             return re.compile(rf"(?i)^(?:(?:{words})[ _.-]+)+(?=[^\W\d_])")
     return re.compile("^")

@@ -19,6 +19,7 @@ from heliograph.apps.gateway.events import (
 from heliograph.apps.gateway.exception_codes import (
     DEVICE_FAILURE,
     GATEWAY_TARGET_NO_RESPONSE,
+    ILLEGAL_FUNCTION,
     RefusedError,
 )
 from heliograph.apps.gateway.fault_isolation import FaultIsolator
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
     from heliograph.apps.gateway.serving.shared_link import Source
 
 _HEADER: Final = struct.Struct(">HHHB")
+_MAX_FRAME_LENGTH: Final = 254
+"""The maximum length in a header, which covers the unit ID and the PDU."""
 _MAX_CLIENTS: Final = 64
 """The maximum number of connections per listen address. Chosen to exceed what a site needs."""
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
@@ -67,14 +70,15 @@ class ModbusServer:
 
     Attributes:
         targets: The handler for each unit ID. The key None is the fallback for all other IDs.
-        allowed: The networks from which clients may connect. Empty allows all.
+        allowed: The networks whose clients may use each device, by its name. Empty allows all.
     """
 
     def __init__(self, listens: str) -> None:
         self.listens = listens
         self.targets: Mapping[int | None, Target] = {}
-        self.allowed: Collection[IPv4Network | IPv6Network] = ()
+        self.allowed: Mapping[str, Collection[IPv4Network | IPv6Network]] = {}
         self._server: asyncio.Server | None = None
+        self._closed = False
         self._faults = FaultIsolator()
         self._clients: dict[asyncio.Task[None], str] = {}
         """The connected clients, least recently active first."""
@@ -91,17 +95,20 @@ class ModbusServer:
         return None if self._server is None else self._server.sockets[0].getsockname()[1]
 
     async def listen(self) -> OSError | None:
-        """Start listening unless already doing so. Return the error if that fails."""
-        if self._server is None:
+        """Start listening unless already doing so or closed. Return the error if that fails."""
+        if self._server is None and not self._closed:
             host, _, port = self.listens.rpartition(":")
             try:
                 self._server = await asyncio.start_server(self._serve, host.strip("[]"), int(port))
             except OSError as failure:
                 return failure
+        if self._closed:  # possibly while the address was being resolved
+            await self.close()
         return None
 
     async def close(self) -> None:
         """Stop listening and close all connections."""
+        self._closed = True
         if self._server is not None:
             self._server.close()
             self._server = None
@@ -113,7 +120,7 @@ class ModbusServer:
         task = asyncio.current_task()
         assert task is not None
         client, *_ = writer.get_extra_info("peername") or ("",)
-        if self.allowed and not any(ip_address(client) in each for each in self.allowed):
+        if self.allowed and not any(self._allows(client, device) for device in self.allowed):
             self._report_rejection(client, "its address is not in `allow`")
             writer.transport.abort()
             return
@@ -142,8 +149,12 @@ class ModbusServer:
             writer.transport.abort()
             CLIENT_DISCONNECTED.execute({}, metadata)
 
+    def _allows(self, client: str, device: str) -> bool:
+        networks = self.allowed.get(device)
+        return not networks or any(ip_address(client) in network for network in networks)
+
     def _report_rejection(self, client: str, reason: str) -> None:
-        """Report why a client was disconnected, but only once, because most keep reconnecting."""
+        """Report why a client was rejected, but only once, because most keep retrying."""
         if (client, reason) not in self._reported and len(self._reported) < _MAX_TRACKED_REJECTIONS:
             self._reported[client, reason] = None
             CLIENT_REFUSED.execute(
@@ -159,7 +170,7 @@ class ModbusServer:
     ) -> None:
         """Handle a client's requests in order, raising ValueError if one is malformed."""
         host, port, *_ = writer.get_extra_info("sockname")
-        place = {
+        span_metadata = {
             "server_address": host,
             "server_port": port,
             "client_address": client,
@@ -170,34 +181,40 @@ class ModbusServer:
             try:
                 async with asyncio.timeout(_IO_TIMEOUT_S):
                     head += await reader.readexactly(_HEADER.size - 1)
-                    number, protocol, size, unit = _HEADER.unpack(head)
-                    if protocol or not 2 <= size <= 254:
+                    transaction_id, protocol, size, unit = _HEADER.unpack(head)
+                    if protocol or not 2 <= size <= _MAX_FRAME_LENGTH:
                         # The framing is lost, so the next request can't be located.
                         raise ValueError("it sent data that is not Modbus/TCP")
                     pdu = await reader.readexactly(size - 1)
             except (TimeoutError, EOFError):
                 raise ValueError("it sent an incomplete request") from None
             self._clients[task] = self._clients.pop(task)  # now the most recently active
-            with serve_span(place, unit, pdu) as answers:
+            with serve_span(span_metadata, unit, pdu) as answers:
                 answers.append(response := await self._answer(unit, pdu, client))
-            writer.write(_HEADER.pack(number, 0, len(response) + 1, unit) + response)
+            writer.write(_HEADER.pack(transaction_id, 0, len(response) + 1, unit) + response)
             async with asyncio.timeout(_IO_TIMEOUT_S):
                 await writer.drain()
             # Yield, so that a client that pipelines thousands of requests can't starve the others.
             await asyncio.sleep(0)
 
     async def _answer(self, unit: int, pdu: bytes, client: str) -> bytes:
-        target, started_ns = self.targets.get(unit, self.targets.get(None)), time.monotonic_ns()
+        started_ns = time.monotonic_ns()
+        target = self.targets.get(unit, self.targets.get(None))
         if target is None:
             return exception_response(pdu, GATEWAY_TARGET_NO_RESPONSE)
+        if not self._allows(client, target.device):
+            self._report_rejection(client, f"its address is not in `allow` of {target.device}")
+            return exception_response(pdu, ILLEGAL_FUNCTION)
         source: Source | Literal["refused"]
         try:
             source, response = await target.answer(pdu, client)
         except RefusedError as refusal:
-            source, response = "refused", exception_response(pdu, refusal.code)
+            source = "refused"
+            response = exception_response(pdu, refusal.code)
         except Exception as error:  # noqa: BLE001 - the connection may serve other devices too
             self._faults.log(target.device, "serving", error)
-            source, response = "refused", exception_response(pdu, DEVICE_FAILURE)
+            source = "refused"
+            response = exception_response(pdu, DEVICE_FAILURE)
         if CLIENT_SERVED.handlers:
             CLIENT_SERVED.execute(
                 {"answer_time": time.monotonic_ns() - started_ns},

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from heliograph.apps.gateway.exception_codes import BUSY, RefusedError, to_client_exception
 from heliograph.modboss import DeviceError, ExceptionReplyError, Link, LinkError
+from heliograph.modboss.links import function_codes as fc
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Mapping, Sequence
@@ -33,10 +34,10 @@ _ReadKey: TypeAlias = tuple[int, int, int]
 """The function code, address and count of a read request."""
 
 READS: Final[Mapping[int, ObjectType]] = {
-    1: "coil",
-    2: "discrete_input",
-    3: "holding_register",
-    4: "input_register",
+    fc.READ_COILS: "coil",
+    fc.READ_DISCRETE_INPUTS: "discrete_input",
+    fc.READ_HOLDING_REGISTERS: "holding_register",
+    fc.READ_INPUT_REGISTERS: "input_register",
 }
 """The object type that each function code reads."""
 _MAX_CACHED_RESPONSES: Final = 256
@@ -55,7 +56,11 @@ class SharedLink(Link):
 
     def share(self, unit: Unit) -> SharedDevice:
         """Return the shared device for a unit ID, which is the same for all entries that use it."""
-        return self._shared.setdefault(unit.device_id, SharedDevice(self, unit))
+        device = self._shared.get(unit.device_id)
+        if device is None:
+            device = self._shared[unit.device_id] = SharedDevice(self, unit)
+        device.unit = unit  # a reload may have changed its timeout or spacing
+        return device
 
     async def _request(
         self,
@@ -66,16 +71,17 @@ class SharedLink(Link):
         waited: int,
         terms: Terms | None,
     ) -> Any:
-        started_at, found = time.monotonic(), None
+        started_at = time.monotonic()
+        outcome = None
         try:
-            found = await super()._request(function, address, argument, device_id, waited, terms)
+            outcome = await super()._request(function, address, argument, device_id, waited, terms)
         except BaseException as error:
-            found = error
+            outcome = error
             raise
         finally:
             if (device := self._shared.get(device_id)) is not None:
-                device.observe(function, address, argument, found, started_at)
-        return found
+                device.observe(function, address, argument, outcome, started_at)
+        return outcome
 
 
 def shared_device_of(device: AsyncDevice[Any]) -> SharedDevice | None:
@@ -87,7 +93,8 @@ class SharedDevice:
     """One device on a shared link, as the gateway's Modbus clients see it."""
 
     def __init__(self, link: SharedLink, unit: Unit) -> None:
-        self._link, self._unit = link, unit
+        self.unit: Unit = unit
+        self._link = link
         # Each response with the time of its request, oldest first.
         self._cache: dict[_ReadKey, tuple[Sequence[int] | RefusedError, float]] = {}
         self._in_flight: dict[_ReadKey, asyncio.Task[Any]] = {}
@@ -95,43 +102,49 @@ class SharedDevice:
         self._reject_until = 0.0
 
     def observe(
-        self, function: int, address: int, argument: Any, found: Any, started_at: float
+        self, function: int, address: int, argument: Any, outcome: Any, started_at: float
     ) -> None:
         """Update the cache after a poll's or a client's request has completed.
 
-        `found` is the response, or the exception that the request raised.
+        `outcome` is the response, or the exception that the request raised.
         """
         if function not in READS:
-            if function != 43:  # a write may have changed anything, even without a confirmation
+            # A write may have changed anything, even without a confirmation.
+            if function != fc.READ_DEVICE_IDENTIFICATION:
                 self._cache.clear()
-        elif isinstance(found, LinkError):
+        elif isinstance(outcome, LinkError):
             # Each request to an offline device costs a timeout. Rejecting clients for equally long
             # leaves half of the link's time for the polls.
             now = time.monotonic()
-            self._failed, self._reject_until = to_client_exception(found), now + (now - started_at)
-        elif isinstance(found, ExceptionReplyError):
-            if found.refusal:
-                self._store((function, address, argument), to_client_exception(found), started_at)
-        elif not isinstance(found, BaseException):
+            self._failed = to_client_exception(outcome)
+            self._reject_until = now + (now - started_at)
+        elif isinstance(outcome, ExceptionReplyError):
+            if outcome.refusal:
+                self._store((function, address, argument), to_client_exception(outcome), started_at)
+        elif not isinstance(outcome, BaseException):
             self._reject_until = 0.0
-            self._store((function, address, argument), found, started_at)
+            self._store((function, address, argument), outcome, started_at)
 
-    def _store(self, key: _ReadKey, found: Sequence[int] | RefusedError, started_at: float) -> None:
+    def _store(
+        self, key: _ReadKey, outcome: Sequence[int] | RefusedError, started_at: float
+    ) -> None:
         self._cache.pop(key, None)
-        self._cache[key] = found, started_at
+        self._cache[key] = outcome, started_at
         if len(self._cache) > _MAX_CACHED_RESPONSES:
             del self._cache[next(iter(self._cache))]
 
     def _lookup(self, key: _ReadKey, since: float) -> Sequence[int] | None:
         function, address, count = key
-        for (known, start, size), (found, started_at) in reversed(self._cache.items()):
+        for (cached_function, start, size), (outcome, started_at) in reversed(self._cache.items()):
             if started_at < since:
                 break
-            if isinstance(found, RefusedError):
-                if (known, start, size) == key:
-                    raise RefusedError(found.code)
-            elif known == function and start <= address and address + count <= start + size:
-                return found[address - start : address - start + count]
+            if isinstance(outcome, RefusedError):
+                if (cached_function, start, size) == key:
+                    raise RefusedError(outcome.code)
+            elif (
+                cached_function == function and start <= address and address + count <= start + size
+            ):
+                return outcome[address - start : address - start + count]
         return None
 
     async def read(
@@ -142,9 +155,10 @@ class SharedDevice:
         Raises:
             RefusedError: The device rejected the request, did not respond, or is overloaded.
         """
-        now, key = time.monotonic(), (function, address, count)
-        if (found := self._lookup(key, now - max_age)) is not None:
-            return found, "memory"
+        now = time.monotonic()
+        key = (function, address, count)
+        if (outcome := self._lookup(key, now - max_age)) is not None:
+            return outcome, "memory"
         if self._failed is not None and now < self._reject_until:
             raise RefusedError(self._failed.code)
         source: Source = "joined"
@@ -152,7 +166,7 @@ class SharedDevice:
             if len(self._in_flight) >= _MAX_PENDING_REQUESTS:
                 raise RefusedError(BUSY)
             source = "request"
-            request = self._run_serialized(self._unit.read(READS[function], address, count))
+            request = self._run_serialized(self.unit.read(READS[function], address, count))
             task = self._in_flight[key] = asyncio.create_task(request)
             task.add_done_callback(lambda task: self._on_done(key, task))
         # A client that disconnects must not cancel the request for the others.
@@ -169,9 +183,9 @@ class SharedDevice:
         Raises:
             RefusedError: The device rejected the request or did not respond.
         """
-        key = self._link.ask(43, first, kind, self._unit.device_id)
-        found: tuple[dict[int, bytes], int | None] = await self._run_serialized(key)
-        return found
+        request = self._link.ask(fc.READ_DEVICE_IDENTIFICATION, first, kind, self.unit.device_id)
+        response: tuple[dict[int, bytes], int | None] = await self._run_serialized(request)
+        return response
 
     async def _run_serialized(self, request: Coroutine[Any, Any, Any]) -> Any:
         try:

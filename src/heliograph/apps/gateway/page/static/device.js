@@ -1,124 +1,181 @@
 // SPDX-License-Identifier: Apache-2.0
 // The device details view: a chart for each value, polling statistics and recent activity.
 
-import { curve } from "./curve.js";
-import { age, hours, present, wrappable } from "./devices.js";
+import { sparkline } from "./sparkline.js";
+import { age, timeAxis, currentValue, wrappable } from "./devices.js";
 import { h } from "./dom.js";
 import { duration, unit } from "./format.js";
-import { needs, needsPanel } from "./needs.js";
-import { address } from "./plant.js";
+import { attentionEntries, attentionPanel } from "./attention.js";
+import { deviceLink } from "./plant.js";
 import { clientsPanel, panel, writesPanel } from "./traffic.js";
-import { ago, clock, digits, exact, label, percent, switches } from "./words.js";
+import { formatAge, formatTime, formatNumber, formatExact, label, formatPercent, isDiscrete } from "./value_format.js";
 
 // A device with more values than this gets a filter.
 const MAX_UNFILTERED_VALUES = 8;
 
 const isSet = (value) => value !== undefined && value !== null && value !== "";
 
-function series(plant, device, value) {
-  const known = value.curve.filter((each) => each !== null);
-  const ends = known.length && !switches(value) && !value.secondary ? [...new Set([Math.min(...known), Math.max(...known)].map(digits))] : [];
-  const range = ends.length ? `${ends.length > 1 ? "range" : "constant at"} ${ends.join(" to ")} ${unit(value.unit)}` : "";
-  // Only values that are polled less often than the rest have their own age.
-  const seldom = isSet(value.age) && !value.missing;
-  const limits = [isSet(value.below) && `below ${exact(value.below)}`, isSet(value.above) && `above ${exact(value.above)}`].filter(Boolean);
-  return h(
-    "div",
-    { class: `series${value.alarm ? " alarm" : ""}${value.secondary ? " secondary" : ""}`, "data-key": value.name },
-    h("span", {}, h("b", { title: value.name }, wrappable(label(value))), h("span", { class: "under" }, range), limits.length > 0 && h("span", { class: "under" }, `alarm ${limits.join(" or ")}`)),
-    h("span", { class: "curve" }, curve(value, { area: !switches(value) && !value.secondary })),
-    h("span", { class: "right" }, present(value, device), seldom && h("span", { class: "under" }, `read ${age(plant, value)} ago`), value.missing && h("span", { class: "under" }, `since ${clock(value.since, plant.now)}: ${value.missing}`)),
-  );
+function valueRow(plant, device, value) {
+    const readings = value.curve.filter((point) => point !== null);
+    const extremes =
+        readings.length && !isDiscrete(value) && !value.secondary
+            ? [...new Set([Math.min(...readings), Math.max(...readings)].map(formatNumber))]
+            : [];
+    const range = extremes.length
+        ? `${extremes.length > 1 ? "range" : "constant at"} ${extremes.join(" to ")} ${unit(value.unit)}`
+        : "";
+    // Only values that are polled less often than the rest have their own age.
+    const hasSeparateAge = isSet(value.age) && !value.missing;
+    const limits = [
+        isSet(value.below) && `below ${formatExact(value.below)}`,
+        isSet(value.above) && `above ${formatExact(value.above)}`,
+    ].filter(Boolean);
+    return h(
+        "div",
+        {
+            class: `series${value.alarm ? " alarm" : ""}${value.secondary ? " secondary" : ""}`,
+            "data-key": `value ${value.name}`, // the prefix distinguishes it from the IDs of its siblings
+        },
+        h(
+            "span",
+            {},
+            h("b", { title: value.name }, wrappable(label(value))),
+            h("span", { class: "under" }, range),
+            limits.length > 0 && h("span", { class: "under" }, `alarm ${limits.join(" or ")}`),
+        ),
+        h("span", { class: "curve" }, sparkline(value, { area: !isDiscrete(value) && !value.secondary })),
+        h(
+            "span",
+            { class: typeof value.value === "string" ? "right text" : "right" },
+            currentValue(value, device),
+            hasSeparateAge && h("span", { class: "under" }, `read ${age(plant, value)} ago`),
+            value.missing &&
+                h("span", { class: "under" }, `since ${formatTime(value.since, plant.now)}: ${value.missing}`),
+        ),
+    );
 }
 
-function condition(plant, device) {
-  if (device.state === "silent") return `Asleep since ${clock(device.since, plant.now)}, during its configured silent hours.`;
-  if (device.state === "failing") return `No ${device.refused ? "values" : "response"} for ${ago(plant.time - device.since)}. The charts end at the last reading.`;
-  if (device.state === "starting") return "Waiting for the first reading.";
-  if (device.state === "elsewhere") return device.by ? `Gateway ${device.by} polls this device.` : "Another gateway is about to take over this device.";
-  return `Read ${age(plant, device) || "0 s"} ago.`;
+function describeState(plant, device) {
+    if (device.state === "silent")
+        return `Asleep since ${formatTime(device.since, plant.now)}, during its configured silent hours.`;
+    if (device.state === "failing" && device.values.some((value) => value.current))
+        return `Some of its values have been unavailable for ${formatAge(plant.time - device.since)}.`;
+    if (device.state === "failing")
+        return `No ${device.refused ? "values" : "response"} for ${formatAge(plant.time - device.since)}. The charts end at the last reading.`;
+    if (device.state === "starting") return "Waiting for the first reading.";
+    if (device.state === "elsewhere")
+        return device.by
+            ? `Gateway ${device.by} polls this device.`
+            : "Another gateway is about to take over this device.";
+    return `Read ${age(plant, device) || "0 s"} ago.`;
 }
 
-function about(plant, device) {
-  const line = plant.lines.find((each) => each.address === device.line);
-  const facts = {
-    address: device.line,
-    "unit ID": device.unit,
-    schema: device.schema,
-    "poll interval": isSet(device.every) && `${device.every} s`,
-    "polled by": device.by,
-    group: device.group,
-    [`requests in the last ${device.counted < 60 ? `${device.counted} s` : "minute"}`]: device.requests,
-    "failed requests": device.failed,
-    "p95 latency": device.p95 && duration(1e6 * device.p95),
-    "line utilization": line && `${percent(line.busy)} (the gateway's own requests)`,
-  };
-  const known = Object.entries(facts).filter(([, fact]) => isSet(fact) && fact !== false);
-  return panel("about-device", "Polling", "", h("dl", {}, known.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, String(fact))])));
+function pollingPanel(plant, device) {
+    const line = plant.lines.find((candidate) => candidate.address === device.line);
+    const facts = {
+        address: device.line,
+        "unit ID": device.unit,
+        schema: device.schema,
+        "poll interval": isSet(device.every) && `${device.every} s`,
+        "polled by": device.by,
+        group: device.group,
+        [`requests in the last ${device.counted < 60 ? `${device.counted} s` : "minute"}`]: device.requests,
+        "failed requests": device.failed,
+        "p95 latency": device.p95 && duration(1e6 * device.p95),
+        "line utilization": line && `${formatPercent(line.busy)} (the gateway's own requests)`,
+    };
+    const availableFacts = Object.entries(facts).filter(([, fact]) => isSet(fact) && fact !== false);
+    return panel(
+        "about-device",
+        "Polling",
+        "",
+        h(
+            "dl",
+            {},
+            availableFacts.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, String(fact))]),
+        ),
+    );
 }
 
-function tries(device) {
-  const rows = device.tries.map((each) =>
-    h(
-      "div",
-      { class: "send" },
-      h("span", {}, each.asked),
-      h("span", { class: each.good ? "good" : "bad" }, each.said),
-      h("span", { class: "under" }, `${new Date(each.at).toLocaleTimeString("en-GB")}, after ${duration(1e6 * each.took)}`),
-    ),
-  );
-  return panel("tries", "Last failed poll", "", h("div", { class: "rows" }, rows));
+function attemptsPanel(device) {
+    const rows = device.tries.map((attempt) =>
+        h(
+            "div",
+            { class: "send" },
+            h("span", {}, attempt.asked),
+            h("span", { class: attempt.good ? "good" : "bad" }, attempt.said),
+            h(
+                "span",
+                { class: "under" },
+                `${new Date(attempt.at).toLocaleTimeString("en-GB")}, after ${duration(1e6 * attempt.took)}`,
+            ),
+        ),
+    );
+    return panel("tries", "Last failed poll", "", h("div", { class: "rows" }, rows));
 }
 
 function valueRows(plant, device, text) {
-  const wanted = text.trim().toLowerCase();
-  const found = device.values.filter((each) => [each.name, label(each), unit(each.unit)].some((part) => part.toLowerCase().includes(wanted)));
-  if (wanted && !found.length) return h("p", { class: "nothing" }, h("b", {}, `No value matches “${text.trim()}”.`), "The filter searches names and units.");
-  // Values with an alarm limit come first, even if they are settings or diagnostics.
-  const isLast = (each) => each.secondary && !isSet(each.above) && !isSet(each.below);
-  const last = found.filter(isLast);
-  return [
-    found.some((each) => each.curve.length) && h("div", { class: "axis", id: "axis" }, hours(plant, 3)),
-    found.filter((each) => !isLast(each)).map((each) => series(plant, device, each)),
-    last.length > 0 && h("h2", { id: "secondary" }, "Settings and diagnostics"),
-    last.map((each) => series(plant, device, each)),
-  ];
+    const query = text.trim().toLowerCase();
+    const matches = device.values.filter((value) =>
+        [value.name, label(value), unit(value.unit)].some((part) => part.toLowerCase().includes(query)),
+    );
+    if (query && !matches.length)
+        return h(
+            "p",
+            { class: "nothing" },
+            h("b", {}, `No value matches “${text.trim()}”.`),
+            "The filter searches names and units.",
+        );
+    // Values with an alarm limit come first, even if they are settings or diagnostics.
+    const isSecondary = (value) => value.secondary && !isSet(value.above) && !isSet(value.below);
+    const secondary = matches.filter(isSecondary);
+    return [
+        matches.some((value) => value.curve.length) && h("div", { class: "axis", id: "axis" }, timeAxis(plant, 3)),
+        matches.filter((value) => !isSecondary(value)).map((value) => valueRow(plant, device, value)),
+        secondary.length > 0 && h("h2", { id: "secondary" }, "Settings and diagnostics"),
+        secondary.map((value) => valueRow(plant, device, value)),
+    ];
 }
 
 /** Renders the details view of a device. `text` is the content of `filter`, its search input. */
 export function devicePage(plant, device, text, filter) {
-  const its = needs(plant).filter((each) => each.to === address(device.name));
-  const clients = plant.clients.filter((each) => each.device === device.name);
-  const writes = plant.writes.filter((each) => each.device === device.name);
-  return [
-    h("p", { id: "crumbs" }, h("a", { class: "button", href: "#", id: "back" }, "‹ All devices")),
-    h(
-      "div",
-      { class: "split", id: "device" },
-      h(
-        "div",
-        {},
-        needsPanel(its, plant.now, { all: true }),
+    const entries = attentionEntries(plant).filter((entry) => entry.to === deviceLink(device.name));
+    const clients = plant.clients.filter((client) => client.device === device.name);
+    const writes = plant.writes.filter((write) => write.device === device.name);
+    return [
+        h("p", { id: "crumbs" }, h("a", { class: "button", href: "#", id: "back" }, "‹ All devices")),
         h(
-          "section",
-          { class: "panel", id: "values" },
-          h(
             "div",
-            { class: "whole" },
-            h("div", {}, h("h1", { id: "subject", tabindex: -1 }, device.name), h("p", {}, condition(plant, device))),
-            device.values.length > MAX_UNFILTERED_VALUES && filter,
-          ),
-          valueRows(plant, device, text),
+            { class: "split", id: "device" },
+            h(
+                "div",
+                {},
+                attentionPanel(entries, plant.now, { expanded: true }),
+                h(
+                    "section",
+                    { class: "panel", id: "values" },
+                    h(
+                        "div",
+                        { class: "whole" },
+                        h(
+                            "div",
+                            {},
+                            h("h1", { id: "subject", tabindex: -1 }, device.name),
+                            h("p", {}, describeState(plant, device)),
+                        ),
+                        device.values.length > MAX_UNFILTERED_VALUES && filter,
+                    ),
+                    valueRows(plant, device, text),
+                ),
+            ),
+            h(
+                "div",
+                {},
+                pollingPanel(plant, device),
+                device.tries?.length > 0 && attemptsPanel(device),
+                clients.length > 0 && clientsPanel(plant, clients),
+                writes.length > 0 && writesPanel(plant, writes),
+            ),
         ),
-      ),
-      h(
-        "div",
-        {},
-        about(plant, device),
-        device.tries?.length > 0 && tries(device),
-        clients.length > 0 && clientsPanel(plant, clients),
-        writes.length > 0 && writesPanel(plant, writes),
-      ),
-    ),
-  ];
+    ];
 }

@@ -1,224 +1,325 @@
 // SPDX-License-Identifier: Apache-2.0
 // The device list: cards for a few devices, tiles for dozens, collapsible groups for hundreds. The order is stable.
 
-import { curve } from "./curve.js";
+import { sparkline } from "./sparkline.js";
 import { h, s, walkable } from "./dom.js";
 import { plural, unit } from "./format.js";
-import { address, isImplausible, isLow, isQuiet, lack } from "./plant.js";
-import { ago, clock, digits, label, median, shown } from "./words.js";
+import { deviceLink, isImplausible, isLow, isStale, failureLabel } from "./plant.js";
+import { formatAge, formatTime, formatNumber, label, median, formatValue } from "./value_format.js";
 
-const STATES = {
-  ok: "online",
-  alarm: "alarm",
-  implausible: "implausible",
-  failing: "no response",
-  silent: "asleep",
-  starting: "first reading",
-  elsewhere: "unknown",
+const STATUS_LABELS = {
+    ok: "online",
+    alarm: "alarm",
+    implausible: "implausible",
+    failing: "no response",
+    silent: "asleep",
+    starting: "first reading",
+    elsewhere: "unknown",
 };
 /** The maximum number of devices that are shown as cards, and as tiles. */
 export const MAX_CARDS = 8;
 export const MAX_TILES = 60;
 const VALUES_PER_TILE = 4;
+/** The number of columns for each number of cards, which keeps the rows evenly filled. */
+const CARD_COLUMNS = [0, 1, 2, 3, 4, 3, 3, 4, 4];
 
 /** A badge for the gateway that polls a device, shown only in a fleet. */
-function reader(plant, device) {
-  if (plant.gateways.length < 2 || !device.by) return null;
-  return h("span", { class: `by ${colour(plant, device.by)}`, title: `polled by ${device.by}` }, plant.short(device.by));
+function gatewayBadge(plant, device) {
+    if (plant.gateways.length < 2 || !device.by) return null;
+    return h(
+        "span",
+        { class: `by ${gatewayColor(plant, device.by)}`, title: `polled by ${device.by}` },
+        plant.shortName(device.by),
+    );
 }
 
-export const colour = (plant, gateway) => `m${plant.gateways.findIndex((each) => each.name === gateway) % 8}`;
+export const gatewayColor = (plant, gateway) =>
+    `m${plant.gateways.findIndex((candidate) => candidate.name === gateway) % 8}`;
 
 /** The formatted age of a device's values, or "" if it has none. */
-export const age = (plant, device) => (typeof device.age === "number" ? ago(plant.time - plant.now + 1000 * device.age) : "");
+export const age = (plant, device) =>
+    typeof device.age === "number" ? formatAge(plant.time - plant.now + 1000 * device.age) : "";
 
-function condition(plant, device) {
-  switch (plant.kind(device)) {
-    case "failing":
-      return h("span", { class: "chip bad" }, `${lack(device)} for ${ago(plant.time - device.since)}`);
-    case "silent":
-      return h("span", { class: "chip plain" }, `asleep since ${clock(device.since, plant.now)}`);
-    case "alarm":
-    case "implausible":
-      return h("span", { class: "chip warn" }, plant.kind(device));
-    case "starting":
-    case "elsewhere":
-      return h("span", { class: "quiet" }, STATES[device.state]);
-    default:
-      return h("span", { class: "quiet num", title: "time since the last response" }, age(plant, device));
-  }
+function statusBadge(plant, device) {
+    switch (plant.status(device)) {
+        case "failing":
+            return h(
+                "span",
+                { class: "chip bad" },
+                `${failureLabel(device)} for ${formatAge(plant.time - device.since)}`,
+            );
+        case "silent":
+            return h("span", { class: "chip plain" }, `asleep since ${formatTime(device.since, plant.now)}`);
+        case "alarm":
+        case "implausible":
+            return h("span", { class: "chip warn" }, plant.status(device));
+        case "starting":
+        case "elsewhere":
+            return h("span", { class: "quiet" }, STATUS_LABELS[device.state]);
+        default:
+            return h("span", { class: "quiet num", title: "time since the last response" }, age(plant, device));
+    }
 }
 
 /** The last value that was read. */
-const last = (value) => value.value ?? value.curve.findLast((each) => each !== null) ?? null;
+const lastReading = (value) => value.value ?? value.curve.findLast((point) => point !== null) ?? null;
 
 /** The current value, or the last known value in gray. */
-export function present(value, device) {
-  const old = isQuiet(device) || value.missing;
-  const text = !old ? h("b", {}, shown(value)) : last(value) === null ? "–" : `was ${shown(value, last(value))}`;
-  const marks = old ? { class: "now old" } : value.implausible ? { class: "now implausible", title: "implausible value" } : { class: "now" };
-  return h("span", marks, text, " ", h("i", {}, unit(value.unit)));
+export function currentValue(value, device) {
+    const isOutdated = (isStale(device) && !value.current) || value.missing;
+    const suffix = [" ", h("i", {}, unit(value.unit))];
+    if (isOutdated) {
+        const reading = lastReading(value);
+        return h("span", { class: "now old" }, reading === null ? "–" : `was ${formatValue(value, reading)}`, suffix);
+    }
+    const attributes = value.implausible ? { class: "now implausible", title: "implausible value" } : { class: "now" };
+    return h("span", attributes, h("b", {}, formatValue(value)), suffix);
 }
 
 /** Lets a long name wrap after its underscores. Truncating it would hide the end, where similar names differ. */
 export const wrappable = (text) => text.split(/(?<=_)/).flatMap((word, index) => (index ? [h("wbr"), word] : word));
 
-const nameOf = (value) => h("span", { class: "name", title: value.name }, wrappable(label(value)));
+const valueName = (value) => h("span", { class: "name", title: value.name }, wrappable(label(value)));
 
-function head(plant, device) {
-  return h("span", { class: "head" }, h("b", {}, device.name), reader(plant, device), condition(plant, device));
+function deviceHeader(plant, device) {
+    return h(
+        "span",
+        { class: "head" },
+        h("b", {}, device.name),
+        gatewayBadge(plant, device),
+        statusBadge(plant, device),
+    );
 }
 
 function tile(plant, device) {
-  return h(
-    "a",
-    { class: `tile ${plant.kind(device)}`, href: address(device.name), "data-key": device.name },
-    head(plant, device),
-    device.values.slice(0, VALUES_PER_TILE).map((value) =>
-      h("span", { class: `value${value.alarm ? " alarm" : ""}` }, nameOf(value), curve(value), present(value, device)),
-    ),
-  );
+    return h(
+        "a",
+        { class: `tile ${plant.status(device)}`, href: deviceLink(device.name), "data-key": device.name },
+        deviceHeader(plant, device),
+        device.values
+            .slice(0, VALUES_PER_TILE)
+            .map((value) =>
+                h(
+                    "span",
+                    { class: `value${value.alarm ? " alarm" : ""}` },
+                    valueName(value),
+                    sparkline(value),
+                    currentValue(value, device),
+                ),
+            ),
+    );
 }
 
 /** The time axis that all charts share, with `ticks` evenly spaced labels. */
-export function hours(plant, ticks) {
-  const span = plant.now - plant.begin;
-  const times = Array.from({ length: ticks }, (_, index) => plant.begin + (span * index) / (ticks - 1));
-  const text = (time, index) => (span >= ticks * 60_000 ? clock(time, plant.now) : index === ticks - 1 ? "now" : `${Math.round((plant.now - time) / 1000)} s ago`);
-  return h("span", { class: "hours" }, times.map((time, index) => h("span", {}, text(time, index))));
+export function timeAxis(plant, ticks) {
+    const span = plant.now - plant.chartStart;
+    const times = Array.from({ length: ticks }, (_, index) => plant.chartStart + (span * index) / (ticks - 1));
+    function text(time, index) {
+        if (span >= ticks * 60_000) return formatTime(time, plant.now);
+        return index === ticks - 1 ? "now" : `${Math.round((plant.now - time) / 1000)} s ago`;
+    }
+    return h(
+        "span",
+        { class: "hours" },
+        times.map((time, index) => h("span", {}, text(time, index))),
+    );
 }
 
 function card(plant, device) {
-  const [main, ...others] = device.values;
-  return h(
-    "a",
-    { class: `panel card ${plant.kind(device)}`, href: address(device.name), "data-key": device.name },
-    head(plant, device),
-    main && [
-      h("span", { class: "main" }, present(main, device)),
-      nameOf(main),
-      curve(main, { area: true }),
-      main.curve.some((each) => each !== null) && hours(plant, 2),
-    ],
-    others.map((value) =>
-      h("span", { class: `value${value.alarm ? " alarm" : ""}` }, nameOf(value), present(value, device)),
-    ),
-  );
+    const [main, ...others] = device.values;
+    return h(
+        "a",
+        { class: `panel card ${plant.status(device)}`, href: deviceLink(device.name), "data-key": device.name },
+        deviceHeader(plant, device),
+        main && [
+            h("span", { class: "main" }, currentValue(main, device)),
+            valueName(main),
+            sparkline(main, { area: true }),
+            main.curve.some((point) => point !== null) && timeAxis(plant, 2),
+        ],
+        others.map((value) =>
+            h("span", { class: `value${value.alarm ? " alarm" : ""}` }, valueName(value), currentValue(value, device)),
+        ),
+    );
 }
 
 /** Draws a bar for each device of the most common type, which makes outliers easy to spot. */
-function bars(alike, usual) {
-  const most = Math.max(...alike.filter((each) => each.state === "ok").map((each) => each.values[0].value), 0) || 1;
-  return s(
-    "svg",
-    { class: "each", viewBox: `0 0 ${alike.length} 10`, preserveAspectRatio: "none", "aria-hidden": "true" },
-    alike.map((device, index) => {
-      const quiet = device.state !== "ok";
-      const height = quiet ? 2 : Math.max(0.6, (10 * device.values[0].value) / most);
-      const kind = quiet ? device.state : isLow(device.values[0].value, usual) && "low";
-      return s("rect", { class: kind, x: index + 0.12, width: 0.76, y: (10 - height).toFixed(1), height: height.toFixed(1) });
-    }),
-  );
+function comparisonBars(peers, typical) {
+    const max =
+        Math.max(...peers.filter((device) => device.state === "ok").map((device) => device.values[0].value), 0) || 1;
+    return s(
+        "svg",
+        { class: "each", viewBox: `0 0 ${peers.length} 10`, preserveAspectRatio: "none", "aria-hidden": "true" },
+        peers.map((device, index) => {
+            const hasNoValue = device.state !== "ok";
+            const height = hasNoValue ? 2 : Math.max(0.6, (10 * device.values[0].value) / max);
+            const kind = hasNoValue ? device.state : isLow(device.values[0].value, typical) && "low";
+            return s("rect", {
+                class: kind,
+                x: index + 0.12,
+                width: 0.76,
+                y: (10 - height).toFixed(1),
+                height: height.toFixed(1),
+            });
+        }),
+    );
 }
 
-function groupSummary(plant, all) {
-  const failing = all.filter((each) => each.state === "failing").length;
-  const alarms = all.filter((each) => plant.kind(each) === "alarm").length;
-  const asleep = all.filter((each) => each.state === "silent").length;
-  const good = all.filter((each) => each.state === "ok").length;
-  if (failing) return h("b", { class: "bad" }, `${failing} of ${all.length} without values`);
-  if (alarms) return h("b", { class: "warn" }, plural(alarms, "device"), " with an alarm");
-  if (all.some(isImplausible)) return h("b", { class: "warn" }, `${all.filter(isImplausible).length} of ${all.length} implausible`);
-  return h("span", { class: "quiet" }, asleep ? `${asleep} of ${all.length} asleep` : `${good < all.length ? `${good} of ` : ""}${all.length} responding`);
+function groupSummary(plant, devices) {
+    const failing = devices.filter((device) => device.state === "failing").length;
+    const alarms = devices.filter((device) => plant.status(device) === "alarm").length;
+    const asleep = devices.filter((device) => device.state === "silent").length;
+    const responding = devices.filter((device) => device.state === "ok").length;
+    if (failing) return h("b", { class: "bad" }, `${failing} of ${devices.length} without values`);
+    if (alarms) return h("b", { class: "warn" }, plural(alarms, "device"), " with an alarm");
+    if (devices.some(isImplausible))
+        return h("b", { class: "warn" }, `${devices.filter(isImplausible).length} of ${devices.length} implausible`);
+    if (asleep) return h("span", { class: "quiet" }, `${asleep} of ${devices.length} asleep`);
+    const share = responding < devices.length ? `${responding} of ${devices.length}` : devices.length;
+    return h("span", { class: "quiet" }, `${share} responding`);
 }
 
-function line(plant, device) {
-  const [value] = device.values;
-  return h(
-    "a",
-    { href: address(device.name), "data-key": device.name },
-    h("span", { class: "one" }, device.name),
-    value ? curve(value) : h("span"),
-    device.state === "failing" ? h("b", { class: "bad" }, lack(device)) : value ? present(value, device) : h("span"),
-    h("span", { class: "quiet num" }, age(plant, device)),
-  );
+function deviceRow(plant, device) {
+    const [value] = device.values;
+    return h(
+        "a",
+        { href: deviceLink(device.name), "data-key": device.name },
+        h("span", { class: "one" }, device.name),
+        value ? sparkline(value) : h("span"),
+        device.state === "failing"
+            ? h("b", { class: "bad" }, failureLabel(device))
+            : value
+              ? currentValue(value, device)
+              : h("span"),
+        h("span", { class: "quiet num" }, age(plant, device)),
+    );
 }
 
-function group(plant, name, all, { opened, redraw }) {
-  const numbers = all.filter((each) => typeof each.values[0]?.value === "number");
-  const kinds = [...Map.groupBy(numbers, (each) => `${each.schema} ${each.values[0].name}`).values()];
-  const alike = kinds.reduce((most, each) => (each.length > most.length ? each : most), []);
-  const found = alike.filter((each) => each.state === "ok").map((each) => each.values[0]);
-  const values = found.map((each) => each.value);
-  const range = found.length ? `${label(found[0])} ${digits(Math.min(...values))} to ${digits(Math.max(...values))} ${unit(found[0].unit)}` : "no values";
-  const open = opened.has(name);
-  // The `toggle` event fires too late: a render in between would close the group again.
-  function toggle(event) {
-    event.preventDefault();
-    if (!opened.delete(name)) opened.add(name);
-    redraw();
-  }
-  return h(
-    "details",
-    { "data-key": name || "–", open },
-    h("summary", { onclick: toggle }, h("b", { class: "one" }, name || "others"), groupSummary(plant, all), bars(alike, median(values)), h("span", { class: "range quiet" }, range)),
-    h("div", { class: "inner" }, open && all.map((each) => line(plant, each))),
-  );
+function collapsibleGroup(plant, name, devices, { opened, redraw }) {
+    const numericDevices = devices.filter((device) => typeof device.values[0]?.value === "number");
+    const devicesByType = [
+        ...Map.groupBy(numericDevices, (device) => `${device.schema} ${device.values[0].name}`).values(),
+    ];
+    const peers = devicesByType.reduce(
+        (largest, candidate) => (candidate.length > largest.length ? candidate : largest),
+        [],
+    );
+    const mainValues = peers.filter((device) => device.state === "ok").map((device) => device.values[0]);
+    const readings = mainValues.map((value) => value.value);
+    const range = mainValues.length
+        ? `${label(mainValues[0])} ${formatNumber(Math.min(...readings))} to ${formatNumber(Math.max(...readings))} ${unit(mainValues[0].unit)}`
+        : "no values";
+    const open = opened.has(name);
+    // The `toggle` event fires too late: a render in between would close the group again.
+    function toggle(event) {
+        event.preventDefault();
+        if (!opened.delete(name)) opened.add(name);
+        redraw();
+    }
+    return h(
+        "details",
+        { "data-key": name || "–", open },
+        h(
+            "summary",
+            { onclick: toggle },
+            h("b", { class: "one" }, name || "others"),
+            groupSummary(plant, devices),
+            comparisonBars(peers, median(readings)),
+            h("span", { class: "range quiet" }, range),
+        ),
+        h("div", { class: "inner" }, open && devices.map((device) => deviceRow(plant, device))),
+    );
 }
 
-function matching(plant, text) {
-  const wanted = text.trim().toLowerCase();
-  if (!wanted) return plant.devices;
-  return plant.devices.filter((each) =>
-    [each.name, each.group, each.line, each.schema, STATES[plant.kind(each)]].some((part) => part?.toLowerCase().includes(wanted)),
-  );
+function filterDevices(plant, text) {
+    const query = text.trim().toLowerCase();
+    if (!query) return plant.devices;
+    return plant.devices.filter((device) =>
+        [device.name, device.group, device.line, device.schema, STATUS_LABELS[plant.status(device)]].some((part) =>
+            part?.toLowerCase().includes(query),
+        ),
+    );
 }
 
-function list(plant, view) {
-  const { text } = view;
-  const found = matching(plant, text);
-  if (!found.length) {
-    return h("p", { class: "nothing" }, h("b", {}, `No device matches “${text.trim()}”.`), "The filter searches names, groups, addresses, schemas and states.");
-  }
-  const groups = [...Map.groupBy(found, (each) => each.group)];
-  if (found.length > MAX_TILES) return h("div", { class: "many" }, groups.map(([name, all]) => group(plant, name, all, view)));
-  return groups.map(([name, all]) =>
-    h(
-      "div",
-      { class: "group", "data-key": `group ${name}` },
-      groups.length > 1 && h("h3", {}, name || "others"),
-      h("div", { class: "tiles" }, all.map((each) => tile(plant, each))),
-    ),
-  );
+function deviceList(plant, view) {
+    const { text } = view;
+    const matches = filterDevices(plant, text);
+    if (!matches.length) {
+        return h(
+            "p",
+            { class: "nothing" },
+            h("b", {}, `No device matches “${text.trim()}”.`),
+            "The filter searches names, groups, addresses, schemas and states.",
+        );
+    }
+    const groups = [...Map.groupBy(matches, (device) => device.group)];
+    if (matches.length > MAX_TILES)
+        return h(
+            "div",
+            { class: "many" },
+            groups.map(([name, devices]) => collapsibleGroup(plant, name, devices, view)),
+        );
+    return groups.map(([name, devices]) =>
+        h(
+            "div",
+            { class: "group", "data-key": `group ${name}` },
+            groups.length > 1 && h("h3", {}, name || "others"),
+            h(
+                "div",
+                { class: "tiles" },
+                devices.map((device) => tile(plant, device)),
+            ),
+        ),
+    );
 }
 
 /** Renders all devices. `view` has the filter `text`, the `opened` groups and `redraw()`. `filter` is the search input. */
 export function devicesPanel(plant, view, filter) {
-  const { devices } = plant;
-  if (devices.length <= MAX_CARDS) {
-    const columns = devices.length < 4 ? devices.length : devices.length === 4 || devices.length > 6 ? 4 : 3;
-    const all = h("section", { class: `cards in${columns}`, id: "devices", "aria-label": "Devices" }, devices.map((each) => card(plant, each)));
-    walkable(all, "a");
-    return all;
-  }
-  const all = h("div", { id: "list" }, list(plant, view));
-  walkable(all, "a, summary");
-  return h("section", { class: "panel", id: "devices" }, h("div", { class: "title" }, h("h2", {}, "Devices"), filter), all);
+    const { devices } = plant;
+    if (devices.length <= MAX_CARDS) {
+        const columns = CARD_COLUMNS[devices.length];
+        const cards = h(
+            "section",
+            { class: `cards in${columns}`, id: "devices", "aria-label": "Devices" },
+            devices.map((device) => card(plant, device)),
+        );
+        walkable(cards, "a");
+        return cards;
+    }
+    const listing = h("div", { id: "list" }, deviceList(plant, view));
+    walkable(listing, "a, summary");
+    return h(
+        "section",
+        { class: "panel", id: "devices" },
+        h("div", { class: "title" }, h("h2", {}, "Devices"), filter),
+        listing,
+    );
 }
 
 /** Draws a status square for each device, in list order. Keyboards and screen readers use the list instead. */
-export function map(plant) {
-  const small = plant.devices.length > MAX_TILES;
-  return h(
-    "div",
-    { class: `map${small ? " small" : ""}`, "aria-hidden": "true" },
-    [...plant.groups].map(([name, all]) =>
-      h(
+export function statusMap(plant) {
+    const small = plant.devices.length > MAX_TILES;
+    return h(
         "div",
-        {},
-        h("h3", {}, name),
-        h("div", {}, all.map((each) => h("a", { class: plant.kind(each), href: address(each.name), title: `${each.name}: ${STATES[plant.kind(each)]}`, tabindex: -1 }))),
-      ),
-    ),
-  );
+        { class: `map${small ? " small" : ""}`, "aria-hidden": "true" },
+        [...plant.groups].map(([name, devices]) =>
+            h(
+                "div",
+                {},
+                h("h3", {}, name),
+                h(
+                    "div",
+                    {},
+                    devices.map((device) =>
+                        h("a", {
+                            class: plant.status(device),
+                            href: deviceLink(device.name),
+                            title: `${device.name}: ${STATUS_LABELS[plant.status(device)]}`,
+                            tabindex: -1,
+                        }),
+                    ),
+                ),
+            ),
+        ),
+    );
 }

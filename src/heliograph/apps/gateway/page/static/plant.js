@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Wraps the state that the gateway returns, and derives facts from it.
 
-import { median } from "./words.js";
+import { median } from "./value_format.js";
 
 // A device is an outlier if its value is below this fraction of the median of similar devices.
 const OUTLIER_RATIO = 0.6;
@@ -13,78 +13,89 @@ const AGREEMENT_TOLERANCE = 0.25;
 
 /** The gateway's state, with helpers for querying it. */
 export class Plant {
-  constructor(state) {
-    Object.assign(this, state);
-    this.arrived = performance.now();
-    this.heard = Date.now();
-    this.named = new Map(state.devices.map((each) => [each.name, each]));
-    this.alarmed = new Set(state.alarms.map((each) => each.device));
-    this.groups = Map.groupBy(state.devices, (each) => each.group);
-  }
+    constructor(state) {
+        Object.assign(this, state);
+        this.receivedAtMonotonic = performance.now();
+        this.receivedAt = Date.now();
+        this.devicesByName = new Map(state.devices.map((device) => [device.name, device]));
+        this.devicesInAlarm = new Set(state.alarms.map((alarm) => alarm.device));
+        this.groups = Map.groupBy(state.devices, (device) => device.group);
+    }
 
-  /** The current time on the gateway's clock, extrapolated from its last response. */
-  get time() {
-    return this.now + performance.now() - this.arrived;
-  }
+    /** The current time on the gateway's clock, extrapolated from its last response. */
+    get time() {
+        return this.now + performance.now() - this.receivedAtMonotonic;
+    }
 
-  /** "failing", "alarm", "implausible", "silent" (during its silent hours), "starting", "elsewhere" or "ok". */
-  kind(device) {
-    if (device.state !== "failing" && this.alarmed.has(device.name)) return "alarm";
-    return isImplausible(device) ? "implausible" : device.state;
-  }
+    /** "failing", "alarm", "implausible", "silent" (during its silent hours), "starting", "elsewhere" or "ok". */
+    status(device) {
+        if (device.state !== "failing" && this.devicesInAlarm.has(device.name)) return "alarm";
+        return isImplausible(device) ? "implausible" : device.state;
+    }
 
-  /** A device, with all of its values if its details have been fetched. */
-  device(name) {
-    return this.whole?.name === name ? this.whole : this.named.get(name);
-  }
+    /** A device, with all of its values if its details have been fetched. */
+    device(name) {
+        return this.details?.name === name ? this.details : this.devicesByName.get(name);
+    }
 
-  /** A gateway's name without the host, unless that would be ambiguous. */
-  short(gateway) {
-    const [own] = gateway.split("@");
-    return this.gateways.some((each) => each.name !== gateway && each.name.split("@")[0] === own) ? gateway : own;
-  }
+    /** A gateway's name without the host, unless that would be ambiguous. */
+    shortName(gateway) {
+        const [name] = gateway.split("@");
+        return this.gateways.some((other) => other.name !== gateway && other.name.split("@")[0] === name)
+            ? gateway
+            : name;
+    }
 
-  /** A phrase that names a row's gateway, or "" if there is only one gateway. */
-  whose(row, word = "of") {
-    return this.gateways.length > 1 && row.gateway ? ` ${word} ${this.short(row.gateway)}` : "";
-  }
+    /** A phrase that names a row's gateway, or "" if there is only one gateway. */
+    gatewayPhrase(row, word = "of") {
+        return this.gateways.length > 1 && row.gateway ? ` ${word} ${this.shortName(row.gateway)}` : "";
+    }
 
-  /** The gateways that are running but not reporting, so that their traffic is unknown. */
-  get mute() {
-    return this.gateways.filter((each) => each.state === "mute").map((each) => this.short(each.name));
-  }
+    /** The gateways that are running but not reporting, so that their traffic is unknown. */
+    get unreportingGateways() {
+        return this.gateways
+            .filter((gateway) => gateway.state === "mute")
+            .map((gateway) => this.shortName(gateway.name));
+    }
 
-  count(kind) {
-    return this.devices.filter((each) => each.state === kind).length;
-  }
+    count(kind) {
+        return this.devices.filter((device) => device.state === kind).length;
+    }
 
-  /** Outliers: devices whose value is far below that of most similar devices in the same group. */
-  odd() {
-    const alike = Map.groupBy(
-      this.devices.filter((each) => each.state === "ok" && typeof each.values[0]?.value === "number"),
-      (each) => JSON.stringify([each.group, each.schema, each.values[0].name]),
-    );
-    return [...alike.values()].flatMap((all) => {
-      if (all.length < MIN_GROUP_SIZE) return [];
-      const usual = median(all.map((each) => each.values[0].value));
-      if (all.filter((each) => Math.abs(each.values[0].value - usual) <= AGREEMENT_TOLERANCE * usual).length < MIN_AGREEING_SHARE * all.length) return [];
-      return all.filter((each) => isLow(each.values[0].value, usual)).map((device) => ({ device, usual, others: all.length - 1 }));
-    });
-  }
+    /** Outliers: devices whose value is far below that of most similar devices in the same group. */
+    outliers() {
+        const devicesByType = Map.groupBy(
+            this.devices.filter((device) => device.state === "ok" && typeof device.values[0]?.value === "number"),
+            (device) => JSON.stringify([device.group, device.schema, device.values[0].name]),
+        );
+        return [...devicesByType.values()].flatMap((peers) => {
+            if (peers.length < MIN_GROUP_SIZE) return [];
+            const typical = median(peers.map((device) => device.values[0].value));
+            if (
+                peers.filter((device) => Math.abs(device.values[0].value - typical) <= AGREEMENT_TOLERANCE * typical)
+                    .length <
+                MIN_AGREEING_SHARE * peers.length
+            )
+                return [];
+            return peers
+                .filter((device) => isLow(device.values[0].value, typical))
+                .map((device) => ({ device, typical, peerCount: peers.length - 1 }));
+        });
+    }
 }
 
 /** Whether a device currently reports values with a plausibility warning. */
 export const isImplausible = (device) => device.state === "ok" && Boolean(device.doubt);
 
-export const isLow = (value, usual) => usual > 0 && value < OUTLIER_RATIO * usual;
+export const isLow = (value, typical) => typical > 0 && value < OUTLIER_RATIO * typical;
 
-export const address = (device) => `#device=${encodeURIComponent(device)}`;
+export const deviceLink = (name) => `#device=${encodeURIComponent(name)}`;
 
 /** Whether a device currently delivers no values, so that its last ones are stale. */
-export const isQuiet = (device) => device.state !== "ok";
+export const isStale = (device) => device.state !== "ok";
 
 /** The label for a failing device. One that returns exception responses is still responding. */
-export const lack = (device) => (device.refused ? "no values" : "no response");
+export const failureLabel = (device) => (device.refused ? "no values" : "no response");
 
 /** An address without the default Modbus port. */
-export const host = (line) => line.replace(/:502$/, "");
+export const shortAddress = (line) => line.replace(/:502$/, "");

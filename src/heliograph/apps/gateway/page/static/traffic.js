@@ -3,151 +3,285 @@
 
 import { h, prose, s } from "./dom.js";
 import { duration, plural } from "./format.js";
-import { counted, losses, waits } from "./needs.js";
-import { host } from "./plant.js";
-import { clock, count, percent } from "./words.js";
+import { formatItemCount, describeLosses, describeBacklog } from "./attention.js";
+import { shortAddress } from "./plant.js";
+import { formatTime, formatCount, formatPercent } from "./value_format.js";
 
 const MAX_LINES = 8;
 const MAX_CLIENTS = 10;
 // Above this utilization, a line is highlighted as nearly saturated.
 const HIGH_UTILIZATION = 0.8;
 
-export function panel(id, title, caption, ...inner) {
-  return h("section", { class: "panel", id }, h("div", { class: "title" }, h("h2", {}, title), caption && h("p", {}, caption)), inner);
+export function panel(id, title, caption, ...children) {
+    return h(
+        "section",
+        { class: "panel", id },
+        h("div", { class: "title" }, h("h2", {}, title), caption && h("p", {}, caption)),
+        children,
+    );
 }
 
 /** A table cell with an optional subtitle. */
-const cell = (text, under) => h("td", {}, h("b", {}, text), under && h("span", { class: "under" }, under));
-const right = (...children) => h("td", { class: "right num" }, children);
+const cell = (text, subtitle) => h("td", {}, h("b", {}, text), subtitle && h("span", { class: "under" }, subtitle));
+const numberCell = (...children) => h("td", { class: "right num" }, children);
 
 /** A note that lists the gateways whose data is missing from a panel. */
-const unknown = ({ mute }) => mute.length > 0 && h("p", { class: "nothing" }, `${mute.join(", ")} ${mute.length === 1 ? "is" : "are"} not reporting and ${mute.length === 1 ? "is" : "are"} not included here.`);
+const incompleteNote = ({ unreportingGateways: names }) =>
+    names.length > 0 &&
+    h(
+        "p",
+        { class: "nothing" },
+        `${names.join(", ")} ${names.length === 1 ? "is" : "are"} not reporting and ${names.length === 1 ? "is" : "are"} not included here.`,
+    );
 
-function table(heads, rows) {
-  return h(
-    "table",
-    {},
-    h("thead", {}, h("tr", {}, heads.map(([text, kind]) => h("th", { class: kind }, text)))),
-    h("tbody", {}, rows),
-  );
+function table(columns, rows) {
+    return h(
+        "table",
+        {},
+        h(
+            "thead",
+            {},
+            h(
+                "tr",
+                {},
+                columns.map(([text, className]) => h("th", { class: className }, text)),
+            ),
+        ),
+        h("tbody", {}, rows),
+    );
 }
 
-function busy(share) {
-  const caption = `busy ${percent(share)} of the time`;
-  return s(
-    "svg",
-    { class: `busy${share > HIGH_UTILIZATION ? " much" : ""}`, viewBox: "0 0 100 10", preserveAspectRatio: "none", role: "img", "aria-label": caption },
-    s("title", {}, caption),
-    s("rect", { width: (100 * Math.min(1, share)).toFixed(0), height: 10 }),
-  );
+function utilizationBar(share) {
+    const caption = `busy ${formatPercent(share)} of the time`;
+    return s(
+        "svg",
+        {
+            class: `busy${share > HIGH_UTILIZATION ? " much" : ""}`,
+            viewBox: "0 0 100 10",
+            preserveAspectRatio: "none",
+            role: "img",
+            "aria-label": caption,
+        },
+        s("title", {}, caption),
+        s("rect", { width: (100 * Math.min(1, share)).toFixed(0), height: 10 }),
+    );
 }
 
 export function linesPanel(plant) {
-  const share = (line) => (line.requests ? line.failed / line.requests : 0);
-  const worst = plant.lines.toSorted((a, b) => Boolean(b.problem) - Boolean(a.problem) || share(b) - share(a) || b.busy - a.busy);
-  const rows = worst.slice(0, MAX_LINES).map((line) =>
-    h(
-      "tr",
-      { "data-key": line.address },
-      cell(host(line.address), `${plural(line.devices, "device")}${line.counted < 60 ? `, counted for ${line.counted} s` : ""}`),
-      h("td", { class: "right num wide" }, count(line.requests)),
-      right(line.failed ? h("b", { class: "bad" }, percent(share(line))) : h("span", { class: "quiet" }, "0")),
-      right(line.p95 ? duration(1e6 * line.p95) : "–"),
-      h("td", { class: "right" }, busy(line.busy)),
-    ),
-  );
-  const heads = [["address"], ["requests", "right wide"], ["failed", "right"], ["p95", "right"], ["busy", "right"]];
-  const some = worst.length > MAX_LINES ? `the ${MAX_LINES} worst of ${worst.length}; ` : "";
-  return panel("lines", "Connections", `${some}gateway requests in the last minute`, table(heads, rows), unknown(plant));
+    const failureRate = (line) => (line.requests ? line.failed / line.requests : 0);
+    const worst = plant.lines.toSorted(
+        (a, b) => Boolean(b.problem) - Boolean(a.problem) || failureRate(b) - failureRate(a) || b.busy - a.busy,
+    );
+    const rows = worst
+        .slice(0, MAX_LINES)
+        .map((line) =>
+            h(
+                "tr",
+                { "data-key": line.address },
+                cell(
+                    shortAddress(line.address),
+                    `${plural(line.devices, "device")}${line.counted < 60 ? `, counted for ${line.counted} s` : ""}`,
+                ),
+                h("td", { class: "right num wide" }, formatCount(line.requests)),
+                numberCell(
+                    line.failed
+                        ? h("b", { class: "bad" }, formatPercent(failureRate(line)))
+                        : h("span", { class: "quiet" }, "0"),
+                ),
+                numberCell(line.p95 ? duration(1e6 * line.p95) : "–"),
+                h("td", { class: "right" }, utilizationBar(line.busy)),
+            ),
+        );
+    const columns = [["address"], ["requests", "right wide"], ["failed", "right"], ["p95", "right"], ["busy", "right"]];
+    const scope = worst.length > MAX_LINES ? `the ${MAX_LINES} worst of ${worst.length}; ` : "";
+    return panel(
+        "lines",
+        "Connections",
+        `${scope}gateway requests in the last minute`,
+        table(columns, rows),
+        incompleteNote(plant),
+    );
 }
 
 export function clientsPanel(plant, clients = plant.clients) {
-  if (!clients.length) {
-    const how = prose("With `serve`, Modbus clients can read a device through this gateway, which reduces the load on the device.");
-    return panel("clients", "Modbus clients", "", h("p", { class: "nothing" }, h("b", {}, "No client requests in the last minute."), how), unknown(plant));
-  }
-  const sum = (its, part) => its.reduce((total, each) => total + part(each), 0);
-  const all = [...Map.groupBy(clients, (each) => `${each.client} ${each.gateway}`)].map(([key, its]) => ({ key, its, requests: sum(its, (each) => each.requests) }));
-  const busiest = all.toSorted((a, b) => b.requests - a.requests).slice(0, MAX_CLIENTS);
-  const rows = busiest.toSorted((a, b) => a.key.localeCompare(b.key)).map(({ key, its, requests }) => {
-    const remembered = sum(its, (each) => each.memory * each.requests);
-    const refused = sum(its, (each) => each.refused ?? 0);
-    const [one] = its;
-    const place = `${one.as ? `as ${one.as}, ` : ""}at ${one.listens}${its.some((each) => each.listens !== one.listens) ? " and others" : ""}${plant.whose(one)}`;
-    return h(
-      "tr",
-      { "data-key": key },
-      cell(one.client),
-      h("td", {}, its.length > 2 ? plural(its.length, "device") : its.map((each) => each.device).join(", "), h("span", { class: "under" }, place)),
-      right(count(requests), refused > 0 && h("span", { class: "under" }, `${count(refused)} rejected`)),
-      h("td", { class: "right num wide" }, requests ? percent(remembered / requests) : "–"),
+    if (!clients.length) {
+        const hint = prose(
+            "With `serve`, Modbus clients can read a device through this gateway, which reduces the load on the device.",
+        );
+        return panel(
+            "clients",
+            "Modbus clients",
+            "",
+            h("p", { class: "nothing" }, h("b", {}, "No client requests in the last minute."), hint),
+            incompleteNote(plant),
+        );
+    }
+    const sum = (entries, select) => entries.reduce((total, entry) => total + select(entry), 0);
+    const totals = [...Map.groupBy(clients, (entry) => `${entry.client} ${entry.gateway}`)].map(([key, entries]) => ({
+        key,
+        its: entries,
+        requests: sum(entries, (entry) => entry.requests),
+    }));
+    const busiest = totals.toSorted((a, b) => b.requests - a.requests).slice(0, MAX_CLIENTS);
+    const rows = busiest
+        .toSorted((a, b) => a.key.localeCompare(b.key))
+        .map(({ key, its: entries, requests }) => {
+            const cached = sum(entries, (entry) => entry.memory * entry.requests);
+            const rejected = sum(entries, (entry) => entry.refused ?? 0);
+            const [first] = entries;
+            const listener = `${first.as ? `as ${first.as}, ` : ""}at ${first.listens}${entries.some((entry) => entry.listens !== first.listens) ? " and others" : ""}${plant.gatewayPhrase(first)}`;
+            return h(
+                "tr",
+                { "data-key": key },
+                cell(first.client),
+                h(
+                    "td",
+                    {},
+                    entries.length > 2
+                        ? plural(entries.length, "device")
+                        : entries.map((entry) => entry.device).join(", "),
+                    h("span", { class: "under" }, listener),
+                ),
+                numberCell(
+                    formatCount(requests),
+                    rejected > 0 && h("span", { class: "under" }, `${formatCount(rejected)} rejected`),
+                ),
+                h("td", { class: "right num wide" }, requests ? formatPercent(cached / requests) : "–"),
+            );
+        });
+    const columns = [["client"], ["device"], ["last minute", "right"], ["from cache", "right wide"]];
+    // Other gateways limit the number of rows that they send.
+    const isTruncated = plant.gateways.some(
+        (gateway) => gateway.clients > plant.clients.filter((row) => row.gateway === gateway.name).length,
     );
-  });
-  const heads = [["client"], ["device"], ["last minute", "right"], ["from cache", "right wide"]];
-  // Other gateways limit the number of rows that they send.
-  const cut = plant.gateways.some((each) => each.clients > plant.clients.filter((row) => row.gateway === each.name).length);
-  const some = all.length > MAX_CLIENTS ? `the ${MAX_CLIENTS} busiest of ${all.length}` : "all clients";
-  const through = plant.gateways.length > 1 ? "the gateways" : "this gateway";
-  return panel("clients", "Modbus clients", `${some}, through ${through}${cut ? "; some requests are not counted" : ""}`, table(heads, rows), unknown(plant));
+    const scope = totals.length > MAX_CLIENTS ? `the ${MAX_CLIENTS} busiest of ${totals.length}` : "all clients";
+    const through = plant.gateways.length > 1 ? "the gateways" : "this gateway";
+    return panel(
+        "clients",
+        "Modbus clients",
+        `${scope}, through ${through}${isTruncated ? "; some requests are not counted" : ""}`,
+        table(columns, rows),
+        incompleteNote(plant),
+    );
 }
 
 /** Formats a written value, showing booleans as on and off like the rest of the page. */
-const set = (text) => (text === "True" ? "on" : text === "False" ? "off" : text);
+function formatWritten(text) {
+    if (text === "True") return "on";
+    return text === "False" ? "off" : text;
+}
 
-function written(same, plant) {
-  const { now } = plant;
-  const [one] = same;
-  const about = [one.writer, plant.whose(one, "at"), one.reason && `: ${one.reason}`, one.refused && `; ${one.refused}`];
-  if (one.until) about.push(`; until ${clock(one.until, now)}, then ${set(one.safe)}`);
-  return h(
-    "div",
-    { class: "write" },
-    h("span", { class: "quiet num" }, clock(one.at, now)),
-    h(
-      "span",
-      {},
-      h("b", {}, same.length > 1 ? plural(same.length, "device") : one.device),
-      `: ${one.value} ${one.old ? `from ${set(one.old)} ` : ""}to ${set(one.new)} `,
-      one.refused && h("span", { class: "chip bad" }, "rejected"),
-      h("span", { class: "under" }, prose(about.filter(Boolean).join(""))),
-    ),
-  );
+function writeRow(writes, plant) {
+    const { now } = plant;
+    const [write] = writes;
+    const details = [
+        write.writer,
+        plant.gatewayPhrase(write, "at"),
+        write.reason && `: ${write.reason}`,
+        write.refused && `; ${write.refused}`,
+    ];
+    if (write.until) details.push(`; until ${formatTime(write.until, now)}, then ${formatWritten(write.safe)}`);
+    return h(
+        "div",
+        { class: "write" },
+        h("span", { class: "quiet num" }, formatTime(write.at, now)),
+        h(
+            "span",
+            {},
+            h("b", {}, writes.length > 1 ? plural(writes.length, "device") : write.device),
+            `: ${write.value} ${write.old ? `from ${formatWritten(write.old)} ` : ""}to ${formatWritten(write.new)} `,
+            write.refused && h("span", { class: "chip bad" }, "rejected"),
+            h("span", { class: "under" }, prose(details.filter(Boolean).join(""))),
+        ),
+    );
 }
 
 export function writesPanel(plant, writes = plant.writes) {
-  if (!writes.length) {
-    const how = prose("Only the values listed under `writes` in the configuration are writable.");
-    // The write log doesn't survive a restart.
-    const since = clock(Math.max(plant.since, ...plant.gateways.map((each) => each.since ?? 0)), plant.now);
-    return panel("writes", "Writes", "", h("p", { class: "nothing" }, h("b", {}, `No writes since ${since}.`), how), unknown(plant));
-  }
-  // Simultaneous writes of the same value to several devices share one row.
-  const groups = [...Map.groupBy(writes, (each) => JSON.stringify([each.at, each.value, each.new, each.writer, each.refused, each.gateway])).values()];
-  return panel("writes", "Writes", "most recent first", h("div", { class: "rows" }, groups.map((same) => written(same, plant))), unknown(plant));
+    if (!writes.length) {
+        const hint = prose("Only the values listed under `writes` in the configuration are writable.");
+        // The write log doesn't survive a restart.
+        const since = formatTime(
+            Math.max(plant.since, ...plant.gateways.map((gateway) => gateway.since ?? 0)),
+            plant.now,
+        );
+        return panel(
+            "writes",
+            "Writes",
+            "",
+            h("p", { class: "nothing" }, h("b", {}, `No writes since ${since}.`), hint),
+            incompleteNote(plant),
+        );
+    }
+    // Simultaneous writes of the same value to several devices share one row.
+    const groups = [
+        ...Map.groupBy(writes, (write) =>
+            JSON.stringify([write.at, write.value, write.new, write.writer, write.refused, write.gateway]),
+        ).values(),
+    ];
+    return panel(
+        "writes",
+        "Writes",
+        "most recent first",
+        h(
+            "div",
+            { class: "rows" },
+            groups.map((batch) => writeRow(batch, plant)),
+        ),
+        incompleteNote(plant),
+    );
 }
 
-function sent(plant, each) {
-  const since = plant.gateways.find((gateway) => gateway.name === each.gateway)?.since ?? plant.since;
-  // With the disk buffer, data that is only briefly queued isn't counted.
-  const nothing = each.away ? "" : each.earlier ? "Readings from before the last start may still be queued." : "No backlog.";
-  return [each.waiting ? waits(each) : nothing, `${counted(each, each.sent, "was", "were")} sent since ${clock(since, plant.now)}.`, losses(each)].filter(Boolean).join(" ");
+function describeDelivery(plant, destination) {
+    const since = plant.gateways.find((gateway) => gateway.name === destination.gateway)?.since ?? plant.since;
+    // With the disk buffer, data that is only briefly queued isn't counted.
+    const idleText = destination.away
+        ? ""
+        : destination.earlier
+          ? "Readings from before the last start may still be queued."
+          : "No backlog.";
+    return [
+        destination.waiting ? describeBacklog(destination) : idleText,
+        `${formatItemCount(destination, destination.sent, "was", "were")} sent since ${formatTime(since, plant.now)}.`,
+        describeLosses(destination),
+    ]
+        .filter(Boolean)
+        .join(" ");
 }
 
 export function sendingPanel(plant) {
-  const { now, sending } = plant;
-  if (!sending.length) {
-    const how = prose("Configure a collector under `otlp` or a broker under `mqtt` to export them.");
-    return panel("sending", "Export", "", h("p", { class: "nothing" }, h("b", {}, "Values are not being exported."), how), unknown(plant));
-  }
-  const rows = sending.map((each) =>
-    h(
-      "div",
-      { class: "send" },
-      h("span", {}, h("b", {}, each.to, plant.whose(each)), h("span", { class: "quiet" }, ` ${each.address}`)),
-      each.away ? h("span", { class: "chip warn" }, `unavailable since ${clock(each.away, now)}`) : h("span", { class: each.sent ? "good" : "quiet" }, each.sent ? "delivering" : "nothing sent yet"),
-      h("span", { class: "under" }, prose(sent(plant, each))),
-    ),
-  );
-  const items = sending.some((each) => each.noun === "item") && "items include device values and the gateway's own telemetry";
-  return panel("sending", "Export", items, h("div", { class: "rows" }, rows), unknown(plant));
+    const { now, sending } = plant;
+    if (!sending.length) {
+        const hint = prose("Add one under `otlp` or `mqtt`. Prometheus scrapes are not shown here.");
+        return panel(
+            "sending",
+            "Export",
+            "",
+            h("p", { class: "nothing" }, h("b", {}, "No collector or MQTT broker is configured."), hint),
+            incompleteNote(plant),
+        );
+    }
+    const rows = sending.map((destination) =>
+        h(
+            "div",
+            { class: "send" },
+            h(
+                "span",
+                {},
+                h("b", {}, destination.to, plant.gatewayPhrase(destination)),
+                h("span", { class: "quiet" }, ` ${destination.address}`),
+            ),
+            destination.away
+                ? h("span", { class: "chip warn" }, `unavailable since ${formatTime(destination.away, now)}`)
+                : h(
+                      "span",
+                      { class: destination.sent ? "good" : "quiet" },
+                      destination.sent ? "delivering" : "nothing sent yet",
+                  ),
+            h("span", { class: "under" }, prose(describeDelivery(plant, destination))),
+        ),
+    );
+    const items =
+        sending.some((destination) => destination.noun === "item") &&
+        "items include device values and the gateway's own telemetry";
+    return panel("sending", "Export", items, h("div", { class: "rows" }, rows), incompleteNote(plant));
 }

@@ -22,7 +22,9 @@ DOUBT = (
 
 @pytest.mark.medium
 @virtual_time
-async def test_a_doubt_is_an_event_in_the_state_and_on_the_page(tmp_path: Path) -> None:
+async def test_implausible_value_is_reported_as_an_event_in_health_and_on_the_page(
+    tmp_path: Path,
+) -> None:
     meter = profile("eastron/sdm120")
     text = meter.path.read_text("utf-8")
     wrong = text.replace("codec: float32, unit: Hz", "codec: float32, scale: 10, unit: Hz")
@@ -51,7 +53,7 @@ async def test_a_doubt_is_an_event_in_the_state_and_on_the_page(tmp_path: Path) 
                 assert "doubts" not in state["right"]
                 assert "frequency" in await gateway.metric("gateway_device_value")
                 page = await gateway.page()
-                assert [each.get("doubt") for each in page["devices"]] == [DOUBT, None]
+                assert [entry.get("doubt") for entry in page["devices"]] == [DOUBT, None]
                 assert started <= state["meter"]["doubts_since"] <= time.time()
                 assert page["devices"][0]["doubted_since"] / 1000 >= started
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Readings through outages: each one taken is in the database, with its time and its value."""
+"""Readings from a collector outage arrive later, with their timestamps and values."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.ports import free_port
 
 
 @pytest.mark.thorough
-def test_readings_of_an_outage_arrive_with_their_own_time(tmp_path: Path) -> None:
+def test_readings_from_an_outage_arrive_with_their_timestamps(tmp_path: Path) -> None:
     (tmp_path / "pump.yaml").write_text("holding_registers: {speed: {address: 0, codec: int16}}")
     device = VirtualDevice(Schema.from_file(tmp_path / "pump.yaml"), {"speed": 0})
 
@@ -43,8 +43,10 @@ def test_readings_of_an_outage_arrive_with_their_own_time(tmp_path: Path) -> Non
                 assert (await gateway.health())["export"]["metrics"]["queued"] >= 10
                 collector = FakeCollector(port)
                 await asyncio.to_thread(collector.wait_until, lambda: len(arrived(collector)) >= 10)
-        told = [each.measurements for each in events]
-        assert [(each["system_time"], each["value"]) for each in told] == sorted(arrived(collector))
+        emitted = [event.measurements for event in events]
+        assert [(item["system_time"], item["value"]) for item in emitted] == sorted(
+            arrived(collector)
+        )
         collector.close()
 
     with capture("gateway.device.value") as events:
@@ -52,13 +54,13 @@ def test_readings_of_an_outage_arrive_with_their_own_time(tmp_path: Path) -> Non
 
 
 def arrived(collector: FakeCollector) -> list[tuple[int, float]]:
-    """When the values of devices were read, and what they were."""
-    values = [each for each in collector.metrics if each.name == "gateway.device.value"]
-    return [(point.time, point.value) for each in values for point in each.points]
+    """Return the timestamp and value of each reading that the collector has received."""
+    values = [metric for metric in collector.metrics if metric.name == "gateway.device.value"]
+    return [(point.time, point.value) for item in values for point in item.points]
 
 
 @pytest.mark.slow
-def test_live_readings_arrive_beside_a_backlog(foreign_tool: Callable[..., Path]) -> None:
+def test_live_readings_arrive_while_a_backlog_drains(foreign_tool: Callable[..., Path]) -> None:
     foreign_tool("victoria-metrics", "victoria-metrics")
 
     live, _, old = drain.measure(100_000, 1.0)

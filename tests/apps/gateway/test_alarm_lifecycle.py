@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every alarm is cleared once its cause is gone, and waits as long as its file says."""
+"""Alarms across restarts, reloads and clusters; hold times; and silent hours."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ import json
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from heliograph.apps.gateway import Alarm, load, owner
+from heliograph.apps.gateway.alarms import AlarmWatch
 from heliograph.apps.gateway.config.value_shapes import Hours
 from heliograph.catalog import ConfigError
 from heliograph.modboss.virtual import Refuse
@@ -25,7 +27,9 @@ SCHEMA = "holding_registers: {temp: {address: 0, codec: int16, alarm_above: 85}}
 
 @pytest.mark.parametrize("change", ["cooler", "renamed", "without a limit", "reloaded without"])
 @virtual_time
-async def test_an_alarm_ends_whatever_became_of_its_cause(tmp_path: Path, change: str) -> None:
+async def test_alarm_is_cleared_when_its_value_device_or_limit_changes(
+    tmp_path: Path, change: str
+) -> None:
     with capture("gateway.alarm.*") as events:
         async with serve_device(tmp_path, SCHEMA, {"temp": 90}) as (device, document):
             async with run_gateway(tmp_path, document) as gateway:
@@ -45,14 +49,26 @@ async def test_an_alarm_ends_whatever_became_of_its_cause(tmp_path: Path, change
             async with run_gateway(tmp_path, document) as gateway:
                 cleared = await events.until("gateway.alarm.cleared")
                 assert cleared.metadata["device"] == "pump"
-                if change == "renamed":  # it is too hot all the same
+                if change == "renamed":  # the renamed device is still too hot
                     await events.until("gateway.alarm.raised", count=2)
                 else:
                     assert (await gateway.health())["alarms"] == []
 
 
 @virtual_time
-async def test_an_alarm_that_goes_on_is_not_raised_again_after_a_restart(tmp_path: Path) -> None:
+async def test_alarm_is_cleared_when_a_reload_stops_polling_its_value(tmp_path: Path) -> None:
+    schema = SCHEMA.removesuffix("}") + ", load: {address: 1}}"
+    with capture("gateway.alarm.*") as events:
+        async with gateway_with_device(tmp_path, schema, {"temp": 90}) as (gateway, _):
+            await events.until("gateway.alarm.raised")
+            gateway.config["devices"]["pump"]["groups"]["all"]["names"] = ["load"]
+            gateway.reload()
+            await events.until("gateway.alarm.cleared")
+            assert (await gateway.health())["alarms"] == []
+
+
+@virtual_time
+async def test_ongoing_alarm_is_not_raised_again_after_a_restart(tmp_path: Path) -> None:
     with capture("gateway.alarm.*", "gateway.device.alarm") as events:
         async with serve_device(tmp_path, SCHEMA, {"temp": 90}) as (_, document):
             for _ in range(2):
@@ -62,8 +78,43 @@ async def test_an_alarm_that_goes_on_is_not_raised_again_after_a_restart(tmp_pat
     assert sorted(events.names) == ["gateway.alarm.raised", "gateway.device.alarm"]
 
 
+@pytest.mark.parametrize("change", ["restart", "reload"])
 @virtual_time
-async def test_a_damaged_file_of_alarms_begins_anew(
+async def test_alarm_of_a_failing_device_keeps_its_metric(tmp_path: Path, change: str) -> None:
+    async with gateway_with_device(tmp_path, SCHEMA, {"temp": 90}) as (gateway, device):
+        with device.inject(Refuse(4)), capture("gateway.device.taken") as events:
+            await gateway.wait_for_device("pump", "failing")
+            if change == "restart":
+                await gateway.restart()
+            else:
+                gateway.config["devices"]["pump"]["attempts"] = 1
+                gateway.reload()
+            await events.until("gateway.device.taken")
+            assert await gateway.metric("gateway_alarm_active") == {"temp": 1.0}
+            device["temp"] = 80
+        await gateway.wait_for_metric("gateway_alarm_active", {"temp": 0.0})
+
+
+@virtual_time
+async def test_alarm_metric_follows_a_peer_until_the_first_reading(tmp_path: Path) -> None:
+    async with serve_device(tmp_path, SCHEMA) as (_, document):
+        (tmp_path / "gateway.yaml").write_text(json.dumps(document))
+        config = load(tmp_path / "gateway.yaml")
+    raised = Alarm("pump", "temp", "above", True, 90, 85, "g2")
+    watch = AlarmWatch("g1", lambda: config, lambda _: None)
+
+    with capture("gateway.state.alarm") as events:
+        watch.receive_alarm(raised)
+        events.assert_none("gateway.state.alarm")  # g2 still polls the device
+        watch.take_device(config.devices["pump"])
+        watch.receive_alarm(replace(raised, raised=False))
+        watch.release_device("pump")
+        watch.receive_alarm(raised)
+    assert [event.measurements["raised_now"] for event in events] == [1, 0]
+
+
+@virtual_time
+async def test_corrupt_alarm_file_is_replaced(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "gateway.alarms").write_text('{"alarms": [{')
@@ -72,12 +123,12 @@ async def test_a_damaged_file_of_alarms_begins_anew(
         async with gateway_with_device(tmp_path, SCHEMA, {"temp": 90}):
             await events.until("gateway.alarm.raised")
     assert "gateway.alarms; starting without them" in caplog.text
-    kept = json.loads((tmp_path / "gateway.alarms").read_text())
-    assert [Alarm.parse(each).value for each in kept["alarms"]] == [90]
+    stored = json.loads((tmp_path / "gateway.alarms").read_text())
+    assert [Alarm.parse(item).value for item in stored["alarms"]] == [90]
 
 
 @virtual_time
-async def test_an_alarm_waits_and_has_a_hysteresis(tmp_path: Path) -> None:
+async def test_alarm_has_a_hold_time_and_hysteresis(tmp_path: Path) -> None:
     alarms = {"temp": {"for": "1 s", "hysteresis": 5, "above": 80}}
 
     with capture("gateway.alarm.*") as events:
@@ -86,15 +137,29 @@ async def test_an_alarm_waits_and_has_a_hysteresis(tmp_path: Path) -> None:
             device,
         ):
             await gateway.wait_for_metric("gateway_device_value", {"temp": 70.0})
-            began = time.monotonic()
-            device["temp"] = 84  # and stays so, which is no news
+            started_at = time.monotonic()
+            device["temp"] = 84  # no further change is reported
             raised = await events.until("gateway.alarm.raised")
-            assert 1 <= time.monotonic() - began <= 2.1  # a poll sees it, and a tick raises it
+            assert 1 <= time.monotonic() - started_at <= 2.1  # a poll sees it, and a tick raises it
             assert raised.measurements == {"value": 84.0, "limit": 80}
             device["temp"] = 76
             await gateway.wait_for_metric("gateway_device_value", {"temp": 76.0})
             assert await gateway.metric("gateway_alarm_active") == {"temp": 1.0}
             device["temp"] = 75
+            await events.until("gateway.alarm.cleared")
+
+
+@virtual_time
+async def test_alarm_is_cleared_exactly_at_a_fractional_hysteresis(tmp_path: Path) -> None:
+    schema = "holding_registers: {pressure: {address: 0, codec: int16, scale: 0.1}}"
+    alarms = {"pressure": {"above": 2.3, "hysteresis": 0.2}}
+
+    with capture("gateway.alarm.*") as events:
+        async with gateway_with_device(tmp_path, schema, {"pressure": 3}, alarms=alarms) as (
+            _,
+            device,
+        ):
+            device["pressure"] = 2.1
             await events.until("gateway.alarm.cleared")
 
 
@@ -105,11 +170,11 @@ async def test_an_alarm_waits_and_has_a_hysteresis(tmp_path: Path) -> None:
         ({"temp": {"below": 90}}, "temp: no value is between 90 and 85"),
         ({"temp": {"below": 81, "hysteresis": 3}}, "with a hysteresis of 3 no value clears both"),
         ({"load": {"for": 5}}, "load has no limit that could raise an alarm"),
-        ({"temp": {"for": "5 parsecs"}}, "expected a number greater than 0"),
+        ({"temp": {"for": "5 parsecs"}}, "expected a duration above 0 s"),
     ],
 )
 @virtual_time
-async def test_alarms_that_cannot_work_are_refused(
+async def test_invalid_alarm_settings_are_rejected(
     tmp_path: Path, alarms: dict[str, Any], fault: str
 ) -> None:
     schema = SCHEMA.removesuffix("}") + ", load: {address: 1, codec: int16}}"
@@ -127,7 +192,7 @@ async def test_alarms_that_cannot_work_are_refused(
         ("00:00-00:00", (0, 720, 1439), ()),
     ],
 )
-def test_hours_go_over_midnight(
+def test_silent_hours_may_span_midnight(
     text: str, covered: tuple[int, ...], others: tuple[int, ...]
 ) -> None:
     hours = Hours.parse(text)
@@ -137,7 +202,7 @@ def test_hours_go_over_midnight(
 
 
 @virtual_time
-async def test_a_silence_is_normal_in_its_hours_alone(
+async def test_failure_is_reported_only_outside_silent_hours(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     night = True
@@ -163,7 +228,7 @@ async def test_a_silence_is_normal_in_its_hours_alone(
 
 
 @virtual_time
-async def test_a_value_may_be_missing_in_the_hours_of_silence(
+async def test_missing_value_is_reported_only_outside_silent_hours(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     night = True
@@ -204,7 +269,7 @@ async def two_gateways(directory: Path) -> AsyncIterator[tuple[Any, ...]]:
 
 
 @virtual_time
-async def test_a_gateway_that_missed_the_end_of_an_alarm_asks_for_it(tmp_path: Path) -> None:
+async def test_restarted_gateway_learns_that_an_alarm_was_cleared(tmp_path: Path) -> None:
     with capture("gateway.alarm.*") as events:
         async with two_gateways(tmp_path) as (device, poller, other):
             device["temp"] = 90
@@ -221,7 +286,7 @@ async def test_a_gateway_that_missed_the_end_of_an_alarm_asks_for_it(tmp_path: P
 
 @pytest.mark.medium
 @virtual_time
-async def test_a_new_gateway_learns_an_alarm_from_before_a_restart(tmp_path: Path) -> None:
+async def test_joining_gateway_learns_of_a_restored_alarm(tmp_path: Path) -> None:
     with capture("gateway.alarm.raised") as events:
         async with two_gateways(tmp_path) as (device, poller, other):
             await other.stop()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Gateways that share devices: what they compare, and what stays together."""
+"""Device assignment in a cluster with shared addresses or differing files."""
 
 from __future__ import annotations
 
@@ -22,12 +22,16 @@ SCHEMA = "holding_registers: {temp: {address: 0, codec: int16}}"
 
 
 def two(directory: Path, *devices: dict[str, Any]) -> AbstractAsyncContextManager[Any]:
-    """Run two gateways, each with the devices of its own file."""
+    """Run two gateways, each with a separate set of devices."""
     configs = {}
-    for name, own in zip(NAMES, devices, strict=True):
+    for name, gateway_devices in zip(NAMES, devices, strict=True):
         (directory / name).mkdir()
         (directory / name / "room.yaml").write_text(SCHEMA)
-        configs[name] = {"devices": own, "cluster": {"takeover_delay": 0.1}, "prometheus": False}
+        configs[name] = {
+            "devices": gateway_devices,
+            "cluster": {"takeover_delay": 0.1},
+            "prometheus": False,
+        }
     return run_cluster(directory, configs)
 
 
@@ -50,7 +54,7 @@ async def serial_server() -> AsyncIterator[str]:
 
 
 @virtual_time
-async def test_the_units_behind_one_address_stay_together(tmp_path: Path) -> None:
+async def test_devices_at_one_address_are_polled_by_one_gateway(tmp_path: Path) -> None:
     async with serial_server() as url:
         devices = {
             f"room-{unit}": {"address": url, "schema": "room.yaml", "unit": unit}
@@ -59,20 +63,21 @@ async def test_the_units_behind_one_address_stay_together(tmp_path: Path) -> Non
         async with two(tmp_path, devices, devices) as gateways:
             poller = gateways[owner(min(devices), NAMES) or ""]
             state = await poller.wait_for_health(
-                lambda state: all(each.get("state") == "ok" for each in state["devices"].values())
+                lambda state: all(entry.get("state") == "ok" for entry in state["devices"].values())
             )
             assert len(state["devices"]) == 12
             [other] = {*gateways.values()} - {poller}
             # The other gateway also reports which one really polls them.
             await other.wait_for_health(
                 lambda state: (
-                    {each["gateway"] for each in state["devices"].values()} == {poller.gateway.name}
+                    {entry["gateway"] for entry in state["devices"].values()}
+                    == {poller.gateway.name}
                 )
             )
 
 
 @virtual_time
-async def test_no_gateway_stands_in_for_a_device_that_it_has_otherwise(tmp_path: Path) -> None:
+async def test_differently_configured_device_is_not_taken_over(tmp_path: Path) -> None:
     (tmp_path / "room.yaml").write_text(SCHEMA)
     schema = Schema.from_file(tmp_path / "room.yaml")
     meters = [VirtualDevice(schema, {"temp": value}) for value in (10, 20)]
@@ -87,13 +92,13 @@ async def test_no_gateway_stands_in_for_a_device_that_it_has_otherwise(tmp_path:
                 for server in (one, another)
             ]
             async with two(tmp_path, *files) as gateways:
-                told = await events.until("gateway.peer.differs", count=2)
-                assert told.metadata["devices"] == ["meter"]
-                chief = owner("meter", NAMES) or ""
-                [other] = {*NAMES} - {chief}
-                await gateways[chief].wait_for_device("meter")
+                event = await events.until("gateway.peer.differs", count=2)
+                assert event.metadata["devices"] == ["meter"]
+                polling_gateway = owner("meter", NAMES) or ""
+                [other] = {*NAMES} - {polling_gateway}
+                await gateways[polling_gateway].wait_for_device("meter")
 
-                gateways[chief].gateway.stop()
+                gateways[polling_gateway].gateway.stop()
 
                 state = await gateways[other].wait_for_health(
                     lambda state: (
@@ -102,7 +107,7 @@ async def test_no_gateway_stands_in_for_a_device_that_it_has_otherwise(tmp_path:
                     )
                 )
                 assert state["devices"]["meter"] == {"gateway": None}
-                assert state["differences"] == {chief: ["meter"]}
+                assert state["differences"] == {polling_gateway: ["meter"]}
 
 
 @virtual_time

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Gateways recognise the same device, however their files are written."""
+"""A device's identity depends on what is read, not on how its file is written."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ STATE = "  state: {address: 9, codec: uint16, enum: {0: idle, 7: heating}}\n"
 
 
 @pytest.fixture
-def told(tmp_path):
-    """Makes the identity of a device from its schema and its entry in a gateway's file."""
+def make_identity(tmp_path):
+    """Return a function that computes a device's identity from its schema and its entry."""
 
     def make(schema, **entry):
         (tmp_path / "meter.yaml").write_text(schema, encoding="utf-8")
@@ -29,12 +29,12 @@ def told(tmp_path):
     return make
 
 
-def test_comments_order_and_options_of_the_connection_make_no_difference(told):
-    first = told(SCHEMA + POWER + STATE)
+def test_identity_ignores_comments_order_tags_and_connection_options(make_identity):
+    first = make_identity(SCHEMA + POWER + STATE)
 
-    assert told("# a comment\n" + SCHEMA + STATE + POWER) == first
-    assert told(SCHEMA + POWER + STATE, address="tcp://127.0.0.1:1502?timeout=9") == first
-    assert told(SCHEMA + POWER + STATE, tags="{room: cellar}") == first
+    assert make_identity("# a comment\n" + SCHEMA + STATE + POWER) == first
+    assert make_identity(SCHEMA + POWER + STATE, address="tcp://127.0.0.1:1502?timeout=9") == first
+    assert make_identity(SCHEMA + POWER + STATE, tags="{room: cellar}") == first
 
 
 @pytest.mark.parametrize(
@@ -50,26 +50,26 @@ def test_comments_order_and_options_of_the_connection_make_no_difference(told):
         ("power", "energy"),
     ],
 )
-def test_identity_differs_if_the_schema_reads_other_values(told, before, after):
+def test_identity_differs_if_the_schema_reads_other_values(make_identity, before, after):
     schema = SCHEMA + POWER + STATE
     changed = schema.replace(before, after)
 
     assert changed != schema
-    assert told(changed).content != told(schema).content
-    assert told(changed).place == told(schema).place
+    assert make_identity(changed).content != make_identity(schema).content
+    assert make_identity(changed).place == make_identity(schema).place
 
 
-def test_another_unit_or_address_is_another_device(told):
+def test_identity_depends_on_unit_and_address(make_identity):
     schema = SCHEMA + POWER
-    here, unit = told(schema), told(schema, unit=4)
-    away = told(schema, address="tcp://127.0.0.1:1503")
+    here, unit = make_identity(schema), make_identity(schema, unit=4)
+    away = make_identity(schema, address="tcp://127.0.0.1:1503")
 
     assert len({here.content, unit.content, away.content}) == 3
     assert here.place == unit.place != away.place
 
 
 @pytest.mark.slow
-def test_a_device_is_the_same_in_every_process(tmp_path):
+def test_identity_is_independent_of_the_hash_seed(tmp_path):
     (tmp_path / "pump.yaml").write_text(
         "holding_registers: {alarms: {address: 0, flags: {0: dry, 1: leak, 2: hot, 3: old}}}"
     )
@@ -82,12 +82,14 @@ def test_a_device_is_the_same_in_every_process(tmp_path):
         "print(identity(load('gateway.yaml').devices['pump']))"
     )
 
-    found = {run_python("-c", code, cwd=tmp_path, PYTHONHASHSEED=seed) for seed in ("1", "2", "3")}
+    identities = {
+        run_python("-c", code, cwd=tmp_path, PYTHONHASHSEED=seed) for seed in ("1", "2", "3")
+    }
 
-    assert len(found) == 1
+    assert len(identities) == 1
 
 
-def test_a_rare_state_of_another_name_makes_another_device(told):
+def test_identity_depends_on_the_name_of_a_high_numbered_state(make_identity):
     state = SCHEMA + "  state: {address: 9, enum: {300: on}}\n"
 
-    assert told(state) != told(state.replace("on}", "busy}"))
+    assert make_identity(state) != make_identity(state.replace("on}", "busy}"))

@@ -1,0 +1,364 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reads written values back, maintains their leases, and writes the safe value when one expires.
+
+`write_state` states the rules and makes the decisions. This module performs the periodic I/O.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from heliograph import modboss
+from heliograph.apps.gateway import write_state
+from heliograph.apps.gateway.config.written_values import to_codec_value, to_codec_values
+from heliograph.apps.gateway.device_writer import (
+    DeviceWriter,
+    is_readable,
+    read_values,
+    timer_values,
+)
+from heliograph.apps.gateway.exception_codes import (
+    DEVICE_FAILURE,
+    RefusedError,
+)
+from heliograph.apps.gateway.write_reports import (
+    report_adjustment,
+    report_overrule,
+    report_revert,
+    report_write,
+)
+from heliograph.apps.gateway.write_state import Action, Phase
+from heliograph.modboss import DeviceError, LinkClosedError, UnreachableError
+from heliograph.store.clock_correction import uptime
+
+if TYPE_CHECKING:
+    from collections.abc import (
+        Callable,
+        Iterable,
+        Mapping,
+    )
+
+    from heliograph.apps.gateway.config.gateway_config import GatewayConfig
+    from heliograph.apps.gateway.set_point_store import Key, SetPointStore
+    from heliograph.apps.gateway.write_reports import RejectionReporter
+    from heliograph.apps.gateway.write_state import SetPoint
+    from heliograph.modboss import AsyncDevice
+
+
+_STALL_THRESHOLD_S: Final = 5.0
+"""A longer gap between ticks means that this process stalled, so another gateway may have taken
+over a device and renewed its lease. Incoming writes are considered stale for equally long."""
+_DRAIN_TIMEOUT_S: Final = 2.0
+"""How long a shutdown or reload waits for lease writes. It stays below `shutdown_timeout`."""
+
+
+class LeaseKeeper:
+    """Watches the written values of the devices that a gateway polls.
+
+    Args:
+        gateway: The gateway's name.
+        config: Returns the gateway's current configuration.
+        device: Returns a device by name, or None if this gateway is not currently polling it.
+        store: The set points.
+        reporter: Reports failed writes.
+        device_locks: The lock that serializes the writes to each device, by its name.
+    """
+
+    def __init__(
+        self,
+        gateway: str,
+        config: Callable[[], GatewayConfig],
+        device: Callable[[str], AsyncDevice[Any] | None],
+        store: SetPointStore,
+        reporter: RejectionReporter,
+        device_locks: Mapping[str, asyncio.Lock],
+    ) -> None:
+        self._gateway = gateway
+        self._config = config
+        self._device = device
+        self._store = store
+        self._reporter = reporter
+        self._device_locks = device_locks
+        self._tasks: dict[Key, asyncio.Task[None]] = {}
+        self._checked_at: dict[Key, float] = {}
+        self._verified_at_ns: dict[Key, int] = {}
+        """When each device was last seen to hold its value, on the monotonic clock."""
+        self._remapped_at: dict[str, float] = {}
+        """When a reload last discarded one of a device's set points, on the monotonic clock."""
+        self._last_tick = math.inf
+        self._resumed_at = -math.inf
+
+    # -- Read-back --------------------------------------------------------------------------------
+
+    def note_write(self, key: Key, *, read_back_soon: bool) -> None:
+        """Schedule the next check of a value that a client has just written or renewed."""
+        self._verified_at_ns[key] = time.monotonic_ns()
+        if read_back_soon:
+            self._checked_at.pop(key, None)
+        else:
+            self._checked_at[key] = time.monotonic()
+
+    def recently_remapped(self, name: str) -> bool:
+        """Return whether a write that a reload discarded may still be settling in a device."""
+        remapped_at = self._remapped_at.get(name, -math.inf)
+        return time.monotonic() - remapped_at < write_state.SETTLING_TIME_S
+
+    def settling_mappings(self, output: DeviceWriter) -> list[modboss.Mapping]:
+        """Return the mappings of a device whose readings may not show the latest write yet."""
+        return [
+            output.schema.mappings[point.mapping]
+            for point in self._store
+            if point.device == output.config.name
+            and point.in_flight
+            and point.mapping in output.schema.mappings
+        ]
+
+    def settling_values(self, output: DeviceWriter, names: Iterable[str]) -> dict[str, Any]:
+        """Return the values that are settling in the registers of the named mappings."""
+        mappings = [output.schema.mappings[name] for name in names]
+        addresses = {
+            (mapping.object_type, address) for mapping in mappings for address in mapping.addresses
+        }
+        return {
+            mapping.name: self._store[output.config.name, mapping.name].value
+            for mapping in self.settling_mappings(output)
+            if any((mapping.object_type, address) in addresses for address in mapping.addresses)
+        }
+
+    async def read_and_settle(
+        self, name: str, device: AsyncDevice[Any], mappings: Iterable[str]
+    ) -> dict[str, Any]:
+        """Read values, and use the readings as the read-back of earlier writes."""
+        values, read_at = await self._read(device, mappings)
+        for mapping, current in values.items():
+            point = self._store.get((name, mapping))
+            if point is None:
+                continue
+            step = write_state.settle(point, current, read_at)
+            if point.until and point.settling and not step.point.settling:
+                self._store.record_soon(step.point)
+            else:
+                self._store.update(step.point)
+            report_adjustment(step, current)
+        return values
+
+    async def _read(
+        self, device: AsyncDevice[Any], mappings: Iterable[str]
+    ) -> tuple[dict[str, Any], float]:
+        """Return values, and the wall-clock time at which reading them started."""
+        started_at = time.monotonic()
+        values = await read_values(device, mappings)
+        elapsed_s = time.monotonic() - started_at
+        return values, self._store.now() - elapsed_s
+
+    # -- Leases -----------------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Start any work that is due for the leases of polled devices. Call about once a second."""
+        wall_time = self._store.now()
+        now = time.monotonic()
+        if self.recently_stalled():  # give the other gateways time to report their writes
+            return
+        for point in self._store:
+            key = point.key
+            busy = key in self._tasks and not self._tasks[key].done()
+            if not (point.until or point.settling) or busy or self._device(point.device) is None:
+                continue
+            elapsed_s = now - self._checked_at.get(key, -math.inf)
+            if write_state.is_check_due(point, self._store.find_rule(point), wall_time, elapsed_s):
+                self._checked_at[key] = now
+                self._tasks[key] = asyncio.create_task(self._maintain(key))
+
+    def recently_stalled(self) -> bool:
+        """Return whether this process or its machine has just resumed from a stall or suspend."""
+        uptime_s = uptime()
+        if uptime_s - self._last_tick > _STALL_THRESHOLD_S:
+            self._resumed_at = uptime_s
+        self._last_tick = uptime_s
+        return uptime_s - self._resumed_at < _STALL_THRESHOLD_S
+
+    async def _maintain(self, key: Key) -> None:
+        name, _ = key
+        async with self._device_locks[name]:
+            point = self._store.get(key)
+            device = self._device(name)
+            if point is None or device is None:  # changed since the tick
+                return
+            try:
+                await self._check(device, key)
+            except Exception as error:  # noqa: BLE001 - a later tick retries
+                if self._device(name) is not device:
+                    return  # a handover, reload or shutdown closed the connection
+                refused = self._reporter.to_device_failure(name, error)
+                phase = point.phase(self._store.now())
+                if phase is not Phase.IDLE:  # a failed read-back is not a failed write
+                    value = point.safe if phase is Phase.EXPIRED else point.value
+                    self._reporter.report(*key, value, _lease_writer(point), refused)
+
+    async def _check(self, device: AsyncDevice[Any], key: Key) -> None:
+        """Read a value, and do what the state machine decides."""
+        name, mapping = key
+        current, read_at = await self._read_for_lease(device, key)
+        rule = self._store.find_rule(self._store[key])
+        point = write_state.apply_rule(self._store[key], rule)
+        reconnected = device.link.recovered_at > self._verified_at_ns.get(key, 0)
+        step = write_state.check(
+            point, rule, current, read_at, gateway=self._gateway, reconnected=reconnected
+        )
+        self._store.update(step.point)
+        if point.until and (step.point.at, step.point.until) != (point.at, point.until):
+            await self._store.record(step.point)
+        report_adjustment(step, current)
+        if step.point.matches(current):
+            self._verified_at_ns[key] = time.monotonic_ns()
+
+        if step.action is Action.GIVE_UP:
+            report_overrule(point, current)
+        elif step.action is Action.REPEAT:
+            await self._rewrite(device, step.point)
+        elif step.action is Action.RESTORE:
+            try:
+                await self._rewrite(device, step.point)
+            finally:
+                await self._store.mark_sent(key)
+            self._verified_at_ns[key] = time.monotonic_ns()
+            report_write(*key, current, point.value, point.writer, "the device lost the value")
+        elif step.action is Action.REVERT:
+            await self._revert(device, step.point, current)
+        if step.action in {Action.RESTORE, Action.REVERT}:
+            with suppress(DeviceError):  # a later check reads it back
+                await self.read_and_settle(name, device, [mapping])
+
+    async def _read_for_lease(self, device: AsyncDevice[Any], key: Key) -> tuple[Any, float]:
+        """Like `_read` for one value, but don't let a failed read prevent a write that is due."""
+        _, mapping = key
+        try:
+            values, read_at = await self._read(device, [mapping])
+        except (UnreachableError, LinkClosedError):
+            raise
+        except DeviceError:
+            # The safe value and a watchdog's repeats don't depend on the reading.
+            now = self._store.now()
+            point = self._store[key]
+            rule = self._store.find_rule(point)
+            if point.phase(now) is Phase.EXPIRED or (rule is not None and rule.repeats):
+                return None, now
+            raise
+        return values[mapping], read_at
+
+    async def _rewrite(self, device: AsyncDevice[Any], point: SetPoint) -> None:
+        """Write a set point's value again, with the time that remains of its lease."""
+        timer_s = 0.0 if point.reverted else max(1.0, point.until - self._store.now())
+        await self._write_for_lease(device, point, point.value, timer_s)
+
+    async def _revert(self, device: AsyncDevice[Any], point: SetPoint, current: Any) -> None:
+        """End a lease by writing the safe value to a device that holds `current`."""
+        rule = self._store.find_rule(point)
+        needs_write = write_state.needs_safe_write(point, rule, current, self._store.now())
+        if needs_write:
+            await self._write_for_lease(device, point, point.safe, 0.0)
+            self._verified_at_ns[point.key] = time.monotonic_ns()
+        read_back = needs_write and is_readable(device, point.mapping)
+        await self._store.record(
+            write_state.mark_reverted(point, rule, current, self._store.now(), read_back=read_back)
+        )
+        report_revert(point, current)
+
+    async def _write_for_lease(
+        self, device: AsyncDevice[Any], point: SetPoint, value: Any, timer_s: float
+    ) -> None:
+        config = self._config().devices[point.device]
+        output = await DeviceWriter.create(device, config, [point.mapping])
+        values = {point.mapping: value, **timer_values(self._store.find_rule(point), timer_s)}
+        # Fail early if a reload has removed the mapping.
+        modboss.encode(output.schema, to_codec_values(output.schema, values))
+        output.settling = self.settling_values(output, values)
+        await output.write(values)
+        self._reporter.note_success(*point.key, _lease_writer(point))
+
+    async def end_orphaned_leases(self, new_config: GatewayConfig) -> None:
+        """Before a reload, end the leases whose registers `new_config` removes or redefines.
+
+        The gateway would be unable to revert these leases afterward.
+        """
+        before = self._config()
+        orphaned = [
+            point.key
+            for point in self._store
+            if (point.until or point.settling)
+            and _fingerprint(before, point) != _fingerprint(new_config, point)
+        ]
+        await asyncio.gather(*map(self._end_lease, orphaned))
+
+    async def _end_lease(self, key: Key) -> None:
+        name, _ = key
+        async with self._device_locks[name]:
+            point = self._store.get(key)
+            device = self._device(name)
+            if point is None:
+                return
+            try:
+                # Only the gateway that polls the device reverts the value. The others just discard
+                # the lease, because they can no longer act on it.
+                if device is not None and point.until and not point.reverted:
+                    async with asyncio.timeout(_DRAIN_TIMEOUT_S):
+                        await self._revert_early(device, point)
+                self._remapped_at[name] = time.monotonic()
+                await self._store.remove(key)
+            except Exception as error:  # noqa: BLE001 - the reload must continue
+                refused = (
+                    RefusedError(DEVICE_FAILURE, f"no response within {_DRAIN_TIMEOUT_S:g} s")
+                    if type(error) is TimeoutError
+                    else self._reporter.to_device_failure(name, error)
+                )
+                self._reporter.report(*key, point.safe, _lease_writer(point), refused)
+
+    async def _revert_early(self, device: AsyncDevice[Any], point: SetPoint) -> None:
+        """End a lease before it expires, even if reading its value fails."""
+        current = None
+        with suppress(DeviceError):
+            values = await read_values(device, [point.mapping])
+            current = values[point.mapping]
+        point = write_state.apply_rule(point, self._store.find_rule(point))
+        await self._revert(device, point, current)
+
+    async def close(self) -> None:
+        """Wait briefly for in-flight lease tasks, and cancel the rest.
+
+        Work that an unresponsive device holds up is retried after the next start.
+        """
+        if self._tasks:
+            _, late = await asyncio.wait(self._tasks.values(), timeout=_DRAIN_TIMEOUT_S)
+            for task in late:
+                task.cancel()
+            await asyncio.gather(*late, return_exceptions=True)
+
+
+def _lease_writer(point: SetPoint) -> str:
+    """Return the writer under which a lease's failed writes are reported."""
+    return f"lease of {point.writer}"
+
+
+def _fingerprint(config: GatewayConfig, point: SetPoint) -> object:
+    """Describe how `config` maps a set point to registers, for comparison across a reload.
+
+    Returns:
+        None if the device is not configured. If its schema has no writable mapping of that name, as
+        with SunSpec devices, which describe their own layout, the name. Otherwise the object type,
+        addresses and encoded value, or the codec's name if the value can't be encoded.
+    """
+    device = config.devices.get(point.device)
+    if device is None:
+        return None
+    mapping = device.schema.mappings.get(point.mapping)
+    if mapping is None or not mapping.writable:
+        return point.mapping
+    try:
+        registers = mapping.encode(to_codec_value(mapping, point.value))
+        return mapping.object_type, mapping.addresses, tuple(registers)
+    except Exception:  # noqa: BLE001 - a user's codec can raise anything
+        return mapping.codec_name

@@ -1,0 +1,610 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The rules for writing to devices, as a state machine without I/O.
+
+A register is not a memory cell. A device may apply a confirmed write seconds later, round it, reset
+it, or not allow reading it at all. The gateway therefore follows these rules:
+
+1.  A client gets a success response only if the device confirmed that request, or is known to hold
+    those values already. A value that is still settling isn't known.
+2.  The proxy validates a request, and then forwards the client's function code and whole block. It
+    never confirms a change that it drops (see `block_writes`).
+3.  To protect flash memory, a request is skipped if all of its values are known to be unchanged,
+    but never with `repeats`, `timer` or a write-only register.
+4.  Once a leased write may have reached the device, the lease ends only when the safe value has
+    been written, or when the settled value is neither the leased one (as the device rounded it),
+    the previous one nor the safe one. A reload that removes the value tries to write the safe
+    value, and reports a failure.
+5.  Read-back waits for the device to settle, without delaying the client's response or a watchdog's
+    repeats. A rounded or self-resetting value is reported, and is not an error.
+6.  Write-only command registers can be written.
+7.  `allow` applies to the device that declares it (see `serving.modbus_server`).
+
+They assume that a device applies writes in order, and within `SETTLING_TIME_S`.
+
+The state of one value is a `SetPoint`. Each transition is a function that takes the time and the
+device's current value, which is None if it is unknown, and returns the next state:
+
+    Phase      Event                                   Function        Next phase
+    any        a client writes                         plan_write      LEASED or IDLE
+    any        that write didn't reach the device      roll_back       the one before
+    LEASED     time passes                                             EXPIRED
+    LEASED     the device lost the value               check           LEASED, after a rewrite
+    LEASED     another client changed the value        check           IDLE
+    EXPIRED    the device confirmed the safe value     mark_reverted   REVERTED
+    REVERTED   a watchdog's safe value is changed      check           REVERTED, after a write
+    REVERTED   time passes, or another client writes   check           IDLE
+
+In any phase, a value is *settling* from a change until `settle` accepts a reading as its outcome.
+A reading can show sooner that the write has been applied, so that it is no longer *in flight*.
+`set_points` and `leases` perform the I/O, and store each state before the write that it describes.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+import time
+from dataclasses import MISSING, asdict, dataclass, fields, replace
+from typing import TYPE_CHECKING, Any, Final
+
+from heliograph.apps.gateway.config.alarm_limits import to_finite_float
+from heliograph.apps.gateway.exception_codes import BUSY, RefusedError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from heliograph.apps.gateway.config.gateway_config import WriteRule
+
+SETTLING_TIME_S: Final = 10.0
+"""How long a device may take to apply a write. Slow inverters are reported to take a few."""
+VERIFY_INTERVAL_S: Final = 10.0
+"""How often a leased value is read back to verify that the device still holds it."""
+WATCHDOG_INTERVAL_S: Final = 5.0
+"""How often a leased value is rewritten to a device with a watchdog. Chosen to stay below watchdog
+timeouts, which are 10 seconds or more."""
+MIN_CLOCK_OFFSET_S: Final = 2.0
+"""The smallest offset that counts as a clock step, or as clock skew between gateways."""
+MAX_REWRITES: Final = 3
+"""How many times a value that the device lost is restored before the client has to renew it.
+Without a limit, competing with another client that resets it would wear out the device's memory."""
+_MAX_READ_BACK_DELAY_S: Final = 60.0
+"""How long a value without a lease is read back. Later readings say little about the write."""
+_INDEFINITE_S: Final = 1e9
+"""How long the safe value is rewritten to a device with a watchdog: in effect, until replaced."""
+_SECONDS_PER_DAY: Final = 86400
+
+
+class Phase(enum.Enum):
+    """The state of a value's lease."""
+
+    IDLE = enum.auto()
+    """There is no lease."""
+    LEASED = enum.auto()
+    """The gateway maintains the client's value."""
+    EXPIRED = enum.auto()
+    """The safe value is due, and the device has not confirmed it yet."""
+    REVERTED = enum.auto()
+    """The device has confirmed the safe value, and the gateway is watching it."""
+
+
+class Action(enum.Enum):
+    """What the gateway must do after a periodic check."""
+
+    NONE = enum.auto()
+    REPEAT = enum.auto()
+    """Write the value again to feed the device's watchdog."""
+    RESTORE = enum.auto()
+    """Write the value again because the device lost it."""
+    REVERT = enum.auto()
+    """Write the safe value, and call `mark_reverted` once the device has confirmed it."""
+    GIVE_UP = enum.auto()
+    """Report that another client has overwritten the value."""
+
+
+class Adjustment(enum.Enum):
+    """Why a settled value differs from the written one. The values are reported as the reason."""
+
+    ROUNDED = "the device rounded or limited the value"
+    RESET = "the device reset the value or kept the previous one"
+    CHANGED = "the device applied the value, but it changed again while settling"
+
+
+@dataclass(frozen=True, slots=True)
+class SetPoint:
+    """A value written to a device, and the state of its lease.
+
+    The attribute names are also the keys in the state file and in messages to other gateways.
+    Records of earlier releases lack those with a default. Times are in seconds since the epoch.
+
+    Attributes:
+        value: The value that the device should hold.
+        before: The device's value before the gateway changed it, to which it may fall back.
+        safe: The value to write when the lease expires.
+        until: When the lease expires, or 0 if there is no lease.
+        reverted: Whether the lease has expired and `value` is now the safe value. In that case,
+            `until` is when the gateway stops watching for changes by other clients.
+        writer: The client or user that requested the write.
+        gateway: The gateway that performed the write.
+        day: The day to which `writes` applies, in days since the epoch.
+        writes: The number of writes on that day.
+        at: When this record was last updated. If two gateways' records conflict, the later wins.
+        replaced: The value that `value` replaced, which the device keeps if it ignores the write.
+        rounded: What the device made of `value`, or None if it isn't known to differ.
+        settles_at: When the device must have applied `value`, or 0 once it has settled.
+        ambiguous: Whether the device may show `value` before it has applied the latest write,
+            because it held that value before or earlier writes were still settling.
+        applied: Whether a reading has shown the write, although the device may still adjust it.
+        rewrites: How many times the gateway has restored `value` since the client wrote it.
+    """
+
+    device: str
+    mapping: str
+    value: Any
+    before: Any
+    safe: Any
+    until: float
+    reverted: bool
+    writer: str
+    gateway: str
+    day: int
+    writes: int
+    at: float
+    replaced: Any = None
+    rounded: Any = None
+    settles_at: float = 0.0
+    ambiguous: bool = False
+    applied: bool = False
+    rewrites: int = 0
+
+    @classmethod
+    def from_message(cls, message: Mapping[str, Any]) -> SetPoint:
+        """Parse a record from the state file or from another gateway.
+
+        Raises:
+            ValueError: The record is not a valid set point.
+        """
+        required = [field.name for field in fields(cls) if field.default is MISSING]
+        if all(name in message for name in required):
+            point = cls(**{name: message[name] for name in cls.__slots__ if name in message})
+            strings = (point.device, point.mapping, point.writer, point.gateway)
+            times = (point.until, point.at, point.settles_at)
+            numbers = (*times, point.day, point.writes, point.rewrites)
+            has_strings = all(isinstance(string, str) for string in strings)
+            if has_strings and None not in map(to_finite_float, numbers):
+                return point
+        raise ValueError(f"invalid set point: {str(message)[:200]}")
+
+    def to_message(self) -> dict[str, Any]:
+        """Serialize to a dict, adding the current time so that peers can correct for clock skew."""
+        return {**asdict(self), "now": time.time()}
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """The names of the device and the mapping."""
+        return self.device, self.mapping
+
+    @property
+    def settling(self) -> bool:
+        """Whether the outcome of the latest change has not been read back yet."""
+        return bool(self.settles_at)
+
+    @property
+    def in_flight(self) -> bool:
+        """Whether a reading may not show the latest change yet."""
+        return self.settling and not self.applied
+
+    def phase(self, now: float) -> Phase:
+        """Return the state of the lease."""
+        if not self.until:
+            return Phase.IDLE
+        if self.reverted:
+            return Phase.REVERTED
+        return Phase.LEASED if now < self.until else Phase.EXPIRED
+
+    def matches(self, current: Any) -> bool:
+        """Return whether `current` is the value, as written or as the device rounded it."""
+        return current is not None and current in (self.value, self.rounded)
+
+    def is_rounding(self, current: Any) -> bool:
+        """Return whether the device is known to round the value to `current`."""
+        return current is not None and bool(current == self.rounded)
+
+    def is_fallback(self, current: Any) -> bool:
+        """Return whether `current` is a previous value or the safe one."""
+        return current is not None and current in (self.before, self.replaced, self.safe)
+
+    def shift_clock(self, offset_s: float) -> SetPoint:
+        """Convert the timestamps to a clock that is `offset_s` ahead, ignoring small offsets."""
+        if abs(offset_s) < MIN_CLOCK_OFFSET_S:
+            return self
+        return replace(
+            self,
+            until=self.until + offset_s if self.until else 0.0,
+            settles_at=self.settles_at + offset_s if self.settles_at else 0.0,
+            at=self.at + offset_s,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Write:
+    """A client's request to write one value, after validation."""
+
+    device: str
+    mapping: str
+    value: Any
+    writer: str
+    gateway: str
+    readable: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """How to handle a `Write`.
+
+    Attributes:
+        point: The state to store before anything is sent.
+        required: Whether the device must receive the request. If none of a request's values require
+            that, it is skipped.
+        changes: Whether the write may change the device's value, rather than just repeat it.
+    """
+
+    point: SetPoint
+    required: bool
+    changes: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """The result of a reading: the state to store, then what to do and what to report."""
+
+    point: SetPoint
+    action: Action = Action.NONE
+    adjustment: Adjustment | None = None
+
+
+# -- Writes by clients ----------------------------------------------------------------------------
+
+
+def plan_write(
+    point: SetPoint | None, write: Write, rule: WriteRule, current: Any, now: float
+) -> Plan:
+    """Decide how to handle a client's write. Pass `current` to `settle` first.
+
+    Raises:
+        RefusedError: The value has reached its daily write limit.
+    """
+    today = int(now // _SECONDS_PER_DAY)
+    unchanged = is_known_to_hold(point, write.value, current, now)
+    resets_device_timer = rule.repeats or rule.timer is not None
+    if point is None:
+        point = SetPoint(
+            device=write.device,
+            mapping=write.mapping,
+            value=None,
+            before=current,
+            safe=rule.safe,
+            until=0.0,
+            reverted=False,
+            writer=write.writer,
+            gateway=write.gateway,
+            day=today,
+            writes=0,
+            at=0.0,
+        )
+    same_value = point.value == write.value and point.phase(now) is not Phase.EXPIRED
+    # A duplicate must not prolong the settling time, or a client that keeps repeating its value
+    # would prevent it from ever becoming known.
+    duplicate = same_value and point.in_flight and now < point.settles_at
+    renewal = same_value and resets_device_timer and (current is None or point.matches(current))
+    changes = not (unchanged or duplicate or renewal)
+
+    writes = point.writes if point.day == today else 0
+    feeds_watchdog = rule.repeats and same_value and point.is_fallback(current)
+    if changes and not feeds_watchdog:
+        writes += 1
+        if rule.max_per_day is not None and writes > rule.max_per_day:
+            text = f"{write.mapping} has reached its daily write limit of {rule.max_per_day}"
+            raise RefusedError(BUSY, text)
+
+    if changes:
+        point = _start_change(point, write.value, current, now, readable=write.readable)
+    elif point.value != write.value:  # another client has already written this value
+        point = replace(point, value=write.value, before=current, replaced=None, rounded=None)
+    point = replace(
+        point,
+        safe=rule.safe,
+        until=now + rule.lease if rule.lease else 0.0,
+        reverted=False,
+        writer=write.writer,
+        gateway=write.gateway,
+        day=today,
+        writes=writes,
+        rewrites=0,
+        at=_next_version(point, now),
+    )
+    return Plan(point, required=resets_device_timer or not unchanged, changes=changes)
+
+
+def is_known_to_hold(point: SetPoint | None, value: Any, current: Any, now: float) -> bool:
+    """Return whether the device holds `value`, and no earlier write can still change that."""
+    if current is None or current != value:
+        return False
+    if point is None:
+        return True
+    if point.in_flight:
+        return False
+    if point.phase(now) is Phase.EXPIRED and point.safe != value:
+        return False  # the safe value may have been sent without a confirmation
+    # A duplicate of a different value may have been sent just before the settling time ended.
+    return bool(point.value == value) or now >= point.at + SETTLING_TIME_S
+
+
+def roll_back(point: SetPoint | None, attempted: SetPoint, now: float) -> SetPoint:
+    """Undo `plan_write` for a write that certainly didn't reach the device.
+
+    The result is newer than `attempted`, so that it also replaces the other gateways' copies.
+    """
+    if point is None:
+        point = replace(attempted, value=None, until=0.0, settles_at=0.0, writes=0)
+    return replace(point, at=_next_version(attempted, now))
+
+
+def mark_sent(point: SetPoint, now: float) -> SetPoint:
+    """Restart the settling time after a change was sent, since the request may have been slow."""
+    if not point.settling:
+        return point
+    return replace(point, settles_at=now + SETTLING_TIME_S, at=_next_version(point))
+
+
+def _start_change(
+    point: SetPoint, value: Any, current: Any, now: float, *, readable: bool
+) -> SetPoint:
+    """Return the state in which `value` is on its way to a device that holds `current`."""
+    holds_earlier_write = point.in_flight or point.matches(current)
+    same_value = point.value == value
+    if same_value and holds_earlier_write:
+        replaced = point.replaced
+    else:
+        replaced = point.value if point.in_flight else current
+    return replace(
+        point,
+        value=value,
+        before=point.before if holds_earlier_write else current,
+        replaced=replaced,
+        rounded=point.rounded if same_value else None,
+        settles_at=now + SETTLING_TIME_S if readable else 0.0,
+        ambiguous=point.in_flight or current in (None, value),
+        applied=False,
+    )
+
+
+def _next_version(point: SetPoint, now: float = 0.0) -> float:
+    """Return an `at` that supersedes `point`.
+
+    Without `now`, it supersedes nothing else, such as a renewal on the other side of a partition.
+    """
+    return max(now, math.nextafter(point.at, math.inf))
+
+
+# -- Read-back and leases -------------------------------------------------------------------------
+
+
+def settle(point: SetPoint, current: Any, now: float) -> Step:
+    """Take a reading that started at `now` as the outcome of the latest change, if it is final.
+
+    This never ends a lease. An unexpected value could also come from another client, but taking it
+    for the device's rounding errs on the side of writing the safe value.
+    """
+    if not point.settling:
+        return Step(point)
+    settled = replace(point, settles_at=0.0, at=_next_version(point))
+    if now < point.settles_at:
+        if point.applied or point.ambiguous or current != point.value:
+            return Step(point)
+        # Some devices show a client's value at first, and limit it a moment later.
+        written_by_gateway = point.reverted or point.rewrites > 0
+        return Step(settled if written_by_gateway else replace(point, applied=True))
+    if current is None:
+        needs_outcome = point.phase(now) in {Phase.LEASED, Phase.EXPIRED}
+        return Step(point if needs_outcome else settled)
+    if point.matches(current) or _is_read_back_overdue(point, now):
+        return Step(settled)
+    if point.phase(now) is Phase.EXPIRED and current == point.safe:
+        return Step(settled)  # the safe value may have been sent without a confirmation
+    if point.is_fallback(current):
+        return Step(settled, adjustment=Adjustment.RESET)
+    adjustment = Adjustment.CHANGED if point.applied else Adjustment.ROUNDED
+    return Step(replace(settled, rounded=current), adjustment=adjustment)
+
+
+def _is_read_back_overdue(point: SetPoint, now: float) -> bool:
+    has_lease = point.until and not point.reverted
+    return not has_lease and now > point.settles_at + _MAX_READ_BACK_DELAY_S
+
+
+def _is_closer_rounding(point: SetPoint, current: Any) -> bool:
+    """Return whether `current` is a likelier rounding of the value than the one on record.
+
+    That one may have come from another client, before a repeat of the value overwrote it.
+    """
+    if point.is_fallback(current):
+        return False
+    if not all(isinstance(number, int | float) for number in (point.value, point.rounded, current)):
+        return False
+    return bool(0 < abs(current - point.value) < abs(point.rounded - point.value))
+
+
+def apply_rule(point: SetPoint, rule: WriteRule | None) -> SetPoint:
+    """Adopt the safe value of the current rule. If that has none, the lease keeps its original."""
+    if rule is None or rule.safe is None or rule.safe == point.safe:
+        return point
+    return replace(point, safe=rule.safe)
+
+
+def is_check_due(point: SetPoint, rule: WriteRule | None, now: float, elapsed_s: float) -> bool:
+    """Return whether to call `check`, given the time since the previous check or write."""
+    phase = point.phase(now)
+    if phase is Phase.IDLE and (not point.settling or _is_read_back_overdue(point, now)):
+        return False
+    interval_s = WATCHDOG_INTERVAL_S if rule is not None and rule.repeats else VERIFY_INTERVAL_S
+    if phase is Phase.EXPIRED:  # revert promptly, then back off if that keeps failing
+        interval_s = min(interval_s, (now - point.until) / 10)
+    settling_time_ended = point.settling and now - elapsed_s < point.settles_at <= now
+    return settling_time_ended or elapsed_s >= interval_s
+
+
+def check(
+    point: SetPoint,
+    rule: WriteRule | None,
+    current: Any,
+    now: float,
+    *,
+    gateway: str,
+    reconnected: bool,
+) -> Step:
+    """Decide what to do about a periodic reading.
+
+    Args:
+        point: The current state.
+        rule: The value's rule, or None if a reload has removed it.
+        current: The device's value, or None if it is unknown.
+        now: When the reading started.
+        gateway: The name of the gateway that is checking.
+        reconnected: Whether the connection has failed since the last write or matching reading. A
+            power-cycled device starts with its default value, so this is taken for a restart.
+    """
+    step = settle(point, current, now)
+    phase = point.phase(now)
+    if phase is Phase.IDLE:
+        return step
+    if _is_revert_due(point, rule, now):
+        return replace(step, action=Action.REVERT)
+    watch_ended = phase is Phase.REVERTED and now >= point.until
+    if not watch_ended:
+        step = _correct_rounding(step, current)
+    elif not step.point.settling and step.adjustment is None:
+        return Step(replace(step.point, until=0.0))
+
+    policy = _repair_policy(point, rule, gateway, reconnected=reconnected)
+    if policy.assumes_restart and policy.may_restore and _is_first_outcome_unexpected(point, step):
+        # This is either rounding or the default after a restart. A second write tells them apart,
+        # so discard the reading instead of recording it as the rounded value.
+        return _restore(point, now, repeats=policy.repeats)
+    if step.point.settling or current is None or step.point.matches(current):
+        return replace(step, action=Action.REPEAT if policy.repeats else Action.NONE)
+    return _handle_different_value(step, current, now, policy)
+
+
+@dataclass(frozen=True, slots=True)
+class _RepairPolicy:
+    """What the checking gateway may do if the device doesn't hold the value.
+
+    Attributes:
+        repeats: Whether the device has a watchdog.
+        responsible: Whether this gateway's copy of the value is known to be current.
+        assumes_restart: Whether to blame a restart of the device, rather than another client.
+        may_restore: Whether this gateway may write the value again.
+    """
+
+    repeats: bool
+    responsible: bool
+    assumes_restart: bool
+    may_restore: bool
+
+
+def _repair_policy(
+    point: SetPoint, rule: WriteRule | None, gateway: str, *, reconnected: bool
+) -> _RepairPolicy:
+    # During a lease, only the gateway that wrote the value corrects it, because another one may
+    # have a stale value after a network partition. Any gateway feeds a watchdog, though.
+    repeats = rule is not None and rule.repeats
+    responsible = point.reverted or point.gateway == gateway
+    has_rewrites_left = rule is not None and point.rewrites < MAX_REWRITES
+    return _RepairPolicy(
+        repeats=repeats,
+        responsible=responsible,
+        assumes_restart=responsible and reconnected,
+        may_restore=repeats or (responsible and has_rewrites_left),
+    )
+
+
+def _is_revert_due(point: SetPoint, rule: WriteRule | None, now: float) -> bool:
+    """Return whether the lease has expired, or a reload has changed a watchdog's safe value."""
+    if point.reverted:
+        return rule is not None and rule.repeats and point.value != point.safe
+    return point.phase(now) is Phase.EXPIRED
+
+
+def _correct_rounding(step: Step, current: Any) -> Step:
+    """Record `current` as the rounded value if it is a likelier one than the one on record."""
+    if step.point.settling or not _is_closer_rounding(step.point, current):
+        return step
+    corrected = replace(step.point, rounded=current, at=_next_version(step.point))
+    return Step(corrected, adjustment=Adjustment.ROUNDED)
+
+
+def _is_first_outcome_unexpected(point: SetPoint, step: Step) -> bool:
+    """Return whether `step` settled `point` on an unfamiliar value before it was ever restored."""
+    is_unfamiliar = step.adjustment in {Adjustment.ROUNDED, Adjustment.CHANGED}
+    return point.settling and is_unfamiliar and not point.rewrites
+
+
+def _handle_different_value(step: Step, current: Any, now: float, policy: _RepairPolicy) -> Step:
+    """Restore, keep or give up a value that has settled, but that the device doesn't hold."""
+    point = step.point
+    fell_back = point.is_fallback(current)
+    # Without a watchdog, the safe value is only rewritten if it never took effect.
+    worth_restoring = not point.reverted or policy.repeats or step.adjustment is Adjustment.RESET
+    if (fell_back or policy.assumes_restart) and policy.may_restore and worth_restoring:
+        return _restore(point, now, repeats=policy.repeats)
+    if not point.reverted and (fell_back or not policy.responsible):
+        return step  # the lease continues, so that it still ends in the safe value
+    # Another client wrote the value, or another gateway during a partition. Only that writer may
+    # revert it, so give up the lease.
+    ended = replace(point, until=0.0, at=_next_version(point, now))
+    return Step(ended, Action.NONE if step.adjustment else Action.GIVE_UP, step.adjustment)
+
+
+def _restore(point: SetPoint, now: float, *, repeats: bool) -> Step:
+    restoring = replace(
+        point,
+        settles_at=now + SETTLING_TIME_S,
+        ambiguous=False,
+        applied=False,
+        rewrites=point.rewrites + 1,
+        writes=point.writes if repeats else point.writes + 1,
+        at=_next_version(point, now),
+    )
+    return Step(restoring, Action.RESTORE)
+
+
+def needs_safe_write(point: SetPoint, rule: WriteRule | None, current: Any, now: float) -> bool:
+    """Return whether ending a lease takes a write, which it does unless the lease was on `safe`."""
+    if rule is not None and (rule.repeats or rule.timer is not None):
+        return True
+    return point.value != point.safe or not is_known_to_hold(point, point.safe, current, now)
+
+
+def mark_reverted(
+    point: SetPoint, rule: WriteRule | None, current: Any, now: float, *, read_back: bool
+) -> SetPoint:
+    """End a lease after the device has confirmed the safe value.
+
+    Args:
+        point: The current state.
+        rule: The value's rule, or None if a reload has removed it.
+        current: The device's value before the write.
+        now: When the device confirmed the write.
+        read_back: Whether the safe value was written to a readable register.
+    """
+    if rule is None or rule.lease is None:
+        watch_until = 0.0
+    else:
+        watch_until = now + (_INDEFINITE_S if rule.repeats else rule.lease)
+    return replace(
+        _start_change(point, point.safe, current, now, readable=read_back),
+        until=watch_until,
+        reverted=True,
+        rewrites=0,
+        at=_next_version(point, now),
+    )

@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Command topics, and the effect of writes and silent hours on a device's status topic."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+import heliograph
+from heliograph.apps.gateway.config.value_shapes import Hours
+from heliograph.modboss.virtual import Refuse
+from heliograph.testing import capture
+from tests.support.gateway import run_gateway, serve_device
+from tests.support.mqtt import Broker, Subscriber
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import real_time
+from tests.support.waiting import async_wait_until
+
+DISCOVERY_TOPIC = "homeassistant/device/heliograph_pump/config"
+STATUS_TOPIC = "heliograph/pump/status"
+SCHEMA = "holding_registers: {speed: {address: 0}, limit: {address: 1, mode: rw}}"
+
+
+@pytest.mark.medium
+@real_time
+async def test_value_with_a_slash_in_its_name_can_be_set(tmp_path: Path, broker: Broker) -> None:
+    schema = "holding_registers: {Min/Max: {address: 0, mode: rw}}"
+    async with serve_device(tmp_path, schema, writes={"Min/Max": {}}) as (device, config):
+        config["mqtt"] = {"broker": broker.url, "home_assistant": True}
+        with Subscriber(broker) as subscriber:
+            async with run_gateway(tmp_path, config):
+                payload = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
+                [entity] = payload["cmps"].values()
+                subscriber.client.publish(entity["command_topic"], "70", qos=1)
+                await async_wait_until(lambda: device["Min/Max"] == 70)
+
+
+@pytest.mark.medium
+@real_time
+async def test_written_value_that_is_not_polled_does_not_keep_a_device_online(
+    tmp_path: Path, broker: Broker
+) -> None:
+    settings = {"writes": {"limit": {}}, "groups": {"fast": {"names": ["speed"], "every": 0.1}}}
+    async with serve_device(tmp_path, SCHEMA, **settings) as (device, config):
+        config["mqtt"] = {"broker": broker.url}
+        with Subscriber(broker) as subscriber, capture("gateway.write.done") as events:
+            async with run_gateway(tmp_path, config):
+                await asyncio.to_thread(subscriber.wait_for, STATUS_TOPIC)
+                subscriber.client.publish("heliograph/pump/limit/set", "70", qos=1)
+                await events.until("gateway.write.done", timeout=WAIT_TIMEOUT_S)
+                with device.inject(Refuse(4)):
+                    await async_wait_until(lambda: "offline" in subscriber.payloads(STATUS_TOPIC))
+
+
+@pytest.mark.medium
+@real_time
+async def test_device_that_is_silent_at_startup_is_offline_and_reports_failed_writes(
+    tmp_path: Path, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The broker may still retain `online`, and the afternoon's values, from the previous run."""
+    monkeypatch.setattr(Hours, "now", lambda _: True)
+    settings = {"silent_hours": "21:30-05:00", "writes": {"limit": {}}}
+    async with serve_device(tmp_path, SCHEMA, **settings) as (device, config):
+        config["mqtt"] = {"broker": broker.url}
+        with (
+            Subscriber(broker) as subscriber,
+            device.inject(Refuse(4)),
+            capture("gateway.write.refused") as events,
+        ):
+            async with run_gateway(tmp_path, config):
+                assert await asyncio.to_thread(subscriber.wait_for, STATUS_TOPIC) == "offline"
+                subscriber.client.publish("heliograph/pump/limit/set", "70", qos=1)
+                await events.until("gateway.write.refused", timeout=WAIT_TIMEOUT_S)
+
+
+@pytest.mark.medium
+@real_time
+async def test_malformed_discovery_message_of_another_client_is_ignored(
+    tmp_path: Path, broker: Broker, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with serve_device(tmp_path, SCHEMA) as (_, config):
+        config["mqtt"] = {"broker": broker.url, "home_assistant": True}
+        with Subscriber(broker) as subscriber:
+            topic = "homeassistant/device/other/config"
+            subscriber.client.publish(topic, '{"o": "other"}', 1, retain=True).wait_for_publish()
+            async with run_gateway(tmp_path, config):
+                payload = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
+    assert not [record for record in caplog.records if record.exc_info]
+    assert "mf" not in payload["dev"]  # a device file at an absolute path has no manufacturer
+
+
+@pytest.mark.medium
+@real_time
+@pytest.mark.parametrize(
+    ("options", "held", "written"),
+    [
+        ("codec: uint16", 4000, 5000),
+        ("codec: float32", 1.5, 2.5),
+        ("codec: ascii, count: 4", "old", "new"),
+        ("enum: {0: eco, 1: boost}", "eco", "boost"),
+    ],
+)
+async def test_next_poll_corrects_a_written_value_that_the_device_ignored(
+    tmp_path: Path, broker: Broker, options: str, held: object, written: object
+) -> None:
+    schema = f"holding_registers: {{limit: {{address: 0, mode: rw, {options}}}}}"
+    settings = {"writes": {"limit": {}}, "groups": {"all": {"every": 0.1, "repeat": 3600}}}
+
+    def published() -> list[object]:
+        return [state["values"]["limit"] for state in subscriber.payloads("heliograph/pump/state")]
+
+    def restore(*_: object) -> None:
+        device["limit"] = held
+
+    async with serve_device(tmp_path, schema, {"limit": held}, **settings) as (device, config):
+        config["mqtt"] = {"broker": broker.url}
+        with Subscriber(broker) as subscriber:
+            heliograph.attach("restore", "gateway.write.done", restore)
+            try:
+                async with run_gateway(tmp_path, config):
+                    await asyncio.to_thread(subscriber.wait_for, STATUS_TOPIC)
+                    subscriber.client.publish("heliograph/pump/limit/set", str(written), qos=1)
+                    await async_wait_until(lambda: published()[-2:] == [written, held])
+            finally:
+                heliograph.detach("restore")
