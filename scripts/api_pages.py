@@ -320,7 +320,7 @@ PAGES = {
                 *called(
                     VIRTUAL,
                     "Refuse Delay Silence Early Close Reset Cut Corrupt Garbage WrongCount "
-                    "WrongTransaction WrongUnit",
+                    "WrongTransaction WrongUnit ApplyAfter Round RevertAfter",
                 ),
                 *returned(VIRTUAL, "FaultPlan", members="rules inject clear"),
                 *returned(VIRTUAL, "Rule", members="active lift"),

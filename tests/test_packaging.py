@@ -189,7 +189,7 @@ def test_the_container_has_what_a_gateway_with_a_broker_needs(wheel: Path, tmp_p
 def test_the_unit_may_serve_the_port_that_wallboxes_look_at() -> None:
     text = (PROJECT / "examples/gateway/heliograph-gateway.service").read_text("utf-8")
     given = dict(line.split("=", 1) for line in text.splitlines() if "=" in line)
-    # Below port 1024, `DynamicUser` needs the first, which has no effect without the second.
+    # Below port 1024, an unprivileged user needs the first, which has no effect without the second.
     assert given["AmbientCapabilities"] == given["CapabilityBoundingSet"] == "CAP_NET_BIND_SERVICE"
 
 
