@@ -29,6 +29,7 @@ PINS   := -c constraints.txt
 # fixtures are only set up once.
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist worksteal
 QUICK  := -m "not (medium or thorough or slow)"
+PYTEST_WITH_COVERAGE := COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml" $(PYTEST) -p tests.support.untraced_children
 
 # Without cached bytecode, every process that a test starts would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
@@ -49,7 +50,7 @@ test: $(DEV) ## run the linters, the type checker and the quick tests
 	@MAKE="$(MAKE)" scripts/run-steps $@ lint types layers generated-check unit
 
 unit: $(DEV) ## run the quick tests, or any tests that you name: ARGS="tests/core -k span"
-	@$(if $(WITH_COVERAGE),rm -f .coverage .coverage.*; $(COVERAGE)) $(PYTEST) $(or $(ARGS),$(QUICK))
+	@$(if $(WITH_COVERAGE),rm -f .coverage .coverage.*; $(PYTEST_WITH_COVERAGE),$(PYTEST)) $(or $(ARGS),$(QUICK))
 
 format: $(DEV) ## format the code and apply ruff's fixes
 	$(BIN)/ruff check --fix
@@ -103,11 +104,9 @@ slow: $(DEV) ## run the tests marked `slow`
 suites: $(SUITES)/.made ## run OpenTelemetry's instrumentation tests with our providers; ARGS="flask"
 	$(SUITES)/bin/python -m tests.otel.suites $(ARGS)
 
-COVERAGE := COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml"
-
 coverage: $(DEV) ## measure the coverage of all but the slow tests, and enforce scripts/full-coverage.txt
 	@$(if $(WITH_COVERAGE),,$(MAKE) --no-print-directory unit WITH_COVERAGE=yes)
-	@$(COVERAGE) $(PYTEST) --durations 10 -m "(medium or thorough) and not slow"
+	@$(PYTEST_WITH_COVERAGE) --durations 10 -m "(medium or thorough) and not slow"
 	@$(BIN)/coverage combine -q
 	$(BIN)/coverage report
 	$(BIN)/coverage report --fail-under=100 --include="$$(grep '^src' scripts/full-coverage.txt | paste -sd, -)"

@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 REPOSITORY = Path(__file__).parents[2]
@@ -109,7 +111,12 @@ def fork_child(task: Callable[[], object]) -> int:
 
 def wait_for_child(pid: int) -> int:
     """Wait for a forked child, and return its exit code, or the negated signal that killed it."""
-    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    try:
+        _, status = os.waitpid(pid, 0)
+    except pytest.fail.Exception:  # the test has timed out, and the child must not outlive it
+        kill_child(pid)
+        raise
+    return os.waitstatus_to_exitcode(status)
 
 
 def kill_child(pid: int) -> None:
