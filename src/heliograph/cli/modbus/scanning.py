@@ -102,8 +102,10 @@ def parse_units(ctx: click.Context, text: str) -> list[int]:
         try:
             start, end = (UNIT_ID.convert(bound, None, ctx) for bound in (first, last or first))
         except click.BadParameter:
-            start, end = 1, 0
-        if start > end or (dash and not last):
+            is_valid = False
+        else:
+            is_valid = start <= end
+        if not is_valid or (dash and not last):
             text = f"{part!r} is not a valid unit ID or range; use a value like 1-32,100"
             raise click.BadParameter(text, ctx, param_hint="--units") from None
         ids.update(range(start, end + 1))

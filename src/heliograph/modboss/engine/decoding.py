@@ -53,7 +53,8 @@ class _Layout:
         codes: list[str] = []
         format_end = batch.starting_address  # the address after the last one that `codes` covers
         for mapping in batch.mappings:
-            address, code = mapping.starting_address, mapping.struct_code
+            address = mapping.starting_address
+            code = mapping.struct_code
             self._names.append(mapping.name)
             self.offsets.append(base_offset + address)
             # `struct` can only unpack a shared register for one of its mappings.

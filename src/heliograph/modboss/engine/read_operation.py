@@ -303,7 +303,8 @@ class _ReadState:
         self, replies: list[list[Any]], undecoded: dict[str, Exception] | None
     ) -> Sequence[Any]:
         """Return each mapping's result (decoded, raw or debug), in request order."""
-        options, plan = self._options, self.effective_plan
+        options = self._options
+        plan = self.effective_plan
         if not options.debug:
             if not options.decode:
                 return plan.decoder.encoded(replies)
@@ -329,7 +330,8 @@ class _ReadState:
         self, replies: list[list[Any]], undecoded: dict[str, Exception] | None
     ) -> Sequence[Any]:
         """Decode the responses and filter out impossible values."""
-        plan, value_filter = self.effective_plan, self._options.judge
+        plan = self.effective_plan
+        value_filter = self._options.judge
         values = plan.decoder.decoded(replies, self._options.context, undecoded)
         if value_filter is None and self._schema._ignored:
             value_filter = ImpossibleValueFilter(self._schema.schema_name, self._schema._ignored)

@@ -329,8 +329,8 @@ class Plausibility:
 
         # Only a nominal value can confirm a voltage, and a battery has none.
         for position, description, min_evidence in (
-            (_CURRENT, "currents", evidence_before + 1),
-            (_VOLTAGE, "voltages", after.strong_evidence),
+            (_CURRENT_INDEX, "currents", evidence_before + 1),
+            (_VOLTAGE_INDEX, "voltages", after.strong_evidence),
         ):
             # Try all phases or PV strings first, and then only this one.
             for group in (circuits, power_circuits):
@@ -675,7 +675,7 @@ _SAME_VALUE_TOLERANCE: Final = 0.01
 """The relative difference up to which two corrections count as yielding the same value."""
 _MIN_EVIDENCE: Final = 2
 """Minimum score increase for a change to be suggested."""
-_VOLTAGE: Final = 0
+_VOLTAGE_INDEX: Final = 0
 """The position of the voltage in a circuit's pair."""
-_CURRENT: Final = 1
+_CURRENT_INDEX: Final = 1
 """The position of the current in a circuit's pair."""
