@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The public names: each is there, is named once, in order, and says what it gives."""
+"""Exported names exist, are unique and have docstrings."""
 
 from __future__ import annotations
 
@@ -13,37 +13,40 @@ import pytest
 
 import heliograph
 
-FOUND = tuple(pkgutil.walk_packages(heliograph.__path__, "heliograph."))
-MODULES = ["heliograph", *(each.name for each in FOUND if not each.name.endswith("__main__"))]
-PACKAGES = ["heliograph", *(each.name for each in FOUND if each.ispkg)]
-# Where users import from; the modules inside a package are its own affair.
+MODULE_INFOS = tuple(pkgutil.walk_packages(heliograph.__path__, "heliograph."))
+MODULES = [
+    "heliograph",
+    *(info.name for info in MODULE_INFOS if not info.name.endswith("__main__")),
+]
+PACKAGES = ["heliograph", *(info.name for info in MODULE_INFOS if info.ispkg)]
+# Users import from these; the modules inside a package are internal.
 PUBLIC = [
-    each for each in MODULES if "._" not in each and (each.count(".") < 2 or each in PACKAGES)
+    name for name in MODULES if "._" not in name and (name.count(".") < 2 or name in PACKAGES)
 ]
 
 
 def public(name: str) -> dict[str, object]:
     module = importlib.import_module(name)
-    return {each: getattr(module, each) for each in getattr(module, "__all__", ())}
+    return {symbol: getattr(module, symbol) for symbol in getattr(module, "__all__", ())}
 
 
 def documented(name: str) -> Iterator[tuple[str, object]]:
-    """The classes and functions a module exports, and the public methods of those classes."""
-    for each, value in public(name).items():
+    """Yield a module's exported classes and functions, and their public methods."""
+    for symbol, value in public(name).items():
         if not (inspect.isclass(value) or inspect.isroutine(value)):
             continue
-        yield each, value
+        yield symbol, value
         if inspect.isclass(value):
-            for member, thing in vars(value).items():
+            for member, definition in vars(value).items():
                 if not member.startswith("_") and (
-                    inspect.isroutine(thing) or isinstance(thing, property | staticmethod)
+                    inspect.isroutine(definition) or isinstance(definition, property | staticmethod)
                 ):
-                    yield f"{each}.{member}", getattr(value, member)
+                    yield f"{symbol}.{member}", getattr(value, member)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", MODULES)
-def test_every_module_says_what_it_is_for(name: str) -> None:
+def test_module_has_a_docstring(name: str) -> None:
     assert inspect.getdoc(importlib.import_module(name))
 
 
@@ -57,25 +60,27 @@ def test_exported_names_exist_and_are_unique(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", PACKAGES)
-def test_a_package_that_exports_anything_states_what(name: str) -> None:
+def test_package_with_public_names_defines_all(name: str) -> None:
     package = importlib.import_module(name)
     names = {
-        each
-        for each, value in vars(package).items()
-        if not (each.startswith("_") or inspect.ismodule(value) or each == "annotations")
+        symbol
+        for symbol, value in vars(package).items()
+        if not (symbol.startswith("_") or inspect.ismodule(value) or symbol == "annotations")
     }
 
     assert hasattr(package, "__all__") or names == set()
 
 
 @pytest.mark.parametrize("name", PUBLIC)
-def test_every_exported_class_function_and_method_has_a_docstring(name: str) -> None:
-    assert [each for each, value in documented(name) if not inspect.getdoc(value)] == []
+def test_exported_classes_functions_and_methods_have_docstrings(name: str) -> None:
+    assert [symbol for symbol, value in documented(name) if not inspect.getdoc(value)] == []
 
 
 @pytest.mark.parametrize("name", PUBLIC)
-def test_help_does_not_send_its_reader_to_another_class(name: str) -> None:
-    elsewhere = re.compile(r"(Do what|Do as|As of|As for) `[A-Z]")
+def test_docstrings_do_not_just_refer_to_another_class(name: str) -> None:
+    cross_reference = re.compile(r"(Do what|Do as|As of|As for) `[A-Z]")
     assert [
-        each for each, value in documented(name) if elsewhere.match(inspect.getdoc(value) or "")
+        symbol
+        for symbol, value in documented(name)
+        if cross_reference.match(inspect.getdoc(value) or "")
     ] == []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Importing a part of heliograph without its packages names the extra that brings them."""
+"""An import that lacks a dependency names the extra to install."""
 
 from __future__ import annotations
 
@@ -19,37 +19,41 @@ from tests.support.processes import run_process
         ("import heliograph.otel", "opentelemetry.sdk", "heliograph.otel", "otel"),
         ("from heliograph.partisan import Node", "anyio", "heliograph.partisan", "cluster"),
         ("import heliograph.apps.collect", "google", "heliograph.apps.collect", "otel"),
-        # Its parts name extras of their own; this one brings all that it needs.
+        # The gateway's components have separate extras, but `gateway` includes them all.
         ("import heliograph.apps.gateway", "anyio", "heliograph.apps.gateway", "gateway"),
         ("from heliograph.catalog import load_text\nload_text('a: b')", "yaml", "", "catalog"),
     ],
 )
-def test_a_part_names_its_extra(code: str, missing: str, part: str, extra: str) -> None:
-    done = run_process(sys.executable, "-c", f"import sys\nsys.modules[{missing!r}] = None\n{code}")
+def test_missing_dependency_names_the_extra(code: str, missing: str, part: str, extra: str) -> None:
+    completed = run_process(
+        sys.executable, "-c", f"import sys\nsys.modules[{missing!r}] = None\n{code}"
+    )
 
-    last = done.stderr.splitlines()[-1]
-    assert part in last
-    assert last.endswith(f'pip install "heliograph[{extra}]"')
+    last_line = completed.stderr.splitlines()[-1]
+    assert part in last_line
+    assert last_line.endswith(f'pip install "heliograph[{extra}]"')
 
 
-def test_a_module_of_our_own_that_is_missing_stays_our_mistake() -> None:
-    with pytest.raises(ModuleNotFoundError) as ours, Extra("otel", "heliograph.otel"):
+def test_missing_internal_module_does_not_suggest_an_extra() -> None:
+    with pytest.raises(ModuleNotFoundError) as internal, Extra("otel", "heliograph.otel"):
         import heliograph.nothing  # noqa: F401
-    with pytest.raises(ModuleNotFoundError) as others, Extra("otel", "heliograph.otel"):
+    with pytest.raises(ModuleNotFoundError) as external, Extra("otel", "heliograph.otel"):
         import nothing_of_the_kind  # noqa: F401
 
-    assert str(ours.value) == "No module named 'heliograph.nothing'"
-    assert 'for heliograph.otel, pip install "heliograph[otel]"' in str(others.value)
-    assert others.value.name == "nothing_of_the_kind"
+    assert str(internal.value) == "No module named 'heliograph.nothing'"
+    assert 'for heliograph.otel, pip install "heliograph[otel]"' in str(external.value)
+    assert external.value.name == "nothing_of_the_kind"
 
 
-def test_versions_of_opentelemetry_that_do_not_fit_are_explained() -> None:
+def test_incompatible_opentelemetry_versions_are_explained() -> None:
     api = "opentelemetry.metrics"
-    with pytest.raises(ImportError) as known, Extra("otel", "heliograph.otel"):
+    with pytest.raises(ImportError) as explained, Extra("otel", "heliograph.otel"):
         raise ImportError("cannot import name 'x'", name=api)
     with pytest.raises(ImportError) as other, Extra("otel", "heliograph.otel"):
         raise ImportError("cannot import name 'y'", name="google.protobuf")
 
-    assert str(known.value).startswith("cannot import name 'x': the versions of OpenTelemetry's")
-    assert known.value.name == api
+    assert str(explained.value).startswith(
+        "cannot import name 'x': the versions of OpenTelemetry's"
+    )
+    assert explained.value.name == api
     assert str(other.value) == "cannot import name 'y'"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What an import loads. Its time varies with the machine; its modules do not."""
+"""The modules that an import loads, which unlike its duration don't depend on the machine."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.processes import run_python
 
-# Whatever is slow to import, and needed by some parts only.
+# These are slow to import, and only some components need them.
 HEAVY = {
     "anyio",
     "asyncio",
@@ -27,10 +27,10 @@ HEAVY = {
 
 
 def loaded(code: str) -> set[str]:
-    """The modules that a new interpreter has loaded after this code, and had not before."""
+    """Return the modules that `code` loads in a new interpreter."""
     program = f"import sys; before = set(sys.modules); {code}; print(*set(sys.modules) - before)"
-    # Without `site`, which loads what the environment's packages ask for.
-    paths = [each for each in sys.path if each]
+    # Skip `site`, because installed .pth files may import modules.
+    paths = [path for path in sys.path if path]
     output = run_python("-S", "-c", f"import sys; sys.path[:] = {paths!r}; {program}")
     return set(output.split())
 
@@ -52,16 +52,16 @@ def loaded(code: str) -> set[str]:
         ("import heliograph.cli.root", {"dataclasses", "typing"}),
     ],
 )
-def test_an_import_loads_no_more_than_it_needs(code, heavy):
+def test_import_loads_only_the_expected_slow_modules(code, heavy):
     assert loaded(code) & HEAVY == heavy
 
 
-def test_a_transport_is_imported_without_what_reads_devices():
-    own = {each for each in loaded("from heliograph.modboss import Tcp") if "modboss." in each}
+def test_importing_a_transport_does_not_load_the_engine():
+    modules = {name for name in loaded("from heliograph.modboss import Tcp") if "modboss." in name}
 
-    assert own == {"heliograph.modboss.timing", "heliograph.modboss.transports"}
+    assert modules == {"heliograph.modboss.timing", "heliograph.modboss.transports"}
 
 
 @pytest.mark.medium
-def test_a_gateway_loads_the_models_of_sunspec_only_for_those_devices():
-    assert not {each for each in loaded("import heliograph.apps.gateway") if "sunspec" in each}
+def test_importing_the_gateway_does_not_load_sunspec():
+    assert not {name for name in loaded("import heliograph.apps.gateway") if "sunspec" in name}

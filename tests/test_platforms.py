@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What users do on Linux, macOS and Windows. `.ci/windows-tests` runs it for Windows."""
+"""Common tasks that must work on Linux, macOS and Windows (see `.ci/windows-tests`)."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ from heliograph.apps.asgi_server import HttpServer
 async def main():
     async with HttpServer(web.asgi(page=True), "127.0.0.1", 0) as server:
         def get(path):
-            with urlopen(f"http://127.0.0.1:{server.port}/{path}") as answer:
-                return answer.read().decode()
+            with urlopen(f"http://127.0.0.1:{server.port}/{path}") as response:
+                return response.read().decode()
 
         assert "<html" in await asyncio.to_thread(get, "")
         with heliograph.span("till.sale", {"town": "Łódź"}):
@@ -83,11 +83,11 @@ with otel.configure(service_name="till"), SALE(town="Łódź"):
 """
 
 
-def python(folder: Path, *arguments: str) -> str:
-    return subprocess.check_output([sys.executable, *arguments], cwd=folder, text=True)
+def python(directory: Path, *arguments: str) -> str:
+    return subprocess.check_output([sys.executable, *arguments], cwd=directory, text=True)
 
 
-def test_events_are_printed_and_written_to_files_that_rotate(
+def test_events_are_printed_and_written_to_rotating_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     telemetry = Telemetry()
@@ -98,13 +98,13 @@ def test_events_are_printed_and_written_to_files_that_rotate(
             telemetry.execute("till.sale", {"amount": amount})
     assert "amount=299" in "".join(capsys.readouterr())
     files = sorted(tmp_path.iterdir(), reverse=True)  # events.2, events.1, events
-    written = [json.loads(line) for each in files for line in each.read_text().splitlines()]
+    written = [json.loads(line) for file in files for line in file.read_text().splitlines()]
     assert len(files) == 3
-    assert [each["measurements"]["amount"] for each in written] == [*range(300)]
+    assert [event["measurements"]["amount"] for event in written] == list(range(300))
 
 
 @pytest.mark.medium
-def test_a_catalog_is_drafted_and_what_is_exported_is_shown(tmp_path: Path) -> None:
+def test_catalog_draft_and_collect_commands_run(tmp_path: Path) -> None:
     (tmp_path / "till.py").write_text(SALE)
     python(tmp_path, "-m", "heliograph", "catalog", "draft", "till.py")
     assert list(tmp_path.glob("*.yaml"))
@@ -113,29 +113,31 @@ def test_a_catalog_is_drafted_and_what_is_exported_is_shown(tmp_path: Path) -> N
 
 
 @pytest.mark.medium
-def test_a_generated_module_exports_each_signal_of_its_catalog(tmp_path: Path) -> None:
+def test_generated_module_exports_each_signal_of_its_catalog(tmp_path: Path) -> None:
     (tmp_path / "shared").mkdir()
     files = {"till.yaml": CATALOG, "shared/common.yaml": COMMON, "pyproject.toml": PROJECT}
     for name, text in {**files, "till.py": SALE_BY_MODULE}.items():
         (tmp_path / name).write_text(text, "utf-8")
 
     python(tmp_path, "-m", "heliograph", "catalog", "generate")
-    judge = ("--catalog", "till.yaml", "--strict", "--coverage", "--grpc", "off", "--json")
-    said = python(tmp_path, "-m", "heliograph", "collect", *judge, "--", sys.executable, "till.py")
+    options = ("--catalog", "till.yaml", "--strict", "--coverage", "--grpc", "off", "--json")
+    output = python(
+        tmp_path, "-m", "heliograph", "collect", *options, "--", sys.executable, "till.py"
+    )
 
     assert "Łódź" in (tmp_path / "made/events.md").read_text("utf-8")
-    verdict = json.loads(said.splitlines()[-1])
-    came = {each["name"] for each in verdict["signals"] if each["count"]}
-    assert (verdict["result"], came) == ("passed", {"till.sale", "till.opened", "till.sales"})
+    report = json.loads(output.splitlines()[-1])
+    received = {signal["name"] for signal in report["signals"] if signal["count"]}
+    assert (report["result"], received) == ("passed", {"till.sale", "till.opened", "till.sales"})
 
 
 @pytest.mark.medium
-def test_the_live_page_shows_a_span(tmp_path: Path) -> None:
+def test_live_page_shows_a_span(tmp_path: Path) -> None:
     (tmp_path / "till.py").write_text(PAGE, "utf-8")
     assert python(tmp_path, "till.py") == "shown\n"
 
 
-def test_a_virtual_device_is_read() -> None:
+def test_virtual_device_can_be_read() -> None:
     with (
         VirtualServer(VirtualDevice(Boiler, {"flow_temp": 55.5})) as server,
         Device(Boiler, server.transport) as device,
@@ -143,5 +145,5 @@ def test_a_virtual_device_is_read() -> None:
         assert device.read("flow_temp") == 55.5
 
 
-def test_a_process_knows_how_much_memory_it_takes() -> None:
+def test_process_memory_usage_is_plausible() -> None:
     assert 10**6 < memory()["rss"] < 10**10

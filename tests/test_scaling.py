@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""examples/scaling: collectors in tiers, as they are set up there, with a real collector.
+"""The two collector tiers of examples/scaling, run with a real collector.
 
-Whatever the files name outside of this machine is replaced by a port of it.
+Every remote address in the files is replaced with a loopback address.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ metrics:
 
 
 def variables(*files: str) -> dict[str, str]:
-    """What is set after these have been read, one after the other."""
+    """Return the variables that the files set; later files take precedence."""
     lines = [
         line
         for file in files
@@ -53,40 +53,40 @@ def variables(*files: str) -> dict[str, str]:
     return dict(line.split("=", 1) for line in lines)
 
 
-def tier(folder: Path, settings: dict[str, str], **instead: str) -> RotelProcess:
-    """One collector."""
-    folder.mkdir()
-    environment = settings | instead
+def tier(directory: Path, settings: dict[str, str], **overrides: str) -> RotelProcess:
+    """Return a collector process with these settings."""
+    directory.mkdir()
+    environment = settings | overrides
     for name in ("ROTEL_OTLP_HTTP_ENDPOINT", "ROTEL_OTLP_GRPC_ENDPOINT", "ROTEL_PID_FILE"):
         environment.pop(name, None)  # `RotelProcess` chooses these itself
-    return RotelProcess(folder, environment)
+    return RotelProcess(directory, environment)
 
 
 @contextmanager
 def two_tiers(
-    folder: Path, collector: FakeCollector, **agents: str
+    directory: Path, collector: FakeCollector, **agents: str
 ) -> Iterator[tuple[RotelProcess, RotelProcess]]:
-    """A second tier that sends to `collector`, and an agent that sends to it."""
-    nearer = {"ROTEL_OTLP_EXPORTER_ENDPOINT": collector.grpc, "ROTEL_BATCH_TIMEOUT": "50ms"}
-    with tier(folder / "gateway", variables("gateway"), **nearer) as gateway:
+    """Run a second tier that exports to `collector`, and an agent in front of it."""
+    local = {"ROTEL_OTLP_EXPORTER_ENDPOINT": collector.grpc, "ROTEL_BATCH_TIMEOUT": "50ms"}
+    with tier(directory / "gateway", variables("gateway"), **local) as gateway:
         agents = {"ROTEL_OTLP_EXPORTER_ENDPOINT": gateway.endpoint("grpc"), **agents}
-        with tier(folder / "agent", variables("agent"), **agents) as agent:
+        with tier(directory / "agent", variables("agent"), **agents) as agent:
             yield gateway, agent
 
 
 @contextmanager
 def exporting(endpoint: str, **options: object) -> Iterator[Telemetry]:
-    """A program that exports to a collector, and has exported all at the end."""
+    """Export to a collector, and flush when the block exits."""
     telemetry = Telemetry()
     catalog = Catalog([load_text(CATALOG, "mill.yaml")])
-    given: dict[str, object] = {"service_name": "mill", "telemetry": telemetry, **options}
-    with heliograph.otel.configure(endpoint, catalogs=catalog, **given) as bridge:  # type: ignore[arg-type]  # any of its options
+    arguments: dict[str, object] = {"service_name": "mill", "telemetry": telemetry, **options}
+    with heliograph.otel.configure(endpoint, catalogs=catalog, **arguments) as bridge:
         yield telemetry
         assert bridge.flush(timeout=WAIT_TIMEOUT_S)
 
 
 def grind_a_sack(telemetry: Telemetry) -> None:
-    """Emit all there is."""
+    """Emit a span, a metric and a log record."""
     with telemetry.span("mill.grind"):
         telemetry.execute("mill.sack", {"sack": 17})
 
@@ -106,21 +106,21 @@ def test_all_signals_go_through_both_tiers(protocol: str, tmp_path: Path) -> Non
     assert (sack.trace_id, sack.span_id) == (grind.trace_id, grind.span_id)
     assert sack.attributes == {"mill.sack": 17}
     assert ground.unit == "{sack}"
-    for each in (grind, sack, ground):
-        assert each.source.service == "mill"
-        assert each.source.resource["host.name"] == "machine-1"
-        assert each.source.resource["deployment.environment.name"] == "production"
+    for record in (grind, sack, ground):
+        assert record.source.service == "mill"
+        assert record.source.resource["host.name"] == "machine-1"
+        assert record.source.resource["deployment.environment.name"] == "production"
 
 
 @pytest.mark.medium
-def test_a_second_tier_that_restarts_costs_nothing(tmp_path: Path) -> None:
-    impatient = {
+def test_restart_of_the_second_tier_loses_no_data(tmp_path: Path) -> None:
+    fast_retries = {
         "ROTEL_OTLP_EXPORTER_RETRY_INITIAL_BACKOFF": "100ms",
         "ROTEL_OTLP_EXPORTER_RETRY_MAX_BACKOFF": "500ms",
     }
     with (
         FakeCollector() as collector,
-        two_tiers(tmp_path, collector, **impatient) as (gateway, agent),
+        two_tiers(tmp_path, collector, **fast_retries) as (gateway, agent),
     ):
         with exporting(agent.endpoint("grpc"), protocol="grpc") as telemetry:
             telemetry.execute("mill.sack", {"sack": 1})
@@ -134,7 +134,7 @@ def test_a_second_tier_that_restarts_costs_nothing(tmp_path: Path) -> None:
         assert [log.attributes["mill.sack"] for log in collector.logs] == [1, 2]
 
 
-def test_sampling_thins_spans_out_and_not_what_is_counted(tmp_path: Path) -> None:
+def test_sampling_drops_spans_but_keeps_metrics_exact(tmp_path: Path) -> None:
     from opentelemetry.sdk.trace.sampling import TraceIdRatioBased
 
     with FakeCollector() as collector:
@@ -150,7 +150,7 @@ def test_sampling_thins_spans_out_and_not_what_is_counted(tmp_path: Path) -> Non
 
 def test_clickhouse_export_inserts_into_its_tables(tmp_path: Path) -> None:
     with (
-        sink() as (asked, address),
+        fake_clickhouse() as (query_log, address),
         tier(
             tmp_path / "gateway",
             variables("gateway", "gateway-clickhouse"),
@@ -160,44 +160,44 @@ def test_clickhouse_export_inserts_into_its_tables(tmp_path: Path) -> None:
     ):
         with exporting(gateway.endpoint("grpc"), protocol="grpc") as telemetry:
             grind_a_sack(telemetry)
-        wanted = {"otel_traces", "otel_logs", "otel_metrics_sum"}
-        with asked.changed:
-            assert asked.changed.wait_for(lambda: wanted <= asked.tables(), WAIT_TIMEOUT_S), (
-                asked.queries
-            )
+        expected = {"otel_traces", "otel_logs", "otel_metrics_sum"}
+        with query_log.changed:
+            assert query_log.changed.wait_for(
+                lambda: expected <= query_log.tables(), WAIT_TIMEOUT_S
+            ), query_log.queries
 
 
-class Asked:
-    """Which queries came."""
+class QueryLog:
+    """The queries that the fake ClickHouse server received."""
 
     def __init__(self) -> None:
         self.changed = threading.Condition()
         self.queries: list[str] = []
 
     def tables(self) -> set[str]:
-        found = (re.match(r"INSERT INTO (?:otel\.)?`?(\w+)", query) for query in self.queries)
-        return {each[1] for each in found if each}
+        matches = (re.match(r"INSERT INTO (?:otel\.)?`?(\w+)", query) for query in self.queries)
+        return {match[1] for match in matches if match}
 
 
 @contextmanager
-def sink() -> Iterator[tuple[Asked, str]]:
-    """An HTTP server that takes whatever it gets for well inserted."""
-    asked = Asked()
+def fake_clickhouse() -> Iterator[tuple[QueryLog, str]]:
+    """Run a fake ClickHouse server that accepts every insert."""
+    query_log = QueryLog()
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
 
         def do_POST(self) -> None:
             query = parse_qs(urlsplit(self.path).query).get("query", [""])[0]
-            while size := int(self.rfile.readline() or b"0", 16):  # it comes in chunks
+            while size := int(self.rfile.readline() or b"0", 16):  # the body is chunked
                 self.rfile.read(size + 2)
             self.rfile.readline()
             self.send_response(200)
             self.send_header("content-length", "0")
             self.end_headers()
-            with asked.changed:
-                asked.queries.append(unquote(query))
-                asked.changed.notify_all()
+            with query_log.changed:
+                query_log.queries.append(unquote(query))
+                query_log.changed.notify_all()
 
         def log_message(self, *args: object) -> None:
             pass
@@ -207,7 +207,7 @@ def sink() -> Iterator[tuple[Asked, str]]:
         thread = threading.Thread(target=server.serve_forever, args=(0.05,))
         thread.start()
         try:
-            yield asked, f"127.0.0.1:{server.server_port}"
+            yield query_log, f"127.0.0.1:{server.server_port}"
         finally:
             server.shutdown()
             thread.join()
@@ -215,8 +215,8 @@ def sink() -> Iterator[tuple[Asked, str]]:
 
 def test_kafka_export_waits_for_a_broker(tmp_path: Path) -> None:
     settings = variables("gateway", "gateway-kafka")
-    nobody = {"ROTEL_KAFKA_EXPORTER_BROKERS": f"127.0.0.1:{free_port()}"}
-    with tier(tmp_path / "gateway", settings, **nobody) as gateway:
+    unreachable = {"ROTEL_KAFKA_EXPORTER_BROKERS": f"127.0.0.1:{free_port()}"}
+    with tier(tmp_path / "gateway", settings, **unreachable) as gateway:
         with exporting(gateway.endpoint("grpc"), protocol="grpc") as telemetry:
             telemetry.execute("mill.sack", {"sack": 17})
         topics = {"topic: otlp_traces", "topic: otlp_metrics", "topic: otlp_logs"}
@@ -228,19 +228,19 @@ def test_kafka_export_waits_for_a_broker(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("file", FILES)
-def test_the_collector_knows_every_variable_and_its_value(file: str, tmp_path: Path) -> None:
-    done = run_process(RotelProcess.BINARY, "start", "--help")
-    assert done.returncode == 0, done.stderr
-    known = set(re.findall(r"\[env: (ROTEL_\w+)=", done.stdout))
+def test_collector_accepts_every_variable(file: str, tmp_path: Path) -> None:
+    completed = run_process(RotelProcess.BINARY, "start", "--help")
+    assert completed.returncode == 0, completed.stderr
+    supported = set(re.findall(r"\[env: (ROTEL_\w+)=", completed.stdout))
     settings = variables(file)
 
-    assert set(settings) <= known
+    assert set(settings) <= supported
     with ExitStack() as stack:
-        # It reads them all before it starts, and starts with none that it can't use.
-        above = [] if file in {"agent", "gateway"} else ["gateway"]
-        stack.enter_context(tier(tmp_path / "tier", variables(*above, file)))
+        # The collector validates every variable before it starts.
+        base_files = [] if file in {"agent", "gateway"} else ["gateway"]
+        stack.enter_context(tier(tmp_path / "tier", variables(*base_files, file)))
 
 
-def test_a_value_that_makes_no_sense_is_refused(tmp_path: Path) -> None:
+def test_collector_rejects_an_invalid_value(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=r"exited with code .*invalid value 'soon'"):
         tier(tmp_path / "tier", variables("gateway"), ROTEL_BATCH_TIMEOUT="soon")

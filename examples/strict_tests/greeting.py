@@ -15,4 +15,4 @@ def greet(people: list[str], language: str = "en") -> list[str]:
             raise ValueError("there is nobody to greet")
         word = WORDS[language]
         execute("greeting.said", {"count": len(people)}, {"language": language})
-        return [f"{word}, {each}" for each in people]
+        return [f"{word}, {person}" for person in people]

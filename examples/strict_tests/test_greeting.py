@@ -26,7 +26,7 @@ def test_greetings_are_counted(telemetry_events: Captured) -> None:
     telemetry_events.assert_event("greeting.said", {"count": 2}, {"language": "en"})
 
 
-def test_an_empty_room_is_an_exception(telemetry_events: Captured) -> None:
+def test_empty_room_emits_an_exception_event(telemetry_events: Captured) -> None:
     with pytest.raises(ValueError, match="nobody"):
         greet([])
 

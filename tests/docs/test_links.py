@@ -12,11 +12,11 @@ import pytest
 
 from tests.support.processes import REPOSITORY
 
-FOLDERS = (REPOSITORY, REPOSITORY / "docs", REPOSITORY / "examples")
+DIRECTORIES = (REPOSITORY, REPOSITORY / "docs", REPOSITORY / "examples")
 PAGES = sorted(
     {
         *REPOSITORY.glob("*.md"),
-        *(path for folder in FOLDERS[1:] for path in folder.rglob("*.md")),
+        *(path for directory in DIRECTORIES[1:] for path in directory.rglob("*.md")),
     }
     - set((REPOSITORY / "docs" / "_build").rglob("*"))
 )
@@ -28,8 +28,8 @@ DIRECTIVE = re.compile(r"(?m)^(?:`{3,}|:{3,})\{\w")
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(REPOSITORY)))
-def test_every_link_has_text_and_a_target(page):
-    assert broken(page) == []
+def test_links_have_text_and_a_target(page):
+    assert find_broken_links(page) == []
 
 
 def test_broken_links_are_found(tmp_path):
@@ -40,7 +40,7 @@ def test_broken_links_are_found(tmp_path):
         "[](other.md) [gone](gone.md) [lost](other.md#no-heading) ![](other.md)\n"
     )
 
-    assert broken(page) == [
+    assert find_broken_links(page) == [
         "other.md: no text",
         "gone.md: no such file",
         "other.md#no-heading: no such heading",
@@ -61,29 +61,29 @@ def test_every_page_is_in_an_index():
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(REPOSITORY)))
-def test_pages_are_readable_without_the_site(page):
+def test_pages_use_no_sphinx_directives(page):
     assert DIRECTIVE.findall(page.read_text(encoding="utf-8")) == [], "write it in plain Markdown"
 
 
-def broken(page):
-    """Say of each link what is wrong with it."""
-    found = []
+def find_broken_links(page):
+    """Return a description of each broken link."""
+    problems = []
     for _, text, target in LINK.findall(prose(page)):
         file, _, heading = target.partition("#")
         path = page.parent / file if file else page
         if not text.strip():
-            found.append(f"{target}: no text")
+            problems.append(f"{target}: no text")
         elif "://" in target:
             continue
         elif not path.exists():
-            found.append(f"{target}: no such file")
+            problems.append(f"{target}: no such file")
         elif heading and heading not in anchors(path):
-            found.append(f"{target}: no such heading")
-    return found
+            problems.append(f"{target}: no such heading")
+    return problems
 
 
 def prose(page):
-    """The text of a page, with a word in the place of all code."""
+    """Return a page's text without code blocks, and with a placeholder for inline code."""
     return CODE.sub("code", BLOCK.sub("", page.read_text(encoding="utf-8")))
 
 
@@ -100,7 +100,7 @@ def listed(index):
 
 @cache
 def anchors(page):
-    """What a page's headings are called by those that show it, and the anchors set by hand."""
+    """Return the anchors of a page's headings, and its explicit anchors."""
     text = BLOCK.sub("", page.read_text(encoding="utf-8"))
     headings = re.findall(r"(?m)^#+ (.+)$", text)
     return {

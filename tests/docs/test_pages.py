@@ -47,7 +47,7 @@ PAGES = sorted(
 @pytest.mark.parametrize(
     "page", ["README.md", *(pytest.param(page, marks=pytest.mark.thorough) for page in PAGES)]
 )
-def test_a_page_does_what_it_says(page: str, tmp_path: Path) -> None:
+def test_page_produces_the_documented_output(page: str, tmp_path: Path) -> None:
     text = (REPOSITORY / page).read_text(encoding="utf-8")
     blocks = CODE_BLOCK.findall(text)
     assert len(re.findall(r"(?m)^```\w", text)) == len(blocks)

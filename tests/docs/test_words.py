@@ -26,22 +26,22 @@ NEVER = {
 CODE = re.compile(r"\.mend\b|\bmend=|\bmend: |, mend\)|\"mend\"|`mend`")
 
 
-def texts() -> list[Path]:
+def list_files() -> list[Path]:
     source = REPOSITORY / "src" / "heliograph"
-    found = [each for each in source.rglob("*") if each.suffix in {".py", ".js", ".html", ".css"}]
-    pages = [each for each in (REPOSITORY / "docs").rglob("*.md") if "_build" not in each.parts]
-    return [*found, *pages]
+    sources = [path for path in source.rglob("*") if path.suffix in {".py", ".js", ".html", ".css"}]
+    pages = [path for path in (REPOSITORY / "docs").rglob("*.md") if "_build" not in path.parts]
+    return [*sources, *pages]
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("part", NEVER)
-def test_texts_use_the_usual_words(part: str) -> None:
+def test_text_uses_established_terms(part: str) -> None:
     findings = [
-        f"{path.relative_to(REPOSITORY)}:{number}: {found[0]}"
-        for path in texts()
+        f"{path.relative_to(REPOSITORY)}:{number}: {match[0]}"
+        for path in list_files()
         if path.is_relative_to(REPOSITORY / part)
         for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
-        if (found := NEVER[part].search(CODE.sub("", line)))
+        if (match := NEVER[part].search(CODE.sub("", line)))
     ]
 
     assert findings == []

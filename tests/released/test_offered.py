@@ -21,12 +21,12 @@ from tests.released.releases import ROOT, Release, find_latest_release
 
 
 @pytest.mark.medium
-def test_programs_find_what_they_use(release: Release) -> None:
+def test_released_interface_has_no_breaking_changes(release: Release) -> None:
     assert list(find_breaking_changes(release.read_json("offered.json"))) == []
 
 
 @pytest.mark.medium
-def test_a_catalog_that_has_changed_has_a_new_version(tmp_path: Path) -> None:
+def test_changed_catalog_has_a_new_version(tmp_path: Path) -> None:
     latest = find_latest_release().copy_to(tmp_path / "release")
     for path in [*latest.glob("catalogs/*.yaml"), *latest.glob("catalogs/beam/*.yaml")]:
         changes = compare(load_document(path), load_document(ROOT / path.relative_to(latest)))
@@ -34,13 +34,13 @@ def test_a_catalog_that_has_changed_has_a_new_version(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_commands_print_the_same_json(release: Release, release_dir: Path) -> None:
+def test_json_output_keeps_its_released_keys(release: Release, release_dir: Path) -> None:
     for command, released in release.read_json("printed.json").items():
         current = run_json_command(command, release_dir / "examples")
         assert list(find_missing_keys(released, current)) == [], command
 
 
-def test_every_kind_of_loss_is_found(release: Release) -> None:
+def test_each_kind_of_breaking_change_is_detected(release: Release) -> None:
     recorded = release.read_json("offered.json")
     handlers = recorded["modules"]["heliograph.handlers"]
     doctor = recorded["commands"]["heliograph doctor"]
@@ -112,9 +112,9 @@ def test_every_kind_of_loss_is_found(release: Release) -> None:
         (None, "a", []),
     ],
 )
-def test_a_call_that_is_refused_is_found(old: str, new: str, problems: list[str]) -> None:
+def test_incompatible_signature_is_detected(old: str, new: str, problems: list[str]) -> None:
     assert list(check_signature(old, new)) == problems
 
 
-def test_a_signature_is_written_down() -> None:
+def test_signature_is_formatted_without_default_values() -> None:
     assert format_signature(JsonLines).startswith("path, *, max_line=..., ")

@@ -28,7 +28,7 @@ PROGRAMS = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("release", "program"), PROGRAMS, indirect=["release"])
-def test_a_program_runs_unchanged(release_dir: Path, program: dict[str, Any]) -> None:
+def test_released_example_runs_unchanged(release_dir: Path, program: dict[str, Any]) -> None:
     examples = release_dir / "examples"
     with ExitStack() as stack:
         collector = stack.enter_context(FakeCollector())

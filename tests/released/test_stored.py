@@ -39,7 +39,7 @@ def with_own_file(name: str) -> pytest.MarkDecorator:
 
 
 @pytest.mark.medium
-def test_catalogs_and_what_they_declare(release: Release, release_dir: Path) -> None:
+def test_released_catalogs_load_with_all_events(release: Release, release_dir: Path) -> None:
     offered = release.read_json("offered.json")["catalogs"]
     for path in (release_dir / "catalogs").glob("*.yaml"):
         assert load(path).events.keys() >= offered[path.stem]["events"].keys()
@@ -49,7 +49,7 @@ def test_catalogs_and_what_they_declare(release: Release, release_dir: Path) -> 
 
 
 @with_own_file("membership-a.state")
-def test_a_node_returns_to_the_cluster_that_its_file_names(written: Path) -> None:
+def test_nodes_reconnect_from_released_state_files(written: Path) -> None:
     ports = {name: free_port() for name in ("a", "b")}
     for name in ports:
         # The recorded ports may be in use, so replace them with free ones.
@@ -95,7 +95,7 @@ def test_snapshots_of_a_device_are_read_and_served(written: Path) -> None:
 
 
 @with_own_file("events.jsonl")
-def test_lines_of_json_go_on_as_they_began(written: Path) -> None:
+def test_json_lines_are_appended_in_the_released_format(written: Path) -> None:
     path = written / "events.jsonl"
     before = [json.loads(line) for line in path.read_text("utf-8").splitlines()]
     with JsonLines(path) as lines:
@@ -110,7 +110,7 @@ def test_lines_of_json_go_on_as_they_began(written: Path) -> None:
         assert [key for key in new if key in old] == [*old]
 
 
-def test_scripts_of_faults_and_scenarios(release_dir: Path, written: Path) -> None:
+def test_released_fault_scripts_and_scenarios_load(release_dir: Path, written: Path) -> None:
     assert len(Faults.from_file(written / "faults.toml").faults) == 6
     scenarios = [*release_dir.rglob("simulations/*.toml")]
     assert scenarios

@@ -20,7 +20,7 @@ VARIABLES = {"OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf", "OTEL_SERVICE_NAME"
 
 @pytest.mark.slow
 @pytest.mark.parametrize("distribution", ["", "heliograph"])
-def test_without_a_change_of_the_code(distribution, collector, tmp_path):
+def test_launcher_works_without_code_changes(distribution, collector, tmp_path):
     (tmp_path / "shop.py").write_text(BEFORE, "utf-8")
     variables = {"OTEL_PYTHON_DISTRO": distribution} if distribution else {}
     command = ["opentelemetry-instrument", str(BIN / "uvicorn"), "shop:app", "--port", "{port}"]
@@ -36,7 +36,7 @@ def test_without_a_change_of_the_code(distribution, collector, tmp_path):
 
 
 @pytest.mark.slow
-def test_in_the_code_with_other_programs_of_the_service(collector, tmp_path):
+def test_edited_service_aggregates_metrics_of_all_processes(collector, tmp_path):
     reader = PageRunner(tmp_path)
     reader.write("shop.py", BEFORE)
     for edit in EDITS:
@@ -48,8 +48,8 @@ def test_in_the_code_with_other_programs_of_the_service(collector, tmp_path):
             app.request("/order", b"")
         job = "import shop; shop.ORDERS.labels('de').inc(5)"
         run_script(job, export_to=unreachable_endpoint(), cwd=tmp_path, **workers)
-        found = app.request("/telemetry/metrics")
-        assert re.search(r'(?m)^shop_orders_total\{.*country="de".*\} 15(\.0)?$', found), found
-        assert "process_resident_memory_bytes" in found
+        scraped = app.request("/telemetry/metrics")
+        assert re.search(r'(?m)^shop_orders_total\{.*country="de".*\} 15(\.0)?$', scraped), scraped
+        assert "process_resident_memory_bytes" in scraped
         app.stop()
     assert [span.name for span in collector.spans] == ["POST /order"] * 10

@@ -23,21 +23,21 @@ PAGE = SOURCE.parents[1] / "docs" / "contributing" / "architecture.md"
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("keeps", [False, True])
-def test_an_event_passes_these_modules_in_order(
-    keeps: bool, telemetry: Telemetry, start_export: Callable[..., otel.Bridge], tmp_path: Path
+@pytest.mark.parametrize("buffered", [False, True])
+def test_span_passes_through_the_documented_modules_in_order(
+    buffered: bool, telemetry: Telemetry, start_export: Callable[..., otel.Bridge], tmp_path: Path
 ) -> None:
     sections = dict(part.split("\n", 1) for part in PAGE.read_text("utf-8").split("\n## "))
-    way, with_keep = sections["Export path"], sections["Disk buffer path"]
-    listed = re.findall(r"^\| `(heliograph/.*?)`", way, re.MULTILINE)
-    if keeps:
-        listed[-2:-2] = re.findall(r"^\| `(heliograph/.*?)`", with_keep, re.MULTILINE)
+    export_path, buffer_path = sections["Export path"], sections["Disk buffer path"]
+    listed = re.findall(r"^\| `(heliograph/.*?)`", export_path, re.MULTILINE)
+    if buffered:
+        listed[-2:-2] = re.findall(r"^\| `(heliograph/.*?)`", buffer_path, re.MULTILINE)
     passed: dict[str, None] = {}
     emitting = threading.current_thread()
 
-    def note(frame: FrameType, event: str, _: object) -> None:
+    def record_call(frame: FrameType, event: str, _: object) -> None:
         file = Path(frame.f_code.co_filename)
-        # Other threads look around now and then, before it is their turn and after.
+        # Background threads also wake up periodically, so ignore them until the span is queued.
         thread = threading.current_thread()
         ready = thread is emitting or "heliograph/otel/delivery/export_queues.py" in passed
         ready = ready and thread.name != "heliograph-store"
@@ -45,22 +45,22 @@ def test_an_event_passes_these_modules_in_order(
             passed[file.relative_to(SOURCE.parent).as_posix()] = None
 
     with serve_otlp_http() as receiver:
-        threading.setprofile(note)
+        threading.setprofile(record_call)
         bridge = start_export(
             receiver,
             bakery_catalog(),
             signals=["traces"],
             batch_size=1,
-            keep=tmp_path if keeps else None,
+            disk_buffer=tmp_path if buffered else None,
         )
-        threading.setprofile(None)  # type: ignore[arg-type] # of the threads that begin from now on
+        threading.setprofile(None)  # only affects new threads
         bridge.flush(WAIT_TIMEOUT_S)
         passed.clear()
-        sys.setprofile(note)
+        sys.setprofile(record_call)
         with telemetry.span("bakery.bake", {"oven": "stone"}):
             pass
         sys.setprofile(None)
         receiver.wait_until(lambda: bool(receiver.accepted("traces")))
         bridge.shutdown(WAIT_TIMEOUT_S)
 
-    assert [each for each in passed if each in listed] == listed
+    assert [module for module in passed if module in listed] == listed
