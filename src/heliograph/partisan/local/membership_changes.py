@@ -300,8 +300,9 @@ class Watchers:
             self._fire_monitors(change.node, cast("NodeDownReason", change.reason or "leave"))
         for stream in self._streams:
             stream._put(change)
-        for matches, callback in [*self._callbacks.values()]:
-            if matches(change):
+        for key, (matches, callback) in list(self._callbacks.items()):
+            # An earlier callback may have closed this one's subscription.
+            if key in self._callbacks and matches(change):
                 try:
                     callback(change)
                 except Exception:  # noqa: BLE001 - application errors must not stop the node
