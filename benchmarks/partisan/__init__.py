@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Cluster messaging benchmarks.
 
-`messages` measures latency and throughput between two nodes on loopback, and `codec` measures
-serialization. Their docstrings describe the method.
+`messages` measures latency and throughput between two nodes on loopback, `blocking` the cost of a
+blocking inbox, and `codec` serialization. Their docstrings describe the method.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from benchmarks.partisan import codec, messages
+from benchmarks.partisan import blocking, codec, messages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,4 +25,5 @@ DISTRIBUTIONS = (*codec.DISTRIBUTIONS, "uvloop", "anyio", "pyzmq", "nats-py")
 def rows(effort: Effort) -> Iterator[Row]:
     """Yield the rows in table order."""
     yield from messages.rows(effort)
+    yield from blocking.rows(effort)
     yield from codec.rows(effort)

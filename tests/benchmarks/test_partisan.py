@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from benchmarks.harness import Effort
-from benchmarks.partisan import codec
+from benchmarks.partisan import blocking, codec
 from tests.benchmarks.support import run_module
 from tests.support.processes import REPOSITORY
 
@@ -49,6 +49,13 @@ def test_idle_node_has_fifty_connections() -> None:
 @pytest.mark.parametrize("loop", ["asyncio", "trio"])
 def test_benchmark_runs_on_other_event_loops(loop: str) -> None:
     assert run_benchmark("rate", "--loop", loop, "--original").keys() == {"rate"}
+
+
+def test_blocking_inbox_is_measured() -> None:
+    [row] = blocking.rows(Effort(rounds=1, share=0.01))
+
+    assert row.is_measured
+    assert row.threshold == 30_000
 
 
 def test_missing_codec_libraries_are_reported_as_not_measured(
