@@ -238,7 +238,7 @@ def test_erlang_example_works_with_its_python_stand_in() -> None:
     assert printed.splitlines() == [
         "members: n1@127.0.0.1 py1@127.0.0.1",
         "21 doubled: 42",
-        "doubler has ended: normal",
+        "doubler exited: normal",
     ]
 
 
@@ -249,7 +249,7 @@ def test_job_queue_loses_no_job_when_workers_die_or_leave() -> None:
         "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_jobs.py", cwd=directory
     )
 
-    assert "1 passed" in printed
+    assert "2 passed" in printed
 
 
 @pytest.mark.slow

@@ -9,13 +9,13 @@
 
 start() ->
     {ok, _} = application:ensure_all_started(telemetry),
-    spawn(fun Open() -> checkout(<<"tea">>, rand:uniform(300)), Open() end).
+    spawn(fun Loop() -> checkout(<<"tea">>, rand:uniform(300)), Loop() end).
 
 %% A customer pays for an item, which takes the given number of milliseconds.
 checkout(Item, Time) ->
     Metadata = #{item => Item, customer => <<"ada@shop.example">>},
-    Begun = erlang:monotonic_time(),
+    StartTime = erlang:monotonic_time(),
     telemetry:execute([shop, checkout, start], #{system_time => erlang:system_time()}, Metadata),
     timer:sleep(Time),
-    Duration = erlang:monotonic_time() - Begun,
+    Duration = erlang:monotonic_time() - StartTime,
     telemetry:execute([shop, checkout, stop], #{duration => Duration}, Metadata).

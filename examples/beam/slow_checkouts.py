@@ -38,6 +38,8 @@ async def main(name: str) -> None:
 
 
 if __name__ == "__main__":
+    if not sys.argv[1:]:
+        sys.exit(__doc__)
     try:
         asyncio.run(main(sys.argv[1]))
     except KeyboardInterrupt:

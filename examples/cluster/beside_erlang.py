@@ -35,7 +35,7 @@ async def join(name: str, address: str) -> None:
 
         monitor = node.monitor(name, "doubler")
         await node.send(name, "doubler", Atom("stop"), ack=True)
-        print("doubler has ended:", await monitor.down())
+        print("doubler exited:", await monitor.down())
 
         await node.leave()
 
@@ -57,7 +57,12 @@ async def serve(address: str = "127.0.0.1:10200") -> None:
 
 
 if __name__ == "__main__":
-    if sys.argv[1] == "--serve":
-        asyncio.run(serve(*sys.argv[2:]))
-    else:
-        asyncio.run(join(*sys.argv[1:3]))
+    match sys.argv[1:]:
+        case ["--serve"]:
+            asyncio.run(serve())
+        case ["--serve", address]:
+            asyncio.run(serve(address))
+        case [name, address]:
+            asyncio.run(join(name, address))
+        case _:
+            sys.exit(__doc__)

@@ -34,7 +34,7 @@ def start_worker(name: str, address: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen([*JOBS, "worker", name, address])
 
 
-def trial(seconds: float, pause: float = CHURN_INTERVAL_S) -> tuple[int, int, list[str]]:
+def trial(seconds: float, churn_interval_s: float = CHURN_INTERVAL_S) -> tuple[int, int, list[str]]:
     """Submit jobs for a while; return their count, the number lost, and duplicate results."""
     address = free_address()
     workers = {name: start_worker(name, address) for name in ("w1", "w2", "w3")}
@@ -45,10 +45,13 @@ def trial(seconds: float, pause: float = CHURN_INTERVAL_S) -> tuple[int, int, li
     assert dispatcher.stdin is not None
     assert dispatcher.stdout is not None
     output = dispatcher.stdout
-    reading = threading.Thread(target=lambda: lines.extend(line.decode() for line in output))
-    reading.start()
-    end, change = time.monotonic() + seconds, time.monotonic() + pause
-    killed = left = count = 0
+    reader = threading.Thread(target=lambda: lines.extend(line.decode() for line in output))
+    reader.start()
+    deadline = time.monotonic() + seconds
+    next_churn = time.monotonic() + churn_interval_s
+    killed = 0
+    left = 0
+    count = 0
     while True:
         if count - len(lines) < MAX_PENDING_JOBS:
             count += 1
@@ -56,10 +59,10 @@ def trial(seconds: float, pause: float = CHURN_INTERVAL_S) -> tuple[int, int, li
             dispatcher.stdin.flush()
         time.sleep(0.01)
         now = time.monotonic()
-        if now > end and killed and left:
+        if now > deadline and killed and left:
             break
-        if now > change:
-            name = random.choice([*workers])
+        if now > next_churn:
+            name = random.choice(list(workers))
             if killed > left:
                 workers[name].send_signal(signal.SIGTERM)  # it finishes its jobs and leaves
                 left += 1
@@ -68,9 +71,9 @@ def trial(seconds: float, pause: float = CHURN_INTERVAL_S) -> tuple[int, int, li
                 killed += 1
             workers[name].wait()
             workers[name] = start_worker(name, address)
-            change = time.monotonic() + pause
+            next_churn = time.monotonic() + churn_interval_s
     dispatcher.stdin.close()
-    reading.join()
+    reader.join()
     output.close()
     dispatcher.wait()
     for worker in workers.values():
