@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from heliograph.catalog import Attachment
     from heliograph.stream import Stream
 
-HERE = Path(__file__).parent / "shop"
+SHOP_DIR = Path(__file__).parent / "shop"
 CUSTOMERS = ("Ada", "Grace", "Edsger", "Barbara", "Alan", "Frances")
 TILL_COUNT = 3
 PACKER_COUNT = 2
@@ -55,18 +55,18 @@ RUSH_SECONDS = 7.0
 FRAMES_PER_SECOND = 8
 
 
-class Tally:
+class EventCounter:
     """Counts every event, and records the durations of spans."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
         self.durations: dict[str, list[int]] = defaultdict(list)
-        self._adding = threading.Lock()
+        self._lock = threading.Lock()
 
     def __call__(
         self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
     ) -> None:
-        with self._adding:
+        with self._lock:
             self.counts[event] += 1
             if "duration" in measurements:
                 self.durations[event].append(measurements["duration"])
@@ -81,8 +81,8 @@ class LogLines(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         failure = record.exc_info[1] if record.exc_info else None
-        because = f" ({type(failure).__name__}: {failure})" if failure else ""
-        self._show(f"{record.levelname} {record.getMessage()}{because}")
+        cause = f" ({type(failure).__name__}: {failure})" if failure else ""
+        self._show(f"{record.levelname} {record.getMessage()}{cause}")
 
 
 class Demo:
@@ -90,13 +90,13 @@ class Demo:
 
     def __init__(self, console: Console) -> None:
         self.console = console
-        self.chance = random.Random(17)
-        self.shop = Shop(self.chance)
-        self.tally = Tally()
+        self.rng = random.Random(17)
+        self.shop = Shop(self.rng)
+        self.counter = EventCounter()
         self.catalog = load("shop.yaml", "heliograph")
         self.checks: list[tuple[bool, str, str]] = []
         self.orders = 0
-        self._ordering = threading.Lock()
+        self._order_lock = threading.Lock()
         self.polled: dict[str, Mapping[str, Any]] = {}
 
     # -- Scenes -----------------------------------------------------------------------------------
@@ -104,29 +104,29 @@ class Demo:
     def play(self) -> bool:
         """Play all scenes; return whether all checks passed."""
         self.console.print(Rule("[bold]heliograph[/]: a library emits events", align="left"))
-        with heliograph.observe(self.tally), self._logging():
+        with heliograph.observe(self.counter), self._logging():
             self.show_catalog()
             self.attach_console()
             with attach_from_config("handlers.yaml", catalog=self.catalog) as attached:
                 self.show_handlers(attached)
                 self.show_orders()
                 self.rush()
-                self.end_quarantine()
-            self.break_the_contract()
+                self.show_handler_results()
+            self.emit_invalid_events()
         self.summarize()
-        return self.prove()
+        return self.report_checks()
 
     def show_catalog(self) -> None:
         """Scene 1: the events that the catalog declares."""
         self._scene("The catalog", "shop.yaml describes the events")
         (shop, _) = self.catalog.documents
         alerts = sum(metric.alert is not None for metric in shop.metrics.values())
-        self._say(
+        self._print(
             f"{shop.name} {shop.version}: {len(self.catalog.select('shop.**'))} events, "
             f"{len(shop.spans)} spans among them, {len(shop.metrics)} metrics, {alerts} alert"
         )
         old, new = next(iter(self.catalog.aliases.items()))
-        self._say(f"an old name selects the new event: {old} -> {self.catalog.select(old)[0]}")
+        self._print(f"an old name selects the new event: {old} -> {self.catalog.select(old)[0]}")
         self._check(
             self.catalog.select(old) == (new,), "catalog", "an old name selects the current event"
         )
@@ -140,7 +140,7 @@ class Demo:
         """Scene 2: handlers attached from a file."""
         self._scene("The handlers", "handlers.yaml attaches them, independently of the shop")
         table = Table(box=SIMPLE_HEAD, pad_edge=False)
-        for column in ("id", "events", "handler", "if it fails"):
+        for column in ("id", "events", "handler", "on failure"):
             table.add_column(column, style="cyan" if column == "id" else None)
         by_id = {info.handler_id: info for info in heliograph.list_handlers()}
         for handler_id in attached.handler_ids:
@@ -153,22 +153,24 @@ class Demo:
     def show_orders(self) -> None:
         """Scene 3: four orders, event by event."""
         self._scene("Four orders", "each line is an event; spans are indented")
-        before = self.tally.counts.copy()
+        before = self.counter.counts.copy()
         self.serve(Order("A-1", "Ada", 2))
         self.serve(Order("A-2", "Grace", 0))
         self.serve(Order("A-3", "Edsger", 1, "invoice", "declined"))
         self.serve(Order("A-4", "Barbara", 1, "card", "jammed"))
         heliograph.detach("console")
-        seen = self.tally.counts - before
+        seen = self.counter.counts - before
         self._check(
             {"shop.checkout.stop", "shop.checkout.exception", "shop.payment.exception"}
             <= seen.keys(),
             "spans",
             "nested, ended by stop and by exception",
         )
-        gone = all(info.handler_id != "stock" for info in heliograph.list_handlers())
+        is_detached = all(info.handler_id != "stock" for info in heliograph.list_handlers())
         self._check(
-            gone and seen["telemetry.handler.failure"] == 2 and seen["shop.order.placed"] == 1,
+            is_detached
+            and seen["telemetry.handler.failure"] == 2
+            and seen["shop.order.placed"] == 1,
             "failures",
             "the failing handler 'stock' was detached, and the order succeeded",
         )
@@ -181,12 +183,13 @@ class Demo:
             "a poller samples the process",
         )
         poller = Poller(period=0.5)
-        poller.add("shop.queue.depth", lambda: {"waiting": self.shop.waiting.qsize()})
+        poller.add("shop.queue.depth", lambda: {"waiting": self.shop.queue.qsize()})
         polling = self.catalog.attach(
-            "polled", ["shop.queue.depth", "heliograph.process.*"], self._note_polled
+            "polled", ["shop.queue.depth", "heliograph.process.*"], self._record_measurement
         )
-        before = self._orders_told()
-        closing, closed = threading.Event(), threading.Event()
+        before = self._count_order_events()
+        closing = threading.Event()
+        closed = threading.Event()
         tills = [threading.Thread(target=self._till, args=(closing,)) for _ in range(TILL_COUNT)]
         packers = [
             threading.Thread(target=self._packer, args=(closed,)) for _ in range(PACKER_COUNT)
@@ -200,8 +203,8 @@ class Demo:
                 for thread in (*tills, *packers):
                     thread.start()
                 await self._watch()
-                for shut, threads in ((closing, tills), (closed, packers)):
-                    shut.set()
+                for stop, threads in ((closing, tills), (closed, packers)):
+                    stop.set()
                     for thread in threads:
                         await asyncio.to_thread(thread.join)
             reader.close()
@@ -209,8 +212,10 @@ class Demo:
 
         read, dropped = asyncio.run(main())
         heliograph.detach("polled")
-        counts = self.tally.counts
-        self._say(f"{self.orders} orders from {TILL_COUNT} threads, {counts.total()} events in all")
+        counts = self.counter.counts
+        self._print(
+            f"{self.orders} orders from {TILL_COUNT} threads, {counts.total()} events in all"
+        )
         self._check(
             counts["shop.checkout.start"]
             == counts["shop.checkout.stop"] + counts["shop.checkout.exception"]
@@ -218,9 +223,11 @@ class Demo:
             "threads",
             "every checkout that started has ended, and every order was packed",
         )
-        self._say(f"the stream's slow reader got {read} events; {dropped} were dropped and counted")
+        self._print(
+            f"the stream's slow reader got {read} events; {dropped} were dropped and counted"
+        )
         self._check(
-            read + dropped == self._orders_told() - before and dropped > 0,
+            read + dropped == self._count_order_events() - before and dropped > 0,
             "stream",
             "bounded; each event was read or counted as dropped",
         )
@@ -231,13 +238,13 @@ class Demo:
             "queue depth, memory, files, threads, collector, loop lag",
         )
 
-    def end_quarantine(self) -> None:
+    def show_handler_results(self) -> None:
         """Scene 5: the state of the mail handler, and the contents of the journal."""
-        self._scene("Afterwards", "what the handlers did")
+        self._scene("Afterward", "what the handlers did")
         (mail,) = [info for info in heliograph.list_handlers() if info.handler_id == "mail"]
-        self._say(
+        self._print(
             f"mail: failed {mail.failures} times, paused for 1 s and 2 s, is {mail.state} again; "
-            f"{len(watch.mails)} mails went out"
+            f"{len(watch.mails)} mails were sent"
         )
         self._check(
             mail.failures == 2 and mail.state == "attached" and len(watch.mails) > 0,
@@ -246,29 +253,29 @@ class Demo:
         )
         journal = Path("journal.jsonl").read_text(encoding="utf-8")
         written = journal.count("\n")
-        self._say(f"journal: {written} lines of JSON, such as")
+        self._print(f"journal: {written} lines of JSON, such as")
         self.console.print(
             f"  {journal.splitlines()[0]}", style="dim", markup=False, soft_wrap=True
         )
         names = self.catalog.select("shop.order.*", "shop.*.exception")
         self._check(
-            written == sum(self.tally.counts[name] for name in names)
+            written == sum(self.counter.counts[name] for name in names)
             and not any(name in journal for name in CUSTOMERS),
             "journal",
             "complete, and the customers' names are redacted because they are sensitive",
         )
-        self._say(f"slow-checkouts: {len(watch.slow)} noted, the latest is {watch.slow[-1]}")
+        self._print(f"slow-checkouts: {len(watch.slow)} recorded, the latest is {watch.slow[-1]}")
         self._check(len(watch.slow) > 0, "configuration", "the limit in handlers.yaml was applied")
 
-    def break_the_contract(self) -> None:
+    def emit_invalid_events(self) -> None:
         """Scene 6: an event that violates the catalog."""
         self._scene("An invalid event", "the catalog validates events")
-        before = self.tally.counts["heliograph.catalog.violation"]
+        before = self.counter.counts["heliograph.catalog.violation"]
         with self.catalog.enforce("report"):
             heliograph.execute("shop.order.placed", {"count": "one"}, {"ordr_id": "A-9"})
             heliograph.execute("shop.order.eaten", {})
-        found = self.tally.counts["heliograph.catalog.violation"] - before
-        self._check(found == 2, "conformance", "an invalid and an unknown event were reported")
+        violations = self.counter.counts["heliograph.catalog.violation"] - before
+        self._check(violations == 2, "conformance", "an invalid and an unknown event were reported")
 
     # -- Summary ----------------------------------------------------------------------------------
 
@@ -277,24 +284,30 @@ class Demo:
         self._scene("What happened", "every catalogued entry of the shop, and the toolkit's own")
         table = Table(box=SIMPLE_HEAD, pad_edge=False)
         table.add_column("entry", style="cyan", no_wrap=True)
-        numbers = ["events", "start", "stop", "exception", "median", "longest"]
+        numbers = ["events", "start", "stop", "exception", "median", "max"]
         description_width = self.console.width - 91  # the numeric columns take the rest
         for column in numbers if description_width > 0 else numbers[:-1]:
             table.add_column(column, justify="right", no_wrap=True)
         if description_width > 0:
-            table.add_column("what it is", style="dim", no_wrap=True, max_width=description_width)
+            table.add_column("description", style="dim", no_wrap=True, max_width=description_width)
         columns = len(table.columns)
 
         def add(*cells: str, style: str = "") -> None:
             table.add_row(*cells[:columns], style=style)
 
-        counts = self.tally.counts
+        counts = self.counter.counts
         for name in sorted(self.catalog.spans):
             span = self.catalog.spans[name]
-            ends = [counts[f"{name}.{stage}"] for stage in ("start", "stop", "exception")]
-            took = self.tally.durations[f"{name}.stop"] + self.tally.durations[f"{name}.exception"]
-            times = [_milliseconds(median(took)), _milliseconds(max(took))] if took else ["", ""]
-            add(name, str(sum(ends)), *map(_count, ends), *times, span.brief)
+            stage_counts = [counts[f"{name}.{stage}"] for stage in ("start", "stop", "exception")]
+            durations = (
+                self.counter.durations[f"{name}.stop"] + self.counter.durations[f"{name}.exception"]
+            )
+            times = (
+                [_milliseconds(median(durations)), _milliseconds(max(durations))]
+                if durations
+                else ["", ""]
+            )
+            add(name, str(sum(stage_counts)), *map(_count, stage_counts), *times, span.brief)
         for name in self.catalog.select("**"):
             spec = self.catalog.events[name]
             if spec.span is None and (spec.catalog == "shop" or counts[name]):
@@ -309,20 +322,20 @@ class Demo:
             add(name, str(counts[name]), *[""] * 5, "not in any catalog", style="yellow")
         self.console.print(table)
 
-    def prove(self) -> bool:
+    def report_checks(self) -> bool:
         """Print the checks and their results."""
         table = Table(box=None, pad_edge=False, show_header=False)
         for passed, topic, text in self.checks:
             mark = "[green]ok[/]" if passed else "[bold red]FAILED[/]"
             table.add_row(f"  {mark}", topic, text)
-        missed = sum(not passed for passed, _, _ in self.checks)
-        verdict = (
-            f"[bold red]{missed} of {len(self.checks)} checks failed"
-            if missed
+        failed = sum(not passed for passed, _, _ in self.checks)
+        summary = (
+            f"[bold red]{failed} of {len(self.checks)} checks failed"
+            if failed
             else f"[bold green]All {len(self.checks)} checks passed"
         )
-        self.console.print(Group(table, "", verdict))
-        return not missed
+        self.console.print(Group(table, "", summary))
+        return not failed
 
     # -- Helpers ----------------------------------------------------------------------------------
 
@@ -330,30 +343,30 @@ class Demo:
         """Take an order and pack it."""
         with suppress(TillJammedError):
             if self.shop.check_out(order):
-                self.shop.pack(self.shop.waiting.get())
+                self.shop.pack(self.shop.queue.get())
 
     def _till(self, closing: threading.Event) -> None:
         while not closing.is_set():
             with suppress(TillJammedError):
                 self.shop.check_out(self._next_order())
-            closing.wait(self.chance.uniform(0.005, 0.025))
+            closing.wait(self.rng.uniform(0.005, 0.025))
 
     def _next_order(self) -> Order:
-        chance = self.chance
-        with self._ordering:
+        rng = self.rng
+        with self._order_lock:
             self.orders += 1
             return Order(
                 f"B-{self.orders}",
-                chance.choice(CUSTOMERS),
-                chance.choice((0, 1, 1, 2, 3)),
-                chance.choice(("card", "invoice")),
-                chance.choices(("", "declined", "jammed"), (94, 4, 2))[0],
+                rng.choice(CUSTOMERS),
+                rng.choice((0, 1, 1, 2, 3)),
+                rng.choice(("card", "invoice")),
+                rng.choices(("", "declined", "jammed"), (94, 4, 2))[0],
             )
 
     def _packer(self, closed: threading.Event) -> None:
-        while not (closed.is_set() and self.shop.waiting.empty()):
+        while not (closed.is_set() and self.shop.queue.empty()):
             with suppress(queue.Empty):
-                self.shop.pack(self.shop.waiting.get(timeout=0.05))
+                self.shop.pack(self.shop.queue.get(timeout=0.05))
 
     async def _read(self, reader: Stream) -> int:
         read = 0
@@ -362,48 +375,49 @@ class Demo:
             await asyncio.sleep(0.02)  # deliberately slower than the shop
         return read
 
-    def _orders_told(self) -> int:
-        return sum(self.tally.counts[name] for name in self.catalog.select("shop.order.*"))
+    def _count_order_events(self) -> int:
+        return sum(self.counter.counts[name] for name in self.catalog.select("shop.order.*"))
 
-    def _note_polled(
+    def _record_measurement(
         self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], _: Any
     ) -> None:
         self.polled[event] = {**metadata, **measurements}
 
     async def _watch(self) -> None:
         """Show the progress as a live table on a terminal, or else as one line per second."""
-        ends = time.monotonic() + RUSH_SECONDS
+        deadline = time.monotonic() + RUSH_SECONDS
         if not self.console.is_terminal:
-            while (left := ends - time.monotonic()) > 0:
+            while (left := deadline - time.monotonic()) > 0:
                 await asyncio.sleep(min(left, 1.0))
-                self._say(self._pulse())
+                self._print(self._status_line())
             return
         with Live(console=self.console, auto_refresh=False) as live:
-            before, began = self.tally.counts.copy(), time.monotonic()
-            while time.monotonic() < ends:
+            before = self.counter.counts.copy()
+            started = time.monotonic()
+            while time.monotonic() < deadline:
                 await asyncio.sleep(1 / FRAMES_PER_SECOND)
-                rates = self._rates(before, time.monotonic() - began)
-                live.update(Group(rates, Text(f"  {self._pulse()}")), refresh=True)
+                rates = self._rates(before, time.monotonic() - started)
+                live.update(Group(rates, Text(f"  {self._status_line()}")), refresh=True)
 
     def _rates(self, before: Counter[str], seconds: float) -> Table:
         table = Table(box=SIMPLE_HEAD, pad_edge=False)
         table.add_column("event", style="cyan", min_width=26)
         table.add_column("count", justify="right", min_width=6)
-        table.add_column("a second", justify="right", min_width=8)
+        table.add_column("per second", justify="right", min_width=8)
         table.add_column("", min_width=40)
         for name in self.catalog.select("shop.*.*"):
-            since = self.tally.counts[name] - before[name]
+            since = self.counter.counts[name] - before[name]
             if since:
                 bar = Bar(160, 0, since / seconds, width=40, color="green")
                 table.add_row(name, str(since), f"{since / seconds:.0f}", bar)
         return table
 
-    def _pulse(self) -> str:
-        counts = self.tally.counts
-        states = [h.state for h in heliograph.list_handlers() if h.handler_id == "mail"]
+    def _status_line(self) -> str:
+        counts = self.counter.counts
+        states = [info.state for info in heliograph.list_handlers() if info.handler_id == "mail"]
         return (
             f"{counts['shop.order.placed']:>4} placed  {counts['shop.order.refused']:>3} refused  "
-            f"{counts['shop.order.packed']:>4} packed  {self.shop.waiting.qsize():>3} waiting  "
+            f"{counts['shop.order.packed']:>4} packed  {self.shop.queue.qsize():>3} waiting  "
             f"mail handler: {states[0]}"
         )
 
@@ -419,7 +433,7 @@ class Demo:
     @contextmanager
     def _logging(self) -> Iterator[None]:
         logger = logging.getLogger("heliograph")
-        handler = LogLines(lambda line: self._say(f"log: {line}", style="yellow"))
+        handler = LogLines(lambda line: self._print(f"log: {line}", style="yellow"))
         logger.addHandler(handler)
         logger.propagate = False
         try:
@@ -428,10 +442,10 @@ class Demo:
             logger.removeHandler(handler)
             logger.propagate = True
 
-    def _scene(self, title: str, about: str) -> None:
-        self.console.print(f"\n[bold]{title}[/]  [dim]{about}[/]")
+    def _scene(self, title: str, subtitle: str) -> None:
+        self.console.print(f"\n[bold]{title}[/]  [dim]{subtitle}[/]")
 
-    def _say(self, text: str, style: str = "") -> None:
+    def _print(self, text: str, style: str = "") -> None:
         if self.console.is_terminal:
             self.console.print(Padding(Text(text, style), (0, 0, 0, 2)))
         else:
@@ -461,9 +475,8 @@ def main() -> int:
     parser.add_argument("--plain", action="store_true", help="print plain text without colors")
     plain = parser.parse_args().plain
     if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(
-            errors="replace"
-        )  # print a question mark for characters that the terminal can't encode
+        # Print a question mark for characters that the terminal can't encode.
+        sys.stdout.reconfigure(errors="replace")
     if plain:
         os.environ["NO_COLOR"] = "1"
     console = Console(
@@ -471,10 +484,10 @@ def main() -> int:
     )
     if not console.is_terminal:
         console.width = max(console.width, 120)
-    with tempfile.TemporaryDirectory() as folder:
-        for file in HERE.glob("*.yaml"):
-            shutil.copy(file, folder)
-        with chdir(folder):
+    with tempfile.TemporaryDirectory() as directory:
+        for file in SHOP_DIR.glob("*.yaml"):
+            shutil.copy(file, directory)
+        with chdir(directory):
             return 0 if Demo(console).play() else 1
 
 

@@ -15,8 +15,8 @@ def warn_when_slow(
 ) -> None:
     """Print operations that took longer than `limit_ns`."""
     if measurements["duration"] > config["limit_ns"]:
-        took = measurements["duration"] / 1e6
-        print(f"{event} took {took:.1f} ms for order {metadata['order_id']}")
+        duration_ms = measurements["duration"] / 1e6
+        print(f"{event} took {duration_ms:.1f} ms for order {metadata['order_id']}")
 
 
 heliograph.attach("slow", "shop.checkout.stop", warn_when_slow, {"limit_ns": 1_000_000})

@@ -20,37 +20,53 @@ name the built-in base class, so that `except ValueError` or `except TimeoutErro
 
 def render_page() -> str:
     """Return the page, with the exceptions that the documented modules export."""
-    found: dict[type, str] = {}
-    for module in _modules():
-        exported = importlib.import_module(module)
-        for name in getattr(exported, "__all__", ()):
-            value = getattr(exported, name)
-            if inspect.isclass(value) and issubclass(value, Exception):
-                found.setdefault(value, module)
-    parts: dict[str, list[str]] = {}
-    for each in sorted(found, key=lambda each: each.__name__):
-        if _parent(each, found) is None:
-            parts.setdefault(found[each], []).extend(_tree(each, found, ""))
-    sections = [f"\n## From `{module}`\n\n" + "\n".join(parts[module]) for module in sorted(parts)]
+    exported_from = _find_exceptions()
+    lines_by_module: dict[str, list[str]] = {}
+    for error in sorted(exported_from, key=lambda error: error.__name__):
+        if _find_base(error, exported_from) is None:
+            lines = lines_by_module.setdefault(exported_from[error], [])
+            lines += _render_tree(error, exported_from, indent="")
+    sections = [
+        f"\n## From `{module}`\n\n" + "\n".join(lines)
+        for module, lines in sorted(lines_by_module.items())
+    ]
     return HEAD + "\n".join(sections) + "\n"
 
 
-def _modules() -> list[str]:
+def _find_exceptions() -> dict[type, str]:
+    """Map each exported exception to the outermost module that exports it."""
+    exported_from: dict[type, str] = {}
+    for module_name in _list_modules():
+        module = importlib.import_module(module_name)
+        for name in getattr(module, "__all__", ()):
+            value = getattr(module, name)
+            if inspect.isclass(value) and issubclass(value, Exception):
+                exported_from.setdefault(value, module_name)
+    return exported_from
+
+
+def _list_modules() -> list[str]:
     """Return the documented modules and their packages, outermost first."""
-    named = {entry.module for page in PAGES.values() for entry in page.entries}
-    packages = {each.rpartition(".")[0] for each in named} - {""}
-    return sorted(named | packages, key=lambda each: (each.count("."), each))
+    modules = {entry.module for page in PAGES.values() for entry in page.entries}
+    packages = {module.rpartition(".")[0] for module in modules} - {""}
+    return sorted(modules | packages, key=lambda module: (module.count("."), module))
 
 
-def _parent(error: type, found: dict[type, str]) -> type | None:
-    return next((base for base in error.__mro__[1:] if base in found), None)
+def _find_base(error: type, exported_from: dict[type, str]) -> type | None:
+    """Return the nearest base class that is exported too."""
+    return next((base for base in error.__mro__[1:] if base in exported_from), None)
 
 
-def _tree(error: type, found: dict[type, str], indent: str) -> list[str]:
+def _render_tree(error: type, exported_from: dict[type, str], indent: str) -> list[str]:
+    """Return the list items of an exception and its subclasses."""
     built_in = next(base.__name__ for base in error.__mro__ if base.__module__ == "builtins")
-    brief = inspect.cleandoc(error.__doc__ or "").partition("\n\n")[0].replace("\n", " ")
-    above = _parent(error, found)
-    home = "" if above is None or found[above] == found[error] else f", from `{found[error]}`"
-    lines = [f"{indent}- `{error.__name__}` (`{built_in}`{home}): {brief}"]
-    below = sorted((e for e in found if _parent(e, found) is error), key=lambda e: e.__name__)
-    return lines + [line for each in below for line in _tree(each, found, f"{indent}  ")]
+    summary = inspect.cleandoc(error.__doc__ or "").partition("\n\n")[0].replace("\n", " ")
+    base = _find_base(error, exported_from)
+    origin = ""
+    if base is not None and exported_from[base] != exported_from[error]:
+        origin = f", from `{exported_from[error]}`"
+    lines = [f"{indent}- `{error.__name__}` (`{built_in}`{origin}): {summary}"]
+    for subclass in sorted(exported_from, key=lambda subclass: subclass.__name__):
+        if _find_base(subclass, exported_from) is error:
+            lines += _render_tree(subclass, exported_from, f"{indent}  ")
+    return lines

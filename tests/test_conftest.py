@@ -54,7 +54,7 @@ def run(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("require_all", [None, "", "0"])
-def test_without_the_variable_a_missing_tool_skips_with_the_reason(
+def test_missing_tool_skips_the_test_by_default(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, require_all: str | None
 ) -> None:
     result = run(pytester, monkeypatch, require_all)
@@ -64,7 +64,7 @@ def test_without_the_variable_a_missing_tool_skips_with_the_reason(
 
 
 @pytest.mark.slow
-def test_with_the_variable_every_skip_is_a_failure(
+def test_require_all_turns_skips_into_failures(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     result = run(pytester, monkeypatch, "1")

@@ -25,7 +25,7 @@ from heliograph.modboss.profiles import profile
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.virtual import VirtualServer
 
-FOLDER = Path(__file__).parents[2] / "tests" / "data" / "devices"
+DUMPS_DIR = Path(__file__).parents[2] / "tests" / "data" / "devices"
 
 
 class SolarEdge(Schema):
@@ -34,7 +34,7 @@ class SolarEdge(Schema):
     power = holding_register(40083, "int16")  # in 0.1 W
     energy = holding_register((40093, 40094), "uint32")  # in W.h
     dc_power = holding_register(40100, "int16")  # in 0.1 W
-    fed_in = holding_register(40206, "int16")  # in W
+    grid_power = holding_register(40206, "int16")  # in W
 
 
 def sun(seconds: float) -> float:
@@ -50,7 +50,7 @@ DEVICES: dict[str, tuple[type[Schema] | None, dict[str, Callable[[float], float]
             "power": lambda now: round(13_950 * sun(now)),
             "energy": lambda now: 14_676_442 + round(now / 4),
             "dc_power": lambda now: round(14_163 * sun(now)),
-            "fed_in": lambda now: round(1395 * sun(now)) - 1453,
+            "grid_power": lambda now: round(1395 * sun(now)) - 1453,
         },
     ),
     "eastron-sdm630": (
@@ -75,7 +75,7 @@ async def main(first_port: int = 1502) -> None:
     """Serve until interrupted."""
     async with AsyncExitStack() as servers:
         for number, (name, (schema, changing)) in enumerate(DEVICES.items()):
-            device = Snapshot.load(FOLDER / f"{name}.json").virtual(schema)
+            device = Snapshot.load(DUMPS_DIR / f"{name}.json").virtual(schema)
             for mapping, script in changing.items():
                 device[mapping] = script
             port = first_port + number if first_port else 0

@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-import queue
 import random
 import time
 from dataclasses import dataclass
+from queue import Queue
 from typing import Literal
 
 from heliograph import Error, Ok
@@ -36,15 +36,15 @@ class Order:
     customer: str
     lines: int
     method: Literal["card", "invoice"] = "card"
-    trouble: Literal["", "declined", "jammed"] = ""
+    failure: Literal["", "declined", "jammed"] = ""
 
 
 class Shop:
     """Accepts orders from any thread, and packs them in the threads that call `pack`."""
 
-    def __init__(self, chance: random.Random) -> None:
-        self.waiting: queue.Queue[Order] = queue.Queue()
-        self._chance = chance
+    def __init__(self, rng: random.Random) -> None:
+        self.queue: Queue[Order] = Queue()
+        self._rng = rng
 
     def check_out(self, order: Order) -> bool:
         """Accept or reject an order."""
@@ -60,25 +60,25 @@ class Shop:
                 ORDER_REFUSED.execute({"count": 1}, {"order_id": order.id, "refusal": "declined"})
                 checkout.metadata["result"] = Error(declined)
                 return False
-            if order.trouble == "jammed":
+            if order.failure == "jammed":
                 raise TillJammedError("drawer does not open")
             if ORDER_PLACED.handlers:
                 ORDER_PLACED.execute(
                     {"count": 1, "lines": order.lines},
                     {"order_id": order.id, "method": order.method, "customer": order.customer},
                 )
-            self.waiting.put(order)
+            self.queue.put(order)
             checkout.metadata["result"] = Ok(order.lines)
             return True
 
     def _pay(self, order: Order) -> None:
         with PAYMENT(order_id=order.id, method=order.method):
-            time.sleep(self._chance.uniform(0.001, 0.006))
-            if order.trouble == "declined":
+            time.sleep(self._rng.uniform(0.001, 0.006))
+            if order.failure == "declined":
                 raise PaymentDeclinedError("limit reached")
 
     def pack(self, order: Order) -> None:
         """Pack an order."""
         with PACKING(order_id=order.id):
-            time.sleep(self._chance.uniform(0.004, 0.016) * order.lines)
+            time.sleep(self._rng.uniform(0.004, 0.016) * order.lines)
             ORDER_PACKED.execute({"count": 1}, {"order_id": order.id, "customer": order.customer})

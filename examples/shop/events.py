@@ -35,14 +35,14 @@ class Nothing(TypedDict):
 
 class OrderPlacedMeasurements(TypedDict):
     count: int
-    """Orders concerned (`{order}`)."""
+    """Number of orders (`{order}`)."""
     lines: int
     """Lines of the order (`{line}`)."""
 
 
 class OrderPlacedMetadata(TypedDict):
     order_id: str
-    """Id of the order."""
+    """ID of the order."""
     method: Literal["card", "invoice"]
     """How the customer pays."""
     customer: str
@@ -51,31 +51,31 @@ class OrderPlacedMetadata(TypedDict):
 
 class OrderRefusedMeasurements(TypedDict):
     count: int
-    """Orders concerned (`{order}`)."""
+    """Number of orders (`{order}`)."""
 
 
 class OrderRefusedMetadata(TypedDict):
     order_id: str
-    """Id of the order."""
+    """ID of the order."""
     refusal: Literal["empty", "declined"]
-    """Why an order was not taken."""
+    """Why an order was rejected."""
 
 
 class OrderPackedMetadata(TypedDict):
     order_id: str
-    """Id of the order."""
+    """ID of the order."""
     customer: str
     """Name of the customer."""
 
 
 class OrderReturnedMetadata(TypedDict):
     order_id: str
-    """Id of the order."""
+    """ID of the order."""
 
 
 class QueueDepthMeasurements(TypedDict):
     waiting: int
-    """Orders that wait to be packed (`{order}`)."""
+    """Orders waiting to be packed (`{order}`)."""
 
 
 class CheckoutStartMeasurements(TypedDict):
@@ -87,7 +87,7 @@ class CheckoutStartMeasurements(TypedDict):
 
 class CheckoutStartMetadata(TypedDict):
     order_id: str
-    """Id of the order."""
+    """ID of the order."""
     method: Literal["card", "invoice"]
     """How the customer pays."""
     telemetry_span_context: Any
@@ -105,7 +105,7 @@ class CheckoutStopMeasurements(TypedDict):
 
 class CheckoutStopMetadata(CheckoutStartMetadata):
     result: Ok[Any] | Error[Any]
-    """How it ended: Ok, or an Error with the reason."""
+    """The outcome: Ok, or an Error with the reason."""
 
 
 class CheckoutExceptionMeasurements(TypedDict):
@@ -125,7 +125,7 @@ class CheckoutExceptionMetadata(CheckoutStartMetadata):
     stacktrace: "StackSummary"
     """Stack frames from where the exception was caught to where it was raised."""
     result: NotRequired[Ok[Any] | Error[Any]]
-    """How it ended: Ok, or an Error with the reason."""
+    """The outcome: Ok, or an Error with the reason."""
 
 
 class CheckoutHandle(Protocol):
@@ -192,7 +192,7 @@ class PaymentHandle(Protocol):
 
 class PackingStartMetadata(TypedDict):
     order_id: str
-    """Id of the order."""
+    """ID of the order."""
     telemetry_span_context: Any
     """Token that correlates a span's start, stop and exception; unique per process."""
 
@@ -240,9 +240,9 @@ PackingStopMeasurements = PaymentStopMeasurements
 PackingStopMetadata = PackingStartMetadata
 PackingExceptionMeasurements = PaymentStopMeasurements
 ORDER_PLACED: Final = Event[OrderPlacedMeasurements, OrderPlacedMetadata]("shop.order.placed")
-"""The shop took an order."""
+"""The shop accepted an order."""
 ORDER_REFUSED: Final = Event[OrderRefusedMeasurements, OrderRefusedMetadata]("shop.order.refused")
-"""The shop would not take an order."""
+"""The shop rejected an order."""
 ORDER_PACKED: Final = Event[OrderRefusedMeasurements, OrderPackedMetadata]("shop.order.packed")
 """A parcel is ready."""
 ORDER_RETURNED: Final = Event[OrderRefusedMeasurements, OrderReturnedMetadata](
@@ -254,9 +254,9 @@ QUEUE_DEPTH: Final = Event[QueueDepthMeasurements, Nothing]("shop.queue.depth")
 CHECKOUT: Final = cast("CheckoutHandle", Span("shop.checkout"))
 """An order is checked and paid."""
 PAYMENT: Final = cast("PaymentHandle", Span("shop.payment"))
-"""The bank is asked for the money."""
+"""The payment is requested from the bank."""
 PACKING: Final = cast("PackingHandle", Span("shop.packing"))
-"""An order becomes a parcel."""
+"""An order is packed."""
 OrderCreatedMeasurements = OrderPlacedMeasurements
 OrderCreatedMetadata = OrderPlacedMetadata
 ORDER_CREATED: Final = ORDER_PLACED

@@ -13,7 +13,7 @@ mails: Final[deque[str]] = deque(maxlen=1000)
 mail_attempts: Final[deque[bool]] = deque(maxlen=1000)
 
 
-def note_when_slow(
+def record_slow_checkout(
     event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: Any
 ) -> None:
     """Record checkouts that took longer than `limit_ns`."""
@@ -32,8 +32,8 @@ def mail_customer(
     event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: Any
 ) -> None:
     """Notify the customer. The mail server is down at first."""
-    up = len(mail_attempts) >= 2
-    mail_attempts.append(up)
-    if not up:
+    is_up = len(mail_attempts) >= 2
+    mail_attempts.append(is_up)
+    if not is_up:
         raise ConnectionRefusedError(f"{config['server']} is not responding")
     mails.append(metadata["order_id"])

@@ -37,7 +37,7 @@ CORE = {
 }
 
 
-def test_the_core_is_measured_case_by_case_with_the_bars_of_its_promise() -> None:
+def test_core_cases_are_measured_with_their_thresholds() -> None:
     done = run_module(
         "benchmarks", "--only", "core", "--rounds", "1", "--share", "0.0001", "--json"
     )
@@ -61,7 +61,7 @@ def test_the_core_is_measured_case_by_case_with_the_bars_of_its_promise() -> Non
         assert row["met"] == (value <= row["threshold"])
 
 
-def test_a_table_is_printed_for_reading() -> None:
+def test_results_are_printed_as_a_table() -> None:
     done = run_module("benchmarks", "--only", "core", "--rounds", "1", "--share", "0.0001")
 
     assert done.returncode == 0, done.stderr
@@ -102,7 +102,7 @@ def test_invalid_arguments_are_rejected(arguments: list[str]) -> None:
     ("ours", "arguments", "status"),
     [(9, ["--check"], 0), (11, ["--check"], 1), (11, [], 0), (11, ["--check", "--json"], 1)],
 )
-def test_a_missed_threshold_is_an_error_if_that_is_asked_for(
+def test_missed_threshold_fails_the_run_only_on_request(
     monkeypatch: pytest.MonkeyPatch,
     ours: float,
     arguments: list[str],
@@ -118,7 +118,7 @@ def test_a_missed_threshold_is_an_error_if_that_is_asked_for(
 
 
 class TestHarness:
-    def test_a_ratio_is_the_median_of_the_rounds(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_ratio_is_the_median_of_the_rounds(self, monkeypatch: pytest.MonkeyPatch) -> None:
         taken = {"ours": [10, 20, 1_000, 20, 20], "theirs": [10, 10, 10, 40, 10]}
 
         def ours(times: int) -> None:
@@ -160,7 +160,7 @@ class TestHarness:
         ]
         assert {times for _, times in calls[3:]} == {100}
 
-    def test_the_collector_is_off_meanwhile_and_as_it_was_afterwards(self) -> None:
+    def test_garbage_collection_is_disabled_while_timing_and_then_restored(self) -> None:
         seen: list[bool] = []
 
         def side(times: int) -> None:
@@ -174,7 +174,7 @@ class TestHarness:
         assert seen == [False]
         assert gc.isenabled() == before
 
-    def test_a_row_without_a_baseline_has_its_threshold_on_the_time(self) -> None:
+    def test_threshold_applies_to_the_time_if_there_is_no_baseline(self) -> None:
         row = harness.Row("attaching", 2e9, None, None, None, 1e9)
 
         assert not row.met
@@ -190,7 +190,7 @@ class TestHarness:
         ("nanoseconds", "text"),
         [(12.4, "12 ns"), (1_500, "1.5 µs"), (217_400_000, "217 ms"), (3.004e9, "3 s")],
     )
-    def test_times_are_shown_in_a_fitting_unit(self, nanoseconds: float, text: str) -> None:
+    def test_times_are_shown_in_a_suitable_unit(self, nanoseconds: float, text: str) -> None:
         row = harness.Row("case", nanoseconds, "baseline", 1.0, 1.0, 1.0)
 
         assert text in harness.table("Title", [row], {})

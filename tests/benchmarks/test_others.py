@@ -39,7 +39,7 @@ def test_other_processes_cpu_is_unknown_without_system_statistics(
     assert others.percent(0.0123) == "1.2 %"
 
 
-def test_our_own_work_is_counted_by_both() -> None:
+def test_own_cpu_time_counts_for_the_process_and_the_system() -> None:
     busy, ours = others._busy(), others._ours()
     until = time.process_time() + 0.3
     while time.process_time() < until:
@@ -67,7 +67,7 @@ print(others._ours() - before)
     assert float(printed) >= 0.45
 
 
-def test_a_bystander_notes_when_it_is_woken_late() -> None:
+def test_bystander_records_late_wakeups() -> None:
     with others.Bystander(0.0) as bystander:
         # Nobody is woken at the very instant.
         wait_until(lambda: bystander.stalls)

@@ -64,7 +64,7 @@ def lines(text: str) -> list[str]:
     return [line.strip("| ") for line in text.splitlines() if line.startswith("| ")]
 
 
-def test_the_page_says_on_what_and_when() -> None:
+def test_page_names_the_machine_and_the_date() -> None:
     found = lines(page.markdown(results(part("The core", row()))))
 
     assert "CPU | Some Processor, 2 cores" in found
@@ -108,7 +108,7 @@ def test_page_lists_no_misses_if_all_thresholds_are_met() -> None:
     assert "missed" not in text
 
 
-def test_amounts_that_are_no_times_keep_their_unit() -> None:
+def test_values_other_than_times_keep_their_unit() -> None:
     counted = alone(case="readings missed", ours=3, threshold=0, unit="")
     shared = alone(case="of one core", ours=12.5, threshold=25, unit="%")
     found = lines(page.markdown(results(part("A gateway", counted, shared))))
@@ -134,7 +134,7 @@ def test_missing_baseline_is_listed_as_not_measured() -> None:
     assert "request | 120 ns | NATS | - | - | - | 1.15 | not measured" in lines(text)
 
 
-def test_parts_that_others_disturbed_are_named() -> None:
+def test_parts_measured_under_load_are_named() -> None:
     quiet, busy = part("The core", row(), others=0.05), part("A gateway", row(), others=0.06)
 
     assert "> **Warning:**" not in page.markdown(results(quiet))
@@ -150,14 +150,14 @@ def test_cpu_use_of_other_processes_may_be_unknown() -> None:
     assert "CPU used by other processes | unknown" in lines(text)
 
 
-def test_a_trial_says_so() -> None:
+def test_trial_run_is_labeled() -> None:
     text = page.markdown(results(part("The core", row()), share=0.1))
 
     assert text.count("> **Warning:**") == 1
     assert "each round was shortened" in text
 
 
-def test_a_part_that_failed_is_not_left_out() -> None:
+def test_failed_part_is_listed() -> None:
     failed = part("The core", failure="ImportError: no blinker")
     text = page.markdown(results(failed, part("A gateway", row(ratio=1.0))))
 
@@ -165,7 +165,7 @@ def test_a_part_that_failed_is_not_left_out() -> None:
     assert "Thresholds met: 1 of 1. Not measured: The core.\n" in text
 
 
-def test_a_part_that_fails_does_not_take_the_others_along(
+def test_failing_part_does_not_stop_the_others(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     main = importlib.import_module("benchmarks.__main__")
@@ -191,7 +191,7 @@ def test_a_part_that_fails_does_not_take_the_others_along(
     assert "Not measured: `LookupError: there is none`" in text
 
 
-def test_some_parts_alone_leave_the_page_as_it_is(
+def test_partial_run_does_not_update_the_page(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     main = importlib.import_module("benchmarks.__main__")
@@ -205,7 +205,7 @@ def test_some_parts_alone_leave_the_page_as_it_is(
     assert not file.exists()
 
 
-def test_the_page_in_the_documentation_is_the_one_of_the_run_beside_it() -> None:
+def test_committed_page_matches_the_committed_results() -> None:
     done = run_module("benchmarks.page", MEASURED / "benchmarks.json")
 
     assert done.returncode == 0, done.stderr

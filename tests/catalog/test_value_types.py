@@ -54,7 +54,7 @@ VALUES = {
         ("bytes[]", "list tuple stack"),
     ],
 )
-def test_a_type_admits(kind: str, admitted: str) -> None:
+def test_type_accepts_and_rejects_the_expected_values(kind: str, admitted: str) -> None:
     found = {name for name, value in VALUES.items() if matches_type(kind, value)}
 
     # A stack summary is a list.

@@ -33,7 +33,7 @@ def home(tmp_path: Path, broker: Broker) -> Iterator[HomeAssistant]:
         yield home
 
 
-def test_devices_of_three_makers_stand_there_with_their_values(
+def test_devices_of_three_manufacturers_appear_with_their_values(
     tmp_path: Path, broker: Broker, home: HomeAssistant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
@@ -89,7 +89,7 @@ def test_devices_of_three_makers_stand_there_with_their_values(
     asyncio.run(main())
 
 
-def test_values_are_set_there_and_missed_hours_filled_in(
+def test_values_can_be_set_and_missed_hours_are_backfilled(
     tmp_path: Path, broker: Broker, home: HomeAssistant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
@@ -288,7 +288,7 @@ def test_values_appear_once_and_match_the_device_file(
     asyncio.run(main())
 
 
-def test_a_value_that_changes_its_kind_or_goes_leaves_nothing(
+def test_changed_or_removed_value_leaves_no_stale_entity(
     tmp_path: Path, broker: Broker, home: HomeAssistant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
@@ -326,7 +326,7 @@ def test_a_value_that_changes_its_kind_or_goes_leaves_nothing(
     asyncio.run(main())
 
 
-def test_units_fit_their_classes() -> None:
+def test_units_match_their_device_classes() -> None:
     """Home Assistant refuses a value whose unit is none of its class."""
     code = (
         "import json; from homeassistant.components.sensor.const import *;"
