@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from typing import Final
 
@@ -11,6 +12,7 @@ from heliograph.partisan.wire.authentication import MIN_KEY_BYTES, Keyring
 
 _ENVIRONMENT_VARIABLE: Final = "HELIOGRAPH_CLUSTER_SECRET"
 _HINT: Final = "generate one with `openssl rand -hex 32`"
+_log: Final = logging.getLogger("heliograph.partisan")
 
 
 def load_keyring(secret: object, source: str = "secret") -> Keyring | None:
@@ -32,11 +34,20 @@ def load_keyring(secret: object, source: str = "secret") -> Keyring | None:
         # not disable authentication.
         secret = [each.strip() for each in value.split(",")]
         source = f"{_ENVIRONMENT_VARIABLE} (a comma-separated list of keys)"
-    keys = [_encode_key(each, source) for each in as_tuple(secret)]
+    secret = as_tuple(secret)
+    keys = [_encode_key(each, source) for each in secret]
     if not any(keys):
         raise ValueError(f"{source} is empty: {_HINT}")
     if min(map(len, keys)) < MIN_KEY_BYTES:
         raise ValueError(f"{source} has a key shorter than {MIN_KEY_BYTES} bytes: {_HINT}")
+    if any(isinstance(key, str) and key != key.strip() for key in secret):
+        # Stripping it would disconnect this node from peers that use the key with its whitespace.
+        _log.warning(
+            "%s starts or ends with whitespace, which is part of the key, although %s would ignore"
+            " it. If the key was read from a file, call strip() on every node",
+            source,
+            _ENVIRONMENT_VARIABLE,
+        )
     return Keyring(keys)
 
 

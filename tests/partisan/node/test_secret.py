@@ -130,7 +130,6 @@ UNAUTHENTICATED = {
     "a hello": HELLO_FRAME,
     "a message": encode_frame(Atom("forward_message"), Atom("sink"), b"hello"),
     "two frames": HELLO_FRAME + HELLO_FRAME,
-    "an empty frame": build_frame(b""),
     "a length over the limit": (4_097).to_bytes(4),
     "another protocol": b"GET / HTTP/1.1\r\n\r\n",
 }
@@ -175,7 +174,7 @@ def test_idle_connection_times_out(run, caplog):
             await connect(a) as stream,
         ):
             with assert_elapsed(0.05):
-                assert (await read_until_closed(stream)).endswith(build_frame(REJECTED))
+                assert REJECTED not in await read_until_closed(stream)
 
     run(main)
     assert "did not authenticate within 0.05 s" in caplog.text
@@ -193,7 +192,7 @@ def test_oldest_pending_connection_is_evicted_at_the_limit(run, monkeypatch):
             for _ in range(4):
                 idle.append(await stack.enter_async_context(await connect(a)))
                 await read_frame(idle[-1])
-            assert await read_until_closed(idle[0]) == build_frame(REJECTED)
+            assert await read_until_closed(idle[0]) == b""
             await async_wait_until(lambda: len(a.connections()) == 3)
             async with make_node("b", secret=KEY) as b:
                 await b.sync_join(a.name, *a.listen_addrs)
@@ -230,6 +229,14 @@ def test_invalid_secret_is_rejected_without_quoting_it(secret, error, text):
     with pytest.raises(error, match=text) as caught:
         Node("a@127.0.0.1", secret=secret)
     assert not any(each in str(caught.value) for each in (KEY, "hunter2", "1234567"))
+
+
+def test_secret_with_a_trailing_newline_logs_a_warning(caplog):
+    Node("a@127.0.0.1", secret=KEY)
+    assert not caplog.messages
+    Node("a@127.0.0.1", secret=f"{KEY}\n")
+    assert "whitespace" in caplog.text
+    assert KEY not in caplog.text
 
 
 @pytest.mark.parametrize("value", ["", " ", f"{KEY},"])

@@ -111,5 +111,32 @@ def test_anonymous_is_rejected_in_both_roles():
         dialer.receive(b"PAUTH1\x01\x01\0\x09anonymous\0\x03b@h" + nonce + b"\0")
 
 
+def test_dialer_without_a_secret_chooses_anonymous_if_it_is_offered():
+    methods = b"\x02\0\x0bhmac_secret\0\x09anonymous"
+    challenge = b"PAUTH1\x01" + methods + b"\0\x03b@h\0\x20" + bytes(32) + b"\0"
+    dialer = DialerExchange(None, "a@h", "b@h")
+    response = dialer.receive(challenge)
+    assert response[:-35] == b"PAUTH1\x02\0\x09anonymous\0\x03a@h\0\x20"
+    assert response[-3:] == b"\0\0\0"
+    with pytest.raises(AuthenticationError, match="requires a secret"):
+        dialer.receive(REJECTED)
+    assert dialer.receive(b"PAUTH1\x03\0\0") is None
+    assert dialer.peer == "b@h"
+
+
+def test_dialer_without_a_secret_fails_unless_anonymous_is_offered():
+    with pytest.raises(AuthenticationError, match="requires a secret"):
+        DialerExchange(None, "a@h", "b@h").receive(CHALLENGE)
+
+
+def test_mismatch_with_a_peer_that_binds_to_tls_names_tls_1_3_in_both_roles():
+    dialer, acceptor = make_pair()
+    dialer.receive(CHALLENGE)
+    with pytest.raises(AuthenticationError, match=r"TLS 1\.3"):
+        dialer.receive(REJECTED)
+    with pytest.raises(AuthenticationError, match=r"TLS 1\.3"):
+        acceptor.receive(RESPONSE[:-1] + b"\x01")
+
+
 def test_repr_omits_the_keys():
     assert repr(Keyring([KEY])) == "<Keyring ***>"

@@ -23,6 +23,8 @@ from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.core import NodeCore
 from heliograph.partisan.protocol.overlay_core import OverlayCore
 from heliograph.partisan.services.members import connections_of
+from heliograph.partisan.transport.dial_failures import DialFailure
+from heliograph.partisan.transport.dialer import describe_unreachable_address
 from heliograph.partisan.transport.driver import Driver
 from heliograph.partisan.transport.listening import Listeners
 from heliograph.partisan.transport.loops import AsyncioLoop
@@ -30,6 +32,8 @@ from heliograph.partisan.transport.tls import Certificates
 from heliograph.partisan.wire import Atom, ChannelSpec, NodeSpec
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from anyio.abc import TaskGroup
 
     from heliograph.partisan.local.event_reporter import EventReporter
@@ -146,8 +150,7 @@ class PendingJoins:
             found = await resolve(address)
         except OSError as error:
             raise JoinError(f"cannot join {name} at {address}: {reason_of(error)}") from error
-        reason: object = None
-        driver.dialer.failures.pop(name, None)
+        driver.dialer.forget(name)
         done = False
         self._joins[name] += 1
         try:
@@ -165,28 +168,38 @@ class PendingJoins:
                     # Persist the membership, so that this node finds the cluster after a restart.
                     await driver.state_file.saved()
                     return
-            fallback_reason = "it does not respond"
-            if driver.dialer.context() is None:
-                fallback_reason += ", or expects TLS"
-            reason = driver.dialer.failures.get(name) or fallback_reason
+            failure = driver.dialer.failure_of(name)
+            reason = _describe_failed_join(driver, atom, found)
         finally:
             self._joins[name] -= 1
             if not self._joins[name]:
                 del self._joins[name]
                 if not done:
                     _abandon_join(driver, atom)
-        cause = reason if isinstance(reason, Exception) else None
-        if reason in {"protocol_error", "closed", "timeout"}:
-            # uvloop doesn't report why the peer aborted a TLS connection.
-            tls = f", or {driver.dialer.refusal}" if driver.dialer.refusal else ""
-            reason = f"the process there is not {name}, or not a Partisan node{tls} ({reason})"
-        elif reason == "refused":
-            reason = f"the certificate there is not for {name} (refused)"
-        elif isinstance(reason, OSError):
-            reason = reason_of(reason)
+        cause = failure.cause if isinstance(failure, DialFailure) else failure
         raise JoinError(
             f"{driver.name} could not join {name} at {address} in {seconds:g} s: {reason}"
-        ) from cause
+        ) from (cause if isinstance(cause, BaseException) else None)
+
+
+def _describe_failed_join(driver: Driver, name: Atom, addresses: Iterable[ListenAddr]) -> str:
+    """Name the stage at which a join has failed or is stuck."""
+    dialer = driver.dialer
+    failure = dialer.failure_of(name)
+    peer = driver.core.peers.get(name)
+    responded = peer is not None and peer.connected
+    contacted = {str(address) for address in addresses}
+    if responded and isinstance(failure, DialFailure) and failure.address not in contacted:
+        return describe_unreachable_address(name, failure)
+    if failure is not None:
+        return str(failure)
+    if not responded:
+        return "no connection to it is open"
+    if not driver.is_connected_by(name):
+        return dialer.describe_missing_connect_back(name)
+    if not driver.core.joined(name):
+        return "it is connected, but has not accepted this node as a member"
+    return "it is connected, but some connections are still missing"
 
 
 async def wait_joined(driver: Driver, peers: int, seconds: float) -> None:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from heliograph.partisan.transport.dial_failures import Stage
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.peer_admission import peer_host
 from heliograph.partisan.wire.authentication import (
@@ -55,6 +56,9 @@ class AuthenticatorOwner(Protocol):
     def authentication_failed(self, link: Link, error: AuthenticationError) -> None:
         """Report the failure and close the link."""
 
+    def dialer_gave_up(self, link: Link) -> None:
+        """Close the link without reporting a failure."""
+
 
 @dataclass(slots=True)
 class _Pending:
@@ -63,9 +67,9 @@ class _Pending:
 
 
 class Authenticator:
-    """Authenticates the peers of a node that has a secret."""
+    """Authenticates a node and its peers. Without a keyring, it only responds to challenges."""
 
-    def __init__(self, owner: AuthenticatorOwner, keyring: Keyring) -> None:
+    def __init__(self, owner: AuthenticatorOwner, keyring: Keyring | None) -> None:
         self._owner = owner
         self._keyring = keyring
         # The timeouts of pending incoming links, oldest first. Outgoing links are covered by the
@@ -73,23 +77,31 @@ class Authenticator:
         self._timeouts: dict[Link, Timer] = {}
 
     def begin(self, link: Link) -> None:
-        """Start the exchange on a link that has just opened."""
+        """Start the exchange on a link that has just opened. This requires a keyring."""
         owner = self._owner
+        assert self._keyring is not None
         if link.side == "client":
             self._intercept(link, DialerExchange(self._keyring, owner.name, link.peer or ""))
             return
         if len(self._timeouts) >= _MAX_PENDING:
             # Evict the oldest, so that idle connections can't lock out a peer that responds.
             reason = f"more than {_MAX_PENDING} connections are waiting to authenticate"
-            self._fail(next(iter(self._timeouts)), AuthenticationError(reason))
+            owner.authentication_failed(next(iter(self._timeouts)), AuthenticationError(reason))
         seconds = owner.limits.handshake
         timed_out = AuthenticationError(f"it did not authenticate within {seconds:g} s")
+        # Neither case sends `REJECTED`, which a slow peer would take for a different secret.
         self._timeouts[link] = owner.loop.call_at(
-            owner.now() + int(seconds * 1e9), partial(self._fail, link, timed_out)
+            owner.now() + int(seconds * 1e9), partial(owner.authentication_failed, link, timed_out)
         )
         exchange = AcceptorExchange(self._keyring, owner.name)
         self._intercept(link, exchange)
         link.write(build_frame(exchange.challenge))
+
+    def respond_anonymously(self, link: Link, challenge: bytes) -> None:
+        """Respond to a challenge without a secret, which fails unless the peer allows that."""
+        self._intercept(link, DialerExchange(None, self._owner.name, link.peer or ""))
+        assert link.intercept is not None
+        link.intercept(build_frame(challenge))
 
     def end(self, link: Link) -> None:
         """Stop tracking a link that has authenticated or is closing."""
@@ -102,8 +114,12 @@ class Authenticator:
         link.intercept = partial(self._receive, link, _Pending(exchange))
 
     def _receive(self, link: Link, pending: _Pending, data: bytes | memoryview) -> None:
+        link.stage = Stage.AUTHENTICATION
         try:
             frame = _take_frame(pending, data)
+            if frame == b"" and link.side == "server":
+                self._owner.dialer_gave_up(link)
+                return
             reply = None if frame is None else pending.exchange.receive(frame)
         except AuthenticationError as error:
             self._fail(link, error)

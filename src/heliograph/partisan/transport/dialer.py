@@ -3,11 +3,13 @@
 
 If a connection closes before it has carried any data, an Erlang node's listener crashes, along with
 all connections that it has accepted. This node therefore waits for the peer's first data before it
-closes an outgoing connection. If none arrives, it sends its own hello and then closes.
+closes an outgoing connection. If none arrives, it sends its own hello and then closes. A node with
+a secret sends an empty frame instead, because a hello would look like a node without one.
 """
 
 from __future__ import annotations
 
+import logging
 import ssl
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -15,14 +17,17 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 import anyio
 
 from heliograph.partisan.protocol import inputs
+from heliograph.partisan.transport.dial_failures import DialFailure, Stage
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.link import Link, LinkOwner
+from heliograph.partisan.transport.sockets import EMPTY_FRAME
 from heliograph.partisan.wire import Atom, encode
-from heliograph.partisan.wire.messages import ClientHello
+from heliograph.partisan.wire.messages import UNDEFINED, ClientHello
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
+    from heliograph.partisan.errors import MismatchError
     from heliograph.partisan.faults import Faults
     from heliograph.partisan.limits import Limits
     from heliograph.partisan.local.event_reporter import EventReporter
@@ -36,6 +41,21 @@ _CANCEL_GRACE_NS: Final = 500_000_000
 """How long a canceled attempt may take to connect, and then again to receive the peer's first data.
 A healthy peer needs a fraction of this."""
 _MAX_RECORDED_FAILURES: Final = 1_024
+_CANCEL_REASONS: Final = ("cancelled", "evicted", "failure", "leave", "shutdown")
+"""Reasons for which this node itself abandons a dial, which say nothing about the peer."""
+_ONE_WAY_WARNING_NS: Final = 3_000_000_000
+"""How long dials to a connected peer may fail without a warning, as they do while it restarts."""
+_CONNECT_BACK_WARNING_NS: Final = 10_000_000_000
+"""How long a member of a full mesh may take to connect back without a warning."""
+_log: Final = logging.getLogger("heliograph.partisan")
+
+
+def describe_unreachable_address(peer: str, failure: DialFailure) -> str:
+    """Explain that a peer is running, but can't be reached at the address that it advertises."""
+    return (
+        f"{peer} is connected, but can't be reached at the address that it advertises ({failure});"
+        f" check that address, or set advertise= on {peer}"
+    )
 
 
 class DialerOwner(LinkOwner, Protocol):
@@ -45,6 +65,7 @@ class DialerOwner(LinkOwner, Protocol):
     limits: Limits
     loop: Loop
     core: BaseCore
+    has_secret: bool
     live: set[int]
     """IDs of the connections that the protocol core tracks."""
     links: dict[int, Link]
@@ -56,6 +77,12 @@ class DialerOwner(LinkOwner, Protocol):
 
     def dispatch(self, event: inputs.Input) -> None:
         """Pass an input to the protocol."""
+
+    def call_later(self, nanoseconds: int, call: Callable[[], object]) -> None:
+        """Schedule a callback, unless the node is shutting down."""
+
+    def is_connected_by(self, peer: str) -> bool:
+        """Return whether the peer has an incoming connection."""
 
     def notify_progress(self) -> None:
         """Wake the tasks that wait for progress."""
@@ -80,9 +107,12 @@ class Dialer:
         self._faults = faults
         self._reporter = reporter
         self._certificates = certificates
-        self.failures: dict[str, object] = {}  # why the last dial to each peer failed
+        # Why the last dial to each peer failed.
+        self.failures: dict[str, DialFailure | MismatchError] = {}
+        # Since when dials to a connected peer have failed, or None once that has been logged.
+        self._one_way_since: dict[str, int | None] = {}
         self._dials: dict[int, anyio.CancelScope] = {}
-        self._handshakes: dict[int, int] = {}  # start times of dials that await the peer's state
+        self._handshakes: dict[int, Link] = {}  # dials that await the peer's state
         self._canceled: dict[int, Link] = {}  # canceled, but the peer has not sent data yet
         self._timers: dict[int, Timer] = {}
         self._skip_grace_period = False
@@ -117,7 +147,7 @@ class Dialer:
         )
         link.peer_addr = str(dial.address)
         driver.live.add(number)
-        self._handshakes[number] = link.opened
+        self._handshakes[number] = link
         driver.spawn(self._dial, dial, link)
 
     async def _dial(self, dial: effects.Dial, link: Link) -> None:
@@ -160,28 +190,91 @@ class Dialer:
         if link.number in self._driver.links:
             link.connection_lost(None)
 
-    def ended(self, link: Link, failure: object) -> None:
-        """Report the result of a dial. It succeeds when the peer's membership state arrives."""
-        started_at = self._handshakes.pop(link.number, None)
-        if started_at is None:
+    def greeted(self, link: Link, name: str) -> None:
+        """Record the hello on an outgoing link. The protocol closes it if the name is wrong."""
+        if name == link.peer:
+            link.stage = Stage.MEMBERSHIP
+        else:
+            self.ended(link, "protocol_error", f"the node there is {name}, not {link.peer}")
+
+    def ended(self, link: Link, failure: BaseException | str | None, detail: str = "") -> None:
+        """Report the result of a dial. It succeeds when the peer's membership state arrives.
+
+        Args:
+            link: The outgoing link.
+            failure: An exception or a close reason, or None for success.
+            detail: Describes the failure in errors and warnings, in place of a close reason.
+        """
+        if self._handshakes.pop(link.number, None) is None:
             return
         driver = self._driver
+        peer = link.peer or ""
         if failure is None:
-            self.failures.pop(link.peer or "", None)
-        elif Atom(link.peer or "") in driver.core.peers:
-            self.fail(link.peer or "", failure)
+            self.forget(peer)
+        elif Atom(peer) in driver.core.peers and failure not in _CANCEL_REASONS:
+            dial_failure = DialFailure(link.peer_addr, link.stage, detail or failure, self.refusal)
+            self.fail(peer, dial_failure)
+            self._warn_if_one_way(peer, dial_failure)
         self._reporter.connected(
             link,
             link.peer_addr,
-            driver.now() - started_at,
+            driver.now() - link.opened,
             failure,
             tls=self._certificates is not None,
         )
 
-    def fail(self, peer: str, failure: object) -> None:
+    # -- Diagnosis --------------------------------------------------------------------------------
+
+    def fail(self, peer: str, failure: DialFailure | MismatchError) -> None:
         """Record why a peer is unreachable."""
-        if len(self.failures) < _MAX_RECORDED_FAILURES:
-            self.failures[peer] = failure
+        self.failures[peer] = failure
+        if len(self.failures) > _MAX_RECORDED_FAILURES:
+            self.forget(next(iter(self.failures)))
+
+    def forget(self, peer: str) -> None:
+        """Discard the recorded failure of a peer."""
+        self.failures.pop(peer, None)
+        self._one_way_since.pop(peer, None)
+
+    def failure_of(self, peer: str) -> DialFailure | MismatchError | None:
+        """Return the last failure of a dial to a peer, or else a timeout for an unfinished one."""
+        if peer in self.failures:
+            return self.failures[peer]
+        for link in self._handshakes.values():
+            if link.peer == peer:
+                return DialFailure(link.peer_addr, link.stage, "timeout", self.refusal)
+        return None
+
+    def describe_missing_connect_back(self, peer: str) -> str:
+        """Explain that a peer was reached, but has not connected to this node."""
+        advertised = ", ".join(map(str, self._driver.core.spec.listen_addrs))
+        return (
+            f"{peer} responded, but has not connected back to this node's advertised address"
+            f" {advertised}; check that it can reach that address, or set advertise= on this node"
+        )
+
+    def expect_connect_back(self, peer: Atom) -> None:
+        """Log a warning later, unless a peer that is now up has connected back by then."""
+        driver = self._driver
+        links = driver.core.route(peer, UNDEFINED)
+
+        def check() -> None:
+            stayed_connected = any(number in driver.live for number in links)
+            if stayed_connected and not driver.is_connected_by(peer):
+                _log.warning("%s: %s", driver.name, self.describe_missing_connect_back(peer))
+
+        driver.call_later(_CONNECT_BACK_WARNING_NS, check)
+
+    def _warn_if_one_way(self, peer: str, failure: DialFailure) -> None:
+        """Warn once if dials keep failing although another connection with the peer works."""
+        driver = self._driver
+        if not (driver.core.peers[Atom(peer)].connected or driver.is_connected_by(peer)):
+            self._one_way_since.pop(peer, None)
+            return
+        since = self._one_way_since.setdefault(peer, driver.now())
+        if since is not None and driver.now() - since >= _ONE_WAY_WARNING_NS:
+            self._one_way_since[peer] = None
+            _log.warning("%s: %s", driver.name, describe_unreachable_address(peer, failure))
 
     # -- Cancellation -----------------------------------------------------------------------------
 
@@ -251,8 +344,11 @@ class Dialer:
     def _send_hello_and_close(self, link: Link) -> None:
         if link.transport.is_closing():
             return
-        hello = ClientHello(self._driver.name, Atom(link.channel or ""))
-        link.transport.write(build_frame(encode(hello.term())))
+        if not self._driver.has_secret:
+            hello = ClientHello(self._driver.name, Atom(link.channel or ""))
+            link.transport.write(build_frame(encode(hello.term())))
+        elif not link.has_written:
+            link.transport.write(EMPTY_FRAME)
         link.transport.close()
 
     def _after_grace_period(self, call: Callable[[], object]) -> Timer:

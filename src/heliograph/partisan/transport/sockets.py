@@ -21,8 +21,8 @@ from heliograph._util.forks.sockets import close_in_children
 if TYPE_CHECKING:
     from anyio.abc import ByteStream, SocketStream
 
-_EMPTY_FRAME: Final = b"\0\0\0\0"
-"""The smallest frame that a peer accepts."""
+EMPTY_FRAME: Final = b"\0\0\0\0"
+"""The smallest frame that a peer accepts. As the first frame, it means that the dialer gave up."""
 
 
 async def connected_socket(host: str, port: int) -> socket.socket:
@@ -40,7 +40,7 @@ async def connected_socket(host: str, port: int) -> socket.socket:
             raise OSError(failure, os.strerror(failure))
     except BaseException:
         with connection, suppress(OSError):  # if it isn't connected, the peer is unaffected
-            connection.send(_EMPTY_FRAME)
+            connection.send(EMPTY_FRAME)
         raise
     return connection
 
@@ -58,5 +58,5 @@ async def close(stream: ByteStream, *, carried: bool) -> None:
     with anyio.CancelScope(shield=True):
         if not carried:
             with suppress(anyio.BrokenResourceError, anyio.EndOfStream):
-                await stream.send(_EMPTY_FRAME)
+                await stream.send(EMPTY_FRAME)
         await anyio.aclose_forcefully(stream)

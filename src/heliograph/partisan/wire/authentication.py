@@ -14,6 +14,9 @@ Each is `PAUTH1`, a type byte, and fields that have a 16-bit length prefix:
 A proof is the HMAC-SHA256 of the prover's role and the rest of the exchange, so it can't be
 replayed or reflected. The flag declares support for TLS channel binding. Python's `ssl` can't
 export keying material, so this node never sets the flag and always uses the binding `none`.
+
+A cluster that is introducing a secret also offers the method `anonymous`, whose proofs are empty.
+Only a dialer without a secret chooses it, and this node never offers it.
 """
 
 from __future__ import annotations
@@ -38,6 +41,7 @@ REJECTED: Final = MAGIC + b"\x04"
 
 # Both methods compute the same kind of proof. They only differ in how Erlang nodes store the keys.
 _METHODS: Final = (b"gossip_keyring", b"hmac_secret")
+_ANONYMOUS: Final = b"anonymous"
 _NONCE_BYTES: Final = 32
 _NO_BINDING_FLAG: Final = b"\x00"
 _FLAGS: Final = (_NO_BINDING_FLAG, b"\x01")
@@ -49,10 +53,18 @@ _NOT_AUTHENTICATING: Final = (
 )
 KEY_REQUIRED: Final = "it requires a secret; pass secret= or set HELIOGRAPH_CLUSTER_SECRET"
 _WRONG_KEY: Final = "it has a different secret; give all nodes the same secret"
+_UNSUPPORTED_BINDING: Final = (
+    "the proofs don't match, and it allows TLS 1.3, whose channel binding Python doesn't support;"
+    " limit that node to TLS 1.2"
+)
 
 
 class AuthenticationError(RemoteError, ConnectionError):
     """A peer failed to authenticate. The message never contains a key or a proof."""
+
+
+class WrongNodeError(AuthenticationError):
+    """The challenge came from a node with another name than the one that was dialed."""
 
 
 class Keyring:
@@ -132,7 +144,7 @@ class AcceptorExchange:
             raise AuthenticationError(_NOT_AUTHENTICATING)
         transcript = _Transcript(method, _METHODS, self._own, dialer)
         if not self._keyring.verify(transcript.signed_by(b"client"), proof):
-            raise AuthenticationError(_WRONG_KEY)
+            raise _proof_mismatch_error(dialer)
         self.peer = name.decode(errors="replace")
         return _ACCEPTED + _pack([self._keyring.sign(transcript.signed_by(b"server"))])
 
@@ -140,11 +152,13 @@ class AcceptorExchange:
 class DialerExchange:
     """The exchange on an outgoing connection to the node `expected`.
 
+    Without a keyring, it only succeeds if the peer offers the method `anonymous`.
+
     Attributes:
         peer: The peer's name once it has authenticated, or else None.
     """
 
-    def __init__(self, keyring: Keyring, node: str, expected: str) -> None:
+    def __init__(self, keyring: Keyring | None, node: str, expected: str) -> None:
         self._keyring = keyring
         self._own = _new_party(node)
         self._expected = expected
@@ -159,29 +173,49 @@ class DialerExchange:
         """
         if self._transcript is None:
             return self._respond(frame)
+        if frame == REJECTED and self._keyring is None:
+            raise AuthenticationError(KEY_REQUIRED)
         if frame == REJECTED:
-            raise AuthenticationError(_WRONG_KEY)
+            raise _proof_mismatch_error(self._transcript.acceptor)
         (proof,), rest = _unpack(_body(frame, _ACCEPTED), 1)
         if rest:
             raise AuthenticationError(_MALFORMED)
-        if not self._keyring.verify(self._transcript.signed_by(b"server"), proof):
-            raise AuthenticationError(_WRONG_KEY)
+        signed = self._transcript.signed_by(b"server")
+        if self._keyring is not None and not self._keyring.verify(signed, proof):
+            raise _proof_mismatch_error(self._transcript.acceptor)
         self.peer = self._expected
         return None
 
     def _respond(self, challenge: bytes) -> bytes:
         offered, acceptor = _parse_challenge(challenge)
         if acceptor.name != self._expected.encode():
-            raise AuthenticationError(f"the node at that address is not {self._expected}")
-        method = next((each for each in offered if each in _METHODS), None)
-        if method is None:
-            raise AuthenticationError(
-                "it does not accept a shared secret; add hmac_secret to its peer_auth_methods"
-            )
+            name = acceptor.name.decode(errors="replace")
+            raise WrongNodeError(f"the node there is {name!r}, not {self._expected!r}")
+        method = self._choose_method(offered)
         own = self._own
         self._transcript = _Transcript(method, offered, acceptor, own)
-        proof = self._keyring.sign(self._transcript.signed_by(b"client"))
+        proof = b""
+        if self._keyring is not None:
+            proof = self._keyring.sign(self._transcript.signed_by(b"client"))
         return _RESPONSE + _pack((method, own.name, own.nonce, proof)) + own.flag
+
+    def _choose_method(self, offered: tuple[bytes, ...]) -> bytes:
+        if self._keyring is None:
+            if _ANONYMOUS not in offered:
+                raise AuthenticationError(KEY_REQUIRED)
+            return _ANONYMOUS
+        for method in offered:
+            if method in _METHODS:
+                return method
+        raise AuthenticationError(
+            "it does not accept a shared secret; add hmac_secret to its peer_auth_methods"
+        )
+
+
+def _proof_mismatch_error(peer: _Party) -> AuthenticationError:
+    """Build the error for an invalid proof, which only implies a wrong key without a binding."""
+    uses_binding = peer.flag != _NO_BINDING_FLAG
+    return AuthenticationError(_UNSUPPORTED_BINDING if uses_binding else _WRONG_KEY)
 
 
 def challenger_name(frame: bytes) -> str:
