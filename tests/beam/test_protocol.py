@@ -13,6 +13,7 @@ from heliograph import Telemetry
 from heliograph.beam import BeamError
 from heliograph.beam.distribution.cookies import Cookie
 from heliograph.beam.distribution.distribution_protocol import (
+    control,
     epmd_request,
     handshake,
     no_process,
@@ -115,3 +116,7 @@ def test_a_term_is_followed_by_another() -> None:
     ):
         with pytest.raises(DecodeError, match=reason):
             decode_next(broken, start)
+
+
+def test_empty_string_is_sent_as_an_empty_binary() -> None:
+    assert control((6, ""), ("",)) == control((6, b""), (b"",))

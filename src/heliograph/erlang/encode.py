@@ -7,6 +7,9 @@ the encoder writes atoms as UTF-8 and lists of bytes as strings. OTP 20 and late
 `str` and None use encodings that Erlang reads as a binary and as `undefined` but never produces: a
 bit string with 8 bits in its last byte, and an atom with a two-byte length. That lets
 `heliograph.erlang.decode` distinguish them from `bytes` and `Atom("undefined")`.
+
+The empty string is the exception: a bit string of no bytes crashes the VM of recent Erlang/OTP
+releases, such as 29.0. Data for Erlang must therefore be encoded with `for_erlang=True`.
 """
 
 from __future__ import annotations
@@ -48,6 +51,8 @@ _SMALL_INTEGERS: Final = tuple([bytes([97, number]) for number in range(256)])
 _TRUE: Final = b"w\x04true"
 _FALSE: Final = b"w\x05false"
 _ENCODED_NONE: Final = b"v\x00\x09undefined"
+ENCODED_EMPTY_STR: Final = b"M\x00\x00\x00\x00\x00"
+"""How `""` is written for other heliograph nodes. It must never reach an Erlang node."""
 _TUPLE_HEADERS: Final = tuple([bytes([104, size]) for size in range(256)])
 _BINARY_HEADERS: Final = tuple([bytes([109, 0, 0, 0, size]) for size in range(256)])
 _LIST_HEADERS: Final = tuple([bytes([108, 0, 0, 0, size]) for size in range(256)])
@@ -66,7 +71,7 @@ _u64_u32: Final = Struct(">QI").pack
 Add = Callable[[bytes], object]
 
 
-def encode(term: Term, *, compression: int = 0, within: int = 0) -> bytes:
+def encode(term: Term, *, compression: int = 0, within: int = 0, for_erlang: bool = False) -> bytes:
     """Encode a term in the External Term Format, starting with the version byte 131.
 
     Args:
@@ -75,12 +80,18 @@ def encode(term: Term, *, compression: int = 0, within: int = 0) -> bytes:
         compression: The zlib level, from 0 to 9. As in Erlang, the term is only compressed if that
             makes it smaller.
         within: The nesting depth at which the term will be embedded in another term.
+        for_erlang: Whether to write `""` like `b""`. Set this if Erlang will read the result,
+            because the encoding that distinguishes the two crashes recent versions of its VM.
 
     Raises:
-        EncodeError: The term contains an unsupported type or a non-finite float, is too large for
-            the format or for the default decoding limits, or is nested deeper than 128 levels.
+        EncodeError: The term contains an unsupported type, NaN or infinity, is too large for the
+            format, or is nested deeper than 128 levels.
     """
-    uncompressed = b"".join(pieces(term, within=within))
+    parts = pieces(term, within=within)
+    if for_erlang:
+        # Compare by identity, because the content of a binary may be the same six bytes.
+        parts = [_BINARY_HEADERS[0] if part is ENCODED_EMPTY_STR else part for part in parts]
+    uncompressed = b"".join(parts)
     if compression:
         packed = zlib.compress(memoryview(uncompressed)[1:], compression)
         if len(packed) + 5 < len(uncompressed) - 1:
@@ -239,7 +250,10 @@ def _write_leaf(term: Any, kind: type, add: Add, depth_left: int) -> None:
         add(_TRUE if term else _FALSE)
     elif kind is float:
         if not isfinite(term):
-            raise EncodeError(f"Erlang has no float for {term}")
+            raise EncodeError(
+                f"cannot encode the float {term}: Erlang's term format, which all nodes use, has no"
+                " NaN or infinity. Send None or a string instead"
+            )
         add(_tag_double(70, term))
     elif isinstance(term, Mapping):
         _write_map(term, add, depth_left)
@@ -289,8 +303,11 @@ def _write_binary(data: bytes, add: Add) -> None:
 
 
 def _write_text(text: str, add: Add) -> None:
+    if not text:
+        add(ENCODED_EMPTY_STR)
+        return
     data = text.encode("utf-8", "surrogatepass")
-    add(_tag_u32(77, len(data)) + (b"\x08" if data else b"\x00"))
+    add(_tag_u32(77, len(data)) + b"\x08")
     add(data)
 
 

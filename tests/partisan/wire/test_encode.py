@@ -123,8 +123,8 @@ def test_terms_are_written_as_a_current_node_writes_them(term: Term, raw: bytes)
     ("term", "reason"),
     [
         ({1, 2}, "cannot write set as an Erlang term: {1, 2}. Use str, bytes, numbers"),
-        (float("nan"), "no float for nan"),
-        (float("-inf"), "no float for -inf"),
+        (float("nan"), "float nan: .* no NaN or infinity"),
+        (float("-inf"), "float -inf: .* no NaN or infinity"),
         (Atom("x" * 256), "at most 255 characters, not 256"),
         (Atom("\ud800"), "cannot be written as UTF-8"),
         (Pid(NODE, 2**32, 0, 0), "too large for the format: Pid"),
@@ -233,3 +233,13 @@ def test_a_message_that_stands_in_others_nests_less_deep() -> None:
     assert encode(term, within=4) == encode(term)
     with pytest.raises(EncodeError, match="deeper than 128 levels"):
         encode((term,), within=4)
+
+
+def test_for_erlang_writes_empty_strings_as_empty_binaries() -> None:
+    assert encode(["", {"": Text("")}], for_erlang=True) == encode([b"", {b"": b""}])
+
+
+def test_for_erlang_preserves_a_binary_that_resembles_an_empty_string() -> None:
+    term = [encode("")[1:], "text", None]
+
+    assert encode(term, for_erlang=True) == encode(term)
