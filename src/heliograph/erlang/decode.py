@@ -106,6 +106,8 @@ def decode(data: bytes, *, limits: Limits = DEFAULT_LIMITS) -> Term:
     Raises:
         DecodeError: The data is malformed, has trailing bytes or exceeds a limit.
     """
+    if type(data) is not bytes:
+        data = bytes(memoryview(data))  # slices are used as cache keys and returned as binaries
     end = len(data)
     try:
         if data[0] != VERSION:

@@ -61,6 +61,8 @@ class FrameReader:
             FrameError: A frame exceeds the limit. The stream can't be resynchronized, so the caller
                 must close the connection.
         """
+        if type(chunk) is not bytes:
+            chunk = bytes(memoryview(chunk))  # the caller may reuse its buffer for the next read
         view = memoryview(chunk)
         size = len(chunk)
         pos = 0

@@ -33,7 +33,8 @@ def compare(a: Term, b: Term) -> int:
     """Return -1, 0 or 1 if `a` is less than, equal to or greater than `b`.
 
     Integers and floats compare by value, so 1 equals 1.0, as with Erlang's `==`. Map keys are the
-    exception: there, all integers sort before all floats.
+    exception: there, all integers sort before all floats. A `str` sorts like the atom that it
+    equals in Python, although Erlang receives it as a binary.
 
     Raises:
         TypeError: An argument is not a term.

@@ -4,7 +4,8 @@
 `parse_term` accepts the literals in the Erlang reference manual: numbers with bases and `_`, `$c`,
 atoms, strings, binaries with sizes and `/utf8`, tuples, lists, maps, `fun m:f/1`, and comments.
 `format_term` produces the same single line as `io:format("~0tp")`, except that maps keep their
-insertion order and binaries are shown as text if they are valid UTF-8.
+insertion order, floats use an exponent where Python does, and binaries are shown as text if they
+are valid UTF-8.
 """
 
 from __future__ import annotations
@@ -435,9 +436,9 @@ class _Writer:
         elif isinstance(term, int):
             self._add(str(term) if term.bit_length() < _MAX_DECIMAL_BITS else _format_hex(term))
         elif isinstance(term, float):
-            self._add(_format_float(term))
-        elif isinstance(term, bytes):
-            self._write_binary(term)
+            self._add(_format_float(float(term)))
+        elif isinstance(term, bytes | bytearray | memoryview):
+            self._write_binary(bytes(term))
         elif isinstance(term, tuple):
             self._write_sequence("{", term, "}")
         elif isinstance(term, list):

@@ -343,3 +343,10 @@ def test_the_fast_path_has_the_same_errors(rest: bytes, offset: int, reason: str
         with pytest.raises(DecodeError, match=reason) as caught:
             decode_forward(before + raw + after, len(before), len(before) + len(raw))
         assert caught.value.offset == offset
+
+
+@pytest.mark.parametrize("buffer_type", [bytearray, memoryview])
+def test_decode_accepts_other_buffer_types(buffer_type) -> None:
+    term = decode(buffer_type(b"\x83h\x02w\x02okm\x00\x00\x00\x01a"))
+
+    assert repr(term) == "(Atom('ok'), b'a')"

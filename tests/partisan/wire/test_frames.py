@@ -106,3 +106,13 @@ def test_a_frame_beyond_the_limit_is_an_error_after_those_before_it() -> None:
 def test_a_limit_allows_something() -> None:
     with pytest.raises(ValueError, match="at least 1 byte, not 0"):
         FrameReader(limit=0)
+
+
+def test_caller_may_reuse_its_read_buffer() -> None:
+    data = frame(b"a" * 10_000)
+    reader = FrameReader()
+    buffer = bytearray(data[:5000])
+
+    assert list(reader.feed(buffer)) == []
+    buffer[:] = b"z" * 5000
+    assert list(reader.feed(data[5000:])) == [b"a" * 10_000]

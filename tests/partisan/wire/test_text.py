@@ -181,3 +181,11 @@ def test_terms_are_shown_as_erlang_shows_them(term: Term, text: str) -> None:
 
 def test_long_terms_are_not_written_out_to_be_cut() -> None:
     assert format_term([[1000] * 1_000_000] * 1_000, limit=10) == "[[1000,100..."
+
+
+def test_buffers_and_float_subclasses_are_formatted_like_their_encoding() -> None:
+    class Celsius(float):
+        def __repr__(self) -> str:
+            return "Celsius()"
+
+    assert format_term((bytearray(b"a"), memoryview(b"b"), Celsius(1.5))) == '{<<"a">>,<<"b">>,1.5}'
