@@ -299,3 +299,17 @@ def test_invalid_fault_is_rejected(given: dict[str, Any], match: str) -> None:
 def test_a_seed_is_within_its_range() -> None:
     with pytest.raises(ValueError, match="seed is -1; it must be from 0 to"):
         Faults([], seed=-1)
+
+
+def test_partition_starts_and_heals_at_the_announced_times() -> None:
+    # Neither sum is a whole number of nanoseconds.
+    begin, end = 0.1 + 0.2, 0.2 + 0.4
+    faults = Faults([Fault("partition", begin=begin, end=end, groups=(("a@h",),))])
+    faults.begin(0)
+
+    assert [faults.apart("a@h", "b@h", now) for now in faults.changes()] == [True, False]
+
+
+def test_infinite_delay_is_rejected() -> None:
+    with pytest.raises(ValueError, match="finite"):
+        Fault("delay", time=float("inf"))

@@ -29,6 +29,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass
+from math import inf
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
 from heliograph._util.files.problems import FileProblems
@@ -82,7 +83,7 @@ class Fault:
     Attributes:
         kind: `"drop"` discards frames, `"duplicate"` sends them twice, `"delay"` holds them for up
             to `time`, `"reorder"` also lets later frames overtake them, and `"partition"` blocks
-            all traffic between groups.
+            all traffic between groups, regardless of `share`, `frames` and `between`.
         begin: Start time, in seconds after the script starts.
         end: End time, on the same scale.
         share: Fraction of the matching frames that are affected, from 0 to 1.
@@ -97,7 +98,7 @@ class Fault:
 
     kind: FaultKind
     begin: float = 0.0
-    end: float = float("inf")
+    end: float = inf
     share: float = 1.0
     time: float = 0.05
     frames: Literal["all", "messages"] = "all"
@@ -117,8 +118,8 @@ class Fault:
             )
         if not 0 <= self.share <= 1:
             raise ValueError(f"share is {self.share}; it must be from 0 to 1")
-        if not self.time >= 0:
-            raise ValueError(f"time is {self.time}; it must not be negative")
+        if not 0 <= self.time < inf:
+            raise ValueError(f"time is {self.time}; it must be finite and must not be negative")
         if self.frames not in {"all", "messages"}:
             raise ValueError(f"frames is {self.frames!r}; it must be all or messages")
         if (self.kind == "partition") != bool(self.groups):
@@ -189,16 +190,16 @@ class Faults:
             ValueError: The script is invalid.
         """
         problems = FileProblems()
-        found = check_values(dict(table), _SCRIPT, problems).plain()
+        script = check_values(dict(table), _SCRIPT, problems).plain()
         if problems:
             raise ValueError("\n".join(map(str, problems)))
         faults = []
-        for number, given in enumerate(found.get("fault", ())):
+        for number, options in enumerate(script.get("fault", ())):
             try:
-                faults.append(Fault(**given))
+                faults.append(Fault(**options))
             except ValueError as error:
                 raise ValueError(f"fault[{number}]: {error}") from None
-        return cls(faults, seed=found.get("seed", 0))
+        return cls(faults, seed=script.get("seed", 0))
 
     # -- Used by transports -----------------------------------------------------------------------
 
@@ -210,8 +211,8 @@ class Faults:
     def changes(self) -> list[int]:
         """Return the times at which a fault starts or ends, in nanoseconds. Call `begin` first."""
         started_at = self._started_at or 0
-        times = {at for each in self.faults for at in (each.begin, each.end) if at != float("inf")}
-        return [started_at + round(at * _NS_PER_S) for at in sorted(times)]
+        times_s = {fault.begin for fault in self.faults} | {fault.end for fault in self.faults}
+        return [started_at + round(time_s * _NS_PER_S) for time_s in sorted(times_s - {inf})]
 
     def apart(self, one: str, other: str, now: int) -> bool:
         """Return whether a network partition separates two nodes."""
@@ -250,9 +251,18 @@ class Faults:
         return Way((delay,) * copies, reordered)
 
     def _active_at(self, now: int) -> list[Fault]:
-        at = (now - (now if self._started_at is None else self._started_at)) / _NS_PER_S
-        return [each for each in self.faults if each.begin <= at < each.end]
+        elapsed_ns = 0 if self._started_at is None else now - self._started_at
+        return [
+            fault
+            for fault in self.faults
+            if _has_passed(fault.begin, elapsed_ns) and not _has_passed(fault.end, elapsed_ns)
+        ]
+
+
+def _has_passed(time_s: float, elapsed_ns: int) -> bool:
+    # Round exactly as `Faults.changes` does, because the simulator only checks at those times.
+    return time_s != inf and round(time_s * _NS_PER_S) <= elapsed_ns
 
 
 def _side_of(fault: Fault, name: str) -> int:
-    return next((part for part, names in enumerate(fault.groups) if name in names), -1)
+    return next((side for side, names in enumerate(fault.groups) if name in names), -1)
