@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
+from math import isfinite
 from typing import TYPE_CHECKING, ClassVar, Literal
 
 from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
@@ -132,7 +133,7 @@ class ClientServer(Manager):
         interval: Seconds between attempts to reconnect to a missing neighbor.
 
     Raises:
-        ValueError: The role is invalid.
+        ValueError: The role or the interval is invalid.
     """
 
     role: Literal["client", "server"]
@@ -141,6 +142,7 @@ class ClientServer(Manager):
     def __post_init__(self) -> None:
         if self.role not in {"client", "server"}:
             raise ValueError(f"role is {self.role!r}; it must be 'client' or 'server'")
+        _check_interval(self.interval)
 
     def overlay(self, footing: Footing) -> Overlay:
         """Create the overlay for this node's role."""
@@ -151,17 +153,19 @@ class Static(Manager):
     """A fixed list of neighbors.
 
     Args:
-        peers: The name and `host:port` address of each neighbor. May include this node.
+        peers: The name and `host:port` address of each neighbor. May include this node. Host
+            names are resolved once, when the node starts, and must be known by then.
         interval: Seconds between attempts to reconnect to a missing neighbor.
 
     Raises:
-        ValueError: A name or an address is malformed.
+        ValueError: A name, an address or the interval is invalid.
     """
 
     def __init__(self, peers: Iterable[tuple[str, str]], *, interval: float = 10.0) -> None:
         self.peers: dict[str, str] = {check_node_name(name): address for name, address in peers}
         for address in self.peers.values():
             parse_address(address, min_port=1)
+        _check_interval(interval)
         self.interval = interval
         self._resolved: dict[str, tuple[ListenAddr, ...]] = {}
 
@@ -181,6 +185,11 @@ class Static(Manager):
             for name, addresses in self._resolved.items()
         ]
         return star.Static(footing.spec, nodes, interval=int(self.interval * 1e9))
+
+
+def _check_interval(interval: float) -> None:
+    if not isfinite(interval):
+        raise ValueError(f"interval is {interval}; it must be a finite number of seconds")
 
 
 @resolve_aliases

@@ -4,7 +4,7 @@ from __future__ import annotations
 import pytest
 
 from heliograph.erlang.text import format_term, parse_term
-from heliograph.partisan.wire import Atom, ImproperList, Term
+from heliograph.partisan.wire import Atom, ImproperList, Term, decode, encode
 from heliograph.partisan.wire.refs import RefFormat, RefKind, RemoteRef, Target, target
 
 NODE = Atom("n1@127.0.0.1")
@@ -121,3 +121,14 @@ def test_a_target_has_a_form_for_its_own_node() -> None:
 def test_a_reference_is_not_made_of_anything(kind: RefKind, text: str) -> None:
     with pytest.raises(ValueError, match=r"invalid (pid|ref) ID|1 to 255 characters"):
         RemoteRef(NODE, kind, text)
+
+
+def test_node_given_as_a_string_is_sent_as_an_atom() -> None:
+    ref = RemoteRef("n1@127.0.0.1", "name", "sink")
+
+    assert RemoteRef.parse(decode(encode(ref.term()))) == ref
+
+
+def test_unknown_kind_is_rejected() -> None:
+    with pytest.raises(ValueError, match="invalid kind 'process'"):
+        RemoteRef(NODE, "process", "0.1.0")
