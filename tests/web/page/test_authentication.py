@@ -109,6 +109,23 @@ def test_wrong_types_fail_at_startup():
         web.wsgi(page=web.Page(authorize=authorize))
 
 
+@pytest.mark.parametrize("value", ["false", "0", ["admin"]])
+def test_boolean_settings_reject_other_truthy_values(value):
+    with pytest.raises(TypeError, match="authenticated must be True or False"):
+        web.Page(authenticated=value)
+    for create_application in (web.asgi, web.wsgi):
+        with pytest.raises(TypeError, match="page must be True"):
+            create_application(page=value)
+
+
+@pytest.mark.parametrize(
+    ("slow", "error"), [("0.3", TypeError), (None, TypeError), (float("inf"), ValueError)]
+)
+def test_invalid_slow_threshold_fails_at_startup(slow, error):
+    with pytest.raises(error, match="slow must be"):
+        web.Page(slow=slow)
+
+
 def test_repr_omits_the_token():
     assert TOKEN not in repr(web.Page(token=TOKEN))
 

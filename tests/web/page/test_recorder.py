@@ -20,6 +20,7 @@ from heliograph.web.history.recorder import Recorder
 from heliograph.web.page import live_page as live
 from heliograph.web.page.settings import Page
 from heliograph.web.routes import WebRequest
+from tests.support.history_samples import build_span, build_worker
 from tests.support.ports import free_port
 from tests.support.processes import run_in_child
 from tests.support.threads import run_concurrently
@@ -193,3 +194,15 @@ def test_a_framework_s_redirect_to_the_page_is_no_request(tmp_path: Path) -> Non
         made.end()
         recording.put(made)
     assert [each["about"] for each in wait_until(lambda: traces(history))] == ["/orders 307"]
+
+
+def test_second_page_adds_its_fields_and_warns_about_another_threshold(tmp_path, caplog):
+    live.live_page(Page(directory=tmp_path, fields=["db.system"]))
+    live.live_page(Page(directory=tmp_path, fields=["db.namespace"], slow=5))
+    history, _ = live._recorders[tmp_path.resolve()]
+
+    query = build_span("SELECT", attributes={"db.system": "sqlite", "db.namespace": "orders"})
+    history.write([("t", query)], [], build_worker())
+
+    assert {choice["name"] for choice in history.choices()} == {"db.system", "db.namespace"}
+    assert "Ignoring slow=5" in caplog.text

@@ -159,7 +159,7 @@ class History:
         size: int = 256 * 2**20,
         fields: Collection[str] = (),
     ) -> None:
-        self._fields = fields
+        self._fields = tuple(fields)
         self._routes = MountedRoutes()
         self._file = file
         self._secrets = secrets or Secrets()
@@ -174,6 +174,10 @@ class History:
             DirectoryError: There is no usable directory that the workers can share.
         """
         return self._file() if callable(self._file) else self._file
+
+    def add_fields(self, fields: Iterable[str]) -> None:
+        """Make more attributes available as filters, for the requests that are written next."""
+        self._fields = tuple(dict.fromkeys((*self._fields, *fields)))
 
     def recover(self, error: Exception) -> str:
         """Describe an error that this object raised, and reset the database if it is corrupt."""
