@@ -12,24 +12,24 @@ from urllib.parse import parse_qsl
 from heliograph.web.routes import METRICS_ROUTE, WebRequest, dispatch
 
 if TYPE_CHECKING:
-    from heliograph.web.routes import Routes
+    from heliograph.web.routes import Access, Routes
 
 _StartResponse: TypeAlias = Callable[..., Any]
 WsgiApplication: TypeAlias = Callable[[Mapping[str, Any], _StartResponse], Iterable[bytes]]
 
 
 def application(
-    routes: Routes, authorize: Callable[[Mapping[str, Any]], bool] | None = None
+    routes: Routes, authorize: Callable[[Mapping[str, Any]], Access] | None = None
 ) -> WsgiApplication:
     """Return a WSGI application that serves `routes`.
 
-    The result of `authorize` is passed to the routes as `WebRequest.authorized`.
+    The result of `authorize` is passed to the routes as `WebRequest.access`.
     """
 
     def serve(environ: Mapping[str, Any], start_response: _StartResponse) -> Iterable[bytes]:
         request = _parse_request(environ)
         if authorize is not None and request.route_name != METRICS_ROUTE:
-            request = replace(request, authorized=authorize(environ))
+            request = replace(request, access=authorize(environ))
         response = dispatch(routes, request)
         status = HTTPStatus(response.status)
         headers = {

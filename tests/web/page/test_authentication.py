@@ -198,6 +198,17 @@ def test_authorize_must_return_true(mount, tmp_path, caplog, result):
     assert ("no session" in caplog.text) == isinstance(result, Exception)
 
 
+def test_failed_check_is_not_reported_as_a_missing_login(mount, tmp_path):
+    def authorize(_):
+        raise ConnectionError("db.internal is down")
+
+    app = web.asgi(page=web.Page(directory=tmp_path, authorize=authorize))
+    for body in (mount(authorize=authorize)().data, call_asgi(app, http_scope("/latest"))[-1]):
+        assert body.startswith(b"The access check failed")
+        assert b"db.internal" not in body
+    assert b"Log in" in mount(authorize=lambda _: False)().data
+
+
 def test_scrapes_do_not_call_authorize(mount, tmp_path):
     calls = []
     mount(authorize=calls.append)("/metrics")

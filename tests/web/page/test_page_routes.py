@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -80,7 +81,20 @@ def test_a_trace_a_metric_and_a_search(routes: Routes) -> None:
 
     gone = get(routes, "trace", id="t9")
     assert gone.status == 404
-    assert gone.body.startswith(b"This request has expired. ")
+    assert b"Another replica may have handled it" in gone.body
+
+
+def test_update_names_the_host_unless_the_data_was_received(history: History) -> None:
+    for received, host in ((False, socket.gethostname()), (True, "")):
+        update = json.loads(get(page_routes(history, dict, received=received), "latest").body)
+        assert update["items"][0][2]["host"] == host
+
+
+@pytest.mark.parametrize("path", ["latest", "routes", "changes", "choices", "search", "trace"])
+def test_request_for_another_instance_gets_409(routes: Routes, path: str) -> None:
+    instance = json.loads(get(routes, "latest").body)["hello"]["run"]
+    assert get(routes, path, id="t1", instance=instance).status == 200
+    assert get(routes, path, id="t1", instance="other").status == 409
 
 
 def test_files_are_sent_once(routes: Routes) -> None:

@@ -119,7 +119,7 @@ def test_a_request_can_be_sent_to_a_colleague(service: PageServer, chromium: Bro
         page.press("Tab")
         assert page.do("document.activeElement.textContent") == "Copy link"
         page.do("location.hash = '#trace=0000'")
-        page.wait("document.querySelector('#waterfall').innerText.includes('has expired')")
+        page.wait("document.querySelector('#waterfall').innerText.includes('may have expired')")
 
 
 @pytest.mark.medium

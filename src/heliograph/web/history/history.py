@@ -298,6 +298,12 @@ class History:
 
     # -- Queries ----------------------------------------------------------------------------------
 
+    def instance_id(self) -> str:
+        """Return the database's random ID, which differs between the replicas of a service."""
+        with connected(self.file) as connection:
+            ((run,),) = connection.execute("SELECT run FROM state")
+        return str(run)
+
     def latest(
         self, since: int, most: Mapping[str, int], only: Mapping[str, str] = _NO_FILTER
     ) -> dict[str, Any]:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import socket
 import sqlite3
 import time
 from collections.abc import Mapping
@@ -38,9 +39,11 @@ _FILTER_PREFIX: Final = "only."
 _UNRESPONSIVE_AFTER_MS: Final = 30_000
 # A remote process exports metrics every minute by default, so after this long it counts as exited.
 _REMOTE_TIMEOUT_MS: Final = 90_000
-_EXPIRED_MESSAGE: Final = (
-    "This request has expired. Requests are retained for an hour, failed and slow ones for a day."
+_UNKNOWN_TRACE_MESSAGE: Final = (
+    "This request isn't stored on {host}. Another replica may have handled it, or it may have "
+    "expired: requests are retained for an hour, failed and slow ones for a day."
 )
+_OTHER_INSTANCE_MESSAGE: Final = "Another instance of the service responded, on {host}."
 
 
 def page_routes(
@@ -64,6 +67,7 @@ def page_routes(
             provider), `nothing`, or `received`.
     """
     routes = versioned_file_routes("heliograph.web.page", "static")
+    host = socket.gethostname()
 
     def latest(request: WebRequest) -> Response:
         run, _, digits = request.query.get("since", "").partition("-")
@@ -74,12 +78,14 @@ def page_routes(
             result = history.latest(0, _MAX_ITEMS, _parse_filters(request))
         diagnostics = {"missing_packages": missing_packages(), "trouble": history.trouble}
         diagnostics["observed"] = observed()
+        # Data that arrives over OTLP may be from any machine.
+        diagnostics["host"] = "" if received else host
         return _json_response(_build_update(result, diagnostics, reset=reset, received=received))
 
     def trace(request: WebRequest) -> Response:
         result = history.trace(request.query.get("id", ""))
         if result is None:
-            return _text_response(_EXPIRED_MESSAGE, 404)
+            return _text_response(_UNKNOWN_TRACE_MESSAGE.format(host=host), 404)
         if result["errors"] or result["logged"]:
             result["code"] = failed_code(result)
         if result["errors"]:
@@ -108,7 +114,25 @@ def page_routes(
     routes["search"] = search
     routes["trace"] = trace
     routes["catalogs.json"] = lambda _: _json_response(catalogs())
-    return {name: _handle_storage_errors(route, history) for name, route in routes.items()}
+    return {
+        name: _handle_storage_errors(_require_instance(route, history, host), history)
+        for name, route in routes.items()
+    }
+
+
+def _require_instance(route: Route, history: History, host: str) -> Route:
+    """Wrap a route so that a request whose `instance` names another database gets a 409 response.
+
+    Behind a load balancer, the browser then retries until it reaches the instance that it shows.
+    """
+
+    def serve(request: WebRequest) -> Response:
+        expected = request.query.get("instance")
+        if expected and expected != history.instance_id():
+            return _text_response(_OTHER_INSTANCE_MESSAGE.format(host=host), 409)
+        return route(request)
+
+    return serve
 
 
 def _handle_storage_errors(route: Route, history: History) -> Route:

@@ -3,8 +3,9 @@
 
 import { at, say } from "./dom.js";
 import { clock, plural } from "./format.js";
+import { Instance } from "./instance.js";
 import { goTo, showPage } from "./pages.js";
-import { ask, poll } from "./poll.js";
+import { poll } from "./poll.js";
 import { Store } from "./store.js";
 import { tracesPanel } from "./traces.js";
 
@@ -12,6 +13,10 @@ showPage();
 addEventListener("hashchange", showPage);
 
 const store = new Store();
+const instance = new Instance();
+const ask = (path, signal) => instance.ask(path, signal);
+// When polling started to fail, or null while it succeeds.
+let lostAt = null;
 let search = null;
 const traces = tracesPanel(store, {
   found: () => search?.found?.traces ?? null,
@@ -51,9 +56,10 @@ const filters = filtersPanel(ask, () => {
   changes.draw(true);
 });
 
+const overview = overviewPanel(store, { inTrace: showTrace, inLogs: searchLogs, isStale: () => lostAt !== null, hasOtherInstances: () => instance.hasOthers });
 const plan = drawing(store, [
   { panel: { draw: drawHead }, topics: ["head"], pause: 0 },
-  { panel: overviewPanel(store, { inTrace: showTrace, inLogs: searchLogs }), topics: ["overview"], pause: 1000 },
+  { panel: overview, topics: ["overview"], pause: 1000 },
   { panel: filters, topics: ["overview"], pause: 1000 },
   { panel: changes, topics: ["overview"], pause: 1000 },
   { panel: routes, topics: ["overview"], pause: 1000 },
@@ -80,38 +86,52 @@ function searchLogs(text) {
 }
 
 function drawHead() {
-  const { workers, oldest, dropped, trouble, missing_packages: missing } = store.one("head");
+  const { host, workers, oldest, dropped, trouble, missing_packages: missing } = store.one("head");
   const alive = workers.filter((each) => !each.ended);
   const silent = alive.filter((each) => each.silent);
   // A worker is only known after its first span or log event, so the list may be empty even though one has responded.
   const parts = alive.length ? [plural(alive.length - silent.length, "worker")] : [];
+  if (host) parts.push(`host ${host}`);
   if (silent.length) parts.push(`unresponsive: ${silent.map((each) => each.name).join(", ")}`);
   if (oldest !== null) parts.push(`since ${clock(oldest).slice(0, 8)}`);
   // Workers that can't write to the database can't update their drop counts either.
   if (!trouble) parts.push(dropped ? `${dropped} dropped` : "nothing dropped");
   say(at("kept-said"), parts.join(" · "));
   at("kept-said").classList.toggle("bad", silent.length + dropped > 0);
+  at("instances-warning").hidden = !instance.hasOthers;
+  say(
+    at("instances-warning"),
+    `More than one instance of the service has responded. This page only shows one${host ? `, on ${host},` : ""} ` +
+      "and misses the others' requests and failures. To see them all, export to a backend over OTLP.",
+  );
   at("missing-said").hidden = !missing.length;
   say(at("missing-said"), `Some libraries aren't instrumented. To trace them: pip install "heliograph[otel]" ${missing.join(" ")}`);
   const names = new Set(workers.map((each) => each.name.split(":")[0]));
   say(at("service"), [...names].join(", ") || "heliograph");
 }
 
-// The prefix of the server's response to a storage error.
+// How the server's responses to a storage error and to an exception in `authorize` start.
 const STORAGE_ERROR_PREFIX = "The live page is off";
-let lostAt = null;
+const CHECK_FAILED_PREFIX = "The access check failed";
+
+/** Names the reason for a failed poll, or returns null if the page's server didn't give one. */
+function rejectionReason(error) {
+  if (error.message.startsWith(STORAGE_ERROR_PREFIX)) return "off";
+  if (error.message.startsWith(CHECK_FAILED_PREFIX)) return "access check failing";
+  if (error.status === 401) return "logged out";
+  return error.status === 403 ? "access denied" : null;
+}
 
 function show({ state, error }) {
-  const off = error?.message.startsWith(STORAGE_ERROR_PREFIX);
-  const denied = error?.status === 401 || error?.status === 403;
+  const reason = error ? rejectionReason(error) : null;
   lostAt = state === "lost" ? (lostAt ?? Date.now()) : null;
-  const reason = denied ? "logged out" : off ? "off" : "no response";
-  say(at("stream"), lostAt === null ? state : `${reason} since ${clock(lostAt).slice(0, 5)}, retrying`);
+  if (lostAt !== null && store.one("overview")) overview.draw();
+  say(at("stream"), lostAt === null ? state : `${reason ?? "no response"} since ${clock(lostAt).slice(0, 5)}, retrying`);
   at("stream").className = `stream ${state}`;
   document.body.className = state;
   at("kept-said").hidden = state === "lost"; // the worker list and drop counts are stale
   const trouble = store.one("head")?.trouble;
-  const cause = off || denied ? error.message : trouble && `New requests aren't being recorded: ${trouble}`;
+  const cause = reason ? error.message : trouble && `New requests aren't being recorded: ${trouble}`;
   at("trouble-said").hidden = !cause;
   say(at("trouble-said"), cause || "");
 }
@@ -120,11 +140,12 @@ let seen = "";
 const latest = () => ask(`latest${seen ? `?since=${encodeURIComponent(seen)}` : ""}`);
 const pollNow = poll(latest, (update) => {
   if (update.hello) {
-    // The service has started a new database. Throttled panels would otherwise keep showing the old data.
+    // The data is from another database. Throttled panels would otherwise keep showing the old data.
     if (seen && update.hello.anew) for (const panel of [filters, routes, changes]) panel.draw(true);
     seen = update.seen;
     store.hello(update.hello);
     store.take(update.items);
+    instance.show(update.hello.run, store.one("head").host);
   }
   show(update);
   plan();

@@ -66,8 +66,11 @@ function describeTrouble({ failure, failed, handled, logged, took }) {
   return handled ? `succeeded despite ${error || "an error"}` : `slow, up to ${duration(took)}`;
 }
 
-/** `inTrace(id)` shows a trace, and `inLogs(text)` searches the logs for an exception that has no trace. */
-export function overviewPanel(store, { inTrace, inLogs }) {
+/**
+ * `inTrace(id)` shows a trace, and `inLogs(text)` searches the logs for an exception that has no trace.
+ * `isStale()` returns whether polling fails, and `hasOtherInstances()` whether the data only covers a part of the service.
+ */
+export function overviewPanel(store, { inTrace, inLogs, isStale, hasOtherInstances }) {
   const list = traceLinks("trouble-list", (id, { exception }) => (id ? inTrace(id) : inLogs(`exception.type=${exception}`)));
 
   function line(trouble) {
@@ -95,9 +98,12 @@ export function overviewPanel(store, { inTrace, inLogs }) {
       // Rendered only once, so that redraws don't clear the user's text selection.
       if (!at("checklist").children.length) at("checklist").append(...checklist(observed).map((each) => h("li", {}, prose(each))));
       const hasErrors = sum(2) > 0 || troubles.some((each) => each.failed || each.handled);
-      say(at("overview-title"), hasErrors ? `${number(sum(2))} of ${all} failed` : sum(1) ? `No failures in ${all}` : none);
+      const summary = hasErrors ? `${number(sum(2))} of ${all} failed` : sum(1) ? `No failures in ${all}` : none;
+      const scope = hasOtherInstances() ? " on this instance" : "";
+      say(at("overview-title"), isStale() ? "Current status unknown" : summary + scope);
       at("minutes").replaceChildren(chart(minutes, now), h("p", {}, "an hour ago"), h("p", {}, "now"));
-      const empty = h("p", { class: "empty" }, minutes.length ? "No failed or slow requests." : "Nothing has been recorded yet.");
+      const noTroubles = minutes.length ? "No failed or slow requests." : "Nothing has been recorded yet.";
+      const empty = h("p", { class: "empty" }, isStale() ? "The page isn't receiving updates." : noTroubles);
       list(troubles.length ? troubles.map(line) : [empty]);
     },
   };
