@@ -166,7 +166,8 @@ PAGES = {
             ],
             "Inspecting declarations": returned(
                 CATALOG,
-                "Document EventSpec SpanSpec MetricSpec FieldSpec Use Condition Alert Deprecation",
+                "Document EventSpec SpanSpec MetricSpec FieldSpec Use Condition Alert Deprecation "
+                "ErlangField",
             ),
             "Handling errors": returned(
                 CATALOG, "CatalogError FileProblem Where ConformanceError Violation PatternError"

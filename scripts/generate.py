@@ -7,15 +7,27 @@ the cache of validated catalogs is written.
 
 from __future__ import annotations
 
+import re
 import sys
 from pathlib import Path
 
 from heliograph import catalog
 from heliograph.apps import gateway
 from heliograph.catalog.document_cache import write_cache
-from heliograph.catalog.outputs import vmui
+from heliograph.catalog.outputs import markdown, vmui
 from heliograph.modboss import profiles
 from scripts import api_reference, exception_reference
+
+
+def render_erlang_partisan_page() -> str:
+    """Render the reference page of the observer's `partisan` catalog.
+
+    pyproject.toml can't list that catalog, because it has the same name as the one for Python
+    nodes. For the same reason, its page needs a different title and different link targets.
+    """
+    page = markdown.render(catalog.load_document("catalogs/beam/partisan.yaml"))
+    page = page.replace("# Events of `partisan`", "# Events of Erlang's Partisan")
+    return re.sub(r"\b(catalog|event|metric)-partisan\b", r"\1-erlang-partisan", page)
 
 
 def write_files() -> None:
@@ -24,6 +36,7 @@ def write_files() -> None:
     contents = {
         "catalogs/devices/vmui.json": vmui.convert_dashboard(dashboard),
         "docs/reference/catalog-format.md": catalog.format_reference(),
+        "docs/reference/events/erlang-partisan.md": render_erlang_partisan_page(),
         "docs/reference/exceptions.md": exception_reference.render_page(),
         "docs/reference/gateway-file.md": gateway.format_reference(),
         "docs/reference/profiles.md": profiles.format_reference(),

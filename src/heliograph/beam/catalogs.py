@@ -1,11 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Bundled catalogs for Erlang and Elixir libraries such as Phoenix, Ecto, Oban and Finch.
 
-They only apply to observed nodes, so `heliograph.catalog.load` doesn't load them by default.
+They only apply to observed nodes, so `heliograph.catalog.load` doesn't load them by default. A
+bundled catalog takes precedence over an installed one of the same name: here, `partisan` describes
+Erlang's Partisan instead of `heliograph.partisan`.
 """
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -14,14 +17,17 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from heliograph._util.files.problems import FileProblem, did_you_mean
 from heliograph.catalog import Catalog
 from heliograph.catalog import load as load_any
-from heliograph.catalog.errors import UnknownCatalogError
+from heliograph.catalog.errors import PatternError, UnknownCatalogError
 from heliograph.catalog.find import builtin_folder, installed, is_path
+from heliograph.catalog.patterns import compile_pattern
 
 if TYPE_CHECKING:
     from heliograph.beam.connection_interface import BeamConnection
     from heliograph.catalog.model import Document, EventSpec
 
 __all__ = ["APPLICATIONS", "Catalogs", "load", "read", "running", "select"]
+
+_log: Final = logging.getLogger("heliograph.beam")
 
 Catalogs: TypeAlias = Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
 """A catalog, one or more names or paths, or None to detect the libraries running on the node."""
@@ -39,6 +45,9 @@ APPLICATIONS: Final = {
 
 _OBSERVER_CATALOG: Final = "observer"
 """The catalog of the events that `heliograph.beam` itself emits."""
+
+_OBSERVER_NAME: Final = "beam"
+"""The name that the observer's catalog declares."""
 
 
 async def load(
@@ -72,7 +81,9 @@ def read(given: Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[st
         CatalogError: A catalog is invalid or unknown.
     """
     if isinstance(given, Catalog):
-        return given
+        if any(document.name == _OBSERVER_NAME for document in given.documents):
+            return given
+        return Catalog([*given.documents, *load_any(_resolve(_OBSERVER_CATALOG)).documents])
     entries = [given] if isinstance(given, str | os.PathLike) else [*given]
     return load_any(*[_resolve(each) for each in dict.fromkeys([*entries, _OBSERVER_CATALOG])])
 
@@ -91,8 +102,27 @@ def select(catalog: Catalog, patterns: Iterable[str], names: Mapping[str, str]) 
     for name in names.values():
         if name not in catalog.spans:
             catalog.select(name)
-    found = catalog.select(*(patterns or ("**",)))
-    return [name for name in found if catalog.events[name].catalog != "beam"]
+    selected: set[str] = set()
+    for pattern in patterns or ("**",):
+        try:
+            selected.update(catalog.select(pattern))
+        except PatternError:
+            if not _matches_python_events(catalog, pattern):
+                raise
+            _log.warning("Ignoring %r, because only Python nodes emit such events", pattern)
+    return [
+        name
+        for name, event in catalog.events.items()
+        if name in selected and event.catalog != _OBSERVER_NAME
+    ]
+
+
+def _matches_python_events(catalog: Catalog, pattern: str) -> bool:
+    """Return whether a pattern matches an installed catalog that a bundled one has replaced."""
+    loaded = {document.name for document in catalog.documents}
+    replaced = loaded & installed().keys() & set(APPLICATIONS.values())
+    matches = compile_pattern(pattern).fullmatch
+    return any(matches(f"{event}.") for name in replaced for event in load_any(name).events)
 
 
 async def running(connection: BeamConnection) -> list[str]:

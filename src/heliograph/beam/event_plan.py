@@ -7,7 +7,7 @@ rest of `conn` never leaves the node.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.beam.event_names import atoms_of
@@ -16,6 +16,7 @@ from heliograph.beam.values import (
     NOTHING,
     converter,
     nanoseconds,
+    not_nullable,
     operation,
     packed,
     samples,
@@ -37,13 +38,15 @@ HEADERS: Final = ("traceparent", "tracestate")
 
 _DEPTH_CHANGES: Final = {"start": 1, "stop": -1, "exception": -1}
 
-# Partisan's two heartbeat events differ from its other events: they measure milliseconds instead
-# of native time units, and they use a different key for the peer.
-_HEARTBEAT_EVENTS: Final = frozenset(
-    {"partisan.connection.client.hearbeat", "partisan.connection.server.hearbeat"}
-)
-_HEARTBEAT_PEER_KEY: Final = "peer_node"
+_UNITS_PER_SECOND: Final = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 
+_ABSENT: Final = frozenset({ABSENT})
+_NO_VALUE: Final = _ABSENT | NOTHING
+
+_CLOCK_KEYS: Final = frozenset({"system_time", "monotonic_time"})
+"""Measurements that the tap reads from the node's clock if the emitter omits them."""
+
+_SCALAR_TYPES: Final = frozenset({"string", "int", "float", "number", "bool", "bytes"})
 
 Field: TypeAlias = "tuple[str, Convert, frozenset[str]]"
 Extractor: TypeAlias = "tuple[Atom, Atom, list[Any]]"
@@ -135,54 +138,58 @@ class Plan:
                 )
 
     def _add(self, remote_name: str, event: EventSpec, whole_span: SpanSpec | None = None) -> None:
-        native = nanoseconds(1000) if remote_name in _HEARTBEAT_EVENTS else self.native
-        numbers = [
-            (
-                use.key,
-                use.key if use.key in _CLOCK_KEYS else "text",
-                native if use.field.unit == "ns" else converter(use.field.type),
-                _absent_atoms(use),
-            )
-            for use in event.measurements
-        ]
-        if (
-            whole_span or self._include_system_time or event.kind in {"point", "start"}
-        ) and not any(key == "system_time" for key, *_ in numbers):
-            numbers.append(("system_time", "system_time", self.native, _ABSENT))
-        fields = [
-            (
-                use.key,
-                kind,
-                _build_converter(use, kind),
-                _absent_atoms(use),
-            )
-            for use in event.metadata
-            if (kind := self._extraction_kind(use, event)) is not None
-        ]
-        route = Route(
-            names=(event.name,)
-            if whole_span is None
-            else (whole_span.start.name, whole_span.stop.name),
-            kind=event.kind if whole_span is None else "whole",
-            span=event.span,
-            measurements=tuple([(key, convert, absent) for key, _, convert, absent in numbers]),
-            metadata=tuple([(key, convert, absent) for key, _, convert, absent in fields]),
-            at_start=frozenset(
-                [] if whole_span is None else [use.key for use in whole_span.start.metadata]
-            ),
-        )
-        renames = {"peer": _HEARTBEAT_PEER_KEY} if remote_name in _HEARTBEAT_EVENTS else {}
+        measurements: list[Field] = []
+        measurement_extractors: list[Extractor] = []
+        for use in event.measurements:
+            remote_key = _remote_key(use)
+            if whole_span is not None and remote_key == "duration":
+                remote_key = "total_time"  # as Ecto names it
+            measurement_kind = use.key if use.key in _CLOCK_KEYS else "text"
+            measurements.append((use.key, self._measurement_converter(use), _absent_atoms(use)))
+            measurement_extractors.append(_build_extractor(measurement_kind, remote_key))
+        needs_time = whole_span or self._include_system_time or event.kind in {"point", "start"}
+        if needs_time and not any(use.key == "system_time" for use in event.measurements):
+            measurements.append(("system_time", self.native, _ABSENT))
+            measurement_extractors.append(_build_extractor("system_time", "system_time"))
+
+        metadata: list[Field] = []
+        metadata_extractors: list[Extractor] = []
+        for use in event.metadata:
+            kind = self._extraction_kind(use, event)
+            if kind is not None:
+                metadata.append((use.key, self._metadata_converter(use, kind), _absent_atoms(use)))
+                metadata_extractors.append(_build_extractor(kind, _remote_key(use)))
+
+        route = Route((event.name,), event.kind, event.span, tuple(measurements), tuple(metadata))
         if whole_span is not None:
-            renames["duration"] = "total_time"
-        extractors = [_build_extractor(kind, renames.get(key, key)) for key, kind, *_ in fields]
+            route = replace(
+                route,
+                names=(whole_span.start.name, whole_span.stop.name),
+                kind="whole",
+                at_start=frozenset(use.key for use in whole_span.start.metadata),
+            )
         if route.kind == "start":
-            extractors.append((Atom("headers"), ABSENT, [name.encode() for name in HEADERS]))
-        self._add_route(
-            remote_name,
-            route,
-            [_build_extractor(kind, renames.get(key, key)) for key, kind, *_ in numbers],
-            extractors,
-        )
+            header_names = [name.encode() for name in HEADERS]
+            metadata_extractors.append((Atom("headers"), ABSENT, header_names))
+        self._add_route(remote_name, route, measurement_extractors, metadata_extractors)
+
+    def _measurement_converter(self, use: Use) -> Convert:
+        field = use.field
+        if field.erlang.unit is not None:
+            return nanoseconds(_UNITS_PER_SECOND[field.erlang.unit])
+        return self.native if field.unit == "ns" else converter(field.type)
+
+    def _metadata_converter(self, use: Use, kind: str) -> Convert:
+        field = use.field
+        if use.key == SPAN_CONTEXT:
+            convert: Convert = operation
+        elif field.erlang.unit is not None:
+            convert = self._measurement_converter(use)
+        else:
+            convert = converter(field.type)
+        if not field.erlang.nullable:
+            convert = not_nullable(convert)
+        return packed(convert) if kind == "raw" else convert
 
     def _add_route(
         self, remote_name: str, route: Route, numbers: list[Extractor], fields: list[Extractor]
@@ -221,24 +228,14 @@ class Plan:
         return "text" if field.type in _SCALAR_TYPES else "raw"
 
 
-_ABSENT: Final = frozenset({ABSENT})
-_NO_VALUE: Final = _ABSENT | NOTHING
+def _remote_key(use: Use) -> str:
+    """Return a field's key on the node."""
+    return use.field.erlang.key or use.key
 
 
 def _absent_atoms(use: Use) -> frozenset[str]:
     """Return the atoms that mean "absent". Elixir uses `nil` for optional values."""
-    return _ABSENT if use.required else _NO_VALUE
-
-
-_CLOCK_KEYS: Final = frozenset({"system_time", "monotonic_time"})
-"""Measurements that the tap reads from the node's clock if the emitter omits them."""
-
-_SCALAR_TYPES: Final = frozenset({"string", "int", "float", "number", "bool", "bytes"})
-
-
-def _build_converter(use: Use, kind: str) -> Convert:
-    convert = operation if use.key == SPAN_CONTEXT else converter(use.field.type)
-    return packed(convert) if kind == "raw" else convert
+    return _NO_VALUE if use.field.erlang.nullable and not use.required else _ABSENT
 
 
 def _build_extractor(kind: str, key: str = "") -> Extractor:

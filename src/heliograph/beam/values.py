@@ -29,6 +29,7 @@ __all__ = [
     "NodeError",
     "converter",
     "nanoseconds",
+    "not_nullable",
     "operation",
     "packed",
     "samples",
@@ -177,14 +178,21 @@ def _to_stack_summary(term: Term) -> StackSummary:
 
 
 def nanoseconds(frequency: int) -> Convert:
-    """Return a converter from `frequency` units per second to nanoseconds. It only scales ints."""
+    """Return a converter from `frequency` units per second to nanoseconds."""
 
     def convert(term: Term) -> object:
-        if type(term) is not int:
-            return _to_builtin(term)
-        return term * 1_000_000_000 // frequency
+        if type(term) is int:
+            return term * 1_000_000_000 // frequency
+        if type(term) is float:
+            return round(term * 1_000_000_000 / frequency)
+        return _to_builtin(term)
 
     return _to_builtin if frequency == 1_000_000_000 else convert
+
+
+def not_nullable(convert: Convert) -> Convert:
+    """Wrap a converter for a field in which `nil` and `undefined` are ordinary names."""
+    return lambda term: str(term) if type(term) is Atom and term in NOTHING else convert(term)
 
 
 def packed(convert: Convert) -> Convert:

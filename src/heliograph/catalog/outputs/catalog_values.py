@@ -111,6 +111,11 @@ def _serialize_field(field: FieldSpec, document: Document) -> Values:
         examples=[
             list(example) if isinstance(example, tuple) else example for example in field.examples
         ],
+        erlang=_omit_empty(
+            key=field.erlang.key,
+            unit=field.erlang.unit,
+            nullable=None if field.erlang.nullable else False,
+        ),
     )
 
 
