@@ -10,6 +10,7 @@ is reported as a gap. Messages that arrive after that are still delivered.
 from __future__ import annotations
 
 from bisect import bisect_right
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from heliograph.partisan.protocol.broadcast_ids import EVICTED, RepairRequest
@@ -31,6 +32,75 @@ class Missed(NamedTuple):
     """Excludes the messages that are known to have been sent before this node started."""
 
 
+class _SequenceSet:
+    """A set of sequence numbers, stored as sorted ranges that don't touch each other."""
+
+    __slots__ = ("_bounds",)
+
+    def __init__(self) -> None:
+        # The start and the exclusive end of each range, in one list: 1, 2 and 5 are [1, 3, 5, 6].
+        # A number is in the set if an odd number of bounds is less than or equal to it.
+        self._bounds: list[int] = []
+
+    def __contains__(self, sequence: int) -> bool:
+        return bisect_right(self._bounds, sequence) % 2 == 1
+
+    @property
+    def range_count(self) -> int:
+        """The number of separate ranges."""
+        return len(self._bounds) // 2
+
+    def add(self, sequence: int) -> None:
+        """Add a number that is not in the set yet."""
+        bounds = self._bounds
+        index = bisect_right(bounds, sequence)
+        extends_previous = index > 0 and bounds[index - 1] == sequence
+        extends_next = index < len(bounds) and bounds[index] == sequence + 1
+        if extends_previous and extends_next:
+            del bounds[index - 1 : index + 1]
+        elif extends_previous:
+            bounds[index - 1] = sequence + 1
+        elif extends_next:
+            bounds[index] = sequence
+        else:
+            bounds[index:index] = [sequence, sequence + 1]
+
+    def fill_oldest_hole(self) -> range:
+        """Merge the first two ranges, and return the numbers that were missing between them."""
+        hole = range(self._bounds[1], self._bounds[2])
+        del self._bounds[1:3]
+        return hole
+
+    def covers(self, first: int, last: int) -> bool:
+        """Return whether the set contains every number from `first` to `last`."""
+        if first > last:
+            return True
+        index = bisect_right(self._bounds, first)
+        return index % 2 == 1 and last < self._bounds[index]
+
+    def holes(self, first: int, last: int) -> list[range]:
+        """Return the ranges of numbers from `first` to `last` that are not in the set."""
+        end = last + 1
+        # With one more bound on each side, the pairs describe the holes instead of the ranges.
+        edges = [first, *self._bounds, end]
+        holes = (
+            range(max(start, first), min(stop, end))
+            for start, stop in zip(edges[::2], edges[1::2], strict=True)
+        )
+        return [hole for hole in holes if hole]
+
+
+@dataclass(slots=True)
+class _RepairRound:
+    """An attempt to fetch the messages that are missing up to a sequence number."""
+
+    last_sequence: int = 0
+    missing_count: int = 0
+    """How many of the round's messages were missing on the previous tick."""
+    stalled_ticks: int = 0
+    """Ticks since the last of those messages arrived."""
+
+
 class Stream:
     """Tracks which messages of a stream a node has received, and which it is missing.
 
@@ -47,15 +117,13 @@ class Stream:
     """
 
     __slots__ = (
-        "_before_start",
-        "_bounds",
-        "_first",
-        "_overrun",
-        "_remaining",
-        "_reported",
-        "_stalled_ticks",
+        "_first_expected",
+        "_last_before_start",
+        "_last_reported",
+        "_received",
+        "_round",
         "_started",
-        "_target",
+        "_unreported_count",
         "changed",
         "evicted",
         "head",
@@ -70,102 +138,107 @@ class Stream:
         self.touched: int = 0
         self.evicted: tuple[Stamp, int] | None = None
         self._started = started
-        self._bounds: list[int] = []  # the start and exclusive end of each received range
-        # The sequence number of the first expected message.
-        self._first = 1 if stamp.began >= started else _MAX_INT64
-        self._before_start = 0  # the last message known to precede this node's start
-        self._reported = 0  # messages up to this one are no longer expected
-        self._overrun = 0  # expected messages that were abandoned because of `_MAX_RANGES`
-        self._target = 0  # the last message of the current repair round
-        self._remaining = 0  # how many messages of the round were missing on the previous tick
-        self._stalled_ticks = 0
+        self._received = _SequenceSet()
+        self._round = _RepairRound()
+        # The next three are sequence numbers. A stream that is older than this node has no expected
+        # message until `note` or `add` finds one.
+        self._first_expected = 1 if stamp.began >= started else _MAX_INT64
+        self._last_before_start = 0  # the last message known to precede this node's start
+        self._last_reported = 0  # messages up to this one are no longer expected
+        self._unreported_count = 0  # expected messages that were abandoned because of `_MAX_RANGES`
 
     def has(self, sequence: int) -> bool:
         """Return whether a message has been received."""
-        return bisect_right(self._bounds, sequence) % 2 == 1
+        return sequence in self._received
 
     def note(self, stamp: Stamp, message_id: bytes, now: int) -> None:
-        """Record that a message exists."""
+        """Record that a message exists, and infer from its timestamps which ones to expect."""
         self.touched = now
         sequence = stamp.sequence
         if stamp.kind == EVICTED:
-            self._first = min(self._first, sequence)
+            self._expect_from(sequence)
         elif sequence > self.head.sequence:
-            self.head, self.head_id, self.changed = stamp, message_id, now
+            self.head = stamp
+            self.head_id = message_id
+            self.changed = now
+
         if stamp.sent < self._started:
-            self._before_start = max(self._before_start, sequence)
-        elif stamp.previous < self._started:
-            self._before_start = max(self._before_start, sequence - 1)
-            self._first = min(self._first, sequence)
-        else:
-            self._first = min(self._first, sequence - 1)
+            self._last_before_start = max(self._last_before_start, sequence)
+        elif stamp.previous < self._started:  # the first message since this node started
+            self._last_before_start = max(self._last_before_start, sequence - 1)
+            self._expect_from(sequence)
+        else:  # its predecessor was also sent after this node started
+            self._expect_from(sequence - 1)
 
     def add(self, sequence: int) -> None:
         """Record the arrival of a new message."""
-        self._first = min(self._first, sequence)
-        bounds = self._bounds
-        at = bisect_right(bounds, sequence)
-        extends_previous = at > 0 and bounds[at - 1] == sequence
-        extends_next = at < len(bounds) and bounds[at] == sequence + 1
-        if extends_previous and extends_next:
-            del bounds[at - 1 : at + 1]
-        elif extends_previous:
-            bounds[at - 1] += 1
-        elif extends_next:
-            bounds[at] = sequence
-        else:
-            bounds[at:at] = sequence, sequence + 1
-            if len(bounds) > 2 * _MAX_RANGES:
-                self._overrun += max(0, bounds[2] - max(bounds[1], self._reported + 1))
-                del bounds[1:3]
+        self._expect_from(sequence)
+        self._received.add(sequence)
+        if self._received.range_count > _MAX_RANGES:
+            hole = self._received.fill_oldest_hole()
+            first_unreported = max(hole.start, self._last_reported + 1)
+            self._unreported_count += max(0, hole.stop - first_unreported)
+
+    def _expect_from(self, sequence: int) -> None:
+        self._first_expected = min(self._first_expected, sequence)
+
+    @property
+    def _first_awaited(self) -> int:
+        """The first expected message that has not been reported as part of a gap."""
+        return max(self._first_expected, self._last_reported + 1)
 
     @property
     def is_complete(self) -> bool:
         """Whether no expected message is missing, and no gap remains to be reported."""
-        first, last = max(self._first, self._reported + 1), self.head.sequence
-        if self._overrun:
+        if self._unreported_count:
             return False
-        bounds = self._bounds
-        return first > last or (bool(bounds) and bounds[-2] <= first and last < bounds[-1])
+        return self._received.covers(self._first_awaited, self.head.sequence)
 
-    def repair(self, patience: int) -> RepairRequest | Missed | None:
+    def repair(self, timeout_ticks: int) -> RepairRequest | Missed | None:
         """Advance the repair by one tick, and return a request to send or a gap to report.
 
         Args:
-            patience: The number of ticks without progress after which a round is abandoned.
+            timeout_ticks: The number of ticks without progress after which a round is abandoned.
         """
-        if self._overrun:
-            overrun, self._overrun = self._overrun, 0
-            return Missed(overrun, overrun)
-        holes = self._holes(self._first)
-        remaining = _count(holes)
-        if not remaining:  # start a round; most holes close without a request
-            self._target, self._stalled_ticks = self.head.sequence, 0
-            self._remaining = _count(self._holes(self._first))
+        if self._unreported_count:
+            count = self._unreported_count
+            self._unreported_count = 0
+            return Missed(total=count, since_start=count)
+
+        last_sequence = self._round.last_sequence
+        holes = self._received.holes(self._first_awaited, last_sequence)
+        missing_count = _count_messages(holes)
+        if not missing_count:
+            # Most holes close without a request, so a new round waits for one tick.
+            self._start_round(self.head.sequence)
             return None
-        if remaining != self._remaining:
-            self._remaining, self._stalled_ticks = remaining, 0
+        if missing_count != self._round.missing_count:
+            self._start_round(last_sequence)  # messages are arriving, so the timeout starts over
             return None
-        self._stalled_ticks += 1
-        if self._stalled_ticks >= patience:
-            recent = self._holes(max(self._first, self._before_start + 1))
-            self._reported = self._target
-            return Missed(remaining, _count(recent))
+
+        self._round.stalled_ticks += 1
+        if self._round.stalled_ticks >= timeout_ticks:
+            return self._abandon_round()
+        return self._build_request(holes)
+
+    def _start_round(self, last_sequence: int) -> None:
+        holes = self._received.holes(self._first_awaited, last_sequence)
+        self._round = _RepairRound(last_sequence, _count_messages(holes))
+
+    def _abandon_round(self) -> Missed:
+        """Stop expecting the round's missing messages, and return the gap."""
+        first_since_start = max(self._first_awaited, self._last_before_start + 1)
+        holes_since_start = self._received.holes(first_since_start, self._round.last_sequence)
+        self._last_reported = self._round.last_sequence
+        return Missed(self._round.missing_count, _count_messages(holes_since_start))
+
+    def _build_request(self, holes: list[range]) -> RepairRequest:
         first = holes[0].start
+        last = holes[-1].stop - 1
         # More messages may precede the first expected one, and only timestamps identify them.
-        since = self._started if first == self._first else _MAX_INT64
-        return RepairRequest(self.head.incarnation, self.head.began, first, holes[-1][-1], since)
-
-    def _holes(self, first: int) -> list[range]:
-        """Return the missing messages of the current round, from `first` on."""
-        first, end = max(first, self._reported + 1), self._target + 1
-        edges = [first, *self._bounds, end]
-        holes = (
-            range(max(start, first), min(stop, end))
-            for start, stop in zip(edges[::2], edges[1::2], strict=True)
-        )
-        return [each for each in holes if each]
+        since = self._started if first == self._first_expected else _MAX_INT64
+        return RepairRequest(self.head.incarnation, self.head.began, first, last, since)
 
 
-def _count(holes: list[range]) -> int:
-    return sum(each.stop - each.start for each in holes)  # `len` can overflow on 32-bit platforms
+def _count_messages(holes: list[range]) -> int:
+    return sum(hole.stop - hole.start for hole in holes)  # `len` can overflow on 32-bit platforms
