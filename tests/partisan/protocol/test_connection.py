@@ -224,6 +224,16 @@ class TestKeepAlive:
 
         assert number in node.core.connections
 
+    def test_pong_restarts_an_idle_timeout_that_is_below_the_ping_timeout(self) -> None:
+        node = play(ProtocolConfig(idle_timeout=SECOND_NS))
+        number = node.connect(N2)
+        (ping,) = written_messages(node.fire("keep_alive", number, after=SECOND_NS))
+
+        effects = node.receive(number, Pong(N2, ping.id, ping.timestamp))
+
+        timer = TimerKey("keep_alive", number)
+        assert of_type(SetTimer, effects) == [SetTimer(timer, node.now + SECOND_NS)]
+
     def test_a_late_pong_counts_and_a_strange_one_does_not(self) -> None:
         node = play()
         number = node.connect(N2)
