@@ -80,7 +80,7 @@ class TestDialling:
             Unknown(1, "no message"),
         ],
     )
-    def test_anything_else_ends_it(self, message: Message) -> None:
+    def test_unexpected_message_closes_the_connection(self, message: Message) -> None:
         node = play()
         number = node.pop_dial(N2).connection
         node.handle(inputs.Dialled(number))
@@ -91,7 +91,7 @@ class TestDialling:
         assert number not in node.core.connections
         assert node.receive(number, Hello(N2)) == []
 
-    def test_a_state_that_is_none_ends_it(self) -> None:
+    def test_invalid_state_closes_the_connection(self) -> None:
         node = play()
         number = node.connect(N2, state=Atom("undefined"))
 
@@ -108,7 +108,7 @@ class TestDialling:
         assert of_type(Hangup, effects) == [Hangup(number, "timeout")]
         assert node.fire("handshake", number) == []
 
-    def test_a_dial_that_was_given_up_may_succeed_for_nothing(self) -> None:
+    def test_abandoned_dial_that_succeeds_is_ignored(self) -> None:
         node = play()
         number = node.pop_dial(N2).connection
         node.handle(inputs.Leave(N2))
@@ -129,14 +129,14 @@ class TestAccepting:
         assert Connected(number, N2, DATA_CHANNEL, dialled=False) in effects
         assert node.core.route(N2, DATA_CHANNEL) == ()
 
-    def test_data_before_the_hello_is_taken(self) -> None:
+    def test_data_before_the_hello_is_accepted(self) -> None:
         node = play()
         number = node.accept()
 
         assert of_type(Deliver, node.receive(number, Forward(SINK, 1))) == [Deliver(SINK, 1, None)]
         assert node.core.connections[number].phase is Phase.HEARING
 
-    def test_a_node_of_our_own_name_is_refused(self) -> None:
+    def test_peer_with_the_same_name_is_rejected(self) -> None:
         node = play()
         number = node.accept(N1)
 
@@ -149,7 +149,7 @@ class TestAccepting:
 
         assert of_type(Hangup, node.receive(number, message)) == [Hangup(number, "protocol_error")]
 
-    def test_a_second_hello_ends_it(self) -> None:
+    def test_second_hello_closes_the_connection(self) -> None:
         node = play()
         number = node.accept(N2)
 
@@ -158,7 +158,7 @@ class TestAccepting:
         assert of_type(Hangup, effects) == [Hangup(number, "protocol_error")]
         assert of_type(Deliver, effects) == []
 
-    def test_an_unknown_message_is_ignored(self) -> None:
+    def test_unknown_message_is_ignored(self) -> None:
         node = play()
         number = node.accept(N2)
 
@@ -169,7 +169,7 @@ class TestAccepting:
 
 
 class TestKeepAlive:
-    def test_the_side_that_dialled_pings_after_a_silence(self) -> None:
+    def test_dialer_pings_after_the_idle_timeout(self) -> None:
         node = play()
         number = node.connect(N2)
         start = node.now
@@ -181,7 +181,7 @@ class TestKeepAlive:
         node.now += 3
         assert node.receive(number, Pong(N2, ping.id, ping.timestamp)) == [Heartbeat(number, 3)]
 
-    def test_the_other_side_waits_a_quarter_longer(self) -> None:
+    def test_acceptor_waits_a_quarter_longer(self) -> None:
         node = play()
         number = node.accept(N2)
 
@@ -189,7 +189,7 @@ class TestKeepAlive:
             TimerKey("keep_alive", number), node.now + 25 * SECOND_NS
         )
 
-    def test_traffic_that_the_driver_took_puts_the_ping_off(self) -> None:
+    def test_traffic_seen_by_the_driver_postpones_the_ping(self) -> None:
         node = play()
         number = node.accept(N2)
         node.core.connections[number].touched = node.now + 20 * SECOND_NS
@@ -199,7 +199,7 @@ class TestKeepAlive:
         assert written_messages(effects) == []
         assert of_type(SetTimer, effects)[0].at == node.now - 5 * SECOND_NS + 25 * SECOND_NS
 
-    def test_five_pings_without_an_answer_end_it(self) -> None:
+    def test_five_unanswered_pings_close_the_connection(self) -> None:
         node = play()
         number = node.connect(N2)
 
@@ -212,7 +212,7 @@ class TestKeepAlive:
         assert of_type(Hangup, effects) == [Hangup(number, "timeout")]
         assert of_type(PeerDown, effects) == [PeerDown(S2, "timeout")]
 
-    def test_an_answer_makes_them_count_anew(self) -> None:
+    def test_pong_resets_the_ping_attempts(self) -> None:
         node = play()
         number = node.connect(N2)
         node.now += 20 * SECOND_NS
@@ -234,7 +234,7 @@ class TestKeepAlive:
         timer = TimerKey("keep_alive", number)
         assert of_type(SetTimer, effects) == [SetTimer(timer, node.now + SECOND_NS)]
 
-    def test_a_late_pong_counts_and_a_strange_one_does_not(self) -> None:
+    def test_late_pong_counts_but_a_repeated_or_foreign_one_does_not(self) -> None:
         node = play()
         number = node.connect(N2)
         (first,) = written_messages(node.fire("keep_alive", number, after=20 * SECOND_NS))
@@ -247,7 +247,7 @@ class TestKeepAlive:
         assert node.receive(number, Pong(N3, first.id, first.timestamp)) == []
         assert number in node.core.connections
 
-    def test_a_ping_behind_all_that_was_written_tells_when_it_was_read(self) -> None:
+    def test_barrier_ping_shows_when_earlier_data_was_read(self) -> None:
         node = play()
         number = node.connect(N2)
         node.accept(N3)
@@ -272,7 +272,7 @@ class TestKeepAlive:
 
         assert written_messages(effects) == [Pong(N1, b"2", 2)]
 
-    def test_pings_of_others_and_before_the_hello_are_not_answered(self) -> None:
+    def test_pings_from_other_nodes_or_before_the_hello_are_not_answered(self) -> None:
         node = play()
         number = node.accept()
 
@@ -280,7 +280,7 @@ class TestKeepAlive:
         node.receive(number, ClientHello(N2, UNDEFINED))
         assert written_messages(node.receive(number, Ping(N3, b"1", 1))) == []
 
-    def test_pings_unanswered_are_forgotten_in_the_end(self) -> None:
+    def test_oldest_unanswered_ping_is_evicted(self) -> None:
         node = play(ProtocolConfig(ping_attempts=2))
         number = node.connect(N2)
         pings = []
