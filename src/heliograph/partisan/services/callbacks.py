@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -34,11 +35,8 @@ async def call_guarded(
             if inspect.isawaitable(result):
                 result = await result
             wrapped = Ok(result)
-        except (GeneratorExit, KeyboardInterrupt):
-            raise
         except BaseException as error:
-            # Cancellation by a shutdown or by the timeout is not a failure of the function.
-            if isinstance(error, anyio.get_cancelled_exc_class()) and _is_canceled():
+            if _is_interruption(error):
                 raise
             wrapped = Error(error)
         if not _is_canceled():
@@ -48,12 +46,23 @@ async def call_guarded(
     return wrapped
 
 
+def _is_interruption(error: BaseException) -> bool:
+    """Return whether an exception came from outside, and is not a failure of the function."""
+    if isinstance(error, KeyboardInterrupt):
+        return threading.current_thread() is threading.main_thread()  # only it receives Ctrl-C
+    if isinstance(error, GeneratorExit):
+        # When a coroutine is closed, the traceback starts at its `await`, not in the function.
+        return error.__traceback__ is None or error.__traceback__.tb_next is None
+    return isinstance(error, anyio.get_cancelled_exc_class()) and _is_canceled()
+
+
 def describe_error(error: BaseException) -> str:
-    """Format an exception's type and message, even if its `__str__` raises."""
+    """Format an exception's type and message as encodable text, even if its `__str__` raises."""
     name = type(error).__name__
     try:
-        return f"{name}: {error}"
-    except Exception:  # noqa: BLE001 - `__str__` is application code
+        # A file name that is not valid UTF-8 contains lone surrogates.
+        return f"{name}: {error}".encode(errors="backslashreplace").decode()
+    except BaseException:  # noqa: BLE001 - `__str__` is application code
         return f"{name}: <str() failed>"
 
 
