@@ -56,6 +56,8 @@ class Source(ABC):
     async def find(self) -> list[Found]:
         """Return the nodes that the source currently lists.
 
+        Any collection is accepted. Invalid items are logged and skipped.
+
         Raises:
             OSError: The lookup failed. Any other exception also counts as a failed attempt.
         """
