@@ -6,6 +6,7 @@ from tests.partisan.node.fixtures import (
     issue_certificate,
     run,
     run_on_sockets,
+    unresolvable_invalid_names,
 )
 
 __all__ = [
@@ -13,4 +14,5 @@ __all__ = [
     "issue_certificate",
     "run",
     "run_on_sockets",
+    "unresolvable_invalid_names",
 ]

@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -75,12 +74,11 @@ def test_a_dot_at_the_end_of_a_name_reaches_the_system(monkeypatch: pytest.Monke
 
     def getaddrinfo(host: Any, *arguments: Any) -> Any:
         asked.append(host)
-        return ask(host, *arguments)
+        return ask("127.0.0.1", *arguments)  # the system would query a name server for the name
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
 
-    with suppress(OSError):  # the hosts file has it without the dot, and there may be no DNS
-        find(DnsSource("localhost.", 7000, family="a"))
+    find(DnsSource("localhost.", 7000, family="a"))
     assert asked == ["localhost."]
 
 

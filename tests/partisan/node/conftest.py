@@ -8,6 +8,7 @@ from tests.partisan.node.fixtures import (
     run_asyncio,
     run_on_asyncio_sockets,
     run_on_sockets,
+    unresolvable_invalid_names,
     without_catalog_observer,
 )
 
@@ -18,5 +19,6 @@ __all__ = [
     "run_asyncio",
     "run_on_asyncio_sockets",
     "run_on_sockets",
+    "unresolvable_invalid_names",
     "without_catalog_observer",
 ]

@@ -9,6 +9,7 @@ within a short timeout.
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Iterator
 from datetime import datetime
 from functools import cache, partial
@@ -98,6 +99,22 @@ def issue_certificate(tmp_path: Path) -> IssueCertificate:
         return Tls(certificate_file, authority_file, bind_names=bind)
 
     return issue
+
+
+@pytest.fixture(autouse=True)
+def unresolvable_invalid_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fail lookups of `*.invalid` without asking the system, which would query a name server.
+
+    Nodes resolve names with `socket.getaddrinfo` on every event loop, including uvloop.
+    """
+    system_getaddrinfo = socket.getaddrinfo
+
+    def getaddrinfo(host: Any, *arguments: Any, **options: Any) -> Any:
+        if isinstance(host, str) and host.endswith(".invalid"):
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return system_getaddrinfo(host, *arguments, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
 
 
 @cache
