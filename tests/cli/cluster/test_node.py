@@ -224,10 +224,13 @@ def test_human_readable_output() -> None:
 
 @pytest.mark.thorough
 def test_a_node_that_cannot_be_joined_ends_the_command() -> None:
-    with command("--name", "a@127.0.0.1", "--join", "b@127.0.0.1=no.such.invalid:1") as process:
+    with (
+        node("other") as other,
+        command("--name", "a@127.0.0.1", "--join", f"b@127.0.0.1={other.address}") as process,
+    ):
         _, said = process.communicate(timeout=90)
     assert process.returncode == 4
-    assert "cannot join b@127.0.0.1" in said
+    assert "join b@127.0.0.1" in said
 
 
 @pytest.mark.medium
@@ -247,6 +250,8 @@ def test_an_address_in_use_ends_the_command() -> None:
         (["--name", "a@b", "--listen", "x"], "host:port"),
         (["--name", "a@b", "--channel", "data:x"], "expected a number"),
         (["--name", "a@b", "--join", "c"], "NAME=HOST:PORT"),
+        (["--name", "a@b", "--join", "c=127.0.0.1:1"], "name@host"),
+        (["--name", "a@b", "--join", "c@d=127.0.0.1"], "host:port"),
         (["--name", "a@b", "--tls-certificate", "c.pem"], "--tls-ca-file"),
         ([], "--name"),
     ],
@@ -258,3 +263,32 @@ def test_invalid_options_fail_immediately(
 
     assert result.exit_code == 2
     assert match in result.output
+
+
+@pytest.mark.thorough
+def test_node_exits_when_its_output_is_closed() -> None:
+    with node("py1") as one:
+        one.process.stdout.close()
+        one.say("members")
+
+        assert one.process.wait(WAIT_TIMEOUT_S) == 0
+
+
+@pytest.mark.thorough
+def test_tls_options_without_a_certificate_print_a_warning() -> None:
+    with command("--name", "py1@127.0.0.1", "--tls-ca-file", "ca.pem") as process:
+        _, stderr = process.communicate("leave\n", timeout=WAIT_TIMEOUT_S)
+
+    assert "TLS is off" in stderr
+
+
+@pytest.mark.thorough
+def test_commands_accept_tabs_quoted_topics_and_undecodable_bytes() -> None:
+    with (
+        node("py1", "--topic", "odd name") as one,
+        node("py2", "--join", f"py1@127.0.0.1={one.address}") as two,
+    ):
+        two.process.stdin.buffer.write(b"broadcast\t'odd name' <<\"\x81\">>\n")
+        two.process.stdin.buffer.flush()
+
+        assert one.until("broadcast", name="odd name")["message"] == "<<129>>"
