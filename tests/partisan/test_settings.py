@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Validation of channels and managers."""
+"""Validation of channels, managers and limits, and the error for mismatched settings."""
 
 from __future__ import annotations
 
+import pickle
 from math import inf, nan
 
 import pytest
 
-from heliograph.partisan import Channel, ClientServer, Static
+from heliograph.partisan import Channel, ClientServer, Limits, MismatchError, Static
 from tests.support.cluster import cluster
 from tests.support.virtual_time import virtual_time
 
@@ -41,3 +42,15 @@ def test_reconnect_interval_must_be_finite(interval):
         ClientServer("client", interval=interval)
     with pytest.raises(ValueError, match="interval"):
         Static([], interval=interval)
+
+
+@pytest.mark.parametrize("name", ["handshake", "closing"])
+def test_connection_timeout_must_be_finite(name):
+    with pytest.raises(ValueError, match=f"{name} is inf"):
+        Limits(**{name: inf})
+
+
+def test_mismatch_error_can_be_pickled():
+    error = pickle.loads(pickle.dumps(MismatchError("manager", "hyparview", "full_v1")))
+
+    assert (error.setting, error.own, error.theirs) == ("manager", "hyparview", "full_v1")

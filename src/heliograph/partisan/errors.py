@@ -90,6 +90,9 @@ class MismatchError(RemoteError, ValueError):
         self.own = own
         self.theirs = theirs
 
+    def __reduce__(self) -> tuple[type[MismatchError], tuple[str, str, str]]:
+        return type(self), (self.setting, self.own, self.theirs)
+
 
 class JoinError(RemoteError, ConnectionError):
     """The join failed: the peer is unreachable, or has a different name or protocol."""

@@ -120,3 +120,5 @@ class Limits:
             value = getattr(self, name)
             if not value > 0:
                 raise ValueError(f"limit {name} is {value}; it must be positive")
+            if value == inf and name in {"handshake", "closing"}:
+                raise ValueError(f"limit {name} is inf; it must be a finite number of seconds")
