@@ -216,8 +216,8 @@ def _decode_compressed(data: bytes, limits: Limits) -> Term:
     if len(inflated) != size or not stream.eof:
         raise DecodeError(f"a compressed term does not inflate to the declared {size} bytes", 2)
     if stream.unused_data:
-        left = len(stream.unused_data)
-        raise DecodeError(f"{left} bytes follow the term", len(data) - left)
+        trailing = len(stream.unused_data)
+        raise DecodeError(f"{trailing} bytes follow the term", len(data) - trailing)
     try:
         term, pos = _read(inflated, 0, size, limits)
     except (IndexError, StructError):
@@ -297,12 +297,12 @@ class _TermReader:
     Counting is unnecessary if the input has no more bytes than the element limit.
     """
 
-    __slots__ = ("counts", "left", "limits")
+    __slots__ = ("counts", "elements_left", "limits")
 
     def __init__(self, limits: Limits, *, counts: bool = True) -> None:
         self.limits = limits
         self.counts = counts
-        self.left = limits.elements
+        self.elements_left = limits.elements
 
     def read_nested(self, data: bytes, start: int, depth_left: int) -> Decoded:
         """Read a tuple, a list or a map.
@@ -314,36 +314,36 @@ class _TermReader:
         depth_left -= 1
         tag = data[start]
         if tag == SMALL_TUPLE:
-            amount, pos = data[start + 1], start + 2
+            item_count, pos = data[start + 1], start + 2
         else:
-            amount, pos = _u32(data, start + 1)[0], start + 5
+            item_count, pos = _u32(data, start + 1)[0], start + 5
         # A map goes directly into a dict as long as its keys are atoms. Other keys may collide, or
         # be equal in Python but not in Erlang, so `items` then collects keys and values in turn.
         atom_keys_only = tag == MAP
         if atom_keys_only:
-            amount *= 2
+            item_count *= 2
         pairs: dict[Term, Term] = {}
         key: Atom | None = None
-        atoms, terms = _ATOM_CACHE, _READERS
+        atoms, readers = _ATOM_CACHE, _READERS
         items: list[Term] = []
         while True:
             if self.counts:
-                self.count(amount, start)
-            for _ in repeat(None, amount):
-                inner = data[pos]
-                if inner == SMALL_INTEGER:
+                self.count(item_count, start)
+            for _ in repeat(None, item_count):
+                item_tag = data[pos]
+                if item_tag == SMALL_INTEGER:
                     term: Term = data[pos + 1]
                     pos += 2
-                elif inner == SMALL_ATOM_UTF8 or inner == ATOM:  # noqa: PLR1714, SIM109 - a set is slow
+                elif item_tag == SMALL_ATOM_UTF8 or item_tag == ATOM:  # noqa: PLR1714, SIM109 - a set is slow
                     # An `ATOM` over 255 bytes misses the cache and takes the slow path.
-                    after = pos + 3 + data[pos + 2] if inner == ATOM else pos + 2 + data[pos + 1]
+                    after = pos + 3 + data[pos + 2] if item_tag == ATOM else pos + 2 + data[pos + 1]
                     try:
                         term = atoms[data[pos:after]]
                         pos = after
                     except KeyError:
                         term, pos = _read_atom(data, pos)
                 else:
-                    term, pos = terms[inner](self, data, pos, depth_left)
+                    term, pos = readers[item_tag](self, data, pos, depth_left)
                 if not atom_keys_only:
                     items.append(term)
                 elif key is not None:
@@ -353,22 +353,22 @@ class _TermReader:
                     key = term
                 else:
                     atom_keys_only = False
-                    items = [each for pair in pairs.items() for each in pair]
+                    items = [item for pair in pairs.items() for item in pair]
                     items.append(term)
             if tag == MAP:
-                if atom_keys_only and 2 * len(pairs) == amount:
+                if atom_keys_only and 2 * len(pairs) == item_count:
                     return pairs, pos
-                return _build_map(items, amount, start), pos
+                return _build_map(items, item_count, start), pos
             if tag != LIST:
                 return tuple(items), pos
-            inner = data[pos]
-            if inner == NIL:
+            item_tag = data[pos]
+            if item_tag == NIL:
                 return items, pos + 1
-            if inner != LIST:
+            if item_tag != LIST:
                 break
             # If the tail is another list, continue with its elements.
-            amount, start, pos = _u32(data, pos + 1)[0], pos, pos + 5
-        tail, after = terms[inner](self, data, pos, depth_left)
+            item_count, start, pos = _u32(data, pos + 1)[0], pos, pos + 5
+        tail, after = readers[item_tag](self, data, pos, depth_left)
         if isinstance(tail, list):  # a string as the tail
             return items + tail, after
         if not items:
@@ -378,9 +378,9 @@ class _TermReader:
     def too_deep(self, pos: int) -> DecodeError:
         return DecodeError(f"terms are nested deeper than {self.limits.depth} levels", pos)
 
-    def count(self, amount: int, pos: int) -> None:
-        self.left -= amount
-        if self.left < 0:
+    def count(self, element_count: int, pos: int) -> None:
+        self.elements_left -= element_count
+        if self.elements_left < 0:
             limit = self.limits.elements
             raise DecodeError(f"a term exceeds the limit of {limit} elements", pos)
 
@@ -388,14 +388,14 @@ class _TermReader:
         if not depth_left:
             raise self.too_deep(pos)
         end = pos + 1 + _u32(data, pos + 1)[0]
-        index, free = _u32(data, pos + 22)[0], _u32(data, pos + 26)[0]
+        index, free_count = _u32(data, pos + 22)[0], _u32(data, pos + 26)[0]
         module, after = _read_plain_atom(data, pos + 30)
         # OldIndex, OldUniq, the creator's pid and the free variables follow. Only OldUniq is used,
         # but all of them must be valid terms.
         if self.counts:
-            self.count(free, pos)
+            self.count(free_count, pos)
         items = []
-        for _ in range(3 + free):
+        for _ in range(3 + free_count):
             term, after = _READERS[data[after]](self, data, after, depth_left - 1)
             items.append(term)
         unique = items[1]
@@ -410,11 +410,11 @@ class _TermReader:
         return list(data[pos + 3 : after]), after
 
 
-def _build_map(items: list[Term], amount: int, pos: int) -> Term:
+def _build_map(items: list[Term], item_count: int, pos: int) -> Term:
     """Build a map from alternating keys and values, for any type of key."""
-    if len(items) != amount:
+    if len(items) != item_count:
         raise DecodeError("a map has the same key twice", pos)
-    if amount > 2 * MAX_HASH_COLLISIONS:
+    if item_count > 2 * MAX_HASH_COLLISIONS:
         _check_hash_collisions(items[::2], pos)
     try:
         return term_map([*zip(items[::2], items[1::2], strict=True)])
@@ -464,8 +464,8 @@ def _read_float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -
 
 
 def _read_old_float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
-    written = _FLOAT_TEXT.fullmatch(data, pos + 1, pos + 32)
-    number = float(written[1]) if written else inf
+    match = _FLOAT_TEXT.fullmatch(data, pos + 1, pos + 32)
+    number = float(match[1]) if match else inf
     if not isfinite(number):
         raise DecodeError("a float's string is not a number", pos)
     return number, pos + 32
@@ -512,16 +512,16 @@ def _read_port(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) ->
 
 
 def _read_reference(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
-    amount = _u16(data, pos + 1)[0]
-    if not 1 <= amount <= 5:
-        raise DecodeError(f"a reference has 1 to 5 words, not {amount}", pos)
+    word_count = _u16(data, pos + 1)[0]
+    if not 1 <= word_count <= 5:
+        raise DecodeError(f"a reference has 1 to 5 words, not {word_count}", pos)
     node, after = _read_plain_atom(data, pos + 3)
     if data[pos] == NEW_REFERENCE:
         creation, after = data[after], after + 1
     else:
         creation, after = _u32(data, after)[0], after + 4
-    words = tuple([_u32(data, after + 4 * each)[0] for each in range(amount)])
-    return Reference(node, creation, words), after + 4 * amount
+    words = tuple([_u32(data, after + 4 * index)[0] for index in range(word_count)])
+    return Reference(node, creation, words), after + 4 * word_count
 
 
 def _read_export(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:

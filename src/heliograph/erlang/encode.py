@@ -186,24 +186,24 @@ def _write(term: Any, add: Add, depth_left: int) -> None:
     if not depth_left:
         raise _too_deep()
     depth_left -= 1
-    for each in elements:
-        inner = type(each)
-        if inner is Atom:
+    for element in elements:
+        element_type = type(element)
+        if element_type is Atom:
             try:
-                add(_ATOM_CACHE[each])
+                add(_ATOM_CACHE[element])
             except KeyError:
-                add(_encode_atom(each))
-        elif inner is int and 0 <= each < 256:
-            add(_SMALL_INTEGERS[each])
-        elif inner is bytes and len(each) < 256:
-            add(_BINARY_HEADERS[len(each)])
-            add(each)
-        elif inner is bytes:
-            _write_binary(each, add)
-        elif inner is dict:
-            _write_map(each, add, depth_left)
+                add(_encode_atom(element))
+        elif element_type is int and 0 <= element < 256:
+            add(_SMALL_INTEGERS[element])
+        elif element_type is bytes and len(element) < 256:
+            add(_BINARY_HEADERS[len(element)])
+            add(element)
+        elif element_type is bytes:
+            _write_binary(element, add)
+        elif element_type is dict:
+            _write_map(element, add, depth_left)
         else:
-            _write(each, add, depth_left)
+            _write(element, add, depth_left)
     if kind is list:
         add(b"j")
 
@@ -222,14 +222,14 @@ def _write_map(term: Mapping[Any, Any], add: Add, depth_left: int) -> None:
                 add(_encode_atom(key))
         else:
             _write(key, add, depth_left)
-        inner = type(value)
-        if inner is bool:
+        value_type = type(value)
+        if value_type is bool:
             add(_TRUE if value else _FALSE)
-        elif inner is int and 0 <= value < 256:
+        elif value_type is int and 0 <= value < 256:
             add(_SMALL_INTEGERS[value])
-        elif inner is Atom:
+        elif value_type is Atom:
             add(_ATOM_CACHE.get(value) or _encode_atom(value))
-        elif inner is dict:
+        elif value_type is dict:
             _write_map(value, add, depth_left)
         else:
             _write(value, add, depth_left)

@@ -29,9 +29,9 @@ class Limits:
     """Maximum size of an integer, in bytes. Erlang's own limit has the same order of magnitude."""
 
     def __post_init__(self) -> None:
-        for each in fields(self):
-            if getattr(self, each.name) < 1:
-                raise ValueError(f"the limit {each.name} must be at least 1")
+        for limit in fields(self):
+            if getattr(self, limit.name) < 1:
+                raise ValueError(f"the limit {limit.name} must be at least 1")
         if self.depth > 256:
             raise ValueError(f"the depth limit must be at most 256, got {self.depth}")
 

@@ -149,7 +149,11 @@ def _identifier_key(term: Any) -> tuple[Any, ...]:
         return term.node, term.creation, term.id
     if isinstance(term, Reference):
         # Compare by numeric value, regardless of the number of words.
-        return term.node, term.creation, sum(w << 32 * at for at, w in enumerate(term.words))
+        return (
+            term.node,
+            term.creation,
+            sum(word << 32 * index for index, word in enumerate(term.words)),
+        )
     if isinstance(term, Export):
         return 1, term.module, term.function, term.arity
     return 0, term.module, term.index, term.unique, term.data

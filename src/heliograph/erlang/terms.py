@@ -197,7 +197,9 @@ class TermMap(Mapping[Term, Term]):
     def exact(self) -> bytes:
         """Return `exact(self)`, which is cached."""
         if self._exact is None:
-            self._exact = _canonical_map([(k, exact(v)) for k, (_, v) in self._pairs.items()])
+            self._exact = _canonical_map(
+                [(key, exact(item)) for key, (_, item) in self._pairs.items()]
+            )
         return self._exact
 
 
@@ -265,16 +267,16 @@ def _write_canonical(term: Term, add: Callable[[bytes], None]) -> None:
         add(b"f%b;" % term.hex().encode())
     elif isinstance(term, tuple | list):
         add(b"%c%d:" % (b"(" if isinstance(term, tuple) else b"[", len(term)))
-        for each in term:
-            _write_canonical(each, add)
+        for element in term:
+            _write_canonical(element, add)
     elif isinstance(term, TermMap):
         add(term.exact())
     elif isinstance(term, Mapping):
         add(_canonical_map([(exact(key), exact(value)) for key, value in term.items()]))
     elif isinstance(term, ImproperList | BitString | Pid | Reference | Port | Export | Fun):
         add(b"%b{" % type(term).__name__.encode())
-        for each in fields(term):
-            _write_canonical(getattr(term, each.name), add)
+        for field in fields(term):
+            _write_canonical(getattr(term, field.name), add)
     else:
         raise TypeError(f"{type(term).__name__} is not an Erlang term: {term!r}")
 

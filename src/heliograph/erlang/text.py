@@ -150,9 +150,9 @@ class Parser:
         raise TermSyntaxError(reason, self._pos)
 
     def _skip_whitespace(self) -> None:
-        found = _SPACE.match(self._text, self._pos)
-        assert found is not None  # the pattern also matches the empty string
-        self._pos = found.end()
+        match = _SPACE.match(self._text, self._pos)
+        assert match is not None  # the pattern also matches the empty string
+        self._pos = match.end()
 
     def _accept(self, token: str) -> bool:
         self._skip_whitespace()
@@ -166,10 +166,10 @@ class Parser:
             self._fail(f"expected `{token}`")
 
     def _match(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        found = pattern.match(self._text, self._pos)
-        if found is not None:
-            self._pos = found.end()
-        return found
+        match = pattern.match(self._text, self._pos)
+        if match is not None:
+            self._pos = match.end()
+        return match
 
     def _parse_term(self) -> Term:
         self._skip_whitespace()
@@ -184,8 +184,8 @@ class Parser:
             return [*map(ord, self._parse_strings())]
         if self._accept("<<"):
             return self._parse_binary()
-        if found := self._match(_OPAQUE):
-            return self.opaque(found["kind"] or "Pid", found["pid"] or found["rest"])
+        if opaque := self._match(_OPAQUE):
+            return self.opaque(opaque["kind"] or "Pid", opaque["pid"] or opaque["rest"])
         if self._accept("..."):
             return self.cut()
         if first and first in "{[#":
@@ -253,25 +253,27 @@ class Parser:
 
     def _parse_binary(self) -> Term:
         data = bytearray()
-        held = count = 0  # the value and number of the bits that don't fill a byte yet
+        pending_bits = pending_count = (
+            0  # the value and number of the bits that don't fill a byte yet
+        )
         if self._accept(">>"):
             return b""
         while True:
             for value, size in self._parse_segment():
-                if size == 8 and not count:
+                if size == 8 and not pending_count:
                     data.append(value & 255)
                     continue
-                held = held << size | value & ((1 << size) - 1)
-                count += size
-                whole_bytes, count = divmod(count, 8)
-                data += (held >> count).to_bytes(whole_bytes)
-                held &= (1 << count) - 1
+                pending_bits = pending_bits << size | value & ((1 << size) - 1)
+                pending_count += size
+                whole_bytes, pending_count = divmod(pending_count, 8)
+                data += (pending_bits >> pending_count).to_bytes(whole_bytes)
+                pending_bits &= (1 << pending_count) - 1
             if self._accept(">>"):
                 break
             self._expect(",")
-        if not count:
+        if not pending_count:
             return bytes(data)
-        return BitString(bytes(data) + bytes([held << 8 - count]), count)
+        return BitString(bytes(data) + bytes([pending_bits << 8 - pending_count]), pending_count)
 
     def _parse_segment(self) -> Iterable[tuple[int, int]]:
         """Parse one segment of a binary into pairs of a value and its size in bits."""
@@ -312,10 +314,10 @@ class Parser:
         if self._text.startswith("'", self._pos):
             name = self._parse_quoted("'")
         else:
-            found = self._match(_PLAIN_ATOM)
-            if found is None:
+            match = self._match(_PLAIN_ATOM)
+            if match is None:
                 self._fail("expected a term")
-            name = found[0]
+            name = match[0]
             if name in _RESERVED and name != "fun":
                 self._fail(f"{name} is a reserved word; the atom is written '{name}'")
         if len(name) > 255:
@@ -331,21 +333,21 @@ class Parser:
                 self._fail("expected a character")
             self._pos += 1
             return ord(self._text[self._pos - 1])
-        found = self._match(_NUMBER)
-        if found is None:
+        match = self._match(_NUMBER)
+        if match is None:
             self._fail("expected a number")
         try:
-            if found["float"]:
-                number = float(found["float"])
+            if match["float"]:
+                number = float(match["float"])
                 if not isfinite(number):
                     self._fail("Erlang has no infinite floats")
                 return number
-            if found["base"]:
-                base = int(found["base"])
+            if match["base"]:
+                base = int(match["base"])
                 if not 2 <= base <= 36:
                     self._fail(f"the base of a number is 2 to 36, not {base}")
-                return int(found["digits"], base)
-            return int(found["integer"])
+                return int(match["digits"], base)
+            return int(match["integer"])
         except ValueError as error:
             self._fail(f"invalid number: {error}")
 
@@ -363,23 +365,23 @@ class Parser:
         self._pos += 1
         parts: list[str] = []
         while True:
-            at = self._pos
-            while self._text[at : at + 1] not in {quote, "\\", ""}:
-                at += 1
-            parts.append(self._text[self._pos : at])
-            self._pos = at + 1
-            if at >= len(self._text):
+            end = self._pos
+            while self._text[end : end + 1] not in {quote, "\\", ""}:
+                end += 1
+            parts.append(self._text[self._pos : end])
+            self._pos = end + 1
+            if end >= len(self._text):
                 self._pos = start
                 self._fail(f"the closing {quote} is missing")
-            if self._text[at] == quote:
+            if self._text[end] == quote:
                 return "".join(parts)
             parts.append(self._parse_escape())
 
     def _parse_escape(self) -> str:
-        found = self._match(_ESCAPED)
-        if found is None:
+        match = self._match(_ESCAPED)
+        if match is None:
             self._fail("expected an escape sequence")
-        braced, pair, octal, control, literal = found.groups()
+        braced, pair, octal, control, literal = match.groups()
         if braced or pair:
             point = int(braced or pair, 16)
         elif octal:
@@ -461,9 +463,9 @@ class _Writer:
     def _write_sequence(self, opening: str, elements: Iterable[Term], end: str) -> None:
         self._add(opening)
         separator = ""
-        for each in elements:
+        for element in elements:
             self._add(separator)
-            self.write(each)
+            self.write(element)
             separator = ","
         self._add(end)
 
@@ -485,11 +487,11 @@ class _Writer:
             text = data.decode()
         except UnicodeDecodeError:
             text = "\0"
-        if all(each.isprintable() or each in _ESCAPE_SEQUENCES for each in text):
+        if all(character.isprintable() or character in _ESCAPE_SEQUENCES for character in text):
             end = '">>' if text.isascii() else '"/utf8>>'
             self._add('<<"')
-            for each in text:
-                self._add(_format_character(each, '"'))
+            for character in text:
+                self._add(_format_character(character, '"'))
             self._add(end)
         else:
             self._write_sequence("<<", data, ">>")
@@ -513,10 +515,10 @@ def _format_atom(text: str) -> str:
         return text
     escaped = "".join(
         [
-            _format_character(each, "'")
-            if each.isprintable() or each in _ESCAPE_SEQUENCES
-            else f"\\x{{{ord(each):x}}}"
-            for each in text
+            _format_character(character, "'")
+            if character.isprintable() or character in _ESCAPE_SEQUENCES
+            else f"\\x{{{ord(character):x}}}"
+            for character in text
         ]
     )
     return f"'{escaped}'"

@@ -39,17 +39,17 @@ async def resolve(text: str) -> tuple[ListenAddr, ...]:
         OSError: The host is unknown, or only has link-local IPv6 addresses.
     """
     host, port = parse_address(text, min_port=1)
-    found = await addresses(host, port)
-    usable = [at[0] for *_, at in found if not needs_zone(at[0])]
+    results = await addresses(host, port)
+    usable = [sockaddr[0] for *_, sockaddr in results if not needs_zone(sockaddr[0])]
     if not usable:
         raise OSError(NEEDS_ZONE)
-    return tuple(dict.fromkeys(ListenAddr(at, port) for at in usable))
+    return tuple(dict.fromkeys(ListenAddr(ip, port) for ip in usable))
 
 
 def needs_zone(address: str) -> bool:
     """Return whether an IP address requires a zone ID, so that it can't be shared with peers."""
-    found = ip_address(address)
-    return found.version == 6 and found.is_link_local
+    parsed = ip_address(address)
+    return parsed.version == 6 and parsed.is_link_local
 
 
 def check_node_name(name: object) -> str:
@@ -59,8 +59,8 @@ def check_node_name(name: object) -> str:
         ValueError: The name is not of the form `name@host`, or is too long for an atom.
     """
     if isinstance(name, str) and len(name) <= 255 and name.isprintable():
-        before, _, after = name.partition("@")
-        if before and after:
+        local_name, _, host = name.partition("@")
+        if local_name and host:
             return name
     raise ValueError(f"invalid node name {name!r}: expected name@host, at most 255 characters")
 

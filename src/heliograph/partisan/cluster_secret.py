@@ -32,10 +32,10 @@ def load_keyring(secret: object, source: str = "secret") -> Keyring | None:
             return None
         # An empty value usually means that a deployment failed to inject the secret, so it must
         # not disable authentication.
-        secret = [each.strip() for each in value.split(",")]
+        secret = [key.strip() for key in value.split(",")]
         source = f"{_ENVIRONMENT_VARIABLE} (a comma-separated list of keys)"
     secret = as_tuple(secret)
-    keys = [_encode_key(each, source) for each in secret]
+    keys = [_encode_key(key, source) for key in secret]
     if not any(keys):
         raise ValueError(f"{source} is empty: {_HINT}")
     if min(map(len, keys)) < MIN_KEY_BYTES:

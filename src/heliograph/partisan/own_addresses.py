@@ -45,17 +45,23 @@ async def advertised_addresses(
     """
     advertised = listening
     if advertise:
-        advertised = [at for text in advertise for at in await _resolve_advertised(name, text)]
-        families = {":" in at.host for at in listening}
-        advertised = [at for at in advertised if (":" in at.host) in families] or advertised
-    elif all(needs_zone(at.host) for at in listening):
+        advertised = [
+            address for text in advertise for address in await _resolve_advertised(name, text)
+        ]
+        families = {":" in address.host for address in listening}
+        advertised = [
+            address for address in advertised if (":" in address.host) in families
+        ] or advertised
+    elif all(needs_zone(address.host) for address in listening):
         raise ListenError(f"{name} cannot listen only on {listening[0]}: {NEEDS_ZONE}")
-    found = [
-        ListenAddr(await _pick_host_address(name, at), at.port) if is_wildcard(at.host) else at
-        for at in advertised
-        if not needs_zone(at.host)
+    usable = [
+        ListenAddr(await _pick_host_address(name, address), address.port)
+        if is_wildcard(address.host)
+        else address
+        for address in advertised
+        if not needs_zone(address.host)
     ]
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(usable))
 
 
 async def _resolve_advertised(name: str, text: str) -> tuple[ListenAddr, ...]:
@@ -77,9 +83,9 @@ async def _pick_host_address(name: str, listening: ListenAddr) -> str:
     family = socket.AF_INET if version == 4 else socket.AF_INET6
     for host in (name.partition("@")[2], socket.gethostname()):
         with anyio.move_on_after(_LOOKUP_TIMEOUT_S), suppress(OSError, UnicodeError):
-            for *_, found in await addresses(host, None, family=family):
-                if _is_external(found[0]) and _is_local_address(found[0], family):
-                    return str(found[0])
+            for *_, sockaddr in await addresses(host, None, family=family):
+                if _is_external(sockaddr[0]) and _is_local_address(sockaddr[0], family):
+                    return str(sockaddr[0])
     for address in _interface_addresses(version):
         if _is_external(address):
             return address
@@ -93,8 +99,8 @@ async def _pick_host_address(name: str, listening: ListenAddr) -> str:
 
 
 def _is_external(address: str) -> bool:
-    found = ip_address(address)
-    return not (found.is_loopback or found.is_link_local or found.is_unspecified)
+    parsed = ip_address(address)
+    return not (parsed.is_loopback or parsed.is_link_local or parsed.is_unspecified)
 
 
 def _is_local_address(address: str, family: int) -> bool:

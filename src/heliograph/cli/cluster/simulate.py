@@ -58,12 +58,12 @@ def simulate(
     from heliograph.partisan.simulator.scenario import ScenarioError, load
 
     try:
-        wanted = load(scenario, changes)
+        settings = load(scenario, changes)
     except ScenarioError as error:
         output.fail(ctx, ExitCode.INVALID, f"{scenario}: {error}")
     started_at = time.monotonic()
     with _progress() as progress:
-        result = run(wanted, progress)
+        result = run(settings, progress)
     if output.json:
         output.document(document(result))
     else:
@@ -72,7 +72,7 @@ def simulate(
         write_bytes(plot, svg(result).encode())
     elapsed_s = time.monotonic() - started_at
     output.note(
-        f"{wanted.name or wanted.kind}: {plural(wanted.nodes, 'node')}, seed {wanted.seed},"
+        f"{settings.name or settings.kind}: {plural(settings.nodes, 'node')}, seed {settings.seed},"
         f" {result.events:,} events in {elapsed_s:.1f} s"
     )
 

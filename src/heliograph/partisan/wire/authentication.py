@@ -252,7 +252,7 @@ def _body(frame: bytes, header: bytes) -> bytes:
 
 
 def _pack(fields: Iterable[bytes], width: int = 2) -> bytes:
-    return b"".join(len(each).to_bytes(width) + each for each in fields)
+    return b"".join(len(field).to_bytes(width) + field for field in fields)
 
 
 def _unpack(data: bytes, count: int) -> tuple[list[bytes], bytes]:

@@ -53,7 +53,7 @@ class ListenAddr:
         packed = ip_address(self.host).packed
         if len(packed) == 4:
             return {_IP: tuple(packed), _PORT: self.port}
-        words = [int.from_bytes(packed[at : at + 2]) for at in range(0, 16, 2)]
+        words = [int.from_bytes(packed[start : start + 2]) for start in range(0, 16, 2)]
         return {_IP: tuple(words), _PORT: self.port}
 
     @classmethod
@@ -175,10 +175,10 @@ class NodeSpec:
 
     def term(self) -> Term:
         """Return the spec in wire format."""
-        channels: dict[Term, Term] = {each.name: each.term() for each in self.channels}
+        channels: dict[Term, Term] = {channel.name: channel.term() for channel in self.channels}
         return {
             _CHANNELS: channels,
-            _LISTEN_ADDRS: [each.term() for each in self.listen_addrs],
+            _LISTEN_ADDRS: [address.term() for address in self.listen_addrs],
             _NAME: self.name,
             **dict(self.extra),
         }
@@ -199,8 +199,8 @@ class NodeSpec:
             } if isinstance(term, dict):
                 return cls(
                     name,
-                    tuple([ListenAddr.parse(each) for each in addresses]),
-                    tuple([ChannelSpec.parse(*each) for each in channels.items()]),
+                    tuple([ListenAddr.parse(address) for address in addresses]),
+                    tuple([ChannelSpec.parse(*channel) for channel in channels.items()]),
                     tuple(extra.items()),
                 )
             case _:
