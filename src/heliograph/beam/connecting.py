@@ -7,13 +7,14 @@ import os
 import ssl
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import anyio
 
 from heliograph.beam.distribution.cookies import Cookie, find_cookie
 from heliograph.beam.distribution.distribution_connection import open_link
-from heliograph.beam.errors import UnreachableError
+from heliograph.beam.errors import RefusedError, UnreachableError
 from heliograph.beam.node import open_node
 
 if TYPE_CHECKING:
@@ -64,9 +65,17 @@ async def connect(
     if not name or not host or "@" in host:
         raise ValueError(f"invalid node name {node!r}: expected name@host")
     secret = find_cookie(cookie_file) if cookie is None else Cookie(cookie)
+    open_with = partial(open_link, node, port=port, epmd_port=epmd_port, tls=tls)
     try:
         with anyio.fail_after(timeout):
-            link = await open_link(node, secret, port=port, epmd_port=epmd_port, tls=tls)
+            try:
+                link = await open_with(secret)
+            except RefusedError:
+                # The encoding of a non-ASCII cookie depends on the node's locale.
+                latin1_secret = secret.in_latin1()
+                if latin1_secret is None:
+                    raise
+                link = await open_with(latin1_secret)
     except TimeoutError:
         raise UnreachableError(f"{node} did not respond within {timeout:g} s") from None
     try:

@@ -26,19 +26,30 @@ class Cookie:
         CookieError: The cookie is empty or too long.
     """
 
-    __slots__ = ("_text",)
+    __slots__ = ("_encoding", "_text")
 
-    def __init__(self, text: str, source: str = "the cookie") -> None:
+    def __init__(self, text: str, source: str = "the cookie", encoding: str = "utf-8") -> None:
         if not 1 <= len(text) <= _MAX_LENGTH:
             raise CookieError(f"{source} must have 1 to {_MAX_LENGTH} characters, not {len(text)}")
         self._text = text
+        self._encoding = encoding
 
     def __repr__(self) -> str:
         return "Cookie(...)"
 
     def reveal(self) -> bytes:
         """Return the secret. Only the handshake should call this."""
-        return self._text.encode()
+        return self._text.encode(self._encoding)
+
+    def in_latin1(self) -> Cookie | None:
+        """Return the cookie in Latin-1, or None if that is impossible or makes no difference.
+
+        Erlang hashes one byte per character. In a UTF-8 locale, `-setcookie sécret` therefore
+        yields Latin-1. In the C locale, each byte of the UTF-8 argument counts as a character.
+        """
+        if self._text.isascii() or max(self._text) > "\xff":
+            return None
+        return Cookie(self._text, encoding="latin-1")
 
 
 def find_cookie(file: str | os.PathLike[str] | None = None) -> Cookie:
@@ -61,7 +72,9 @@ def find_cookie(file: str | os.PathLike[str] | None = None) -> Cookie:
         raise CookieError(f"cannot read the cookie file {path}: {reason}{fix}") from None
     # `mix release` creates a world-readable cookie file, and the release relies on that mode.
     is_release_cookie = path.absolute().parts[-2:] == ("releases", "COOKIE")
-    if mode & (stat.S_IRWXG | stat.S_IRWXO) and not is_release_cookie:
+    # Windows uses access control lists, and reports every file as readable by everyone.
+    is_shared = sys.platform != "win32" and mode & (stat.S_IRWXG | stat.S_IRWXO)
+    if is_shared and not is_release_cookie:
         raise CookieError(
             f"other users can read or write the cookie file {path}: run chmod 600 {path}"
         )
