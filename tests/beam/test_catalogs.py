@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 
@@ -14,11 +15,15 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from heliograph import otel
+from heliograph.beam import catalogs
+from heliograph.catalog import load
 from heliograph.catalog.checks.lint import lint
 from heliograph.catalog.errors import UnknownCatalogError
 from heliograph.catalog.loading.loader import load_document
 from heliograph.testing import capture
+from tests.beam.erlang_nodes import SHOP_CATALOG
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 FOLDER = Path(__file__).parents[2] / "catalogs" / "beam"
 FILES = sorted(FOLDER.glob("*.yaml"))
@@ -148,3 +153,21 @@ async def test_a_node_gives_its_own_numbers_without_a_poller(shop) -> None:
     assert queues.measurements.keys() == {"total", "cpu", "io"}
     assert counts.measurements["process_limit"] > counts.measurements["process_count"] > 0
     assert terms.measurements["count"] > 0
+
+
+def test_loaded_catalog_is_extended_with_the_observers_events() -> None:
+    catalog = catalogs.read(load(SHOP_CATALOG))
+
+    assert {"shop.order.placed", "beam.events.dropped"} <= catalog.events.keys()
+    assert catalogs.read(catalog) is catalog
+
+
+@pytest.mark.anyio
+async def test_polling_stops_at_the_end_of_the_events_block(shop) -> None:
+    async with shop.connect() as node:
+        tasks_before = asyncio.all_tasks()
+        async with node.events("vm"):
+            polling_tasks = asyncio.all_tasks() - tasks_before
+
+        assert polling_tasks
+        await async_wait_until(lambda: all(task.done() for task in polling_tasks))

@@ -35,6 +35,9 @@ __all__ = ["EventReceiver", "Process"]
 _MAX_PROCESSES: Final = 10_000
 _MAX_OPEN_SPANS_PER_PROCESS: Final = 64
 
+_STALE_EPOCH: Final = -1
+"""The drop epoch of a process whose events may have been missed between two observations."""
+
 # IDs for spans without a `telemetry_span_context`. They are never reused, because spans from an
 # earlier observation may still be open.
 _span_ids: Final = count(1)
@@ -49,6 +52,16 @@ class OpenSpan(NamedTuple):
     metadata: Mapping[str, Any]
     """The metadata of the start event."""
     started_ns: int
+
+
+class Crash(NamedTuple):
+    """The abnormal exit of a process that has open spans."""
+
+    noticed_at: float
+    """When the observer learned of the exit, on its monotonic clock."""
+    time_ns: int
+    """The node's system time at the exit."""
+    reason: BaseException
 
 
 class Process:
@@ -105,8 +118,7 @@ class EventReceiver:
         self._owners: dict[tuple[str | None, Hashable], bytes] = {}
         # The names of spans that have been started by one process and ended by another.
         self._handed_off: set[str] = set()
-        # For each crashed process: when the crash was noticed, its time on the node, the reason.
-        self._crashed: dict[bytes, tuple[float, int, BaseException]] = {}
+        self._crashed: dict[bytes, Crash] = {}
         self._drop_epoch = 0
         self._default_context = Context()
 
@@ -242,30 +254,27 @@ class EventReceiver:
             reason: The exit reason.
         """
         if pid in self.processes:
-            self._crashed[pid] = monotonic(), time, reason
+            self._crashed[pid] = Crash(monotonic(), time, reason)
             self._fail(pid, lambda each: (each.span, each.context) not in self._owners)
 
     def fail_late(self, waiting: float) -> None:
         """Fail the remaining spans of processes that crashed at least `waiting` seconds ago."""
-        for pid, (crashed_at, _, _) in [*self._crashed.items()]:
-            if monotonic() - crashed_at < waiting:
-                break
-            self._fail(pid, lambda _: True)
-            self._crashed.pop(pid, None)
+        for pid, crash in list(self._crashed.items()):
+            if monotonic() - crash.noticed_at >= waiting:
+                self._fail(pid, lambda _: True)
+                self._crashed.pop(pid, None)
 
     def _fail(self, pid: bytes, lost: Callable[[OpenSpan], bool]) -> None:
         """Emit an exception event, dated at the process's exit, for each span `lost` selects."""
         process = self.processes[pid]
-        if (
-            process.drop_epoch != self._drop_epoch
-        ):  # the spans may have ended in events that were dropped
-            return
+        if process.drop_epoch != self._drop_epoch:
+            return  # the spans may have ended in events that were dropped
         _, time, reason = self._crashed[pid]
         for each in reversed([*filter(lost, process.open)]):
             metadata = {
                 key: value
                 for key, value in each.metadata.items()
-                if key in self._failures[each.span]
+                if key in self._failures.get(each.span, ())
             }
             failure = {"kind": "exit", "reason": reason, "stacktrace": StackSummary()}
             metadata |= {SPAN_CONTEXT: each.context, **failure}
@@ -290,12 +299,37 @@ class EventReceiver:
         self._crashed.pop(pid, None)
         return remaining
 
-    def adopt(self, pid: bytes, operations: Iterable[OpenSpan]) -> None:
-        """Track spans that started during an earlier observation."""
-        process = self.processes.setdefault(pid, Process(-1, Context()))
-        process.open[:0] = operations
-        for each in process.open:
-            self._owners[each.span, each.context] = pid
+    def take_over(
+        self, earlier: EventReceiver, can_end: Callable[[Hashable], bool]
+    ) -> list[OpenSpan]:
+        """Adopt the open spans and known crashes of an earlier observation of the same node.
+
+        Args:
+            earlier: The earlier observation's receiver, which is left empty.
+            can_end: Returns whether a `telemetry_span_context` identifies its span across
+                observations.
+
+        Returns:
+            The spans that can no longer end. Those of crashed processes fail instead.
+        """
+        for pid in list(earlier._crashed):
+            earlier._fail(pid, lambda span: not can_end(span.context))
+        lost = []
+        for pid, earlier_process in list(earlier.processes.items()):
+            crash = earlier._crashed.get(pid)
+            spans = earlier.forget(pid)
+            lost += [span for span in spans if not can_end(span.context)]
+            adopted = [span for span in spans if can_end(span.context)]
+            if not adopted:
+                continue
+            process = self.processes.setdefault(pid, Process(_STALE_EPOCH, Context()))
+            process.open[:0] = adopted
+            for span in adopted:
+                self._owners[span.span, span.context] = pid
+            if crash is not None and earlier_process.drop_epoch == earlier._drop_epoch:
+                self._crashed[pid] = crash
+                process.drop_epoch = self._drop_epoch
+        return lost
 
     def _end(
         self, pid: bytes, route: Route, measurements: Mapping[str, Any], metadata: dict[str, Any]

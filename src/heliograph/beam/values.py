@@ -6,6 +6,7 @@
 | `nil`, `undefined`               | None, or omitted if the field is optional           |
 | another atom, or a module        | a string, without the `Elixir.` prefix              |
 | a binary                         | a string, or bytes if it isn't valid UTF-8          |
+| a binary in a `bytes` field      | bytes                                               |
 | a charlist                       | a string, in a `string` field                       |
 | `:ok`, `{:ok, v}`, `{:error, r}` | `Ok(...)` or `Error(...)`, in a `result` field      |
 | an exception                     | an exception whose class has the same name          |
@@ -44,6 +45,8 @@ ABSENT: Final = Atom("")
 NOTHING: Final = frozenset({"nil", "undefined"})
 _MAX_EXCEPTION_CLASSES: Final = 256
 _MAX_FORMATTED_CHARS: Final = 2048
+_MAX_STRING_BYTES: Final = 2048
+"""The length to which the tap truncates a binary."""
 
 
 class NodeError(Exception):
@@ -71,6 +74,14 @@ def unknown_exception() -> NodeError:
     return _create_exception("_OTHER")
 
 
+def _decode_if_text(binary: bytes) -> str | bytes:
+    """Decode a binary as UTF-8, or return it unchanged if it isn't valid UTF-8."""
+    try:
+        return binary.decode()
+    except UnicodeDecodeError:
+        return binary
+
+
 def _to_string(term: Term) -> object:
     """Convert the value of a `string` field."""
     if type(term) is bytes:
@@ -78,8 +89,10 @@ def _to_string(term: Term) -> object:
             return term.decode()
         except UnicodeDecodeError as error:
             # The tap truncates long strings, possibly in the middle of a character.
-            truncated = error.reason == "unexpected end of data"
-            return term[: error.start].decode() if truncated else term
+            is_truncated = (
+                len(term) == _MAX_STRING_BYTES and error.reason == "unexpected end of data"
+            )
+            return term[: error.start].decode() if is_truncated else term
     if type(term) is Atom:
         return None if term in NOTHING else term.removeprefix("Elixir.")
     if type(term) is bool:
@@ -97,13 +110,13 @@ def _to_builtin(term: Term) -> Any:
     if type(term) is int:
         return term
     if type(term) is bytes:
-        return _to_string(term)
+        return _decode_if_text(term)
     if type(term) is Atom:
         return None if term in NOTHING else term.removeprefix("Elixir.")
     if type(term) is list:
-        return [_to_builtin(each) for each in term]
+        return [_to_builtin(element) for element in term]
     if type(term) is tuple:
-        return tuple([_to_builtin(each) for each in term])
+        return tuple([_to_builtin(element) for element in term])
     if isinstance(term, Fun | Export):
         # Omit a closure's captured variables, which may be sensitive.
         return f"fun {term.module}:{getattr(term, 'function', '...')}"
@@ -118,8 +131,25 @@ def _to_builtin(term: Term) -> Any:
 
 
 def operation(term: Term) -> object:
-    """Convert a `telemetry_span_context`, which is almost always a reference."""
-    return term if type(term) is Reference else _to_builtin(term)
+    """Convert a `telemetry_span_context`, which is usually a reference, to a hashable value."""
+    if type(term) is Reference:
+        return term
+    context = _to_builtin(term)
+    try:
+        hash(context)
+    except TypeError:  # it is, or contains, a map or a list
+        return repr(context)
+    return context
+
+
+def _to_bytes(term: Term) -> object:
+    """Convert the value of a `bytes` field."""
+    return term if type(term) is bytes else _to_builtin(term)
+
+
+def _list_of(convert: Convert) -> Convert:
+    """Return the converter of an array field, given that of its elements."""
+    return lambda term: [*map(convert, term)] if type(term) is list else _to_builtin(term)
 
 
 def _to_result(term: Term) -> object:
@@ -167,14 +197,14 @@ def _to_exception(term: Term) -> NodeError:
 
 def _to_stack_summary(term: Term) -> StackSummary:
     """Convert a stack trace to Python's order, with the most recent call last."""
-    found = StackSummary()
+    summary = StackSummary()
     for frame in reversed(term) if isinstance(term, list) else ():
         match frame:
             case (Atom() as module, Atom() as function, int(arity), int(line)):
                 name = f"{function}/{arity}"
                 filename = module.removeprefix("Elixir.")
-                found.append(FrameSummary(filename, line, name, lookup_line=False, line=""))
-    return found
+                summary.append(FrameSummary(filename, line, name, lookup_line=False, line=""))
+    return summary
 
 
 def nanoseconds(frequency: int) -> Convert:
@@ -211,9 +241,9 @@ def samples(term: Term) -> Mapping[str, Any]:
 
 _CONVERTERS: Final[Mapping[str, Convert]] = {
     "string": _to_string,
-    "string[]": lambda term: (
-        [_to_string(each) for each in term] if type(term) is list else _to_builtin(term)
-    ),
+    "string[]": _list_of(_to_string),
+    "bytes": _to_bytes,
+    "bytes[]": _list_of(_to_bytes),
     "result": _to_result,
     "exception": _to_exception,
     "stacktrace": _to_stack_summary,
