@@ -4,13 +4,37 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
+import anyio
 import pytest
 
-from heliograph.partisan import Channel
+from heliograph.partisan import Channel, ClientServer, UnknownNodeError
+from heliograph.partisan.discovery import DiscoveryConfig, FileSource
+from heliograph.partisan.faults import Fault, Faults
 from tests.partisan.node.support import receive_exactly
-from tests.support.cluster import cluster, make_node, wait_until_connected
+from tests.support.cluster import (
+    FAST_TIMERS,
+    MILLISECOND,
+    Cluster,
+    assert_join_fails,
+    cluster,
+    make_node,
+    wait_until_connected,
+)
 from tests.support.virtual_time import virtual_time
+from tests.support.waiting import async_wait_until
+
+FORGETFUL = replace(FAST_TIMERS, forget_after=500 * MILLISECOND)
+
+
+def member_states(node):
+    return {member.name: member.state for member in node.members()}
+
+
+def delay_messages(sender, receiver):
+    between = (f"{sender}@127.0.0.1",), (f"{receiver}@127.0.0.1",)
+    return Faults([Fault("delay", time=0.5, frames="messages", between=between)], seed=1)
 
 
 @pytest.mark.parametrize("crash", [False, True], ids=["stop", "crash"])
@@ -56,6 +80,144 @@ async def test_renamed_node_can_take_over_the_address_of_a_removed_member():
 
         await wait_until_connected([a, c])
         assert c.listen_addrs == b.listen_addrs
+
+
+@virtual_time
+async def test_late_result_for_the_previous_incarnation_is_not_returned_by_a_new_call():
+    async def echo_after(seconds):
+        await anyio.sleep(seconds)
+        return seconds
+
+    async with cluster("server", "client") as nodes:
+        server, client = nodes
+        server.serve("test", "echo_after", echo_after)
+        with anyio.move_on_after(0.1):
+            await client.call(server.name, "test", "echo_after", [2])
+
+        client = await nodes.restart(client, crash=True, join=server)
+
+        assert await client.call(server.name, "test", "echo_after", [3]) == 3
+
+
+@virtual_time
+async def test_client_queues_acknowledged_messages_while_its_server_restarts():
+    async with Cluster() as nodes:
+        server = await nodes.start("server", manager=ClientServer("server"))
+        client = await nodes.start("client", manager=ClientServer("client"), join=server)
+        await nodes.stop(server)
+        await async_wait_until(lambda: server.name not in member_states(client))
+
+        await client.send(server.name, "jobs", "queued", ack=True)
+
+        server = await nodes.restart(server)
+        assert await server.register("jobs").receive(timeout=15) == "queued"
+
+
+@virtual_time
+async def test_answer_waits_for_the_question_of_a_restarted_sender():
+    async with cluster("a", "b", "c", causal_labels=["chat"]) as nodes:
+        a, b, c = nodes
+        at_b, at_c = b.register("chat"), c.register("chat")
+        for _ in range(2):
+            a = await nodes.restart(a, join=b, faults=delay_messages("a", "c"))
+            await wait_until_connected(nodes)
+            for peer in (c, b):
+                await a.send(peer.name, "chat", "question", causal="chat", ack=True)
+            await at_b.receive()
+            await b.send(c.name, "chat", "answer", causal="chat", ack=True)
+
+            assert await receive_exactly(at_c, 2) == ["question", "answer"]
+
+
+@virtual_time
+async def test_causal_messages_queued_for_a_restarting_receiver_keep_their_order(telemetry_events):
+    async with cluster(
+        "a", "b", "c", causal_labels=["chat"], faults=delay_messages("a", "c")
+    ) as nodes:
+        a, b, c = nodes
+        at_b, at_c = b.register("chat"), c.register("chat")
+        await a.send(c.name, "chat", "greeting", causal="chat", ack=True)
+        await at_c.receive()
+        await anyio.sleep(2)  # until the read receipt has arrived
+        await nodes.stop(c)
+        await async_wait_until(lambda: member_states(b)[c.name] == "down")
+        for peer in (c, b):
+            await a.send(peer.name, "chat", "question", causal="chat", ack=True)
+        await at_b.receive()
+        await b.send(c.name, "chat", "answer", causal="chat", ack=True)
+
+        at_c = (await nodes.restart(c)).register("chat")
+
+        assert await receive_exactly(at_c, 2) == ["question", "answer"]
+    telemetry_events.assert_none("partisan.message.forced", "partisan.message.dropped")
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [{"new_address": True}, {"name": "successor"}, {"channels": [Channel("bulk")]}],
+    ids=["new address", "renamed", "other channels"],
+)
+@virtual_time
+async def test_discovery_finds_a_restarted_seed(changes, tmp_path, telemetry_events):
+    seeds = tmp_path / "seeds"
+    async with Cluster() as nodes:
+        seed = await nodes.start("seed")
+        seeds.write_text(seed.listen_addrs[0])
+        config = DiscoveryConfig(interval=0.2, backoff=0.02)
+        web = await nodes.start("web", discovery=[FileSource(seeds)], discovery_config=config)
+        await wait_until_connected(nodes)
+
+        seed = await nodes.restart(seed, **changes)
+        seeds.write_text(seed.listen_addrs[0])
+
+        await async_wait_until(lambda: member_states(seed).get(web.name) == "up")
+        await async_wait_until(lambda: member_states(web).get(seed.name) == "up")
+    conflicts = telemetry_events.named("partisan.membership.conflict")
+    assert "name" not in [event.metadata["setting"] for event in conflicts]
+
+
+@pytest.mark.parametrize("remover", ["a", "c"])
+@virtual_time
+async def test_member_can_be_removed_after_a_failed_join(remover):
+    async with cluster("a", "b", "c") as nodes:
+        a, b, c = nodes
+        await nodes.stop(b)
+        await async_wait_until(lambda: member_states(a)[b.name] == "down")
+        await assert_join_fails(a, b.name, b.listen_addrs[0])
+
+        await {"a": a, "c": c}[remover].leave(b.name)
+
+        await nodes.restart(b)
+        await anyio.sleep(1)
+        assert b.name not in member_states(a)
+        with pytest.raises(UnknownNodeError):
+            await a.send(b.name, "jobs", 1, ack=True)
+
+
+@virtual_time
+async def test_forget_after_does_not_cancel_a_waiting_join():
+    async with Cluster() as nodes:
+        seed = await nodes.start("seed")
+        await nodes.stop(seed)
+        a = await nodes.start("a", protocol=FORGETFUL)
+
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(a.join, seed.name, seed.listen_addrs[0])
+            await anyio.sleep(2)
+            await nodes.restart(seed)
+
+        assert seed.name in member_states(a)
+
+
+@virtual_time
+async def test_member_is_partial_while_one_of_its_connections_is_down():
+    async with cluster("a", "b") as (a, b):
+        await b._driver.listeners.close()
+        link = a._driver.link_to(b.name, "data")
+
+        link.abort("failure")
+
+        await async_wait_until(lambda: member_states(a)[b.name] == "partial")
 
 
 @virtual_time

@@ -85,6 +85,45 @@ def test_a_node_that_has_restarted_is_not_expected_to_remember() -> None:
     assert contents(order(B).received(sender.emit(B, SINK, 2), 0)) == [2]
 
 
+def test_restarted_sender_does_not_reuse_its_counts() -> None:
+    receiver = order(B)
+    receiver.received(order(A).emit(B, SINK, "before", timestamp=1_000), 0)
+    restarted = order(A)
+    first, second = (restarted.emit(B, SINK, number, timestamp=2_000) for number in (1, 2))
+
+    assert receiver.received(second, 0) == []
+    assert contents(receiver.received(first, 0)) == [1, 2]
+
+
+def test_baseline_only_covers_the_messages_that_are_not_resent() -> None:
+    sender, restarted = order(A), order(B)
+    _, second, third = (sender.emit(B, SINK, number) for number in (1, 2, 3))
+    sender.receiver_down(B)
+    baseline = sender.baseline(B, SINK, [second, third])
+
+    assert contents(restarted.received(baseline, 0)) == [[]]
+    assert restarted.received(third, 0) == []
+    assert contents(restarted.received(second, 0)) == [2, 3]
+
+
+def test_baseline_covers_earlier_messages_of_other_senders() -> None:
+    a, c, restarted = order(A), order(C), order(B)
+    c.emit(B, SINK, "received by the previous incarnation")
+    a.received(c.emit(A, SINK, "go"), 0)
+    a.receiver_down(B)
+
+    restarted.received(a.baseline(B, SINK, []), 0)
+
+    assert contents(restarted.received(a.emit(B, SINK, "new"), 0)) == ["new"]
+
+
+def test_receiver_without_earlier_messages_needs_no_baseline() -> None:
+    sender = order(A)
+    sender.receiver_down(B)
+
+    assert sender.baseline(B, SINK, [sender.emit(B, SINK, 1)]) is None
+
+
 def test_receivers_are_remembered_within_bounds() -> None:
     sender = order(A, receivers=2)
     for number in range(5):

@@ -252,9 +252,10 @@ class TestReceiving:
 
     def test_an_acknowledgement_without_a_way_back_is_dropped(self) -> None:
         node = CoreDriver(members=BOTH)
+        inbound = node.accept(N2)
         node.handle(inputs.DialFailed(node.pop_dial(N2).connection))
 
-        effects = node.receive(node.accept(N2), acked(5))
+        effects = node.receive(inbound, acked(5))
 
         assert effects == [Deliver(SINK, 1, N2)]
         assert node.core.statistics.unroutable == 1

@@ -52,6 +52,13 @@ class Join:
 
 
 @dataclass(frozen=True, slots=True)
+class AbandonJoin:
+    """Stop a join that has failed. The contact is discarded, unless it is a member."""
+
+    name: Atom
+
+
+@dataclass(frozen=True, slots=True)
 class Leave:
     """Remove a node from the cluster. If `name` is None, this node leaves."""
 
@@ -220,6 +227,7 @@ Input: TypeAlias = (
     Start
     | Stop
     | Join
+    | AbandonJoin
     | Leave
     | Accepted
     | Dialled

@@ -253,6 +253,11 @@ class OverlayCore(BaseCore):
         )
         return [retry_timer, *self._notify_overlay(on.Join(contact), now)]
 
+    def _abandon_join(self, name: Atom, now: int) -> list[Effect]:
+        if name not in self._joins or self.is_member(name):
+            return []
+        return self._leave(name, now)
+
     def _leave(self, name: Atom, now: int) -> list[Effect]:
         if name == self.name:
             self._joins.clear()
@@ -372,12 +377,12 @@ class OverlayCore(BaseCore):
             return [mismatch, *connection.hangup("protocol_error")]
         run = run_of(connection.state)
         effects = self._close_stale_connections(partner, run, now)
-        renumbered = self.delivery.met(name, run)
+        announcement = self._meet_incarnation(name, run)
         known = partner.connected
         if not known:
             # The handshake takes two round trips: one for the hello and one for the state.
             self._note_latency(name, (now - connection.began) // 2)
-        effects += [connected, *partner.opened(connection.number, channel)]
+        effects += [connected, *partner.opened(connection.number, channel), *announcement]
         if not self.acknowledges(name):
             effects += self._drop_undelivered(name)  # it would crash on them
         first = self._reroute(name, channel) == 1
@@ -387,6 +392,7 @@ class OverlayCore(BaseCore):
         if name in self._joins:
             self._joins[name] = (self._joins[name][0], True)
         effects += self._flush_outbox(partner, now)
+        effects += self._flush_backlog(partner)
         if partner.parting:
             return [*effects, *self._disconnect_peer(partner, partner.parting, now)]
         if not known:
@@ -399,8 +405,10 @@ class OverlayCore(BaseCore):
         if not known:
             effects += self.trees.reached(name, now)
         effects += self._connect(partner, now)
-        if first or renumbered:
-            effects += self._resend(name, None if renumbered else channel, now)
+        if announcement:
+            effects += self._resend(name, None, now)
+        elif first:
+            effects += self._resend(name, channel, now)
         return effects
 
     def _schedule_reconnect(self, peer: Peer, reason: str, now: int) -> list[Effect]:
@@ -572,6 +580,7 @@ class OverlayCore(BaseCore):
         ]
         with self._intentional_close():  # cancel dials to the peer's old addresses
             effects = self.hang_up(stale_dials, "failure", now)
+        partner.expect()
         if partner.dialling:
             return effects
         if not partner.addresses:
@@ -647,7 +656,9 @@ class OverlayCore(BaseCore):
         """Retain a peer's unacknowledged messages for a while, in case it returns."""
         has_unacknowledged = any(len(stream) for stream in self.delivery.streams_to(partner.name))
         if not has_unacknowledged:
-            return self._remove_peer(partner)
+            # The application can send to a server that is down, as to a member of a full mesh.
+            will_return = partner.name in self._joined and self.overlay.reconnects_to(partner.name)
+            return [] if will_return else self._remove_peer(partner)
         partner.kept = partner.kept or now + self.config.retain
         return [out.SetTimer(TimerKey("forget", partner.name), partner.kept)]
 

@@ -7,7 +7,6 @@ import asyncio
 import logging
 import time
 from collections import Counter
-from contextlib import suppress
 from dataclasses import replace
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
@@ -17,7 +16,7 @@ import anyio.lowlevel
 
 from heliograph.erlang.errors import reason_of
 from heliograph.partisan.addresses import check_node_name, resolve
-from heliograph.partisan.errors import JoinError, MismatchError, UnknownNodeError
+from heliograph.partisan.errors import JoinError, MismatchError
 from heliograph.partisan.own_addresses import advertised_addresses
 from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.core import NodeCore
@@ -174,8 +173,8 @@ class PendingJoins:
             self._joins[name] -= 1
             if not self._joins[name]:
                 del self._joins[name]
-                if not done:
-                    _abandon_join(driver, atom)
+                if not done and not driver.stopped:
+                    driver.dispatch(inputs.AbandonJoin(atom))
         cause = failure.cause if isinstance(failure, DialFailure) else failure
         raise JoinError(
             f"{driver.name} could not join {name} at {address} in {seconds:g} s: {reason}"
@@ -227,17 +226,6 @@ async def _wait_for_connect_back(driver: Driver, name: Atom) -> None:
         and not driver.is_connected_by(name)
     ):
         await driver.wait_for_progress()
-
-
-def _abandon_join(driver: Driver, name: Atom) -> None:
-    """Remove a peer whose last join has failed, unless it has become a member.
-
-    Messages queued for the peer are reported as dropped.
-    """
-    if driver.stopped or name not in driver.core.peers or driver.core.is_member(name):
-        return
-    with suppress(UnknownNodeError):  # already removed
-        driver.dispatch(inputs.Leave(name))
 
 
 def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:

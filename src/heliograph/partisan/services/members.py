@@ -63,7 +63,7 @@ def members_of(core: BaseCore) -> list[Member]:
         if spec.name == core.name:
             state = "self"
         elif peer is not None and peer.connected:
-            state = "up" if peer.up else "partial"
+            state = "up" if peer.is_fully_connected else "partial"
         downs = 0 if peer is None else peer.recent_downs(time.monotonic_ns())
         # A node that restarted at another address may have several entries, so use its latest spec.
         latest = core.spec if state == "self" else spec if peer is None else peer.spec

@@ -294,6 +294,13 @@ class Overlay(ABC):
         """Return the candidate neighbors (the passive view), or None if no more are needed."""
         return None
 
+    def reconnects_to(self, peer: Atom) -> bool:  # noqa: ARG002 - optional hook
+        """Return whether a lost neighbor is dialed until it returns, instead of being replaced.
+
+        The node then keeps accepting acknowledged messages for it.
+        """
+        return False
+
     def found(self, node: NodeSpec, now: int) -> None:  # noqa: B027 - optional hook
         """Record a live node, such as one reported by discovery, without connecting to it."""
 

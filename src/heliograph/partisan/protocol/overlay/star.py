@@ -65,6 +65,10 @@ class _FixedTopology(Overlay):
             case _:
                 return []
 
+    def reconnects_to(self, peer: Atom) -> bool:
+        """Return whether the peer is one of the nodes to stay connected to."""
+        return peer in self._targets
+
     def _connect_missing(self) -> list[Effect]:
         missing = [each for name, each in self._targets.items() if name not in self.neighbors]
         return [Connect(tuple(missing))] if missing else []
@@ -146,6 +150,10 @@ class ClientServer(_FixedTopology):
                 return self._on_introduction(peer, message)
             case _:
                 return super().handle(happened, now)
+
+    def reconnects_to(self, peer: Atom) -> bool:
+        """Return True for a client's servers. A server's clients may be gone for good."""
+        return self.tag == _CLIENT and super().reconnects_to(peer)
 
     def _on_tagged_peer(self, peer: Atom, tag: Atom) -> list[Effect]:
         spec = self._targets.get(peer)
