@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from heliograph.web.history.failure_overview import requests_with_same_failure
 from heliograph.web.history.outcomes import FAILED
 from heliograph.web.history.packing import expand_outline, outline_spans
+from heliograph.web.history.request_fields import is_request
 
 if TYPE_CHECKING:
     import sqlite3
@@ -33,65 +34,84 @@ def in_common(connection: sqlite3.Connection, trace_id: str) -> list[dict[str, A
     Only requests with the same name are compared. A value occurs in `failed` out of `all_failed`
     failed requests, and in `others` out of `all_others` successful ones.
     """
-    names = connection.execute("SELECT name FROM trace WHERE id = ?", (trace_id,)).fetchone() or ()
+    row = connection.execute("SELECT name FROM trace WHERE id = ?", (trace_id,)).fetchone()
+    if row is None:
+        return []
+    (name,) = row
     same_failure = [
-        each for each, name, _ in requests_with_same_failure(connection, trace_id) if name in names
+        other_id
+        for other_id, other_name, _ in requests_with_same_failure(connection, trace_id)
+        if other_name == name
     ]
     if len(same_failure) < _MIN_SAMPLE_SIZE:
         return []
     successful = connection.execute(
         f"SELECT id FROM trace WHERE name = ? AND NOT {FAILED} ORDER BY changed DESC LIMIT ?",
-        (*names, _MAX_COMPARED_REQUESTS),
+        (name, _MAX_COMPARED_REQUESTS),
     ).fetchall()
-    failed, all_failed = _count_values(connection, same_failure[:_MAX_COMPARED_REQUESTS])
+    failed, all_failed = _count_values(connection, same_failure[:_MAX_COMPARED_REQUESTS], name)
     others, all_others = _count_values(
-        connection, (each for (each,) in successful if each not in same_failure)
+        connection, (other_id for (other_id,) in successful if other_id not in same_failure), name
     )
     if min(all_failed, all_others) < _MIN_SAMPLE_SIZE:
         return []
     gaps = {
-        each: count / all_failed - others[each] / all_others
-        for each, count in failed.items()
+        attribute: count / all_failed - others[attribute] / all_others
+        for attribute, count in failed.items()
         if count >= _MIN_SAMPLE_SIZE
     }
+    widest_first = sorted(gaps, key=lambda attribute: -gaps[attribute])
     return [
         {
-            "name": each[0],
-            "value": each[1],
-            "failed": failed[each],
+            "name": key,
+            "value": value,
+            "failed": failed[key, value],
             "all_failed": all_failed,
-            "others": others[each],
+            "others": others[key, value],
             "all_others": all_others,
         }
-        for each in sorted(gaps, key=lambda each: -gaps[each])[:_MAX_RESULTS]
-        if gaps[each] >= _MIN_FREQUENCY_GAP
+        for key, value in widest_first[:_MAX_RESULTS]
+        if gaps[key, value] >= _MIN_FREQUENCY_GAP
     ]
 
 
 def _count_values(
-    connection: sqlite3.Connection, traces: Iterable[str]
+    connection: sqlite3.Connection, traces: Iterable[str], name: str
 ) -> tuple[Counter[tuple[str, Any]], int]:
     """Count the attribute values and processes of requests, and the number of requests read."""
     counts: Counter[tuple[str, Any]] = Counter()
-    requests = read = 0
+    request_count = 0
+    spans_read = 0
     for trace_id in traces:
-        if read >= _MAX_SPANS_READ and requests >= _MIN_SAMPLE_SIZE:
+        if spans_read >= _MAX_SPANS_READ and request_count >= _MIN_SAMPLE_SIZE:
             break
-        # The request's root span ends last, so it is in the last chunk.
-        for (data,) in connection.execute(
-            "SELECT data FROM spans WHERE trace = ? AND length(data) < ? ORDER BY id DESC LIMIT 1",
-            (trace_id, _MAX_CHUNK_BYTES),
-        ):
-            spans = list(outline_spans(data))
-            known = {each["id"] for each in spans}
-            roots = [expand_outline(each) for each in spans if each["parent"] not in known]
-            values = {("process", each["from"]) for each in roots}
-            for each in roots:
-                values |= {
-                    (key, value)
-                    for key, value in each["attributes"].items()
-                    if key not in _OUTCOME_ATTRIBUTES and isinstance(value, str | int | float)
-                }
-            counts.update(values)
-            requests, read = requests + 1, read + len(spans)
-    return counts, requests
+        request, span_count = _find_request_span(connection, trace_id, name)
+        spans_read += span_count
+        if request is None:
+            continue
+        request_count += 1
+        counts["process", request["from"]] += 1
+        for key, value in request["attributes"].items():
+            if key not in _OUTCOME_ATTRIBUTES and isinstance(value, str | int | float):
+                counts[key, value] += 1
+    return counts, request_count
+
+
+def _find_request_span(
+    connection: sqlite3.Connection, trace_id: str, name: str
+) -> tuple[dict[str, Any] | None, int]:
+    """Return a trace's request span with this name, if any, and the number of spans read."""
+    # The request's span is usually in the last chunk, unless background work has outlasted it.
+    chunks = connection.execute(
+        "SELECT data FROM spans WHERE trace = ? AND length(data) < ? ORDER BY id DESC",
+        (trace_id, _MAX_CHUNK_BYTES),
+    )
+    spans_read = 0
+    for (data,) in chunks:
+        for outline in outline_spans(data):
+            spans_read += 1
+            if outline["name"] == name and is_request(span := expand_outline(outline)):
+                return span, spans_read
+        if spans_read >= _MAX_SPANS_READ:
+            break
+    return None, spans_read

@@ -116,9 +116,17 @@ CREATE INDEX IF NOT EXISTS logged_exception_changed ON logged_exception (changed
 CREATE INDEX IF NOT EXISTS logged_exception_trace ON logged_exception (trace);
 CREATE TRIGGER IF NOT EXISTS forget_logged_exception AFTER DELETE ON log WHEN old.severity >= 17
     BEGIN DELETE FROM logged_exception WHERE log = old.id; END;
+CREATE TABLE IF NOT EXISTS failure_source (
+    trace TEXT PRIMARY KEY, on_request INTEGER NOT NULL, is_error INTEGER NOT NULL,
+    start INTEGER NOT NULL, end INTEGER NOT NULL
+) WITHOUT ROWID;
+CREATE TRIGGER IF NOT EXISTS forget_failure_source AFTER DELETE ON trace
+    WHEN old.failure != '' OR old.kept
+    BEGIN DELETE FROM failure_source WHERE trace = old.id; END;
 """
 _HAS_LATEST_SCHEMA: Final = (
-    "SELECT count(*) = 2 FROM sqlite_master WHERE name IN ('verdict', 'logged_exception')"
+    "SELECT count(*) = 3 FROM sqlite_master"
+    " WHERE name IN ('verdict', 'logged_exception', 'failure_source')"
 )
 
 

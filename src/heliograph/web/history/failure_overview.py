@@ -7,8 +7,9 @@ import re
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.history.outcomes import FAILED, IS_REQUEST, IS_WEBSOCKET
+from heliograph.web.history.outcomes import FAILED, IS_POSSIBLE_CAUSE, IS_REQUEST, IS_WEBSOCKET
 from heliograph.web.history.request_fields import is_request
+from heliograph.web.history.summaries import format_exception
 from heliograph.web.panels.stack_traces import failure_location, has_own_frames
 
 if TYPE_CHECKING:
@@ -29,7 +30,8 @@ _HTTP_ERROR_STATUS: Final = re.compile(r"[45]\d\d")
 _OUTCOME_SLOW, _OUTCOME_HANDLED, _OUTCOME_FAILED = range(3)
 _OUTCOME: Final = f"(errors > 0) + {FAILED}"
 _SELECT_RETAINED: Final = f"""
-SELECT id, name, failure, {_OUTCOME}, end - start, start / 1000000, reason, place
+SELECT id, name, failure, {_OUTCOME}, end - start, start / 1000000, reason, place,
+    {IS_POSSIBLE_CAUSE}
 FROM (SELECT * FROM trace WHERE kept AND changed > ? AND (errors > 0 OR NOT {IS_WEBSOCKET})
     ORDER BY changed DESC LIMIT {_MAX_TRACES}) AS latest
 LEFT JOIN cause ON cause.trace = id ORDER BY start DESC, changed DESC"""
@@ -52,7 +54,7 @@ def cause_of(spans: Iterable[Mapping[str, Any]], failure: str) -> tuple[str, str
         (event["attributes"], is_request(each))
         for each in spans
         for event in each["events"]
-        if failure.startswith(f"{event['attributes'].get('exception.type')}: ")
+        if (text := format_exception(event["attributes"])) and failure.startswith(text)
     ]
     own = (raised for raised, _ in exceptions if has_own_frames(str(raised.get(_STACKTRACE))))
     # Without application frames, the innermost library frame of the request's exception is used.
@@ -71,9 +73,14 @@ def cause_in(raised: Mapping[str, Any]) -> tuple[str, str] | None:
     return reason[:200], f"{file}:{line} in {function}"[:200]
 
 
+def is_bare_status(failure: str) -> bool:
+    """Return whether a failure is just an HTTP status code."""
+    return _HTTP_ERROR_STATUS.fullmatch(failure) is not None
+
+
 def without_numbers(failure: str) -> str:
     """Mask the numbers and IDs in a failure. A bare HTTP status is kept, because 404 is not 503."""
-    return failure if _HTTP_ERROR_STATUS.fullmatch(failure) else _IDS.sub("#", failure)
+    return failure if is_bare_status(failure) else _IDS.sub("#", failure)
 
 
 def _group_key(name: str, failure: str, outcome: int, reason: str | None) -> tuple[object, ...]:
@@ -97,7 +104,7 @@ def requests_with_same_failure(
     key = own and _group_key(*own)
     return [
         (other, name, at)
-        for other, name, failure, outcome, _, at, reason, _ in connection.execute(
+        for other, name, failure, outcome, _, at, reason, _, _ in connection.execute(
             _SELECT_RETAINED, (0,)
         )
         if _group_key(name, failure, outcome, reason) == key
@@ -111,6 +118,7 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
     count. `troubles` lists the groups, failures first and then logged exceptions, each with its
     latest trace and its number of routes. `handled` marks errors that didn't fail a request.
     `logged` marks handled errors that only appear in a log record, which may have no trace.
+    `possible_cause` marks a failure whose error wasn't recorded on the request's own span.
     """
     minutes = connection.execute(
         f"SELECT changed / {_MS_PER_MINUTE}, count(*), sum({FAILED}) FROM trace"
@@ -120,13 +128,14 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
     rows = connection.execute(_SELECT_RETAINED, (now - _MS_PER_HOUR,))
     problem_groups: dict[tuple[object, ...], dict[str, Any]] = {}
     names: dict[str, set[str]] = {}
-    for trace_id, name, failure, outcome, duration, at, reason, location in rows:
+    for trace_id, name, failure, outcome, duration, at, reason, location, is_guess in rows:
         known = problem_groups.setdefault(
             _group_key(name, failure, outcome, reason),
             {
                 "trace": trace_id,
                 "name": name,
                 "failure": failure,
+                "possible_cause": bool(is_guess),
                 "place": location or "",
                 "failed": outcome == _OUTCOME_FAILED,
                 "handled": outcome == _OUTCOME_HANDLED,
@@ -154,14 +163,14 @@ def _group_logged_exceptions(
     Frameworks and servers also log the exception that failed a request. It is recognized by its
     trace or, if the record has none, by the type and location of a group in `listed`.
     """
-    known = {(_class_name(each["failure"]), each["place"]) for each in listed}
+    known = {(class_name(each["failure"]), each["place"]) for each in listed}
     groups: dict[str, dict[str, Any]] = {}
     names: dict[str, set[str]] = {}
     for trace_id, name, of_trace, failure, reason, place, at in connection.execute(
         _SELECT_LOGGED, (since,)
     ):
-        kind = _class_name(failure)
-        if kind == _class_name(of_trace) or (not name and (kind, place) in known):
+        kind = class_name(failure)
+        if kind == class_name(of_trace) or (not name and (kind, place) in known):
             continue
         group = groups.setdefault(
             reason,
@@ -169,6 +178,7 @@ def _group_logged_exceptions(
                 "trace": trace_id if name else "",
                 "name": name,
                 "failure": failure,
+                "possible_cause": False,
                 "place": place,
                 "failed": False,
                 "handled": True,
@@ -184,7 +194,7 @@ def _group_logged_exceptions(
     return list(groups.values())
 
 
-def _class_name(failure: str) -> str:
+def class_name(failure: str) -> str:
     """Return an exception's class without its module, which log records may omit."""
     return failure.partition(":")[0].rpartition(".")[2]
 

@@ -21,9 +21,8 @@ from heliograph.metrics.shared.directory import DirectoryError
 from heliograph.web.history.common_values import in_common
 from heliograph.web.history.database import connected, recover
 from heliograph.web.history.deploys import changes, count_requests
+from heliograph.web.history.failure_attribution import adopt_logged_exception, attribute_failure
 from heliograph.web.history.failure_overview import (
-    cause_in,
-    cause_of,
     overview,
     requests_with_same_failure,
     routes,
@@ -38,6 +37,7 @@ from heliograph.web.history.mounted_routes import MountedRoutes
 from heliograph.web.history.outcomes import (
     FAILED,
     IS_LISTED,
+    IS_POSSIBLE_CAUSE,
     correct_status,
     put_outcomes,
 )
@@ -52,7 +52,7 @@ from heliograph.web.history.packing import (
 from heliograph.web.history.pruning import prune
 from heliograph.web.history.request_fields import apply_filter, choices, fields_of, is_request
 from heliograph.web.history.search import search
-from heliograph.web.history.summaries import format_exception, summarize
+from heliograph.web.history.summaries import summarize
 from heliograph.web.panels import display_data as shapes
 
 if TYPE_CHECKING:
@@ -67,24 +67,15 @@ _PAGE_SIZE_BYTES: Final = 4096
 _MIN_PAGES: Final = 256
 # SQL: whether the new spans include the trace's first span, judging by the spans seen so far.
 _IS_FIRST: Final = "excluded.rooted > rooted OR excluded.rooted = rooted AND excluded.start < start"
-# An exception that ended the request takes precedence over any earlier or later error.
+# `attribute_failure` sets the last column.
 _PUT_TRACE: Final = f"""
 INSERT INTO trace VALUES (:id, :changed, :start, :end, :rooted, :name, :sender, :errors, :retries,
-    :count, :errors > 0 OR :end - :start >= :slow, :about, :failure)
+    :count, :errors > 0 OR :end - :start >= :slow, :about, '')
 ON CONFLICT (id) DO UPDATE SET
     changed = excluded.changed,
     name = CASE WHEN {_IS_FIRST} THEN excluded.name ELSE name END,
     sender = CASE WHEN {_IS_FIRST} THEN excluded.sender ELSE sender END,
     about = CASE WHEN {_IS_FIRST} THEN excluded.about ELSE about END,
-    failure = CASE
-        WHEN :raised AND ({_IS_FIRST}) AND instr(failure, excluded.failure) != 1
-            THEN excluded.failure
-        WHEN NOT ({_IS_FIRST})
-            AND EXISTS (SELECT 1 FROM verdict JOIN cause USING (trace)
-                WHERE trace = :id AND failed AND weight >= 0)
-            THEN failure
-        WHEN length(excluded.failure) > length(failure) THEN excluded.failure
-        ELSE failure END,
     rooted = max(rooted, excluded.rooted),
     start = min(start, excluded.start),
     end = max(end, excluded.end),
@@ -93,10 +84,6 @@ ON CONFLICT (id) DO UPDATE SET
     count = count + excluded.count,
     kept = kept OR excluded.kept OR max(end, excluded.end) - min(start, excluded.start) >= :slow
 """
-# A trace displays one of its failures. Only store the cause that belongs to that failure.
-_PUT_CAUSE: Final = (
-    "INSERT OR REPLACE INTO cause SELECT id, ?, ? FROM trace WHERE id = ? AND failure = ?"
-)
 # Failed traces with more spans than the page displays. Traces of more than 50,000 spans are
 # excluded, so that they are only loaded into memory if someone opens them.
 _SELECT_LARGE_TRACES: Final = (
@@ -114,7 +101,7 @@ _SUMMARY_COLUMNS: Final = (
     "logged"
 )
 _SELECT_SUMMARIES: Final = f"""
-SELECT {_SUMMARY_COLUMNS}, errors > 0 AND NOT {FAILED} FROM (SELECT *, (
+SELECT {_SUMMARY_COLUMNS}, errors > 0 AND NOT {FAILED}, {IS_POSSIBLE_CAUSE} FROM (SELECT *, (
     SELECT group_concat(name || '=' || value, ' ') FROM request_field WHERE trace = trace.id
 ) AS fields, {LOGGED_FAILURE} AS logged FROM trace)"""
 
@@ -218,11 +205,6 @@ class History:
             for field in fields_of(found, self._fields).items()
         ]
         summaries = [summarize(*each) for each in by_trace.items()]
-        causes = [
-            (*cause, each["id"], each["failure"])
-            for each in summaries
-            if each["failure"] and (cause := cause_of(by_trace[each["id"]], each["failure"]))
-        ]
         lines = [
             (each["severity"], each["trace"], pack_log(each), describe_logged_exception(each))
             for each in map(redact, logs)
@@ -234,8 +216,9 @@ class History:
             ((changed,),) = connection.execute("SELECT number FROM state")
             common = {"changed": changed, "slow": int(self.slow * 1e9)}
             connection.executemany(_PUT_TRACE, [each | common for each in summaries])
-            connection.executemany(_PUT_CAUSE, causes)
             put_outcomes(connection, by_trace, changed)
+            for trace_id, trace_spans in by_trace.items():
+                attribute_failure(connection, trace_id, trace_spans)
             connection.executemany("INSERT INTO spans (trace, data) VALUES (?, ?)", packed)
             connection.executemany("INSERT OR REPLACE INTO request_field VALUES (?, ?, ?)", fields)
             put_logs(connection, lines, changed)
@@ -262,7 +245,7 @@ class History:
                 trace for severity, trace, _, _ in lines if trace and severity >= ERROR_SEVERITY
             )
             for trace_id in with_errors:
-                _adopt_logged_cause(connection, trace_id)
+                adopt_logged_exception(connection, trace_id)
             large = connection.execute(_SELECT_LARGE_TRACES, (changed,)).fetchall()
         for trace_id, count in large:
             if any(map(is_request, by_trace[trace_id])):
@@ -355,6 +338,7 @@ class History:
                 f"SELECT name, about, failure, {LOGGED_FAILURE} FROM trace WHERE id = ?",
                 (trace_id,),
             ).fetchone()
+            possible_cause = _is_possible_cause(connection, trace_id)
         if displayed is None:
             return None
         name, about, failure, logged = listed or (displayed["name"], "", "", None)
@@ -363,6 +347,7 @@ class History:
             "name": name,
             "about": about,
             "failure": failure,
+            "possible_cause": possible_cause,
             "logged": logged,
             # Log records arrive in batches, one logger at a time, so they may be out of order.
             "logs": sorted((unpack_log(data) for (data,) in logs), key=lambda each: each["at"]),
@@ -400,7 +385,12 @@ class History:
     def changes(self) -> list[dict[str, Any]]:
         """Return each service's regressions since its last deploy or restart, or yesterday."""
         with connected(self.file) as connection:
-            return changes(connection, time.time_ns() // 1_000_000)
+            services = changes(connection, time.time_ns() // 1_000_000)
+            for service in services:
+                for change in service["changes"]:
+                    if change["kind"] in ("new", "gone"):
+                        change["possible_cause"] = _is_possible_cause(connection, change["trace"])
+        return services
 
     def choices(self) -> list[dict[str, Any]]:
         """Return the field values by which `latest`, `routes` and `search` can filter."""
@@ -481,21 +471,6 @@ class _WriteTransaction:
             self._connection.execute("COMMIT" if kind is None else "ROLLBACK")
 
 
-def _adopt_logged_cause(connection: sqlite3.Connection, trace_id: str) -> None:
-    """Use a logged exception as the cause of a failed request that has none yet."""
-    logs = connection.execute(
-        "SELECT data FROM log WHERE trace = :id AND severity >= :error"
-        " AND EXISTS (SELECT 1 FROM verdict WHERE trace = :id AND failed AND weight >= 0)"
-        " AND NOT EXISTS (SELECT 1 FROM cause WHERE trace = :id) ORDER BY id DESC LIMIT 10",
-        {"id": trace_id, "error": ERROR_SEVERITY},
-    ).fetchall()
-    for raised in (unpack_log(data)["attributes"] for (data,) in logs):
-        if (failure := format_exception(raised)) and (cause := cause_in(raised)):
-            connection.execute("UPDATE trace SET failure = ? WHERE id = ?", (failure, trace_id))
-            connection.execute(_PUT_CAUSE, (*cause, trace_id, failure))
-            return
-
-
 def _load_for_display(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
     """Load a trace with the spans that the page displays, or return None if it is not stored."""
     folded = connection.execute(
@@ -513,7 +488,19 @@ def _load_for_display(connection: sqlite3.Connection, trace_id: str) -> dict[str
 
 
 def _summary_from_row(row: tuple[Any, ...]) -> dict[str, Any]:
-    *columns, handled = row
-    found = dict(zip(_SUMMARY_COLUMNS.split(", "), columns, strict=True), handled=bool(handled))
-    start, end, sender = (found.pop(each) for each in ("start", "end", "sender"))
-    return {**found, "from": sender, "at": start // 1_000_000, "took": end - start}
+    *columns, handled, possible_cause = row
+    summary = dict(zip(_SUMMARY_COLUMNS.split(", "), columns, strict=True))
+    start, end, sender = (summary.pop(column) for column in ("start", "end", "sender"))
+    return {
+        **summary,
+        "handled": bool(handled),
+        "possible_cause": bool(possible_cause),
+        "from": sender,
+        "at": start // 1_000_000,
+        "took": end - start,
+    }
+
+
+def _is_possible_cause(connection: sqlite3.Connection, trace_id: str) -> bool:
+    query = f"SELECT 1 FROM trace WHERE id = ? AND {IS_POSSIBLE_CAUSE}"
+    return connection.execute(query, (trace_id,)).fetchone() is not None

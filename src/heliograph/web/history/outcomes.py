@@ -25,6 +25,9 @@ FAILED: Final = f"""CASE WHEN errors > 0 THEN coalesce((SELECT failed FROM verdi
     WHERE trace = id AND weight >= 0), id NOT IN (SELECT trace FROM verdict
     WHERE trace = id AND rooted AND weight = {_WEIGHT_REDIS_COMMAND})) ELSE 0 END"""
 """SQL: whether the request in a `trace` row failed. Until the request ends, any error counts."""
+IS_POSSIBLE_CAUSE: Final = f"""(failure != '' AND {FAILED}
+    AND EXISTS (SELECT 1 FROM failure_source WHERE trace = id AND NOT on_request))"""
+"""SQL: whether a `trace` row's request failed, and its `failure` is only a guess at the cause."""
 _NO_REQUESTS: Final = "NOT EXISTS (SELECT 1 FROM verdict WHERE weight >= 0)"
 _NOT_A_CALL: Final = f"""id NOT IN (SELECT trace FROM verdict
     WHERE weight < 0 AND (weight = {_WEIGHT_REDIS_COMMAND} OR NOT {_NO_REQUESTS}))"""

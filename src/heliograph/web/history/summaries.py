@@ -6,18 +6,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from heliograph.web.history.outcomes import CANCELLED, STATUS, describe_request
-from heliograph.web.history.request_fields import is_request
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 
 def summarize(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """Build a trace's summary row from the spans in one batch."""
+    """Build a trace's summary row from the spans in one batch, except for its failure."""
     known = {each["id"] for each in spans}
     roots = [each for each in spans if each["parent"] not in known] or spans
     first = min(roots, key=lambda each: (each["parent"] is not None, each["start"]))
-    raised = _last_exception(first) if is_request(first) and first["status"] == "error" else ""
     return {
         "id": trace_id,
         "start": min(each["start"] for each in spans),
@@ -29,11 +27,6 @@ def summarize(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
         "retries": sum(each["retry"] for each in spans),
         "count": len(spans),
         "about": describe_request(first["attributes"]),
-        # Prefer the longest text, because some spans may report only the exception's class.
-        "failure": max(
-            (each for each in map(_describe_failure, spans) if each.startswith(raised)), key=len
-        ),
-        "raised": bool(raised),
     }
 
 
@@ -50,7 +43,7 @@ def _last_exception(span: Mapping[str, Any]) -> str:
     return next(filter(None, found), "")
 
 
-def _describe_failure(span: Mapping[str, Any]) -> str:
+def describe_failure(span: Mapping[str, Any]) -> str:
     """Return a one-line description of a span's error."""
     if span["status"] == CANCELLED:
         return ""

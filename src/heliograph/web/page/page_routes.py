@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.metrics.shared.directory import DirectoryError
 from heliograph.web.history.deploys import has_exited
+from heliograph.web.history.failure_overview import is_bare_status
 from heliograph.web.panels import versioned_file_routes
 from heliograph.web.panels.display_data import failed_code
 from heliograph.web.routes import HEADERS, Response
@@ -86,7 +87,9 @@ def page_routes(
         result = history.trace(request.query.get("id", ""))
         if result is None:
             return _text_response(_UNKNOWN_TRACE_MESSAGE.format(host=host), 404)
-        if result["errors"] or result["logged"]:
+        # If the failure is just a status, any stack trace in the request is that of another error.
+        is_status_only = result["possible_cause"] and is_bare_status(result["failure"])
+        if (result["errors"] or result["logged"]) and not is_status_only:
             result["code"] = failed_code(result)
         if result["errors"]:
             result["common"] = history.in_common(result["id"])

@@ -140,12 +140,13 @@ let seen = "";
 const latest = () => ask(`latest${seen ? `?since=${encodeURIComponent(seen)}` : ""}`);
 const pollNow = poll(latest, (update) => {
   if (update.hello) {
-    // The data is from another database. Throttled panels would otherwise keep showing the old data.
-    if (seen && update.hello.anew) for (const panel of [filters, routes, changes]) panel.draw(true);
+    const isOtherDatabase = seen && update.hello.anew;
     seen = update.seen;
     store.hello(update.hello);
     store.take(update.items);
     instance.show(update.hello.run, store.one("head").host);
+    // Throttled panels would otherwise keep showing the old data.
+    if (isOtherDatabase) for (const panel of [filters, routes, changes]) panel.draw(true);
   }
   show(update);
   plan();

@@ -2,7 +2,7 @@
 // Overview panels for the last hour: requests per minute, grouped errors, changes since a deploy, and route statistics.
 
 import { arrange, at, h, prose, routeName, s, say, walkable } from "./dom.js";
-import { clock, duration, number, plural, withoutModule } from "./format.js";
+import { clock, describeFailure, duration, number, plural, withoutModule } from "./format.js";
 import { throttle } from "./poll.js";
 
 const CHART_MINUTES = 60;
@@ -59,8 +59,8 @@ function checklist(observed) {
   return [SOURCE_MESSAGES[observed], "✓ This page's own requests are excluded.", `→ Send a request to the service, such as \`curl ${location.origin}/\``];
 }
 
-function describeTrouble({ failure, failed, handled, logged, took }) {
-  const error = /^[45]\d\d$/.test(failure) ? `HTTP ${failure}` : withoutModule(failure);
+function describeTrouble({ failure, possible_cause: isPossibleCause, failed, handled, logged, took }) {
+  const error = describeFailure(withoutModule(failure), isPossibleCause);
   if (failed) return h("b", {}, error || "failed");
   if (logged) return `logged ${error}`;
   return handled ? `succeeded despite ${error || "an error"}` : `slow, up to ${duration(took)}`;
@@ -113,9 +113,10 @@ export function overviewPanel(store, { inTrace, inLogs, isStale, hasOtherInstanc
 export function changesPanel(ask, { inTrace }) {
   const list = traceLinks("change-list", inTrace);
   const share = (value) => `${number(100 * value, 2)} %`;
+  const failureOf = (change) => describeFailure(change.text, change.possible_cause);
   const words = {
-    new: (change) => ["new", h("b", {}, change.text), `${number(change.now)}×`],
-    gone: (change) => ["gone", change.text, `${number(change.before)}× before`],
+    new: (change) => ["new", h("b", {}, failureOf(change)), `${number(change.now)}×`],
+    gone: (change) => ["gone", failureOf(change), `${number(change.before)}× before`],
     slower: (change) => ["slower", "p95 latency", `${duration(Math.round(change.before))} → ${duration(Math.round(change.now))}`],
     failing: (change) => ["fails more", "error rate", `${share(change.before)} → ${share(change.now)}`],
   };

@@ -73,6 +73,12 @@ export function withoutModule(failure) {
   return failure.replace(/^(?:[a-z_]\w*\.)+(?=[A-Z][\w.]*(?::|$))/, "");
 }
 
+/** Formats a failure for display. It is labeled as a guess unless the request's own span recorded it. */
+export function describeFailure(failure, isPossibleCause) {
+  const error = /^[45]\d\d$/.test(failure) ? `HTTP ${failure}` : failure;
+  return isPossibleCause ? `possible cause: ${error}` : error;
+}
+
 const SEVERITIES = ["", "trace", "debug", "info", "warn", "error", "fatal"];
 
 /** Returns the name of an OpenTelemetry severity number (1 to 24). */

@@ -3,7 +3,7 @@
 
 import { attributeTable, failedCode } from "./attributes.js";
 import { arrange, at, h, isInteracting, ElementCache, routeName, say, walkable } from "./dom.js";
-import { clock, duration, number, plain, plural, severity, withoutModule } from "./format.js";
+import { clock, describeFailure, duration, number, plain, plural, severity, withoutModule } from "./format.js";
 import { link, linked, sharing } from "./sharing.js";
 
 const AXIS_INTERVALS = 4;
@@ -115,8 +115,9 @@ function querySummary({ count, took, identical, label }) {
 }
 
 /** Returns the error to show next to a request's path and status. A bare status would only repeat them. */
-function failureOf({ about, failure, logged }) {
-  return (about?.endsWith(` ${failure}`) ? "" : failure) || logged || "";
+function failureOf({ about, failure, logged, possible_cause: isPossibleCause }, shorten = (text) => text) {
+  if (!failure || about?.endsWith(` ${failure}`)) return shorten(logged ?? "");
+  return describeFailure(shorten(failure), isPossibleCause);
 }
 
 /** Returns the IDs of failed spans and their ancestors. */
@@ -281,7 +282,7 @@ export function tracesPanel(store, { load, found }) {
       routeName(trace.name),
       h("span", { class: "chips" }, marks(trace)),
       h("span", { class: "took" }, duration(trace.took)),
-      trace.about || failureOf(trace) ? h("span", { class: "more" }, trace.about, " ", h("b", {}, withoutModule(failureOf(trace)))) : null,
+      trace.about || failureOf(trace) ? h("span", { class: "more" }, trace.about, " ", h("b", {}, failureOf(trace, withoutModule))) : null,
     ),
   );
 
@@ -353,7 +354,7 @@ export function tracesPanel(store, { load, found }) {
     // Pause list updates while the user is pointing at it or navigating it.
     if (forced || !isInteracting(list) || !shown.length) {
       shown = matching;
-      arrange(list, shown.map((trace) => entries.get(`${trace.id} ${trace.count} ${trace.logged}`, trace)));
+      arrange(list, shown.map((trace) => entries.get(`${trace.id} ${trace.count} ${failureOf(trace)}`, trace)));
       entries.sweep();
     }
     const fresh = matching.length && shown.length && matching[0].id !== shown[0].id;
