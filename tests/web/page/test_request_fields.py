@@ -160,3 +160,15 @@ def test_the_page_shows_one_tenant_and_its_address_keeps_it(chromium: Browser) -
         with chromium.page(address) as page:
             page.wait(listed(1))
             page.wait(f"{select('tenant')}.value === 'nordwind'")
+
+
+@pytest.mark.parametrize("field", ["service", "process"])
+def test_field_named_like_a_built_in_filter_gets_its_own_filter(history, field):
+    fill(history)
+    history.write([("booking", build_span("a", attributes={field: "shop"}))], [], build_worker())
+
+    choices = {choice["name"]: choice["values"] for choice in history.choices()}
+    assert choices[f"{field} (field)"] == [("shop", 1)]
+    for name, values in choices.items():
+        for value, count in values:
+            assert len(asked(history, **{name: value})) == count

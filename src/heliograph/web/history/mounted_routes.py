@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Any, Final
 
+from heliograph.web.history.regex_routes import as_template
+
 # Inner spans whose parent has not ended yet.
 _MAX_PENDING_ROUTES: Final = 1000
 
@@ -22,14 +24,15 @@ class MountedRoutes:
 
     def named(self, span: dict[str, Any]) -> dict[str, Any]:
         """Return the span, named after its full route. Pass spans in the order they ended."""
-        route = str(span["attributes"].get("http.route", ""))
+        recorded_route = str(span["attributes"].get("http.route", ""))
+        route = as_template(recorded_route)
         inner = self._inner.pop(span["id"], "")
         if inner and not route.endswith(inner):
             mount = route.removesuffix("{path}").rstrip("/")
             route = inner if inner.startswith(f"{mount}/") else f"{mount}/{inner.lstrip('/')}"
-            method = span["name"].partition(" ")[0]
-            if span["kind"] == "server" and method.isupper():
-                span = {**span, "name": f"{method} {route}"[:120]}
+        method = span["name"].partition(" ")[0]
+        if route != recorded_route and span["kind"] == "server" and method.isupper():
+            span = {**span, "name": f"{method} {route}"[:120]}
         if route and span["kind"] == "internal" and span["parent"] is not None:
             self._inner[span["parent"]] = route
             if len(self._inner) > _MAX_PENDING_ROUTES:

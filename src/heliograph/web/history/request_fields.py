@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 
 SERVICE: Final = "service"
 PROCESS: Final = "process"
+# The application's own fields with these names are offered as separate filters.
+_FILTER_BY_FIELD: Final = {SERVICE: "service (field)", PROCESS: "process (field)"}
+_FIELD_BY_FILTER: Final = {label: field for field, label in _FILTER_BY_FIELD.items()}
 ENTRY_SPAN_KINDS: Final = frozenset({"server", "consumer"})
 # Semantic convention namespaces that identify the user. The others describe the transport.
 _USER_NAMESPACES: Final = frozenset({"user", "enduser", "session"})
@@ -68,7 +71,7 @@ def choices(connection: sqlite3.Connection) -> list[dict[str, Any]]:
     for name, value, count in connection.execute(
         "SELECT name, value, count(*) FROM request_field GROUP BY name, value"
     ):
-        counted.setdefault(name, {})[value] = count
+        counted.setdefault(_FILTER_BY_FIELD.get(name, name), {})[value] = count
     return [
         {"name": name, "values": sorted(values.items())}
         for name, values in counted.items()
@@ -93,12 +96,14 @@ def apply_filter(connection: sqlite3.Connection, only: Mapping[str, str]) -> Non
 
 
 def _build_sql_conditions(connection: sqlite3.Connection, only: Mapping[str, str]) -> Iterator[str]:
-    for each in only.items():
+    for filter_name, filter_value in only.items():
+        field = _FIELD_BY_FILTER.get(filter_name, filter_name)
         # Views can't have bound parameters, so let SQLite quote the values.
-        name, value = connection.execute("SELECT quote(?), quote(?)", each).fetchone()
-        if each[0] == SERVICE:
+        quoted = connection.execute("SELECT quote(?), quote(?)", (field, filter_value))
+        name, value = quoted.fetchone()
+        if filter_name == SERVICE:
             yield f"substr(sender, 1, instr(sender || ':', ':') - 1) = {value}"
-        elif each[0] == PROCESS:
+        elif filter_name == PROCESS:
             yield f"sender = {value}"
         else:
             yield (
