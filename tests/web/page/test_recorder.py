@@ -15,12 +15,12 @@ from opentelemetry.sdk.trace import TracerProvider
 
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
-from heliograph.web.history import History, recorder
+from heliograph.web.history import History, Series, recorder
 from heliograph.web.history.recorder import Recorder
 from heliograph.web.page import live_page as live
 from heliograph.web.page.settings import Page
 from heliograph.web.routes import WebRequest
-from tests.support.history_samples import build_span, build_worker
+from tests.support.history_samples import build_log, build_span, build_worker
 from tests.support.ports import free_port
 from tests.support.processes import run_in_child
 from tests.support.threads import run_concurrently
@@ -206,3 +206,42 @@ def test_second_page_adds_its_fields_and_warns_about_another_threshold(tmp_path,
 
     assert {choice["name"] for choice in history.choices()} == {"db.system", "db.namespace"}
     assert "Ignoring slow=5" in caplog.text
+
+
+def record(recording, name, **options):
+    span = TracerProvider(shutdown_on_exit=False).get_tracer("shop").start_span(name, **options)
+    span.end()
+    recording.put(span)
+
+
+@pytest.mark.parametrize("invalid", [{"name": 17}, {"name": "late", "start_time": 2**64}])
+def test_invalid_span_is_counted_and_the_rest_of_its_batch_is_stored(
+    history, monkeypatch, caplog, invalid
+):
+    monkeypatch.setattr(recorder, "_WRITE_INTERVAL_S", 3600)
+    recording = Recorder(history)
+    for _ in range(2):
+        record(recording, "valid")
+        record(recording, **invalid)
+        record(recording, "valid")
+    recording.close()
+
+    assert [trace["name"] for trace in traces(history)] == ["valid"] * 4
+    (worker,) = history.latest(0, MOST)["workers"]
+    assert (worker["taken"], worker["dropped"]) == (4, 2)
+    assert caplog.text.count("dropped an item") == 1
+
+
+def test_invalid_log_record_and_series_only_affect_themselves(history):
+    logs = [build_log(body="a"), build_log(severity=2**64), build_log(body="b")]
+    series = [
+        Series({"name": name, "from": "1", "attributes": {}, "value": value}, None)
+        for name, value in (("invalid", float("nan")), ("valid", 1.0))
+    ]
+    history.write([("t", build_span("order"))], logs, build_worker(), series)
+
+    latest = history.latest(0, {**MOST, "series": 10})
+    assert [trace["count"] for trace in latest["traces"]] == [1]
+    assert [log["body"] for _, log in latest["logs"]] == ["a", "b"]
+    assert [data["name"] for _, data in latest["series"]] == ["valid"]
+    assert latest["workers"][0]["dropped"] == 2

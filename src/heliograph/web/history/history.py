@@ -9,6 +9,7 @@ milliseconds or slightly more. The page polls for changes after the last number 
 from __future__ import annotations
 
 import json
+import logging
 import sqlite3
 import time
 from collections.abc import Mapping
@@ -62,6 +63,7 @@ if TYPE_CHECKING:
     from heliograph.web.history.worker import Worker
 
 
+_log: Final = logging.getLogger("heliograph.web")
 _NO_FILTER: Final[Mapping[str, str]] = {}
 _PAGE_SIZE_BYTES: Final = 4096
 _MIN_PAGES: Final = 256
@@ -119,6 +121,28 @@ class Series:
     value: float | None
 
 
+@dataclass(frozen=True, slots=True)
+class _Batch:
+    """The items that one transaction writes."""
+
+    spans: list[tuple[str, dict[str, Any]]]
+    logs: list[dict[str, Any]]
+    series: list[Series]
+
+    def size(self) -> int:
+        return len(self.spans) + len(self.logs) + len(self.series)
+
+    def split(self) -> tuple[_Batch, _Batch]:
+        """Return two halves, taking the spans first, then the log records, then the series."""
+        span_count = self.size() // 2
+        log_count = max(0, span_count - len(self.spans))
+        series_count = max(0, log_count - len(self.logs))
+        return (
+            _Batch(self.spans[:span_count], self.logs[:log_count], self.series[:series_count]),
+            _Batch(self.spans[span_count:], self.logs[log_count:], self.series[series_count:]),
+        )
+
+
 class History:
     """The telemetry database of a service.
 
@@ -149,6 +173,7 @@ class History:
         self._fields = tuple(fields)
         self._routes = MountedRoutes()
         self._file = file
+        self._has_reported_invalid_item = False
         self._secrets = secrets or Secrets()
         self.slow = slow
         self.pages: int = max(_MIN_PAGES, size // _PAGE_SIZE_BYTES)
@@ -184,6 +209,9 @@ class History:
     ) -> None:
         """Redact and store a batch of data in the format of `panels.display_data`.
 
+        An item that can't be stored, such as one with an out-of-range timestamp, is skipped and
+        added to the worker's `dropped` count.
+
         Args:
             spans: Pairs of a trace ID and a span.
             logs: The log records.
@@ -193,9 +221,42 @@ class History:
         Raises:
             sqlite3.Error: The write failed and was rolled back.
         """
+        batch = _Batch(list(spans), list(logs), list(numbers))
+        if dropped := self._write_valid_items(batch, worker):
+            worker.taken = max(0, worker.taken - dropped)
+            worker.dropped += dropped
+            self._write_batch(_Batch([], [], []), worker)
+
+    def _write_valid_items(self, batch: _Batch, worker: Worker) -> int:
+        """Write a batch, bisecting it to skip invalid items. Return how many were skipped."""
+        try:
+            self._write_batch(batch, worker)
+        except (sqlite3.Error, OSError, DirectoryError):
+            raise
+        except Exception:
+            if batch.size() == 0:
+                raise
+            if batch.size() == 1:
+                self.report_invalid_item()
+                return 1
+        else:
+            return 0
+        return sum(self._write_valid_items(half, worker) for half in batch.split())
+
+    def report_invalid_item(self) -> None:
+        """Log the current exception, unless an earlier item has already been reported."""
+        if not self._has_reported_invalid_item:
+            self._has_reported_invalid_item = True
+            _log.warning(
+                "The live page dropped an item that it can't store. It only counts further ones.",
+                exc_info=True,
+            )
+
+    def _write_batch(self, batch: _Batch, worker: Worker) -> None:
+        """Write a batch and the worker's state in one transaction."""
         redact = self._secrets.cleaned
         by_trace: dict[str, list[dict[str, Any]]] = {}
-        for trace_id, span in spans:
+        for trace_id, span in batch.spans:
             prepared = correct_status(self._routes.named(redact(span)), self.slow)
             by_trace.setdefault(trace_id, []).append(prepared)
         packed = [(trace_id, pack_spans(found)) for trace_id, found in by_trace.items()]
@@ -207,9 +268,9 @@ class History:
         summaries = [summarize(*each) for each in by_trace.items()]
         lines = [
             (each["severity"], each["trace"], pack_log(each), describe_logged_exception(each))
-            for each in map(redact, logs)
+            for each in map(redact, batch.logs)
         ]
-        snapshots = [(redact(each.data), each.value) for each in numbers]
+        snapshots = [(redact(each.data), each.value) for each in batch.series]
         now = time.time_ns() // 1_000_000
         with connected(self.file, self.pages) as connection, _WriteTransaction(connection):
             connection.execute("UPDATE state SET number = max(number + 1, ?)", (now,))
