@@ -174,15 +174,15 @@ class EventReceiver:
             self._end(pid, route, measurements, metadata)
 
     def _convert(self, fields: Iterable[Field], values: Iterable[Term]) -> dict[str, Any]:
-        found = {}
+        converted = {}
         for (key, convert, absent), value in zip(fields, values, strict=False):
             if type(value) is Atom and value in absent:
                 continue
             try:
-                found[key] = convert(value)
+                converted[key] = convert(value)
             except DecodeError:
                 self.counts["unreadable"] += 1
-        return found
+        return converted
 
     def _context_for(self, *pids: bytes) -> Context | None:
         """Return the context of the first of these processes that has open spans."""
@@ -206,7 +206,7 @@ class EventReceiver:
         handed_off = route.span in self._handed_off
         if handed_off and process is not None and len(process.open) >= _MAX_OPEN_SPANS_PER_PROCESS:
             # A request can hand off any number of jobs. An evicted job's end still finds its span.
-            job = next((each for each in process.open if each.span == route.span), None)
+            job = next((other for other in process.open if other.span == route.span), None)
             if job is not None:
                 self._close(pid, job)
         if process is None or len(process.open) >= _MAX_OPEN_SPANS_PER_PROCESS:
@@ -255,7 +255,9 @@ class EventReceiver:
         """
         if pid in self.processes:
             self._crashed[pid] = Crash(monotonic(), time, reason)
-            self._fail(pid, lambda each: (each.span, each.context) not in self._owners)
+            self._fail(
+                pid, lambda open_span: (open_span.span, open_span.context) not in self._owners
+            )
 
     def fail_late(self, waiting: float) -> None:
         """Fail the remaining spans of processes that crashed at least `waiting` seconds ago."""
@@ -270,17 +272,19 @@ class EventReceiver:
         if process.drop_epoch != self._drop_epoch:
             return  # the spans may have ended in events that were dropped
         _, time, reason = self._crashed[pid]
-        for each in reversed([*filter(lost, process.open)]):
+        for open_span in reversed([*filter(lost, process.open)]):
             metadata = {
                 key: value
-                for key, value in each.metadata.items()
-                if key in self._failures.get(each.span, ())
+                for key, value in open_span.metadata.items()
+                if key in self._failures.get(open_span.span, ())
             }
             failure = {"kind": "exit", "reason": reason, "stacktrace": StackSummary()}
-            metadata |= {SPAN_CONTEXT: each.context, **failure}
-            measurements = {"duration": max(time - each.started_ns, 0), "system_time": time}
-            process.context.run(self._execute, f"{each.span}.exception", measurements, metadata)
-            self._close(pid, each)
+            metadata |= {SPAN_CONTEXT: open_span.context, **failure}
+            measurements = {"duration": max(time - open_span.started_ns, 0), "system_time": time}
+            process.context.run(
+                self._execute, f"{open_span.span}.exception", measurements, metadata
+            )
+            self._close(pid, open_span)
 
     def _close(self, pid: bytes, operation: OpenSpan) -> None:
         """Stop tracking a span."""
@@ -294,8 +298,8 @@ class EventReceiver:
     def forget(self, pid: bytes) -> list[OpenSpan]:
         """Stop tracking a process, and return its open spans."""
         remaining = self.processes.pop(pid).open
-        for each in remaining:
-            self._owners.pop((each.span, each.context), None)
+        for open_span in remaining:
+            self._owners.pop((open_span.span, open_span.context), None)
         self._crashed.pop(pid, None)
         return remaining
 
@@ -351,18 +355,18 @@ class EventReceiver:
             metadata.setdefault(SPAN_CONTEXT, None)  # the start event wasn't observed
             self._default_context.run(self._execute, route.names[0], measurements, metadata)
             return
-        for each in reversed(process.open):
-            if each.span == route.span and span_context in {None, each.context}:
-                metadata[SPAN_CONTEXT] = each.context
+        for open_span in reversed(process.open):
+            if open_span.span == route.span and span_context in {None, open_span.context}:
+                metadata[SPAN_CONTEXT] = open_span.context
                 # Emitters don't have to repeat the start event's metadata in the end event.
                 for key, _, _ in route.metadata:
-                    if key in each.metadata and key not in metadata:
-                        metadata[key] = each.metadata[key]
+                    if key in open_span.metadata and key not in metadata:
+                        metadata[key] = open_span.metadata[key]
                 if ending_pid != pid:
-                    self._handed_off.add(each.span)
-                elif each is not process.open[-1]:
-                    process.ended_parents.add(each.span)
-                self._close(pid, each)
+                    self._handed_off.add(open_span.span)
+                elif open_span is not process.open[-1]:
+                    process.ended_parents.add(open_span.span)
+                self._close(pid, open_span)
                 break
         else:
             metadata.setdefault(SPAN_CONTEXT, None)
