@@ -245,3 +245,15 @@ def test_invalid_log_record_and_series_only_affect_themselves(history):
     assert [log["body"] for _, log in latest["logs"]] == ["a", "b"]
     assert [data["name"] for _, data in latest["series"]] == ["valid"]
     assert latest["workers"][0]["dropped"] == 2
+
+
+def test_lone_surrogates_are_stored_as_escapes(history):
+    text = "cake \ud83c"
+    raised = {"exception.type": "ValueError", "exception.stacktrace": f"ValueError: {text}"}
+    span = build_span("a", name=text, status="error", message=text, events=[(0, text, raised)])
+    history.write([("t", span)], [build_log(name=text, trace_id="t")], build_worker())
+
+    trace = history.trace("t")
+    assert trace["name"] == trace["spans"][0]["message"] == r"cake \ud83c"
+    assert trace["logs"][0]["name"] == r"cake \ud83c"
+    assert history.latest(0, MOST)["workers"][0]["dropped"] == 0

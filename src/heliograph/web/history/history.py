@@ -44,6 +44,7 @@ from heliograph.web.history.outcomes import (
 )
 from heliograph.web.history.packing import (
     as_json,
+    escape_surrogates,
     expand_outline,
     outline_spans,
     pack_log,
@@ -254,10 +255,9 @@ class History:
 
     def _write_batch(self, batch: _Batch, worker: Worker) -> None:
         """Write a batch and the worker's state in one transaction."""
-        redact = self._secrets.cleaned
         by_trace: dict[str, list[dict[str, Any]]] = {}
         for trace_id, span in batch.spans:
-            prepared = correct_status(self._routes.named(redact(span)), self.slow)
+            prepared = correct_status(self._routes.named(self._sanitize(span)), self.slow)
             by_trace.setdefault(trace_id, []).append(prepared)
         packed = [(trace_id, pack_spans(found)) for trace_id, found in by_trace.items()]
         fields = [
@@ -268,9 +268,9 @@ class History:
         summaries = [summarize(*each) for each in by_trace.items()]
         lines = [
             (each["severity"], each["trace"], pack_log(each), describe_logged_exception(each))
-            for each in map(redact, batch.logs)
+            for each in map(self._sanitize, batch.logs)
         ]
-        snapshots = [(redact(each.data), each.value) for each in batch.series]
+        snapshots = [(self._sanitize(each.data), each.value) for each in batch.series]
         now = time.time_ns() // 1_000_000
         with connected(self.file, self.pages) as connection, _WriteTransaction(connection):
             connection.execute("UPDATE state SET number = max(number + 1, ?)", (now,))
@@ -311,6 +311,11 @@ class History:
         for trace_id, count in large:
             if any(map(is_request, by_trace[trace_id])):
                 self._cache_collapsed_trace(trace_id, count)
+
+    def _sanitize(self, item: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a copy of an item that is redacted and can be encoded as UTF-8."""
+        sanitized: dict[str, Any] = escape_surrogates(self._secrets.cleaned(item))
+        return sanitized
 
     def _cache_collapsed_trace(self, trace_id: str, count: int) -> None:
         """Cache the collapsed view of a large, finished request so that it opens quickly."""

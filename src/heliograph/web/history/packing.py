@@ -28,6 +28,17 @@ def as_json(data: object) -> str:
     return json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
+def escape_surrogates(data: Any) -> Any:
+    """Escape the lone surrogates in plain data, such as half an emoji, which UTF-8 can't encode."""
+    if isinstance(data, str):
+        return data if data.isascii() else data.encode("utf-8", "backslashreplace").decode()
+    if isinstance(data, dict):
+        return {key: escape_surrogates(value) for key, value in data.items()}
+    if isinstance(data, list):
+        return [escape_surrogates(item) for item in data]
+    return data
+
+
 def pack_spans(spans: Sequence[Mapping[str, Any]]) -> bytes:
     """Serialize and compress the spans of one trace."""
     header = [
