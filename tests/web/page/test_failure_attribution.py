@@ -54,6 +54,7 @@ def logged(at_ms, text):
 HANDLED = failed_span("insert", "order", 10, 20, "ValueError: a long text about a duplicate key")
 CALL = failed_span("call", "order", 30, 60, 502, kind="client")
 DOWNSTREAM = failed_span("stock", "call", 40, 50, "KeyError: sku", kind="server", sender="stock:2")
+SEND = failed_span("http send", "order", 90, 95, 503)
 BACKGROUND = failed_span("mail", "order", 110, 120, "OSError: no mail server")
 
 
@@ -79,6 +80,8 @@ def displayed_failure(history):
         ([HANDLED, request("ValueError: no")], ("ValueError: no", "order", False)),
         ([HANDLED, CALL, request()], ("502", "", True)),
         ([HANDLED, DOWNSTREAM, CALL, request()], ("KeyError: sku", "stock", True)),
+        ([SEND, request()], ("503", "", False)),
+        ([CALL, SEND, request()], ("502", "", True)),
         ([request(), BACKGROUND], ("503", "", False)),
         ([CALL, request(), BACKGROUND], ("502", "", True)),
         ([HANDLED, logged(70, "OSError: full"), request()], ("OSError: full", "handler", True)),

@@ -97,6 +97,9 @@ def _collect_errors(spans: Iterable[Mapping[str, Any]]) -> Iterable[_SpanError]:
     for span in spans:
         text = describe_failure(span)
         is_error = span["status"] == "error"
+        # Spans such as ASGI's "http send" only repeat the status of their request's response.
+        if is_bare_status(text) and span["kind"] != "client" and not is_request(span):
+            continue
         if text or is_error:
             end = span["start"] + span["took"]
             yield _SpanError(text, is_error and is_request(span), is_error, span["start"], end)
