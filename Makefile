@@ -103,6 +103,7 @@ slow: $(DEV) ## run the tests marked `slow`
 
 suites: $(SUITES)/.made ## run OpenTelemetry's instrumentation tests with our providers; ARGS="flask"
 	$(SUITES)/bin/python -m tests.otel.suites $(ARGS)
+	$(if $(ARGS),,$(SUITES)/bin/python -m pytest -q -p no:asyncio tests/otel/suites/litestar_recipe.py)
 
 coverage: $(DEV) ## measure the coverage of all but the slow tests, and enforce scripts/full-coverage.txt
 	@$(if $(WITH_COVERAGE),,$(MAKE) --no-print-directory unit WITH_COVERAGE=yes)
