@@ -147,6 +147,10 @@ class Stream:
         self._last_reported = 0  # messages up to this one are no longer expected
         self._unreported_count = 0  # expected messages that were abandoned because of `_MAX_RANGES`
 
+    def follow_clock_step(self, step: int) -> None:
+        """Move this node's start time by the nanoseconds by which its wall clock has changed."""
+        self._started += step
+
     def has(self, sequence: int) -> bool:
         """Return whether a message has been received."""
         return sequence in self._received

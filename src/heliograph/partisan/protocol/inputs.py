@@ -39,6 +39,14 @@ class Stop:
 
 
 @dataclass(frozen=True, slots=True)
+class ClockStepped:
+    """The wall clock was corrected, or the machine has resumed from suspension."""
+
+    system_offset: int
+    """The new Unix time in nanoseconds at which `now` is 0."""
+
+
+@dataclass(frozen=True, slots=True)
 class Join:
     """Join a cluster through a contact node. Joining the node itself has no effect.
 
@@ -226,6 +234,7 @@ Request: TypeAlias = Call | AnswerCall | Monitor | Demonitor
 Input: TypeAlias = (
     Start
     | Stop
+    | ClockStepped
     | Join
     | AbandonJoin
     | Leave

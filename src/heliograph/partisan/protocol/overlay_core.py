@@ -485,7 +485,7 @@ class OverlayCore(BaseCore):
             case on.Connect(to, keep):
                 return [effect for spec in to for effect in self.reach_out(spec, now, keep)]
             case on.Check(peers):
-                timestamp = (self._system_offset + now) // _MILLISECOND
+                timestamp = self._timestamp(now)
                 return [
                     effect
                     for name in peers

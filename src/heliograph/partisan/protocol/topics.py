@@ -7,6 +7,9 @@ A node relays every topic, whether it subscribes or not. It caches the encoded m
 The latest ID of each stream outlives its message, so that a node that was unreachable for longer
 than the retention still learns that it has missed something. Each neighbor is only offered what has
 changed since its last exchange, so an idle topic causes no traffic.
+
+Messages expire by the monotonic clock. The timestamps in their IDs are compared across nodes, so
+they use the wall clock, and follow it when it is corrected.
 """
 
 from __future__ import annotations
@@ -177,6 +180,12 @@ class Topic(BroadcastHandler):
         if stamp is not None and (stream := self._streams.get((stamp.incarnation, stamp.began))):
             stream.evicted = stamp, arrived
 
+    def follow_clock_step(self, step: int) -> None:
+        """Adjust to a change of the wall clock by `step` nanoseconds."""
+        self._last_sent = None  # start a new stream, because a stream's timestamps must increase
+        for stream in self._streams.values():
+            stream.follow_clock_step(step)
+
     def evict_records(self) -> None:
         """Evict the older half of the foreign IDs or the streams, whichever set is larger."""
         records: dict[Any, Any] = self._foreign_ids
@@ -236,7 +245,8 @@ class Topics:
 
     Attributes:
         now: The monotonic time of the current input. The caller keeps it up to date.
-        started: When the node started, in nanoseconds since the Unix epoch.
+        started: When the node started, in nanoseconds since the Unix epoch, according to the
+            current setting of the wall clock.
         size: The memory used by all cached messages, in bytes.
         listener: Receives the messages and gaps.
     """
@@ -264,8 +274,23 @@ class Topics:
 
     def start(self, now: int, system_offset: int) -> None:
         """Record the node's start, and the offset of the wall clock from the monotonic clock."""
-        self.now, self._system_offset = now, system_offset
+        self.now = now
+        self._system_offset = system_offset
         self.started = self.wall_time
+
+    def follow_clock_step(self, system_offset: int) -> None:
+        """Adopt a new offset of the wall clock, and correct the times derived from the old one."""
+        step = system_offset - self._system_offset
+        self._system_offset = system_offset
+        self.started += step
+        self._last_timestamp += step
+        self._evicted_until = min(self._evicted_until, self.wall_time)
+        for topic in self._topics.values():
+            topic.follow_clock_step(step)
+
+    def uptime(self, now: int) -> int:
+        """Return the nanoseconds from the node's start to a monotonic time."""
+        return now + self._system_offset - self.started
 
     @property
     def wall_time(self) -> int:

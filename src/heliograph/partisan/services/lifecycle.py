@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections import Counter
 from dataclasses import replace
 from operator import itemgetter
@@ -24,7 +23,7 @@ from heliograph.partisan.protocol.overlay_core import OverlayCore
 from heliograph.partisan.services.members import connections_of
 from heliograph.partisan.transport.dial_failures import DialFailure
 from heliograph.partisan.transport.dialer import describe_unreachable_address
-from heliograph.partisan.transport.driver import Driver
+from heliograph.partisan.transport.driver import Driver, measure_system_offset
 from heliograph.partisan.transport.listening import Listeners
 from heliograph.partisan.transport.loops import AsyncioLoop
 from heliograph.partisan.transport.tls import Certificates
@@ -105,8 +104,7 @@ def _make_core(setup: Setup, addresses: list[ListenAddr], state: Term, loop: Loo
         for each in setup.channels
     ]
     spec = NodeSpec(setup.name, tuple(addresses), tuple(channels))
-    # Nodes compare their timestamps, so discard readings that a preemption has distorted.
-    offset = max(time.time_ns() - loop.now() for _ in range(3))
+    offset = measure_system_offset(loop)
     core: BaseCore
     if setup.manager.mesh:
         core = NodeCore(
