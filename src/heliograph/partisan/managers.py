@@ -3,10 +3,11 @@
 
 from __future__ import annotations
 
+import logging
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
-from math import isfinite
-from typing import TYPE_CHECKING, ClassVar, Literal
+from math import isfinite, isnan
+from typing import TYPE_CHECKING, ClassVar, Final, Literal
 
 from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
 from heliograph.partisan.addresses import check_node_name, parse_address, resolve
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from heliograph.partisan.protocol.overlay.interface import Overlay
     from heliograph.partisan.protocol.overlay_core import Footing
     from heliograph.partisan.wire import ListenAddr
+
+_log: Final = logging.getLogger("heliograph.partisan")
 
 
 class Manager(ABC):
@@ -66,7 +69,8 @@ class HyParView(Manager):
         config: View sizes and intervals.
         distance: For X-BOT, returns the cost of a link to a node in any unit, or None if it is
             unknown. Defaults to the measured round-trip time. It receives the node's `NodeSpec`,
-            runs in the event loop, and must not block.
+            runs in the event loop, and must not block. If it raises an exception, the distance
+            counts as unknown, and the first such failure is logged.
     """
 
     config: HyParViewConfig = field(default_factory=HyParViewConfig)
@@ -79,8 +83,31 @@ class HyParView(Manager):
             random=footing.random,
             config=self.config,
             epoch=footing.epoch,
-            distance=self.distance if self.distance is not None else footing.distance,
+            distance=footing.distance if self.distance is None else _GuardedDistance(self.distance),
         )
+
+
+class _GuardedDistance:
+    """Wraps an application's distance function, so that its failures don't interrupt X-BOT."""
+
+    def __init__(self, distance: Callable[[NodeSpec], float | None]) -> None:
+        self._distance = distance
+        self._has_failed = False
+
+    def __call__(self, spec: NodeSpec) -> float | None:
+        try:
+            distance = self._distance(spec)
+        except Exception:  # noqa: BLE001 - application code; the first failure is logged
+            if not self._has_failed:
+                _log.exception(
+                    "The distance function failed for %s, so X-BOT treats the distance as unknown."
+                    " Further failures are not logged.",
+                    spec.name,
+                )
+            self._has_failed = True
+            return None
+        # NaN is unordered, so it would corrupt the ranking of the other neighbors.
+        return None if isinstance(distance, float) and isnan(distance) else distance
 
 
 @dataclass(frozen=True, slots=True)

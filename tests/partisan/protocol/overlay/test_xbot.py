@@ -6,10 +6,12 @@ from typing import Any
 
 import pytest
 
+from heliograph.partisan import managers
 from heliograph.partisan.protocol.overlay import interface as on
 from heliograph.partisan.protocol.overlay.hyparview import HyParView
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.protocol.overlay.xbot import XBotConfig
+from heliograph.partisan.protocol.overlay_core import Footing
 from heliograph.partisan.wire import NodeSpec
 from heliograph.partisan.wire.messages import (
     UNDEFINED,
@@ -289,3 +291,24 @@ def test_links_become_shorter_and_views_stay_full_and_symmetric(seed: int) -> No
     views = pool.views()
     assert all(name in views[other] for name, view in views.items() for other in view)
     assert sum(len(view) == 5 for view in views.values()) >= 36
+
+
+@pytest.mark.parametrize("result", [KeyError("n1"), float("nan")], ids=repr)
+def test_failing_distance_function_counts_as_unknown(result, caplog) -> None:
+    def distance(spec):
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    manager = managers.HyParView(HyParViewConfig(active=1, xbot=XBotConfig()), distance)
+    node = manager.overlay(Footing(node_spec(0), random.Random(1), b"", 1, 0, lambda _: None))
+    node.adopt(node_spec(1), 0)
+    node.found(node_spec(2), 0)
+
+    for _ in range(2):
+        effects = node.handle(on.Fired("xbot"), 0)
+        assert on.SetTimer("xbot", 30 * SECOND_NS) in effects
+        assert on.Connect((node_spec(2),)) in effects
+
+    logged_errors = [record.exc_info[1] for record in caplog.records]
+    assert logged_errors == ([result] if isinstance(result, Exception) else [])
