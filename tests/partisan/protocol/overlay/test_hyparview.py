@@ -9,7 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from heliograph.partisan.protocol.heliograph_marks import new_epoch, new_identity
 from heliograph.partisan.protocol.overlay import interface as on
+from heliograph.partisan.protocol.overlay.history import LEAVING
 from heliograph.partisan.protocol.overlay.hyparview import HIGH, LOW, HyParView
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom, NodeSpec, TermMap, decode, encode
@@ -607,6 +609,41 @@ def test_departed_node_can_return_on_its_own_initiative(how: str) -> None:
     assert 1 in node_numbers(stayer.neighbors)
 
 
+@pytest.mark.parametrize("absence", ["failure", "leave"])
+@pytest.mark.parametrize(
+    "comeback",
+    [
+        request(1, LOW, Disconnection(1, 1)),
+        Neighbor(node_spec(1), UNDEFINED, Disconnection(1, 1), ME),
+        NeighborAccepted(node_spec(1), UNDEFINED, Disconnection(1, 1), ()),
+    ],
+    ids=lambda message: type(message).__name__,
+)
+def test_returned_neighbor_is_no_longer_avoided(absence: str, comeback: Message) -> None:
+    overlay = node(1)
+    if absence == "failure":
+        overlay.handle(on.Lost(node_spec(1).name), 0)
+    else:
+        receive(overlay, 1, Disconnect(node_spec(1), Disconnection(1, LEAVING)))
+    receive(overlay, 1, comeback)
+
+    receive(overlay, 1, Disconnect(node_spec(1), Disconnection(1, 1)))
+
+    assert node_numbers(overlay.passive) >= {1}
+
+
+def test_disconnect_is_accepted_from_a_node_that_restarted_with_an_earlier_clock() -> None:
+    first_epoch = new_epoch(new_identity(random.Random(1).randbytes), 2_000)
+    second_epoch = new_epoch(new_identity(random.Random(2).randbytes), 1_000)
+    overlay = node(1)
+    receive(overlay, 1, Disconnect(node_spec(1), Disconnection(first_epoch, 1)))
+    receive(overlay, 1, Join(node_spec(1), UNDEFINED, second_epoch))
+
+    effects = receive(overlay, 1, Disconnect(node_spec(1), Disconnection(second_epoch, 1)))
+
+    assert neighbor_changes(effects) == [(node_spec(1).name, "evicted")]
+
+
 def test_another_node_may_be_expelled() -> None:
     mine = node(1, 2, passive=(3, 4))
 
@@ -784,6 +821,23 @@ def test_out_of_bounds_message_is_counted_and_dropped(message: Message) -> None:
     assert target.statistics.malformed == 1
     assert node_numbers(target.neighbors) == {2}
     assert not target.passive
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        ForwardJoin(node_spec(5), UNDEFINED, 1, 70, node_spec(1)),
+        Shuffle((node_spec(5),) * 81, 70, node_spec(1)),
+        ShuffleReply((node_spec(5),) * 81, node_spec(1)),
+    ],
+    ids=lambda message: type(message).__name__,
+)
+def test_limits_allow_the_configured_walk_and_shuffle_sizes(message: Message) -> None:
+    overlay = node(2, active_walk=70, shuffle_active=40, shuffle_passive=40)
+
+    receive(overlay, 1, message)
+
+    assert overlay.statistics.malformed == 0
 
 
 def test_message_with_a_forged_sender_is_dropped() -> None:

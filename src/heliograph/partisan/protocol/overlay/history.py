@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
+from heliograph.partisan.protocol.heliograph_marks import read_epoch
 from heliograph.partisan.wire.messages import Disconnection
 
 if TYPE_CHECKING:
@@ -97,7 +98,9 @@ class Past:
 
     def hear(self, name: Atom, number: Disconnection) -> bool:
         """Record a disconnect ID received from a node, and return whether it is new."""
-        if number <= self.heard(name):
+        last = self.heard(name)
+        # Epochs come from the clock, so a later incarnation can have a lower one.
+        if number <= last and read_epoch(number.epoch) == read_epoch(last.epoch):
             return False
         if number.number < LEAVING:
             keep(self._received, name, number, self._config.disconnections)
