@@ -327,6 +327,24 @@ def test_removed_node_leaves_the_cluster(kind: Kind) -> None:
     assert removed.handle(on.Leave(), 0)[-1] == on.Left()
 
 
+@pytest.mark.parametrize("kind", VERSIONS)
+def test_departed_node_ignores_subscriptions_that_were_in_flight(kind: Kind) -> None:
+    overlay = node(kind, 1)
+    overlay.handle(on.Leave(), 0)
+
+    assert receive(overlay, 1, ForwardSubscription(node_spec(2))) == []
+    assert receive(overlay, 1, ScampPing(node_spec(1))) == []
+
+
+def test_erlang_emulation_sends_no_additional_leave_notices() -> None:
+    overlay = node(ScampV1, 1, emulate_erlang=True)
+    receive(overlay, 2, ScampPing(node_spec(2)))
+
+    effects = overlay.handle(on.Leave(), 0)
+
+    assert sent_messages(effects) == [(node_spec(1).name, "RemoveSubscription")]
+
+
 def test_the_last_neighbor_is_forgotten_silently() -> None:
     assert sent_messages(receive(node(ScampV1, 3), 3, RemoveSubscription(node_spec(3)))) == []
 
@@ -354,7 +372,7 @@ def test_in_version_2_others_may_ask_a_node_to_leave() -> None:
 
     assert sent_messages(asked) == [(node_spec(1).name, "BootstrapRemoveSubscription")]
     assert receive(leaver, 1, BootstrapRemoveSubscription(node_spec(1))) == []
-    assert receive(leaver, 1, BootstrapRemoveSubscription(ME))[-1] == on.Left()
+    assert receive(leaver, 1, BootstrapRemoveSubscription(ME))[-1] == on.Left(removed=True)
     assert sent_messages(node(ScampV2).handle(on.Leave(), 0)) == []
     assert sent_messages(node(ScampV1).handle(on.Leave(), 0)) == []
 
@@ -388,7 +406,9 @@ def test_forged_and_useless_messages_are_dropped(kind: Kind) -> None:
 
     forged = on.Dropped(node_spec(2).name, "scamp_ping", "forged")
     assert receive(target, 2, ScampPing(node_spec(1))) == [forged]
-    assert receive(target, 1, Ping(Atom("n"), 1, 2)) == [on.Dropped(None, "ping", "unknown")]
+    assert receive(target, 1, Ping(Atom("n"), 1, 2)) == [
+        on.Dropped(node_spec(1).name, "ping", "unknown")
+    ]
     assert (target.statistics.forged, target.statistics.unknown) == (1, 1)
     assert receive(target, None, ScampPing(node_spec(1))) == []
     assert target.handle(on.Met(node_spec(1).name), 0) == []
