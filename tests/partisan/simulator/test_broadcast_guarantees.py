@@ -125,7 +125,6 @@ class Cluster:
 
     def restart(self):
         for name in [each for each in self.specs if each not in self.running][:1]:
-            self.network.nodes[name].stalled = 0
             self.start(name)
 
     def freeze(self):

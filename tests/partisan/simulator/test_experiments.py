@@ -129,6 +129,10 @@ def test_links_become_shorter_by_swaps_and_views_stay_what_they_are() -> None:
     assert len(simulate("links", cycles=3).rows) == 4
 
 
+def test_links_scenario_measures_its_last_cycle() -> None:
+    assert rows(simulate("links", nodes=10, cycles=25))[-1]["cycle"] == 25
+
+
 def test_unbiased_neighbor_shortens_paths() -> None:
     ways = []
     for unbiased in (0, 1):
@@ -219,6 +223,19 @@ def test_plots_are_svg(kind: str) -> None:
     assert root.findtext("{http://www.w3.org/2000/svg}title")
     shapes = "rect" if kind == "graph" else "path"
     assert len(root.findall(f"{{http://www.w3.org/2000/svg}}{shapes}")) > 1
+
+
+def test_plot_shows_a_single_point() -> None:
+    root = ET.fromstring(svg(simulate("degree", nodes=10)))
+
+    assert len(root.findall("{http://www.w3.org/2000/svg}circle")) == 1
+
+
+def test_plot_does_not_depend_on_the_order_of_levels() -> None:
+    ascending = simulate("healing", nodes=20, levels=[10, 30, 50])
+    unordered = simulate("healing", nodes=20, levels=[30, 50, 10])
+
+    assert svg(ascending) == svg(unordered)
 
 
 def test_a_plot_without_any_point_is_one_too() -> None:

@@ -85,6 +85,56 @@ class TestClusters:
         network.run(SECOND_NS // 4)
         assert contents(network, N2) == ["on its way"]
 
+    def test_partition_preserves_the_order_of_frames(self) -> None:
+        network = cluster()
+        network.tell(N1, inputs.Send(N2, SINK, "in flight"))
+        network.partition([N1])
+        network.tell(N1, inputs.Send(N2, SINK, "held"))
+        network.run(SECOND_NS // 2)
+        network.heal()
+        network.tell(N1, inputs.Send(N2, SINK, "after healing"))
+        network.run(SECOND_NS)
+
+        assert contents(network, N2) == ["in flight", "held", "after healing"]
+
+    @pytest.mark.parametrize("obstacle", ["stall", "lag", "partition"])
+    def test_graceful_close_does_not_overtake_delayed_frames(self, obstacle: str) -> None:
+        network = cluster()
+        if obstacle == "stall":
+            network.stall(N2, SECOND_NS)
+        elif obstacle == "lag":
+            network.nodes[N2].lag = SECOND_NS
+        else:
+            network.partition([N2])
+        network.tell(N1, inputs.Send(N2, SINK, "last"))
+        network.stop(N1)
+        network.run(SECOND_NS // 2)
+        assert network.nodes[N2].core.peers[N1].connected
+
+        network.heal()
+        network.run(2 * SECOND_NS)
+
+        assert contents(network, N2) == ["last"]
+        assert not network.nodes[N2].core.peers[N1].connected
+
+    def test_restarted_node_is_not_stalled(self) -> None:
+        network = cluster()
+        network.stall(N2, 600 * SECOND_NS)
+        network.crash(N2)
+        network.start(S2)
+        assert send(network, N1, N2, "hello")
+        network.run(20 * SECOND_NS)
+
+        assert contents(network, N2) == ["hello"]
+
+    def test_partition_accepts_a_name_as_a_group(self) -> None:
+        network = cluster()
+        network.partition(N1, N2)
+        assert send(network, N1, N2, "held")
+        network.run(SECOND_NS)
+
+        assert contents(network, N2) == []
+
     def test_a_stopped_node_is_a_member_still(self) -> None:
         network = cluster()
         network.stop(N3)

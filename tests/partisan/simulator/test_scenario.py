@@ -15,6 +15,10 @@ def test_the_examples_are_scenarios(path: Path) -> None:
     assert load(path).name == path.stem
 
 
+def test_path_may_be_a_string() -> None:
+    assert load(str(EXAMPLES / "graph.toml")).name == "graph"
+
+
 def test_only_the_kind_is_required() -> None:
     assert parse({"kind": "graph"}) == Scenario("graph")
 
@@ -84,6 +88,7 @@ def test_a_file_may_be_changed_on_reading(tmp_path: Path) -> None:
             "overlay.kind: must be hyparview to simulate graph",
         ),
         ('kind = "graph"\n[overlay]\nactive = 0', "overlay.active: expected an integer from 1"),
+        ('kind = "graph"\n[overlay]\nactive = 1', "overlay.active: is 1; it must be at least 2"),
     ],
 )
 def test_errors_name_the_invalid_key(tmp_path: Path, text: str, message: str) -> None:

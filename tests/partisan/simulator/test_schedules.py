@@ -3,7 +3,8 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.partisan.simulator import run_schedule
+from heliograph.partisan.protocol import inputs
+from heliograph.partisan.simulator import Network, run_schedule
 from tests.support.processes import run_python
 
 pytestmark = pytest.mark.slow
@@ -22,6 +23,21 @@ def test_clusters_converge_and_lose_no_acknowledged_message(start: int) -> None:
     assert sum(each.steps["crash"] for each in outcomes) > 10
     assert sum(each.retransmitted for each in outcomes) > 100
     assert sum(each.duplicates for each in outcomes) > 10
+
+
+def test_rejoining_nodes_contact_another_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    joins = []
+    tell = Network.tell
+
+    def record_joins(network, name, event):
+        if isinstance(event, inputs.Join):
+            joins.append((name, event.name))
+        return tell(network, name, event)
+
+    monkeypatch.setattr(Network, "tell", record_joins)
+
+    assert sum(run_schedule(seed).steps["rejoin"] for seed in range(3)) > 0
+    assert all(joiner != contact for joiner, contact in joins)
 
 
 def test_a_run_depends_on_its_seed_alone() -> None:

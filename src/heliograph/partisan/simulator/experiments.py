@@ -405,11 +405,12 @@ def _measure_links(scenario: Scenario, progress: Progress) -> Result:
     rng = _rng_for(scenario, "links")
     cluster = _restore_cluster(scenario, snapshot.views, rng)
     places = Places(scenario.seed)
+    sample_interval = max(1, scenario.cycles // _LINK_SAMPLES)
     rows = []
     for cycle in range(scenario.cycles + 1):
         if cycle:
             _run_cycle(scenario, cluster, cycle - 1)
-        if cycle % max(1, scenario.cycles // _LINK_SAMPLES) == 0:
+        if cycle % sample_interval == 0 or cycle == scenario.cycles:
             graph = _build_graph(cluster.nodes)
             measured = figures(graph, scenario.sources, rng)
             lengths = [

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 from xml.sax.saxutils import escape
 
 if TYPE_CHECKING:
@@ -12,7 +12,13 @@ if TYPE_CHECKING:
 
     from heliograph.partisan.simulator.experiments import Result
 
-_WIDTH, _HEIGHT, _MARGIN = 640, 360, 56
+_Point: TypeAlias = tuple[float, float]
+
+_WIDTH: Final = 640
+_HEIGHT: Final = 360
+_MARGIN: Final = 56
+_PLOT_WIDTH: Final = _WIDTH - 2 * _MARGIN
+_PLOT_HEIGHT: Final = _HEIGHT - 2 * _MARGIN
 # Easy to tell apart, even in print.
 _COLORS: Final = ("#2563eb", "#dc2626", "#059669", "#7c3aed")
 _TICK_COUNT: Final = 5
@@ -28,6 +34,30 @@ class _Plot:
     x: str
     y: str
     lines: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _Axes:
+    """The ranges of a chart's axes. The y-axis starts at 0."""
+
+    x_min: float
+    x_max: float
+    y_max: float
+
+    @classmethod
+    def fit(cls, points: Sequence[_Point], x_padding: float) -> _Axes:
+        """Return axes that cover the points, and at least the range from 0 to 1 vertically."""
+        xs = [x for x, _ in points] or [0.0]
+        y_max = max([1.0, *(y for _, y in points)])
+        return cls(min(xs) - x_padding, max(xs) + x_padding, y_max)
+
+    def to_pixels(self, x: float, y: float) -> _Point:
+        """Convert data coordinates to SVG coordinates."""
+        x_span = self.x_max - self.x_min
+        x_fraction = (x - self.x_min) / x_span if x_span else 0.5
+        x_px = _MARGIN + _PLOT_WIDTH * x_fraction
+        y_px = _HEIGHT - _MARGIN - _PLOT_HEIGHT * y / self.y_max
+        return round(x_px, 1), round(y_px, 1)
 
 
 _FAILED: Final = "percent of nodes failed"
@@ -82,16 +112,18 @@ def charts(result: Result) -> dict[str, str]:
     """Render all charts of a result, by name. The primary chart's name is empty."""
     if result.scenario.kind == "graph":
         return {"": _plot_distribution(result)}
-    svgs = {}
-    for name, plot in _PLOTS[result.scenario.kind].items():
-        lines = []
-        for line in plot.lines:
-            at = result.columns.index(line)
-            lines.append(
-                [(float(row[0]), float(row[at])) for row in result.rows if row[at] is not None]
-            )
-        svgs[name] = _draw(plot, lines, bars=False)
-    return svgs
+    return {
+        name: _draw(plot, [_points_of(result, column) for column in plot.lines], bars=False)
+        for name, plot in _PLOTS[result.scenario.kind].items()
+    }
+
+
+def _points_of(result: Result, column: str) -> list[_Point]:
+    """Return a column's values over the first column, from left to right."""
+    index = result.columns.index(column)
+    return sorted(
+        (float(row[0]), float(row[index])) for row in result.rows if row[index] is not None
+    )
 
 
 def _plot_distribution(result: Result) -> str:
@@ -104,19 +136,8 @@ def _plot_distribution(result: Result) -> str:
     return _draw(plot, [bars], bars=True)
 
 
-def _draw(plot: _Plot, lines: Sequence[Sequence[tuple[float, float]]], *, bars: bool) -> str:
-    points = [point for line in lines for point in line] or [(0.0, 0.0)]
-    xs, ys = [x for x, _ in points], [y for _, y in points]
-    left, right = min(xs) - bars, max(xs) + bars
-    top = 1.0 if max(ys) <= 1 else max(ys)
-    plot_width, plot_height = _WIDTH - 2 * _MARGIN, _HEIGHT - 2 * _MARGIN
-
-    def at(x: float, y: float) -> tuple[float, float]:
-        x_fraction = (x - left) / (right - left) if right > left else 0.5
-        return round(_MARGIN + plot_width * x_fraction, 1), round(
-            _HEIGHT - _MARGIN - plot_height * y / top, 1
-        )
-
+def _draw(plot: _Plot, lines: Sequence[Sequence[_Point]], *, bars: bool) -> str:
+    axes = _Axes.fit([point for line in lines for point in line], x_padding=1 if bars else 0)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {_HEIGHT}" {_FONT}>',
         f"<title>{escape(plot.title)}</title>",
@@ -124,33 +145,46 @@ def _draw(plot: _Plot, lines: Sequence[Sequence[tuple[float, float]]], *, bars: 
         _render_label(_WIDTH / 2, 24, plot.title, size=15),
         _render_label(_WIDTH / 2, _HEIGHT - 12, plot.x),
         _render_label(16, _HEIGHT / 2, plot.y, rotated=True),
+        *_render_grid(axes),
     ]
-    for tick in range(_TICK_COUNT + 1):
-        x, y = left + (right - left) * tick / _TICK_COUNT, top * tick / _TICK_COUNT
-        (x_px, bottom), (_, up) = at(x, 0), at(left, y)
-        parts += [
-            f'<path d="M{_MARGIN} {up}h{plot_width}" stroke="#ddd"/>',
-            _render_label(x_px, bottom + 18, f"{x:g}"),
-            _render_label(_MARGIN - 8, up + 4, _format_si(y), anchor="end"),
-        ]
-    for number, (name, line) in enumerate(zip(plot.lines, lines, strict=True)):
-        color = _COLORS[number % len(_COLORS)]
+    for index, (name, line) in enumerate(zip(plot.lines, lines, strict=True)):
+        color = _COLORS[index % len(_COLORS)]
+        pixels = [axes.to_pixels(x, y) for x, y in line]
         if bars:
-            for x, y in line:
-                x_px, up = at(x, y)
-                height = round(_HEIGHT - _MARGIN - up, 1)
-                parts.append(
-                    f'<rect x="{x_px - _BAR_PX / 2}" y="{up}" width="{_BAR_PX}" height="{height}"'
-                    f' fill="{color}"/>'
-                )
-            continue
-        path = " ".join(
-            f"{'L' if index else 'M'}{x} {y}" for index, (x, y) in _enumerate_points(line, at)
-        )
-        parts.append(f'<path d="{path}" fill="none" stroke="{color}" stroke-width="2"/>')
-        row = _MARGIN + 16 * number + plot_height / 2
-        parts.append(_render_label(_MARGIN + 12, row, name, anchor="start", color=color))
+            parts += [_render_bar(x, y, color) for x, y in pixels]
+        else:
+            legend_y = _MARGIN + 16 * index + _PLOT_HEIGHT / 2
+            parts.append(_render_line(pixels, color))
+            parts.append(_render_label(_MARGIN + 12, legend_y, name, anchor="start", color=color))
     return "\n".join([*parts, "</svg>", ""])
+
+
+def _render_grid(axes: _Axes) -> list[str]:
+    parts = []
+    for tick in range(_TICK_COUNT + 1):
+        x = axes.x_min + (axes.x_max - axes.x_min) * tick / _TICK_COUNT
+        y = axes.y_max * tick / _TICK_COUNT
+        x_px, y_px = axes.to_pixels(x, y)
+        parts += [
+            f'<path d="M{_MARGIN} {y_px}h{_PLOT_WIDTH}" stroke="#ddd"/>',
+            _render_label(x_px, _HEIGHT - _MARGIN + 18, f"{x:g}"),
+            _render_label(_MARGIN - 8, y_px + 4, _format_si(y), anchor="end"),
+        ]
+    return parts
+
+
+def _render_bar(x: float, y: float, color: str) -> str:
+    left = x - _BAR_PX / 2
+    height = round(_HEIGHT - _MARGIN - y, 1)
+    return f'<rect x="{left}" y="{y}" width="{_BAR_PX}" height="{height}" fill="{color}"/>'
+
+
+def _render_line(pixels: Sequence[_Point], color: str) -> str:
+    if len(pixels) == 1:  # a path of one point would be invisible
+        [(x, y)] = pixels
+        return f'<circle cx="{x}" cy="{y}" r="3" fill="{color}"/>'
+    path = " ".join(f"{'L' if index else 'M'}{x} {y}" for index, (x, y) in enumerate(pixels))
+    return f'<path d="{path}" fill="none" stroke="{color}" stroke-width="2"/>'
 
 
 def _format_si(value: float) -> str:
@@ -158,10 +192,6 @@ def _format_si(value: float) -> str:
         if value >= size:
             return f"{value / size:.3g}{sign}"
     return f"{value:.3g}"
-
-
-def _enumerate_points(line: Sequence[tuple[float, float]], at: Any) -> Any:
-    return enumerate([at(x, y) for x, y in line])
 
 
 def _render_label(

@@ -7,6 +7,7 @@ Only `kind` is required. Each validation error names the key and how to fix it.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._util.files.problems import FileProblems
@@ -16,7 +17,6 @@ from heliograph._util.files.shapes import Key, ListOf, Record, check_values
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
-    from pathlib import Path
 
     from heliograph._util.files.scalar_shapes import Shape
 
@@ -114,7 +114,7 @@ class Scenario:
     settle: int = 50
     """Number of membership cycles after all nodes have joined, as in the paper."""
     warm_up: int = 5
-    """Number of broadcasts before measurements or failures start."""
+    """Number of broadcasts before failures start. For `broadcast`, they are the first rows."""
     broadcasts: int = 100
     """Number of measured broadcasts per failure level."""
     senders: str = "random"
@@ -123,7 +123,7 @@ class Scenario:
     """For `failures` and `healing`: percent of the nodes that fail."""
     cycles: int = 2
     """Number of membership cycles before the final measurement. For `healing`, this is the maximum.
-    For `links`, it is the total, which is sampled ten times."""
+    For `links`, it is the total, which is sampled about ten times."""
     interval: int = 2_500
     """Milliseconds between two broadcasts."""
     latency: tuple[int, int] = (10, 10)
@@ -201,7 +201,7 @@ _SCENARIO: Final = Record(
 )
 
 
-def load(path: Path, changes: Sequence[str] = ()) -> Scenario:
+def load(path: Path | str, changes: Sequence[str] = ()) -> Scenario:
     """Load a scenario from a file.
 
     Args:
@@ -214,7 +214,7 @@ def load(path: Path, changes: Sequence[str] = ()) -> Scenario:
         ScenarioError: The scenario is invalid after the overrides are applied.
     """
     try:
-        given = {"name": path.stem, **parse_toml(read_bytes(path))}
+        given = {"name": Path(path).stem, **parse_toml(read_bytes(path))}
     except ValueError as error:
         raise ScenarioError("", f"not valid TOML: {error}") from error
     for change in changes:
@@ -258,6 +258,9 @@ def parse(given: Mapping[str, Any]) -> Scenario:
     if scenario.overlay.contacts >= scenario.nodes:
         problem = f"is {scenario.overlay.contacts}; it must be less than nodes, {scenario.nodes}"
         raise ScenarioError("overlay.contacts", problem)
+    if scenario.overlay.kind == "hyparview" and scenario.overlay.active == 1 and scenario.nodes > 2:
+        problem = "is 1; it must be at least 2, or the nodes keep evicting each other"
+        raise ScenarioError("overlay.active", problem)
     if "sources" in given and scenario.sources > scenario.nodes:
         problem = f"is {scenario.sources}; it must be at most nodes, {scenario.nodes}"
         raise ScenarioError("sources", problem)
