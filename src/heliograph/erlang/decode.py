@@ -24,6 +24,37 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from heliograph.erlang.errors import DecodeError
 from heliograph.erlang.limits import DEFAULT_LIMITS, MAX_HASH_COLLISIONS
+from heliograph.erlang.tags import (
+    ATOM,
+    ATOM_UTF8,
+    BINARY,
+    BIT_BINARY,
+    COMPRESSED,
+    EXPORT,
+    FLOAT,
+    INTEGER,
+    LARGE_BIG,
+    LARGE_TUPLE,
+    LIST,
+    MAP,
+    NEW_FLOAT,
+    NEW_FUN,
+    NEW_PID,
+    NEW_PORT,
+    NEW_REFERENCE,
+    NEWER_REFERENCE,
+    NIL,
+    PID,
+    PORT,
+    SMALL_ATOM,
+    SMALL_ATOM_UTF8,
+    SMALL_BIG,
+    SMALL_INTEGER,
+    SMALL_TUPLE,
+    STRING,
+    V4_PORT,
+    VERSION,
+)
 from heliograph.erlang.terms import (
     Atom,
     BitString,
@@ -45,37 +76,6 @@ __all__ = ["decode", "decode_forward", "decode_next"]
 Decoded: TypeAlias = tuple[Term, int]
 """A term and the position after it."""
 ReadFunction: TypeAlias = Callable[["_TermReader", bytes, int, int], Decoded]
-
-VERSION: Final = 131
-COMPRESSED: Final = 80
-
-NEW_FLOAT: Final = 70
-BIT_BINARY: Final = 77
-NEW_PID: Final = 88
-NEW_PORT: Final = 89
-NEWER_REFERENCE: Final = 90
-SMALL_INTEGER: Final = 97
-INTEGER: Final = 98
-FLOAT: Final = 99
-ATOM: Final = 100
-PORT: Final = 102
-PID: Final = 103
-SMALL_TUPLE: Final = 104
-LARGE_TUPLE: Final = 105
-NIL: Final = 106
-STRING: Final = 107
-LIST: Final = 108
-BINARY: Final = 109
-SMALL_BIG: Final = 110
-LARGE_BIG: Final = 111
-NEW_FUN: Final = 112
-EXPORT: Final = 113
-NEW_REFERENCE: Final = 114
-SMALL_ATOM: Final = 115
-MAP: Final = 116
-ATOM_UTF8: Final = 118
-SMALL_ATOM_UTF8: Final = 119
-V4_PORT: Final = 120
 
 _SHORT_ATOMS: Final = frozenset({SMALL_ATOM_UTF8, SMALL_ATOM})
 _LONG_ATOMS: Final = frozenset({ATOM, ATOM_UTF8})
@@ -252,7 +252,7 @@ def _read_atom(data: bytes, pos: int) -> tuple[Atom | bool, int]:
             raise DecodeError("an atom is not UTF-8", start + error.start) from None
         if len(text) > 255:
             raise DecodeError(f"an atom has {len(text)} characters, at most 255 are allowed", pos)
-        atom = True if text == "true" else False if text == "false" else Atom(text)
+        atom = text == "true" if text in {"true", "false"} else Atom(text)
         if len(_ATOM_CACHE) >= _MAX_CACHED_ATOMS:
             _ATOM_CACHE.clear()  # atoms that are in regular use are quickly cached again
         _ATOM_CACHE[raw] = atom

@@ -23,6 +23,28 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.erlang.errors import EncodeError
 from heliograph.erlang.limits import DEFAULT_LIMITS
+from heliograph.erlang.tags import (
+    ATOM_UTF8,
+    BINARY,
+    BIT_BINARY,
+    EXPORT,
+    INTEGER,
+    LARGE_BIG,
+    LARGE_TUPLE,
+    LIST,
+    MAP,
+    NEW_FLOAT,
+    NEW_PID,
+    NEW_PORT,
+    NEWER_REFERENCE,
+    NIL,
+    SMALL_ATOM_UTF8,
+    SMALL_BIG,
+    SMALL_INTEGER,
+    SMALL_TUPLE,
+    STRING,
+    V4_PORT,
+)
 from heliograph.erlang.terms import (
     Atom,
     BitString,
@@ -47,16 +69,17 @@ _FORWARD_PREFIX_CACHE: Final[dict[Atom, bytes]] = {}
 _MAX_CACHE_SIZE: Final = 4096
 
 _FORWARD: Final = b"\x83h\x03w\x0fforward_message"
-_SMALL_INTEGERS: Final = tuple([bytes([97, number]) for number in range(256)])
+_SMALL_INTEGERS: Final = tuple([bytes([SMALL_INTEGER, number]) for number in range(256)])
+_ENCODED_NIL: Final = bytes([NIL])
 _TRUE: Final = b"w\x04true"
 _FALSE: Final = b"w\x05false"
 _ENCODED_NONE: Final = b"v\x00\x09undefined"
 ENCODED_EMPTY_STR: Final = b"M\x00\x00\x00\x00\x00"
 """How `""` is written for other heliograph nodes. It must never reach an Erlang node."""
-_TUPLE_HEADERS: Final = tuple([bytes([104, size]) for size in range(256)])
-_BINARY_HEADERS: Final = tuple([bytes([109, 0, 0, 0, size]) for size in range(256)])
-_LIST_HEADERS: Final = tuple([bytes([108, 0, 0, 0, size]) for size in range(256)])
-_MAP_HEADERS: Final = tuple([bytes([116, 0, 0, 0, size]) for size in range(256)])
+_TUPLE_HEADERS: Final = tuple([bytes([SMALL_TUPLE, size]) for size in range(256)])
+_BINARY_HEADERS: Final = tuple([bytes([BINARY, 0, 0, 0, size]) for size in range(256)])
+_LIST_HEADERS: Final = tuple([bytes([LIST, 0, 0, 0, size]) for size in range(256)])
+_MAP_HEADERS: Final = tuple([bytes([MAP, 0, 0, 0, size]) for size in range(256)])
 
 _tag_u16: Final = Struct(">BH").pack
 _tag_u32: Final = Struct(">BI").pack
@@ -69,6 +92,7 @@ _u32x3: Final = Struct(">III").pack
 _u64_u32: Final = Struct(">QI").pack
 
 Add = Callable[[bytes], object]
+"""Appends a chunk to the output."""
 
 
 def encode(term: Term, *, compression: int = 0, within: int = 0, for_erlang: bool = False) -> bytes:
@@ -129,7 +153,7 @@ def encode_forward(name: Atom, message: Term) -> bytes:
             _FORWARD_PREFIX_CACHE.clear()
         _FORWARD_PREFIX_CACHE[name] = prefix
     if type(message) is bytes and len(message) <= 0xFFFF_FFFF:
-        return prefix + _tag_u32(109, len(message)) + message
+        return prefix + _tag_u32(BINARY, len(message)) + message
     parts = [prefix]
     try:
         _write(message, parts.append, DEFAULT_LIMITS.depth - 1)
@@ -147,7 +171,10 @@ def _encode_atom(atom: Atom) -> bytes:
             text = atom.encode()
         except UnicodeEncodeError as error:
             raise EncodeError(f"the atom {atom!r} cannot be written as UTF-8: {error}") from None
-        encoded = (bytes([119, len(text)]) if len(text) < 256 else _tag_u16(118, len(text))) + text
+        if len(text) < 256:
+            encoded = bytes([SMALL_ATOM_UTF8, len(text)]) + text
+        else:
+            encoded = _tag_u16(ATOM_UTF8, len(text)) + text
         if len(_ATOM_CACHE) >= _MAX_CACHE_SIZE:
             _ATOM_CACHE.clear()  # atoms that are in regular use are quickly cached again
         _ATOM_CACHE[atom] = encoded
@@ -155,7 +182,8 @@ def _encode_atom(atom: Atom) -> bytes:
 
 
 def _write(term: Any, add: Add, depth_left: int) -> None:
-    # Check exact types first, because subclasses are rare.
+    # Check exact types first, because subclasses are rare. The loops here and in `_write_map`
+    # repeat the most common cases of `_write_leaf`, which saves a call per element.
     kind = type(term)
     elements: Iterable[Any]
     if kind is dict or kind is TermMap:
@@ -163,21 +191,21 @@ def _write(term: Any, add: Add, depth_left: int) -> None:
         return
     if kind is tuple:
         size = len(term)
-        add(_TUPLE_HEADERS[size] if size < 256 else _tag_u32(105, size))
+        add(_TUPLE_HEADERS[size] if size < 256 else _tag_u32(LARGE_TUPLE, size))
         elements = term
     elif kind is list:
         size = len(term)
         if not size:
-            add(b"j")
+            add(_ENCODED_NIL)
             return
         if type(term[0]) is int and size < 65536 and _is_string(term):
-            add(_tag_u16(107, size))
+            add(_tag_u16(STRING, size))
             add(bytes(term))
             return
-        add(_LIST_HEADERS[size] if size < 256 else _tag_u32(108, size))
+        add(_LIST_HEADERS[size] if size < 256 else _tag_u32(LIST, size))
         elements = term
     elif kind is ImproperList:
-        add(_tag_u32(108, len(term.elements)))
+        add(_tag_u32(LIST, len(term.elements)))
         elements = (*term.elements, term.tail)
     else:
         _write_leaf(term, kind, add, depth_left)
@@ -205,7 +233,7 @@ def _write(term: Any, add: Add, depth_left: int) -> None:
         else:
             _write(element, add, depth_left)
     if kind is list:
-        add(b"j")
+        add(_ENCODED_NIL)
 
 
 def _write_map(term: Mapping[Any, Any], add: Add, depth_left: int) -> None:
@@ -213,7 +241,7 @@ def _write_map(term: Mapping[Any, Any], add: Add, depth_left: int) -> None:
         raise _too_deep()
     depth_left -= 1
     size = len(term)
-    add(_MAP_HEADERS[size] if size < 256 else _tag_u32(116, size))
+    add(_MAP_HEADERS[size] if size < 256 else _tag_u32(MAP, size))
     for key, value in term.items():
         if type(key) is Atom:
             try:
@@ -254,7 +282,7 @@ def _write_leaf(term: Any, kind: type, add: Add, depth_left: int) -> None:
                 f"cannot encode the float {term}: Erlang's term format, which all nodes use, has no"
                 " NaN or infinity. Send None or a string instead"
             )
-        add(_tag_double(70, term))
+        add(_tag_double(NEW_FLOAT, term))
     elif isinstance(term, Mapping):
         _write_map(term, add, depth_left)
     else:
@@ -283,14 +311,14 @@ def _write_integer(number: int, add: Add) -> None:
     if 0 <= number < 256:
         add(_SMALL_INTEGERS[number])
     elif -0x8000_0000 <= number < 0x8000_0000:
-        add(_tag_i32(98, number))
+        add(_tag_i32(INTEGER, number))
     else:
         size = (number.bit_length() + 7) // 8
         if size > DEFAULT_LIMITS.integer:
             raise EncodeError(
                 f"an integer has at most {DEFAULT_LIMITS.integer} bytes, not {size}; send a binary"
             )
-        add(bytes([110, size]) if size < 256 else _tag_u32(111, size))
+        add(bytes([SMALL_BIG, size]) if size < 256 else _tag_u32(LARGE_BIG, size))
         add(b"\x01" if number < 0 else b"\x00")
         add(abs(number).to_bytes(size, "little"))
 
@@ -298,7 +326,7 @@ def _write_integer(number: int, add: Add) -> None:
 def _write_binary(data: bytes, add: Add) -> None:
     if len(data) > 0xFFFF_FFFF:
         raise EncodeError(f"a binary has at most {0xFFFF_FFFF} bytes, not {len(data)}")
-    add(_tag_u32(109, len(data)))
+    add(_tag_u32(BINARY, len(data)))
     add(data)
 
 
@@ -307,7 +335,7 @@ def _write_text(text: str, add: Add) -> None:
         add(ENCODED_EMPTY_STR)
         return
     data = text.encode("utf-8", "surrogatepass")
-    add(_tag_u32(77, len(data)) + b"\x08")
+    add(_tag_u32(BIT_BINARY, len(data)) + b"\x08")
     add(data)
 
 
@@ -342,21 +370,29 @@ def _encode_special(term: Pid | Reference | Port | Export | BitString | Fun) -> 
     if isinstance(term, Fun):
         return term.data
     if isinstance(term, BitString):
-        return _tag_u32(77, len(term.data)) + bytes([term.bits]) + term.data
+        return _tag_u32(BIT_BINARY, len(term.data)) + bytes([term.bits]) + term.data
     if isinstance(term, Export):
         return (
-            b"q" + _encode_atom(term.module) + _encode_atom(term.function) + _u8x2(97, term.arity)
+            bytes([EXPORT])
+            + _encode_atom(term.module)
+            + _encode_atom(term.function)
+            + _u8x2(SMALL_INTEGER, term.arity)
         )
     node = _encode_atom(term.node)
     if isinstance(term, Pid):
-        return b"X" + node + _u32x3(term.id, term.serial, term.creation)
+        return bytes([NEW_PID]) + node + _u32x3(term.id, term.serial, term.creation)
     if isinstance(term, Port):
         if term.id < 1 << 32:
-            return b"Y" + node + _u32x2(term.id, term.creation)
-        return b"x" + node + _u64_u32(term.id, term.creation)
+            return bytes([NEW_PORT]) + node + _u32x2(term.id, term.creation)
+        return bytes([V4_PORT]) + node + _u64_u32(term.id, term.creation)
     words = term.words
     if not 1 <= len(words) <= 5:
         raise EncodeError(f"a reference has 1 to 5 words: {term!r}")
     return b"".join(
-        [_tag_u16(90, len(words)), node, _u32(term.creation), *[_u32(word) for word in words]]
+        [
+            _tag_u16(NEWER_REFERENCE, len(words)),
+            node,
+            _u32(term.creation),
+            *[_u32(word) for word in words],
+        ]
     )
