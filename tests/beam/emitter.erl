@@ -1,21 +1,21 @@
 %% SPDX-License-Identifier: Apache-2.0
-%% Executes events as an application does, and measures what that takes.
+%% Emits events as an application does, and measures how long that takes.
 -module(emitter).
 -export([bare/1, costs/2, count/3, flood/2]).
 
-%% The least that a handler can do which hands events on: one message to another process.
+%% The cheapest possible forwarding handler, which sends one message to another process.
 bare(Event) ->
     Receiver = spawn(fun Drain() -> receive _ -> Drain() end end),
     Handler = fun(Name, Measurements, Metadata, Pid) -> Pid ! {Name, Measurements, Metadata} end,
     telemetry:attach_many(bare, [Event], Handler, Receiver).
 
-%% Nanoseconds that the process spends on each of these events, in their order. They take turns, 20 at
-%% a time and one each millisecond, so that the machine is as fast for one as for the others.
+%% Nanoseconds that the process spends on each of these events, in their order. The events alternate in
+%% runs of 20, at one per millisecond, so that changes in the machine's load affect all of them equally.
 costs(Events, Rounds) ->
     Times = [{Event, one(Event, N)} || _ <- lists:seq(1, Rounds), Event <- Events, N <- lists:seq(1, 20)],
     [least([Time || {Name, Time} <- Times, Name =:= Event]) || Event <- Events].
 
-%% The time that one event in twenty stays below: the slower ones have also waited for the machine's other work.
+%% Returns the 5th percentile, because slower samples include time spent waiting for the CPU.
 least(Times) -> lists:nth(length(Times) div 20, lists:sort(Times)).
 
 one(Event, N) ->
@@ -25,7 +25,7 @@ one(Event, N) ->
     telemetry:execute(Event, #{system_time => erlang:system_time(), n => N}, Metadata),
     erlang:convert_time_unit(erlang:monotonic_time() - Before, native, nanosecond).
 
-%% Executes so many events a second, two for each operation; returns their number.
+%% Emits events at a given rate per second, two for each span, and returns their count.
 flood(Rate, Seconds) ->
     Begun = erlang:monotonic_time(millisecond),
     run(Rate, Begun, Begun + Seconds * 1000, 0).
@@ -39,9 +39,9 @@ run(Rate, Begun, End, Done) ->
         true -> timer:sleep(2), run(Rate, Begun, End, Due)
     end.
 
-%% Executes three events for each number, so many numbers a second, until it gets `stop`. The file outlives the
-%% node: it has the last number, how many were executed with a handler that hands events on, for how many that is
-%% not certain, and how many with one that counts.
+%% Emits three events for each number, at a given rate, until it receives `stop`. The file outlives the node.
+%% It records the last number, how many were emitted while a forwarding handler was attached, for how many that
+%% is uncertain, and how many were emitted while a metrics handler was attached.
 count(File, First, Rate) ->
     spawn(fun() ->
         {ok, Device} = file:open(File, [write, raw, binary]),
@@ -68,7 +68,7 @@ count(Device, Rate, Begun, {First, Next, Sure, Unsure, Counted} = Counts) ->
         end
     end.
 
-%% Whether there are these handlers, each as 0 or 1.
+%% Returns whether each kind of handler is attached, as 0 or 1.
 handled() ->
     Sizes = [tuple_size(Config) || #{config := Config} <- telemetry:list_handlers([soak, step])],
     {length([Size || Size <- Sizes, Size =:= 4]), length([Size || Size <- Sizes, Size =:= 3])}.

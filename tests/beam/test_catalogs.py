@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The catalogs of Elixir's libraries, and events of the shapes that these libraries execute."""
+"""The bundled catalogs, tested with events in the form that their libraries emit."""
 
 from __future__ import annotations
 
@@ -25,25 +25,25 @@ from tests.beam.erlang_nodes import SHOP_CATALOG
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
-FOLDER = Path(__file__).parents[2] / "catalogs" / "beam"
-FILES = sorted(FOLDER.glob("*.yaml"))
+CATALOG_DIRECTORY = Path(__file__).parents[2] / "catalogs" / "beam"
+CATALOG_FILES = sorted(CATALOG_DIRECTORY.glob("*.yaml"))
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
-def test_a_catalog_is_sound(path: Path) -> None:
+@pytest.mark.parametrize("path", CATALOG_FILES, ids=lambda path: path.stem)
+def test_bundled_catalog_passes_the_schema_and_lint(path: Path) -> None:
     text = path.read_text("utf-8")
     document = load_document(path)
-    schema = json.loads((FOLDER.parent / "catalog.schema.json").read_text("utf-8"))
+    schema = json.loads((CATALOG_DIRECTORY.parent / "catalog.schema.json").read_text("utf-8"))
 
     jsonschema.validate(yaml.safe_load(text), schema, cls=jsonschema.Draft202012Validator)
     assert text.startswith("# yaml-language-server: $schema=../catalog.schema.json\n")
-    assert [each for each in lint(document) if each.level != "info"] == []
+    assert [finding for finding in lint(document) if finding.level != "info"] == []
     assert document.schema_url.endswith(f"/{document.name}/{document.version}")
 
 
 @pytest.mark.anyio
-async def test_a_web_service_gets_its_traces(shop) -> None:
+async def test_phoenix_ecto_oban_and_finch_events_become_traces(shop) -> None:
     exporter = InMemorySpanExporter()
     provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -94,7 +94,7 @@ async def test_a_web_service_gets_its_traces(shop) -> None:
 
 
 @pytest.mark.anyio
-async def test_a_transaction_without_a_table_and_a_wrapped_exception(shop) -> None:
+async def test_nil_query_source_is_omitted_and_plug_exception_is_unwrapped(shop) -> None:
     async with shop.connect() as node:
         catalog = await node.catalog(["phoenix", "ecto"])
         with (
@@ -115,7 +115,7 @@ async def test_a_transaction_without_a_table_and_a_wrapped_exception(shop) -> No
 
 @pytest.mark.medium
 @pytest.mark.anyio
-async def test_a_misspelt_catalog_gets_the_right_name(shop) -> None:
+async def test_misspelled_catalog_name_gets_a_suggestion(shop) -> None:
     async with shop.connect() as node:
         with pytest.raises(UnknownCatalogError, match=r"no catalog 'phoenx'.*'phoenix'"):
             await node.catalog("phoenx")
@@ -140,7 +140,7 @@ async def test_sensitive_values_are_exported_on_request(shop) -> None:
 
 
 @pytest.mark.anyio
-async def test_a_node_gives_its_own_numbers_without_a_poller(shop) -> None:
+async def test_vm_statistics_are_emitted_without_telemetry_poller(shop) -> None:
     async with shop.connect() as node:
         with capture("vm.*", telemetry=node.telemetry) as events:
             async with node.events("vm"):

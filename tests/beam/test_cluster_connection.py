@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The way through a Partisan cluster. A Python member stands for the Erlang node and its relay."""
+"""Observing a node through a Partisan cluster, with a Python member in place of the Erlang node."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.anyio
 
-RELAY = "heliograph_observer@127.0.0.1"
+RELAY_NAME = "heliograph_observer@127.0.0.1"
 
 
-class Played:
-    """What the tap does on a node, said by its protocol."""
+class FakeTap:
+    """Implements the tap's side of the protocol on a Python member."""
 
     def __init__(self, member: Node) -> None:
         self.member = member
         self.address = (Atom(""), Atom(""))
         self.number = 0
-        self.numbers = {}
+        self.route_indexes = {}
         self.credit = 0
         for module, function, call in (
             ("code", "is_loaded", lambda _name: (Atom("file"), [])),
@@ -37,9 +37,9 @@ class Played:
             member.serve(module, function, call)
 
     def start(self, address, number, name, events, _credit, _exporter):
-        assert name == RELAY
+        assert name == RELAY_NAME
         self.address, self.number = address, number
-        self.numbers = {".".join(event): index for event, (index, *_) in events}
+        self.route_indexes = {".".join(event): index for event, (index, *_) in events}
         self.inbox = self.member.register(name)
         return Atom("ok"), Pid(Atom("nonode@nohost"), 1, 0, 0), 0, 0
 
@@ -48,8 +48,8 @@ class Played:
         message = (Atom("heliograph"), self.number, drops, events)
         await self.member.send(node, inbox, message)
 
-    async def work(self) -> None:
-        """Take credit, and confirm the end."""
+    async def run_relay(self) -> None:
+        """Accumulate the granted credit, and confirm the request to stop."""
         while True:
             match await self.inbox.receive():
                 case ("credit", number, _, 0):
@@ -59,9 +59,9 @@ class Played:
                     return
 
 
-async def test_a_node_is_observed_through_the_cluster() -> None:
+async def test_node_is_observed_through_a_cluster_member() -> None:
     async with Node("shop@127.0.0.1") as shop, Node("observer@127.0.0.1") as member:
-        played = Played(shop)
+        tap = FakeTap(shop)
         await member.sync_join("shop@127.0.0.1", shop.listen_addrs[0])
         async with through(member, "shop@127.0.0.1") as node:
             assert await node.seen(0) == {}
@@ -72,24 +72,24 @@ async def test_a_node_is_observed_through_the_cluster() -> None:
                 node.events(SHOP_CATALOG) as observation,
             ):
                 with capture(telemetry=node.telemetry) as events:
-                    tasks.start_soon(played.work)
+                    tasks.start_soon(tap.run_relay)
                     values = [3, Atom(""), 7, b"tea", 200]
-                    event = (played.numbers["shop.order.placed"], b"<0.1.0>", values)
-                    await played.send([encode(event)])
+                    event = (tap.route_indexes["shop.order.placed"], b"<0.1.0>", values)
+                    await tap.send([encode(event)])
                     await events.until("shop.order.placed", {"total": 3}, timeout=WAIT_TIMEOUT_S)
 
-    assert played.credit == 1
+    assert tap.credit == 1
     assert observation.counts == {"executed": 1, "dropped": 5}
     assert events[0].metadata == {"item": "tea", "conn__status": 200}
 
 
-async def test_a_relay_and_a_member_that_end_are_reported() -> None:
+async def test_relay_exit_and_member_departure_raise_errors() -> None:
     async with Node("observer@127.0.0.1") as member, Node("shop@127.0.0.1") as shop:
-        played = Played(shop)
+        tap = FakeTap(shop)
         await member.sync_join("shop@127.0.0.1", shop.listen_addrs[0])
         with pytest.raises(ObserveError, match="exited"):  # noqa: PT012
             async with through(member, "shop@127.0.0.1") as node, node.events(SHOP_CATALOG):
-                played.inbox.close()
+                tap.inbox.close()
                 await anyio.sleep_forever()
         with pytest.raises(UnreachableError, match="is no longer connected"):  # noqa: PT012
             async with through(member, "shop@127.0.0.1"):

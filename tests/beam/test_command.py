@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph beam`, as a process beside real nodes and a real collector."""
+"""`heliograph beam`, run as a process with real nodes and a real collector."""
 
 from __future__ import annotations
 
@@ -27,82 +27,82 @@ from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
-SOAK = Path(__file__).parent / "soak.yaml"
+SOAK_CATALOG = Path(__file__).parent / "soak.yaml"
 
 
-class Running:
-    """A command that runs, and what it has printed."""
+class RunningCommand:
+    """A running command and its output."""
 
-    def __init__(self, process: subprocess.Popen[str], errors: Path) -> None:
+    def __init__(self, process: subprocess.Popen[str], stderr_path: Path) -> None:
         self.process = process
-        self.errors = errors
+        self.stderr_path = stderr_path
 
-    def until(self, text: str, count: int = 1) -> str:
-        """Wait until standard error has this text so often."""
-        read = self.errors.read_text
+    def wait_for_stderr(self, text: str, count: int = 1) -> str:
+        """Wait until standard error contains `text` at least `count` times, and return all of it."""
+        read = self.stderr_path.read_text
         wait_until(lambda: read().count(text) >= count, process=self.process, describe=read)
         return read()
 
     def documents(self) -> Iterator[dict]:
-        """Lines of JSON, as they come."""
+        """Iterate over the JSON lines on standard output as they arrive."""
         return map(json.loads, self.process.stdout)
 
-    def end(self) -> int:
+    def terminate(self) -> int:
         self.process.send_signal(signal.SIGTERM)
         return self.process.wait(WAIT_TIMEOUT_S)
 
 
 @pytest.fixture
 def start(shop, tmp_path: Path):
-    """Starts commands: `start("beam", "watch", shop.name)`."""
+    """A function that starts a command, as in `start("beam", "watch", shop.name)`."""
     with ExitStack() as stack:
 
         @contextmanager
-        def running(errors: Path, *arguments: str):
-            with errors.open("w") as written:
+        def running(stderr_path: Path, *arguments: str):
+            with stderr_path.open("w") as stderr_file:
                 process = subprocess.Popen(
                     [sys.executable, "-m", "heliograph", *arguments],
                     stdout=subprocess.PIPE,
-                    stderr=written,
+                    stderr=stderr_file,
                     text=True,
                     env={**os.environ, "ERL_EPMD_PORT": str(shop.epmd_port)},
                 )
             try:
-                yield Running(process, errors)
+                yield RunningCommand(process, stderr_path)
             finally:
                 process.kill()
                 process.communicate()
 
-        def begin(*arguments: str) -> Running:
-            errors = tmp_path / f"{len(list(tmp_path.iterdir()))}.txt"
-            return stack.enter_context(running(errors, *arguments))
+        def start_command(*arguments: str) -> RunningCommand:
+            stderr_path = tmp_path / f"{len(list(tmp_path.iterdir()))}.txt"
+            return stack.enter_context(running(stderr_path, *arguments))
 
-        yield begin
+        yield start_command
 
 
 @pytest.fixture
-def collector(start) -> tuple[Running, str]:
-    """A collector that prints what arrives, and its address."""
-    found = start("collect", "--http", "127.0.0.1:0", "--grpc", "off", "--json")
-    return found, f"http://{next(found.documents())['http']}"
+def collector(start) -> tuple[RunningCommand, str]:
+    """A collector that prints the data it receives, and its URL."""
+    command = start("collect", "--http", "127.0.0.1:0", "--grpc", "off", "--json")
+    return command, f"http://{next(command.documents())['http']}"
 
 
 @pytest.mark.thorough
-def test_watch_shows_events_as_they_happen(start, shop) -> None:
-    watching = start(
+def test_watch_prints_declared_and_undeclared_events(start, shop) -> None:
+    watcher = start(
         "beam", "watch", shop.name, "--cookie-file", str(shop.cookie_file), "--catalog", "phoenix",
         "phoenix.router_dispatch.*", "shop.**", "shop.cart.emptied",
     )  # fmt: skip
-    watching.until("events of shop@127.0.0.1")
+    watcher.wait_for_stderr("events of shop@127.0.0.1")
 
     shop.evaluate(
         'web:request(<<"7">>), telemetry:execute([shop, cart, emptied], #{items => 2}, #{who => 1})'
     )
 
-    shown = [watching.process.stdout.readline().split() for _ in range(3)]
+    shown = [watcher.process.stdout.readline().split() for _ in range(3)]
     assert [line[0] for line in shown] == sorted(line[0] for line in shown)
     lines = [line[1:] for line in shown]
-    # The request runs in a process of its own. Erlang keeps the order of one process's messages alone.
+    # The request runs in a separate process, and Erlang only orders the messages of one sender.
     emptied = lines.pop(["shop.cart.emptied" in line for line in lines].index(True))
     assert emptied == ["shop.cart.emptied", "items=2", "keys=who"]
     assert [line[0].rpartition(".")[2] for line in lines] == ["start", "stop"]
@@ -111,46 +111,46 @@ def test_watch_shows_events_as_they_happen(start, shop) -> None:
         "conn__method=GET",
         "route=/orders/:id",
     ]
-    assert watching.end() == 0
+    assert watcher.terminate() == 0
     assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.thorough
-def test_watch_shows_nothing_but_what_its_patterns_select(start, shop) -> None:
-    watching = start(
+def test_watch_only_observes_events_that_match_its_patterns(start, shop) -> None:
+    watcher = start(
         "beam", "watch", shop.name, "--cookie-file", str(shop.cookie_file), "shop.cart.emptied"
     )
-    watching.until("Observing 1 events of shop@127.0.0.1")
+    watcher.wait_for_stderr("Observing 1 events of shop@127.0.0.1")
 
     shop.evaluate("telemetry:execute([shop, cart, emptied], #{items => 2}, #{})")
 
-    assert "shop.cart.emptied" in watching.process.stdout.readline()
-    assert watching.end() == 0
+    assert "shop.cart.emptied" in watcher.process.stdout.readline()
+    assert watcher.terminate() == 0
     assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.slow
-def test_watch_finds_events_that_nothing_declares_or_handles(start, shop) -> None:
+def test_watch_discovers_events_without_a_catalog_or_handler(start, shop) -> None:
     shop.evaluate("""
         register(customer, spawn(fun Run() ->
             telemetry:execute([shop, cart, emptied], #{items => 2}, #{}),
             timer:sleep(20), Run() end))
     """)
-    watching = start("beam", "watch", shop.name, "--cookie-file", str(shop.cookie_file), "shop.*.*")
+    watcher = start("beam", "watch", shop.name, "--cookie-file", str(shop.cookie_file), "shop.*.*")
 
-    assert "shop.cart.emptied" in watching.process.stdout.readline()
+    assert "shop.cart.emptied" in watcher.process.stdout.readline()
 
     shop.evaluate("exit(whereis(customer), kill)")
-    assert watching.end() == 0
+    assert watcher.terminate() == 0
     assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("patterns", [["shop.**"], []])
-def test_watch_shows_events_that_begin_later(start, shop, patterns: list[str]) -> None:
+def test_watch_discovers_events_that_first_occur_later(start, shop, patterns: list[str]) -> None:
     cookie = "--cookie-file", str(shop.cookie_file), "--catalog", "finch"
-    watching = start("beam", "watch", shop.name, *cookie, *patterns)
-    watching.until("events of shop@127.0.0.1")  # none of them is the shop's
+    watcher = start("beam", "watch", shop.name, *cookie, *patterns)
+    watcher.wait_for_stderr("events of shop@127.0.0.1")  # the shop's events are not among them yet
 
     shop.evaluate("""
         register(customer, spawn(fun Run() ->
@@ -158,9 +158,9 @@ def test_watch_shows_events_that_begin_later(start, shop, patterns: list[str]) -
             timer:sleep(20), Run() end))
     """)
 
-    assert "shop.cart.emptied" in watching.process.stdout.readline()
+    assert "shop.cart.emptied" in watcher.process.stdout.readline()
     shop.evaluate("exit(whereis(customer), kill)")
-    assert watching.end() == 0
+    assert watcher.terminate() == 0
     assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
@@ -168,14 +168,14 @@ def test_watch_shows_events_that_begin_later(start, shop, patterns: list[str]) -
 def test_export_survives_restarts_of_the_node(start, shop, start_node, collector) -> None:
     received, endpoint = collector
     store = start_node("store")
-    exporting = start(
+    exporter = start(
         "beam", "export", store.name, "--cookie-file", str(shop.cookie_file),
         "--endpoint", endpoint, "--catalog", "phoenix", "--catalog", "ecto",
     )  # fmt: skip
 
-    exporting.until("store@127.0.0.1 is observed: phoenix, ecto")
-    # The second request never ends, and the third one's process does. Events wait for 3 ms to leave
-    # together.
+    exporter.wait_for_stderr("store@127.0.0.1 is observed: phoenix, ecto")
+    # The second request never ends, and the third one's process crashes. The final sleep lets the
+    # relay send its last batch.
     store.evaluate("""
         web:request(<<"1">>),
         telemetry:execute([phoenix, router_dispatch, start], #{}, #{route => <<"/stuck">>}),
@@ -186,56 +186,56 @@ def test_export_survives_restarts_of_the_node(start, shop, start_node, collector
         timer:sleep(500)
     """)
     store.kill()
-    exporting.until("has closed the connection; retrying")
-    gone = time.time_ns()
+    exporter.wait_for_stderr("has closed the connection; retrying")
+    killed_at = time.time_ns()
     # An exporter that finds the node still booting reconnects once its libraries have started, and
     # would miss a request in between.
-    exporting.process.send_signal(signal.SIGSTOP)
-    again = start_node("store")
-    exporting.process.send_signal(signal.SIGCONT)
-    exporting.until("is observed: phoenix", 2)
-    again.evaluate('web:request(<<"2">>)')
+    exporter.process.send_signal(signal.SIGSTOP)
+    restarted = start_node("store")
+    exporter.process.send_signal(signal.SIGCONT)
+    exporter.wait_for_stderr("is observed: phoenix", 2)
+    restarted.evaluate('web:request(<<"2">>)')
     documents = []
-    for each in received.documents():  # the restarted node cannot end it any more
-        documents.append(each)
-        if each["kind"] == "span" and "heliograph.orphan" in each["attributes"]:
+    for item in received.documents():  # the restarted node can't end the stuck span
+        documents.append(item)
+        if item["kind"] == "span" and "heliograph.orphan" in item["attributes"]:
             break
     stuck = documents.pop()
     assert stuck["attributes"]["http.route"] == "/stuck"
-    assert stuck["end"] < gone
-    of_killed = [each for each in documents if "/killed" in str(each.get("attributes"))]
-    documents = [each for each in documents if each not in of_killed]
-    (killed,) = [each for each in of_killed if each["kind"] == "span"]
+    assert stuck["end"] < killed_at
+    killed_documents = [item for item in documents if "/killed" in str(item.get("attributes"))]
+    documents = [item for item in documents if item not in killed_documents]
+    (killed,) = [item for item in killed_documents if item["kind"] == "span"]
     assert killed["attributes"]["error.type"] == "broken"
     assert killed["end"] < stuck["end"]
-    assert exporting.end() == 0
+    assert exporter.terminate() == 0
     received.process.send_signal(signal.SIGINT)
 
     documents += received.documents()
-    spans = [each for each in documents if each["kind"] == "span"]
+    spans = [item for item in documents if item["kind"] == "span"]
     assert sorted(span["name"] for span in spans) == sorted(
         ["phoenix.endpoint", "phoenix.router_dispatch", "ecto.query"] * 2
     )
     assert len({span["trace_id"] for span in spans}) == 2
     assert {span["resource"]["service.name"] for span in spans} == {"store"}
     assert {span["resource"]["service.instance.id"] for span in spans} == {store.name}
-    logs = [each["event_name"] for each in documents if each["kind"] == "log"]
+    logs = [item["event_name"] for item in documents if item["kind"] == "log"]
     assert logs[0] == logs[-1] == "beam.node.connected"
     assert set(logs[1:-1]) == {"beam.node.lost"}
 
 
 @pytest.mark.slow
-def test_libraries_that_start_later_are_observed_then(start, shop, start_node) -> None:
+def test_export_detects_a_library_that_starts_later(start, shop, start_node) -> None:
     young = start_node("young")
-    exporting = start(
+    exporter = start(
         "beam", "export", young.name, "--cookie-file", str(shop.cookie_file),
         "--endpoint", f"http://127.0.0.1:{free_port()}",
     )  # fmt: skip
-    exporting.until("young@127.0.0.1 is observed: vm\n")
+    exporter.wait_for_stderr("young@127.0.0.1 is observed: vm\n")
 
     young.evaluate("application:load({application, finch, [{vsn, []}]}), application:start(finch)")
 
-    exporting.until("young@127.0.0.1 is observed: finch, vm\n")
+    exporter.wait_for_stderr("young@127.0.0.1 is observed: finch, vm\n")
 
 
 @pytest.mark.thorough
@@ -244,11 +244,11 @@ def test_sensitive_values_are_exported_on_request(start, shop, collector, tmp_pa
     file = tmp_path / "nodes.yaml"
     node = f"{{catalogs: [phoenix], sensitive: true, cookie_file: {shop.cookie_file}}}"
     file.write_text(f"endpoint: {endpoint}\nnodes: {{{shop.name}: {node}}}\n")
-    exporting = start("beam", "export", "--file", str(file))
-    exporting.until("shop@127.0.0.1 is observed: phoenix")
+    exporter = start("beam", "export", "--file", str(file))
+    exporter.wait_for_stderr("shop@127.0.0.1 is observed: phoenix")
 
     shop.evaluate('web:request(<<"7">>), web:failure()')
-    assert exporting.end() == 0
+    assert exporter.terminate() == 0
     received.process.send_signal(signal.SIGINT)
 
     attributes = {}
@@ -259,62 +259,62 @@ def test_sensitive_values_are_exported_on_request(start, shop, collector, tmp_pa
 
 
 @pytest.mark.slow
-def test_a_file_is_read_again_and_health_is_answered(
+def test_sighup_reloads_the_file_and_health_lists_the_new_nodes(
     start, shop, start_node, tmp_path: Path
 ) -> None:
     start_node("late")
     file = tmp_path / "nodes.yaml"
     common = f"cookie_file: {shop.cookie_file}\nhealth: 127.0.0.1:0\nendpoint: http://127.0.0.1:{free_port()}\n"
     file.write_text(f"{common}nodes: {{shop@127.0.0.1: {{catalogs: [ecto]}}}}")
-    exporting = start("beam", "export", "--file", str(file))
-    address = exporting.until("listening on ").partition("listening on ")[2].split()[0]
-    exporting.until("shop@127.0.0.1 is observed: ecto")
+    exporter = start("beam", "export", "--file", str(file))
+    address = exporter.wait_for_stderr("listening on ").partition("listening on ")[2].split()[0]
+    exporter.wait_for_stderr("shop@127.0.0.1 is observed: ecto")
 
     file.write_text("nodes: 7")
-    exporting.process.send_signal(signal.SIGHUP)
-    exporting.until("Cannot reload the configuration")
+    exporter.process.send_signal(signal.SIGHUP)
+    exporter.wait_for_stderr("Cannot reload the configuration")
     file.write_text(
         f"{common}nodes: {{late@127.0.0.1: {{catalogs: [finch]}}, gone@127.0.0.1: {{}}}}"
     )
-    exporting.process.send_signal(signal.SIGHUP)
-    exporting.until("late@127.0.0.1 is observed: finch")
-    exporting.until("has no node 'gone'")
+    exporter.process.send_signal(signal.SIGHUP)
+    exporter.wait_for_stderr("late@127.0.0.1 is observed: finch")
+    exporter.wait_for_stderr("has no node 'gone'")
 
     state = json.loads(http_get(f"{address}/health"))
     assert state["ready"]
-    assert {name: each["connected"] for name, each in state["nodes"].items()} == {
+    assert {name: item["connected"] for name, item in state["nodes"].items()} == {
         "late@127.0.0.1": True,
         "gone@127.0.0.1": False,
     }
-    assert exporting.end() == 0
+    assert exporter.terminate() == 0
     assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.thorough
-def test_two_exporters_of_a_node_say_so_and_a_replica_can_wait(start, start_node, tmp_path) -> None:
+def test_duplicate_exporters_warn_and_a_standby_waits_for_them(start, start_node, tmp_path) -> None:
     till = start_node("till")
 
-    def export(*arguments: str) -> Running:
+    def export(*arguments: str) -> RunningCommand:
         cookie = "--cookie-file", str(till.cookie_file)
         options = "--catalog", "finch", "--endpoint", f"http://127.0.0.1:{free_port()}"
         return start("beam", "export", till.name, *cookie, *options, *arguments)
 
     replica = export("--standby")
-    replica.until("is observed: finch")
+    replica.wait_for_stderr("is observed: finch")
     waiting = export("--standby")
-    waiting.until("standing by until that exporter disconnects")
+    waiting.wait_for_stderr("standing by until that exporter disconnects")
     other = export()
-    other.until("is also observed by another exporter")
-    replica.until("is also observed by another exporter")
+    other.wait_for_stderr("is also observed by another exporter")
+    replica.wait_for_stderr("is also observed by another exporter")
 
-    assert replica.end() == other.end() == 0
-    waiting.until("is observed: finch")
-    assert "also observed by another exporter" not in waiting.errors.read_text()
-    assert waiting.end() == 0
+    assert replica.terminate() == other.terminate() == 0
+    waiting.wait_for_stderr("is observed: finch")
+    assert "also observed by another exporter" not in waiting.stderr_path.read_text()
+    assert waiting.terminate() == 0
 
 
 @pytest.mark.slow
-def test_a_gateway_exports_the_events_of_nodes_beside_its_devices(start, shop, collector, tmp_path):
+def test_gateway_exports_the_spans_of_its_beam_nodes(start, shop, collector, tmp_path):
     received, endpoint = collector
     file = tmp_path / "gateway.yaml"
     node = f"{{catalogs: [finch], cookie_file: {shop.cookie_file}}}"
@@ -322,35 +322,39 @@ def test_a_gateway_exports_the_events_of_nodes_beside_its_devices(start, shop, c
         f"devices: {{}}\nbeam: {{{shop.name}: {node}}}\notlp: {{endpoint: '{endpoint}', delay: 0.2}}\nkeep: false\n"
     )
     gateway = start("gateway", str(file))
-    gateway.until("shop@127.0.0.1 is observed: finch")
+    gateway.wait_for_stderr("shop@127.0.0.1 is observed: finch")
 
     shop.evaluate("web:call()")
 
-    spans = (each for each in received.documents() if each["kind"] == "span")
+    spans = (item for item in received.documents() if item["kind"] == "span")
     assert {next(spans)["name"] for _ in range(2)} == {"finch.request", "finch.recv"}
-    assert gateway.end() == 0
+    assert gateway.terminate() == 0
     assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.slow
-def test_a_killed_export_leaves_its_spans_to_the_next(start, shop, collector, tmp_path) -> None:
+def test_buffered_spans_of_a_killed_exporter_are_sent_after_a_restart(
+    start, shop, collector, tmp_path
+) -> None:
     received, endpoint = collector
     file = tmp_path / "nodes.yaml"
     text = f"disk_buffer: kept\nnodes: {{{shop.name}: {{catalogs: [finch], cookie_file: {shop.cookie_file}}}}}"
     file.write_text(f"endpoint: http://127.0.0.1:{free_port()}\n{text}")
-    exporting = start("beam", "export", "--file", str(file))
-    exporting.until("shop@127.0.0.1 is observed: finch")
+    exporter = start("beam", "export", "--file", str(file))
+    exporter.wait_for_stderr("shop@127.0.0.1 is observed: finch")
     shop.evaluate("web:call()")
-    kept = tmp_path / "kept" / shop.name
-    wait_until(lambda: sum(each.waiting["traces"].items for each in inspect_buffer(kept)) >= 2)
-    exporting.process.kill()
+    buffer_directory = tmp_path / "kept" / shop.name
+    wait_until(
+        lambda: sum(item.waiting["traces"].items for item in inspect_buffer(buffer_directory)) >= 2
+    )
+    exporter.process.kill()
 
     file.write_text(f"endpoint: {endpoint}\n{text}")
-    again = start("beam", "export", "--file", str(file))
+    restarted = start("beam", "export", "--file", str(file))
 
-    spans = (each for each in received.documents() if each["kind"] == "span")
+    spans = (item for item in received.documents() if item["kind"] == "span")
     assert {next(spans)["name"] for _ in range(2)} == {"finch.request", "finch.recv"}
-    assert again.end() == 0
+    assert restarted.terminate() == 0
 
 
 @pytest.mark.thorough
@@ -358,34 +362,36 @@ def test_a_killed_export_leaves_its_spans_to_the_next(start, shop, collector, tm
 def test_unexported_events_of_a_killed_exporter_are_reported(
     start, shop, collector, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, disk_buffer: str
 ) -> None:
-    monkeypatch.setenv("OTEL_BLRP_SCHEDULE_DELAY", "3600000")  # nothing is stored or sent before
+    monkeypatch.setenv(
+        "OTEL_BLRP_SCHEDULE_DELAY", "3600000"
+    )  # no log is stored or sent before the kill
     received, endpoint = collector
     file = tmp_path / "nodes.yaml"
-    node = f"{{catalogs: [{SOAK}], events: [soak.step], cookie_file: {shop.cookie_file}}}"
+    node = f"{{catalogs: [{SOAK_CATALOG}], events: [soak.step], cookie_file: {shop.cookie_file}}}"
     file.write_text(
         f"endpoint: {endpoint}\nhealth: 127.0.0.1:0\n{disk_buffer}\nnodes: {{{shop.name}: {node}}}\n"
     )
     step = "[telemetry:execute([soak, step], #{{}}, #{{number => N}}) || N <- {}]"
 
-    exporting = start("beam", "export", "--file", str(file))
-    address = exporting.until("listening on ").partition("listening on ")[2].split()[0]
-    exporting.until("is observed: soak")
+    exporter = start("beam", "export", "--file", str(file))
+    address = exporter.wait_for_stderr("listening on ").partition("listening on ")[2].split()[0]
+    exporter.wait_for_stderr("is observed: soak")
     shop.evaluate(step.format("[1, 2, 3]"))
     wait_until(lambda: _executed(address, shop.name) >= 3)
-    exporting.process.kill()
+    exporter.process.kill()
     assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
-    again = start("beam", "export", "--file", str(file))
-    again.until("is observed: soak")
+    restarted = start("beam", "export", "--file", str(file))
+    restarted.wait_for_stderr("is observed: soak")
     shop.evaluate(step.format("[4]"))
-    assert again.end() == 0
+    assert restarted.terminate() == 0
     received.process.send_signal(signal.SIGINT)
 
     documents = list(received.documents())
-    logs = {each["event_name"]: each["attributes"] for each in documents if each["kind"] == "log"}
+    logs = {item["event_name"]: item["attributes"] for item in documents if item["kind"] == "log"}
     assert logs["beam.events.missed"]["beam.event.count"] == 3
     assert logs["soak.step"]["soak.number"] == 4
-    [total] = [each for each in documents if each.get("name") == "soak.steps"]
-    assert total["value"] == 4  # the node has gone on counting
+    [total] = [item for item in documents if item.get("name") == "soak.steps"]
+    assert total["value"] == 4  # the node has kept counting
 
 
 def _executed(address: str, node: str) -> int:
@@ -394,7 +400,7 @@ def _executed(address: str, node: str) -> int:
 
 
 @pytest.mark.thorough
-def test_events_lists_what_a_node_executes(start, shop, tmp_path) -> None:
+def test_events_lists_emitted_events_with_their_catalogs(start, shop, tmp_path) -> None:
     catalog = tmp_path / "shop.yaml"
     catalog.write_text(
         "{catalog: shop, version: 1.0.0, brief: A shop, events: {shop.till.opened: {brief: Open}}}"
@@ -407,7 +413,7 @@ def test_events_lists_what_a_node_executes(start, shop, tmp_path) -> None:
     arguments = [shop.name, "--cookie-file", str(shop.cookie_file), "--seconds", "2", "--json"]
     arguments += ["--catalog", str(catalog)]
 
-    for _ in range(50):  # on a busy machine the node may have no turn for two seconds
+    for _ in range(50):  # on a busy machine, the node may not be scheduled for two seconds
         out, _ = start("beam", "events", *arguments).process.communicate(timeout=WAIT_TIMEOUT_S)
         document = json.loads(out)
         if len(document["events"]) == 3:
@@ -415,7 +421,7 @@ def test_events_lists_what_a_node_executes(start, shop, tmp_path) -> None:
     shop.evaluate("exit(whereis(customer), kill)")
 
     assert list(document) == ["version", "command", "node", "events"]
-    events = {each.pop("name"): each for each in document["events"]}
+    events = {item.pop("name"): item for item in document["events"]}
     assert all(event.pop("executed") > 0 for event in events.values())
     assert events == {
         "shop.cart.emptied": {"handlers": 0, "catalog": None},
@@ -425,8 +431,8 @@ def test_events_lists_what_a_node_executes(start, shop, tmp_path) -> None:
     assert shop.evaluate("erlang:trace_info({telemetry, execute, 3}, traced)") == "{traced,false}"
 
 
-@pytest.mark.slow  # it looks for names first
-def test_draft_writes_the_catalog_of_a_nodes_own_events(start, shop, tmp_path: Path) -> None:
+@pytest.mark.slow  # the command spends time discovering event names
+def test_draft_writes_a_catalog_of_the_undeclared_events(start, shop, tmp_path: Path) -> None:
     shop.evaluate("""
         register(customer, spawn(fun Run() ->
             telemetry:execute([till, checkout, start], #{}, #{item => tea, customer => <<"Ada">>, order => #{'__struct__' => 'Elixir.Till.Order'}}),
@@ -438,22 +444,22 @@ def test_draft_writes_the_catalog_of_a_nodes_own_events(start, shop, tmp_path: P
             telemetry:execute([till, 'closed!'], #{cash => 100}, #{}),
             timer:sleep(5), Run() end))
     """)
-    folder = tmp_path / "drafts"
-    drafting = start(
+    directory = tmp_path / "drafts"
+    drafter = start(
         "beam", "draft", shop.name, "--cookie-file", str(shop.cookie_file), "--seconds", "2",
-        "--output", str(folder),
+        "--output", str(directory),
     )  # fmt: skip
-    assert drafting.process.wait(WAIT_TIMEOUT_S) == 0
+    assert drafter.process.wait(WAIT_TIMEOUT_S) == 0
     shop.evaluate("exit(whereis(customer), kill)")
 
-    [path] = folder.iterdir()
+    [path] = directory.iterdir()
     catalog = load_catalog(path)
     assert path.name == "till.yaml"
     assert {*catalog.spans} == {"till.checkout", "till.drawer"}
     assert "till.closed" in catalog.events
-    first, *says = path.read_text().partition("# Drafted")[0].splitlines()
+    first, *comment_lines = path.read_text().partition("# Drafted")[0].splitlines()
     assert "Add this to the `beam export` file" in first
-    names = "\n".join(line.removeprefix("# ") for line in says)
+    names = "\n".join(line.removeprefix("# ") for line in comment_lines)
     file = tmp_path / "nodes.yaml"
     file.write_text(f"nodes:\n {shop.name}:\n  catalogs: [{path}]\n{names}")
     assert load(file).nodes[shop.name].names == {
@@ -474,18 +480,20 @@ def test_draft_writes_the_catalog_of_a_nodes_own_events(start, shop, tmp_path: P
 
 
 @pytest.mark.thorough
-def test_a_draft_has_events_that_begin_while_it_watches(start, shop, tmp_path: Path) -> None:
+def test_draft_includes_events_that_first_occur_while_it_watches(
+    start, shop, tmp_path: Path
+) -> None:
     cookie = "--cookie-file", str(shop.cookie_file)
-    drafting = start(
+    drafter = start(
         "beam", "draft", shop.name, *cookie, "--seconds", "4", "--output", str(tmp_path / "new")
     )
-    drafting.until("Watching them")
+    drafter.wait_for_stderr("Watching them")
     shop.evaluate("""
         register(customer, spawn(fun Run() ->
             telemetry:execute([till, 'gate-2'], #{cash => 2}, #{}),
             timer:sleep(20), Run() end))
     """)
-    assert drafting.process.wait(WAIT_TIMEOUT_S) == 0
+    assert drafter.process.wait(WAIT_TIMEOUT_S) == 0
     shop.evaluate("exit(whereis(customer), kill)")
 
     text = (tmp_path / "new" / "till.yaml").read_text()
@@ -494,7 +502,7 @@ def test_a_draft_has_events_that_begin_while_it_watches(start, shop, tmp_path: P
 
 
 @pytest.mark.parametrize(
-    ("arguments", "code", "said"),
+    ("arguments", "code", "message"),
     [
         (["watch", "shop"], 2, "invalid node name 'shop': expected NAME@HOST"),
         (["export"], 2, "specify either nodes or --file"),
@@ -512,8 +520,8 @@ def test_a_draft_has_events_that_begin_while_it_watches(start, shop, tmp_path: P
         (["export", "a@127.0.0.1", "--catalog", "none.yaml"], 3, "a@127.0.0.1: none.yaml:1:1"),
     ],
 )
-def test_bad_arguments_get_one_message(
-    arguments: list[str], code: int, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_invalid_arguments_exit_with_an_error_message(
+    arguments: list[str], code: int, message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HELIOGRAPH_BEAM_COOKIE", COOKIE)
@@ -521,11 +529,11 @@ def test_bad_arguments_get_one_message(
     result = CliRunner().invoke(root, ["beam", *arguments], prog_name="heliograph")
 
     assert result.exit_code == code
-    assert said in result.stderr
+    assert message in result.stderr
 
 
 @pytest.mark.parametrize(
-    ("node", "said"),
+    ("node", "message"),
     [
         ("{}", None),
         ("{catalogs: [vm], events: [vm.memory]}", None),
@@ -535,8 +543,8 @@ def test_bad_arguments_get_one_message(
         ("{tls: {ca_file: none.pem}}", "No such file"),
     ],
 )
-def test_a_file_is_checked_without_its_nodes(
-    node: str, said: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_check_validates_a_file_without_connecting(
+    node: str, message: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HELIOGRAPH_BEAM_COOKIE", COOKIE)
     path = tmp_path / "nodes.yaml"
@@ -544,11 +552,11 @@ def test_a_file_is_checked_without_its_nodes(
 
     result = CliRunner().invoke(root, ["beam", "export", "--check", "--file", str(path)])
 
-    assert result.exit_code == (0 if said is None else 3)
-    assert (said or "no errors") in result.stderr
+    assert result.exit_code == (0 if message is None else 3)
+    assert (message or "no errors") in result.stderr
 
 
-def test_the_default_file_is_sound_and_a_faulty_one_is_located(tmp_path: Path) -> None:
+def test_default_file_loads_and_invalid_files_are_rejected(tmp_path: Path) -> None:
     path = tmp_path / "nodes.yaml"
     path.write_text(DEFAULT)
 
@@ -558,18 +566,18 @@ def test_the_default_file_is_sound_and_a_faulty_one_is_located(tmp_path: Path) -
     assert config.disk_buffer == tmp_path / "kept"
     assert config.nodes["jobs@127.0.0.1"].catalogs == ("oban", "vm")
     assert config.nodes["jobs@127.0.0.1"].cookie_file == tmp_path / "cookie"
-    for text, said in (
+    for text, message in (
         ("nodes: {shop: {}}", "nodes.yaml:1:9"),
         ("endpoint: x", "no nodes are configured"),
         ("nodes: {a@b: {tls: {key: x}}}", "ca_file"),
     ):
         path.write_text(text)
-        with pytest.raises(ConfigError, match=said):
+        with pytest.raises(ConfigError, match=message):
             load(path)
 
 
 @pytest.mark.thorough
-def test_the_example_prints_what_is_slow(shop) -> None:
+def test_example_prints_slow_checkouts(shop) -> None:
     program = [sys.executable, BEAM_EXAMPLES / "slow_checkouts.py", shop.name]
     environment = {"HELIOGRAPH_BEAM_COOKIE": COOKIE, "ERL_EPMD_PORT": str(shop.epmd_port)}
     with subprocess.Popen(
@@ -579,7 +587,7 @@ def test_the_example_prints_what_is_slow(shop) -> None:
             assert process.stdout.readline() == "observing shop@127.0.0.1\n"
             shop.evaluate('shop:checkout(<<"rum">>, 1), shop:checkout(<<"tea">>, 120)')
             line = process.stdout.readline()
-            while line.startswith("rum took"):  # on a busy machine it is slow, too
+            while line.startswith("rum took"):  # on a busy machine, this checkout is slow too
                 assert line != "rum took 0.0 s\n"
                 line = process.stdout.readline()
             assert line.startswith("tea took ")

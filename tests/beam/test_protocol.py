@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a node could send that is no sense: it costs an event or the connection, nothing more."""
+"""Malformed data from a node only affects one event or the connection."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ TERMS = st.recursive(
     | st.floats(allow_nan=False, allow_infinity=False)
     | st.binary(max_size=20)
     | st.booleans()
-    | st.sampled_from([Atom(each) for each in ("", "ok", "error", "nil", "Elixir.A", "message")]),
+    | st.sampled_from(
+        [Atom(candidate) for candidate in ("", "ok", "error", "nil", "Elixir.A", "message")]
+    ),
     lambda inner: (
         st.lists(inner, max_size=4)
         | st.lists(inner, max_size=4).map(tuple)
@@ -43,11 +45,11 @@ TERMS = st.recursive(
 
 
 @given(st.binary(max_size=60))
-def test_epmd_answers_a_port_or_none(answer: bytes) -> None:
-    assert node_port(answer) is None or 0 <= node_port(answer) <= 0xFFFF
+def test_any_epmd_response_yields_a_valid_port_or_none(response: bytes) -> None:
+    assert node_port(response) is None or 0 <= node_port(response) <= 0xFFFF
 
 
-def test_epmd_is_asked_for_the_name_alone() -> None:
+def test_epmd_request_is_encoded_and_response_is_decoded() -> None:
     assert epmd_request("shop") == b"\0\x05zshop"
     assert node_port(b"\x77\0\x1f\x90\x4d\0\0\x06\0\x05\0\x04shop\0\0") == 8080
     assert node_port(b"\x77\x01") is None
@@ -55,26 +57,28 @@ def test_epmd_is_asked_for_the_name_alone() -> None:
 
 @pytest.mark.medium
 @given(st.lists(st.binary(max_size=40), min_size=3, max_size=3), st.integers(0, 2))
-def test_a_handshake_of_nonsense_is_refused(packets: list[bytes], honest: int) -> None:
+def test_malformed_handshake_raises_beam_error(
+    packets: list[bytes], valid_packet_count: int
+) -> None:
     first = [b"snamed:\0\x03a@b\0\0\0\x01", b"N" + bytes(16) + b"\0\x03c@d"]
     steps = handshake("here", Cookie("x"), 1)
     next(steps)
 
     with pytest.raises(BeamError):  # noqa: PT012 - any of them may raise
-        for packet in [*first[:honest], *packets]:
+        for packet in [*first[:valid_packet_count], *packets]:
             steps.send(packet)
 
 
 @given(st.binary(min_size=1, max_size=80))
-def test_a_frame_of_nonsense_raises_value_errors_alone(payload: bytes) -> None:
-    for each in (payload, b"p" + payload, b"p\x83" + payload):
+def test_malformed_frame_only_raises_value_error(payload: bytes) -> None:
+    for candidate in (payload, b"p" + payload, b"p\x83" + payload):
         with contextlib.suppress(ValueError):
-            parse(each)
+            parse(candidate)
 
 
 @pytest.mark.medium
 @given(TERMS)
-def test_every_control_message_gets_an_answer_or_none(term: object) -> None:
+def test_any_control_message_yields_a_reply_frame_or_none(term: object) -> None:
     operation = term if isinstance(term, tuple) else (19, term, 1, 2)
 
     assert no_process(operation) is None or no_process(operation)[4:6] == b"p\x83"
@@ -82,27 +86,29 @@ def test_every_control_message_gets_an_answer_or_none(term: object) -> None:
 
 @pytest.mark.thorough
 @given(TERMS, TERMS, TERMS, TERMS, st.booleans())
-def test_an_event_of_nonsense_is_executed_or_counted(a, b, c, d, nearly: bool) -> None:
+def test_malformed_event_is_emitted_or_counted_as_unreadable(
+    a, b, c, d, is_well_formed: bool
+) -> None:
     catalog = load(SHOP_CATALOG)
     plan = Plan(catalog, catalog.select("**"), {"shop.whole": "shop.payment"})
-    intake = EventReceiver(plan, Telemetry())
+    receiver = EventReceiver(plan, Telemetry())
     count = len(plan.routes)
 
     for number in range(count):
         route = plan.routes[number]
         values = [
-            each
-            for _, each in zip(
+            candidate
+            for _, candidate in zip(
                 [*route.measurements, *route.metadata], [a, b, c, d] * 4, strict=False
             )
         ]
-        intake.take(encode((number, b"<0.1.0>", values) if nearly else (a, b, c)))
+        receiver.take(encode((number, b"<0.1.0>", values) if is_well_formed else (a, b, c)))
 
-    # An event can be executed, and have a value that cannot be read.
-    assert intake.counts["executed"] <= count <= intake.counts.total()
+    # An event with an unreadable value counts as both executed and unreadable.
+    assert receiver.counts["executed"] <= count <= receiver.counts.total()
 
 
-def test_a_term_is_followed_by_another() -> None:
+def test_decode_next_reads_consecutive_terms_and_rejects_malformed_ones() -> None:
     data = encode([1]) + encode(Atom("x"))
 
     first, after = decode_next(data)

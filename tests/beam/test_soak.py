@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The soak, for as long as each disturbance takes once."""
+"""A short soak test that causes each disruption once."""
 
 from __future__ import annotations
 

@@ -11,44 +11,49 @@ from heliograph.erlang import Atom
 from tests.beam.compile_tap import PACKAGE_DIRECTORY, compile_tap
 
 
-def chunks(code: bytes) -> dict[bytes, bytes]:
-    """The parts of a compiled module: "FOR1", size, "BEAM"; then name, size and data of each."""
-    found, pos = {}, 12
+def parse_chunks(code: bytes) -> dict[bytes, bytes]:
+    """Return a BEAM file's chunks. After a 12-byte header, each has a name, a size and data."""
+    chunks, pos = {}, 12
     while pos < len(code):
         size = int.from_bytes(code[pos + 4 : pos + 8])
-        found[code[pos : pos + 4]] = code[pos + 8 : pos + 8 + size]
+        chunks[code[pos : pos + 4]] = code[pos + 8 : pos + 8 + size]
         pos += 8 + (size + 3) // 4 * 4
-    return found
+    return chunks
 
 
 @pytest.mark.thorough
-def test_the_code_is_what_its_source_gives(foreign_tool) -> None:
+def test_compiled_tap_matches_its_source(foreign_tool) -> None:
     """If this fails: run `python -m tests.beam.compile_tap`."""
     name, code = compiled_tap()
-    kept, made = chunks(code), chunks(compile_tap(foreign_tool("erlc", "erlang-base")))
+    committed, compiled = (
+        parse_chunks(code),
+        parse_chunks(compile_tap(foreign_tool("erlc", "erlang-base"))),
+    )
 
-    assert name.encode() in made[b"AtU8"]  # it has a hash of the source
-    if made[b"CInf"] == kept[b"CInf"]:  # another compiler gives other code for the same source
-        assert made == kept
+    assert name.encode() in compiled[b"AtU8"]  # the name contains a hash of the source
+    if compiled[b"CInf"] == committed[b"CInf"]:  # other compiler versions generate different code
+        assert compiled == committed
 
 
-def test_the_source_matches_no_binaries() -> None:
-    """Erlang/OTP 29 does not load what older compilers make of that."""
+def test_tap_source_has_no_binary_syntax() -> None:
+    """Erlang/OTP 29 rejects the code that older compilers generate for binary matching."""
     assert "<<" not in PACKAGE_DIRECTORY.joinpath("heliograph_tap.erl").read_text("utf-8")
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("answer", [(Atom("error"), Atom("badfile")), RemoteCallError("no", None)])
-async def test_a_node_that_does_not_load_the_code(answer: object) -> None:
-    class Old:
+@pytest.mark.parametrize(
+    "response", [(Atom("error"), Atom("badfile")), RemoteCallError("no", None)]
+)
+async def test_failure_to_load_the_tap_raises_observe_error(response: object) -> None:
+    class IncompatibleNode:
         peer = "old@127.0.0.1"
 
         async def call(self, _module, function, *_arguments):
             if function == "is_loaded":
                 return False
-            if isinstance(answer, Exception):
-                raise answer
-            return answer
+            if isinstance(response, Exception):
+                raise response
+            return response
 
     with pytest.raises(ObserveError, match="cannot load the observing module"):
-        await load_tap(Old())
+        await load_tap(IncompatibleNode())

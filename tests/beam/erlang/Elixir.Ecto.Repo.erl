@@ -1,5 +1,5 @@
 %% SPDX-License-Identifier: Apache-2.0
-%% What heliograph asks of Ecto.
+%% A stand-in for the Ecto function that the tap calls.
 -module('Elixir.Ecto.Repo').
 -export([all_running/0]).
 

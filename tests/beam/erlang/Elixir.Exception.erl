@@ -1,5 +1,5 @@
 %% SPDX-License-Identifier: Apache-2.0
-%% How Elixir gets the text of an exception that has none in it.
+%% A stand-in for Elixir's formatting of an exception that has no `message` field.
 -module('Elixir.Exception').
 -export([message/1]).
 

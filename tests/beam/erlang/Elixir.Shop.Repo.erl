@@ -1,5 +1,5 @@
 %% SPDX-License-Identifier: Apache-2.0
-%% A repository of an application.
+%% A stand-in for an application's Ecto repository.
 -module('Elixir.Shop.Repo').
 -export([config/0]).
 

@@ -1,5 +1,5 @@
 %% SPDX-License-Identifier: Apache-2.0
-%% How Elixir writes a date.
+%% A stand-in for Elixir's conversion of a date to a string.
 -module('Elixir.String.Chars').
 -export([to_string/1]).
 

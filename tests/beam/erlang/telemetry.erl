@@ -1,7 +1,7 @@
 %% SPDX-License-Identifier: Apache-2.0
 %%
-%% Stands in for the library `telemetry`, which no Debian package has: the same functions, and a handler
-%% that fails is detached. `heliograph.beam` calls nothing else of it.
+%% A stand-in for the `telemetry` library, which Debian doesn't package. It has the functions that
+%% `heliograph.beam` calls and, like the original, detaches a handler that fails.
 -module(telemetry).
 -export([start/0, execute/2, execute/3, attach_many/4, detach/1, list_handlers/1]).
 

@@ -1,6 +1,6 @@
 %% SPDX-License-Identifier: Apache-2.0
 %%
-%% Executes events as Phoenix, Ecto, Oban and Finch do, with values of their shapes.
+%% Emits events in the form that Phoenix, Ecto, Oban and Finch do.
 -module(web).
 -export([request/1, failure/0, job/0, call/0]).
 
@@ -15,7 +15,7 @@ stop(Event, Begun, Metadata) -> stop(Event, Begun, #{}, Metadata).
 stop(Event, Begun, Measurements, Metadata) ->
     execute(Event ++ [stop], Measurements#{duration => erlang:monotonic_time() - Begun}, Metadata).
 
-%% A request for an order, in a process of its own as servers have it.
+%% A request for an order, handled in a separate process as web servers do.
 request(Id) ->
     Self = self(),
     Pid = spawn(fun() -> answer(Id), Self ! {done, self()} end),
@@ -30,7 +30,7 @@ answer(Id) ->
     Request = start([phoenix, endpoint], #{conn => Conn, options => []}),
     Dispatch = start([phoenix, router_dispatch], Route),
     query(Id),
-    % The endpoint's end is the moment at which the response is sent, within the route.
+    % The endpoint's span ends when the response is sent, before the route's span does.
     stop([phoenix, endpoint], Request, #{conn => Conn#{status := 200}, options => []}),
     stop([phoenix, router_dispatch], Dispatch, Route).
 
@@ -43,7 +43,7 @@ query(Id) ->
               query => <<"SELECT o0.id FROM orders AS o0 WHERE o0.id = $1">>, stacktrace => nil,
               result => {ok, #{'__struct__' => 'Elixir.Postgrex.Result', rows => [[Id]]}}, options => []}).
 
-%% A route that begins a transaction and raises. Ecto names no table then, and Phoenix wraps the exception.
+%% A route that begins a transaction and raises. Ecto then reports no table, and Phoenix wraps the exception.
 failure() ->
     Route = #{conn => #{method => <<"GET">>}, route => <<"/fail">>},
     start([phoenix, router_dispatch], Route),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The observed node goes on as if nobody watched, whatever becomes of the observer."""
+"""The observed node is unaffected by a slow, stalled or killed observer, and losses are counted."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.anyio
 
-# Those that hand on events. Each is also attached to an event of its own.
-HANDLERS = "length([Relay || #{config := {_, _, Relay, _}} <- telemetry:list_handlers([])])"
+# Counts the attachments of the handlers that forward events, including those to the marker event.
+COUNT_HANDLERS = "length([Relay || #{config := {_, _, Relay, _}} <- telemetry:list_handlers([])])"
 
-OBSERVER = f"""
+OBSERVER_SCRIPT = f"""
 import sys, anyio
 from heliograph import beam
 
@@ -49,7 +49,7 @@ def observer(shop):
     command = [
         sys.executable,
         "-c",
-        OBSERVER,
+        OBSERVER_SCRIPT,
         shop.name,
         str(shop.cookie_file),
         str(shop.epmd_port),
@@ -63,22 +63,22 @@ def observer(shop):
             assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
-async def test_handlers_and_relays_are_gone_after_the_block(shop) -> None:
+async def test_handlers_and_relays_are_removed_after_the_block(shop) -> None:
     relays = """
         length([P || P <- processes(), {_, {M, _, _}} <- [process_info(P, current_function)],
                 lists:prefix("heliograph", atom_to_list(M))])
     """
     async with shop.connect() as node:
         async with node.events([SHOP_CATALOG]), node.events([SHOP_CATALOG], "shop.order.*"):
-            assert int(shop.evaluate(HANDLERS)) == 10
+            assert int(shop.evaluate(COUNT_HANDLERS)) == 10
             assert int(shop.evaluate(relays)) == 2
-        assert int(shop.evaluate(HANDLERS)) == 0
+        assert int(shop.evaluate(COUNT_HANDLERS)) == 0
         assert int(shop.evaluate(relays)) == 0
 
 
 @pytest.mark.medium
-def test_the_handlers_are_gone_after_the_observer_was_killed(shop, observer) -> None:
-    assert int(shop.evaluate(HANDLERS)) == 8
+def test_handlers_are_detached_when_the_observer_is_killed(shop, observer) -> None:
+    assert int(shop.evaluate(COUNT_HANDLERS)) == 8
 
     observer.kill()
 
@@ -86,7 +86,7 @@ def test_the_handlers_are_gone_after_the_observer_was_killed(shop, observer) -> 
 
 
 @pytest.mark.thorough
-def test_an_observer_that_reads_nothing_suspends_no_process(shop, observer) -> None:
+def test_stalled_observer_neither_blocks_processes_nor_grows_memory(shop, observer) -> None:
     observer.send_signal(signal.SIGSTOP)
 
     seen = shop.evaluate("""
@@ -109,14 +109,14 @@ def test_an_observer_that_reads_nothing_suspends_no_process(shop, observer) -> N
 
 
 @pytest.mark.medium
-async def test_a_large_value_costs_neither_its_process_nor_the_node(shop, tmp_path: Path) -> None:
+async def test_large_value_uses_bounded_work_and_memory(shop, tmp_path: Path) -> None:
     catalog = tmp_path / "any.yaml"
     catalog.write_text(
         "{catalog: any, version: 1.0.0, brief: Any, fields: {a: {type: any, brief: A}, text: {type: string, brief: T}},"
         " events: {any.event: {brief: An event, metadata: [a, text]}}}"
     )
     async with shop.connect() as node, node.events([catalog], sensitive=True):
-        # What a process does is counted in reductions, whatever else the machine does.
+        # Reductions measure a process's work independently of the machine's load.
         work, memory = json.loads(
             await anyio.to_thread.run_sync(
                 shop.evaluate,
@@ -138,11 +138,11 @@ async def test_a_large_value_costs_neither_its_process_nor_the_node(shop, tmp_pa
     assert memory < 8 << 20
 
 
-async def test_handlers_that_are_gone_are_attached_again(shop) -> None:
+async def test_removed_handlers_are_reattached_and_the_gap_is_reported(shop) -> None:
     async with shop.connect() as node, node.events([SHOP_CATALOG]) as observation:
         with capture(telemetry=node.telemetry) as events:
             assert observation.unseen is None
-            # As when `telemetry` restarts: an application goes on executing events.
+            # Simulate a restart of `telemetry` while the application keeps emitting events.
             shop.evaluate("""
                 ets:delete_all_objects(telemetry),
                 register(customer, spawn(fun Run() ->
@@ -158,7 +158,7 @@ async def test_handlers_that_are_gone_are_attached_again(shop) -> None:
 
 
 @pytest.mark.medium
-async def test_a_replica_waits_for_an_exporter_whose_handlers_are_gone(shop) -> None:
+async def test_standby_yields_to_an_exporter_whose_handlers_are_detached(shop) -> None:
     shop.evaluate("register(heliograph_exporter, spawn(fun() -> receive stop -> ok end end))")
     try:
         async with shop.connect() as node:
@@ -172,7 +172,7 @@ async def test_a_replica_waits_for_an_exporter_whose_handlers_are_gone(shop) -> 
 async def test_events_beyond_the_credit_are_dropped_and_reported(shop) -> None:
     async with shop.connect() as node, node.events([SHOP_CATALOG], credit=10) as observation:
         with capture(telemetry=node.telemetry) as events:
-            # Nothing is read here while this waits for the answer.
+            # This call blocks the event loop, so no credit is granted in the meantime.
             shop.evaluate("""
                 [telemetry:execute([shop, order, placed], #{total => N}, #{}) || N <- lists:seq(1, 1000)]
             """)
@@ -195,7 +195,7 @@ async def test_events_captured_before_the_stop_are_delivered(shop) -> None:
     async with shop.connect() as node:
         async with node.events([SHOP_CATALOG]) as observation:
             with capture(telemetry=node.telemetry) as events:
-                # It counts the events after which there is still a handler.
+                # The process counts the events after which a handler is still attached.
                 shop.evaluate("""
                     register(customer, spawn(fun() -> (fun Run(N) ->
                         telemetry:execute([shop, order, placed], #{total => N}, #{}),
@@ -209,7 +209,7 @@ async def test_events_captured_before_the_stop_are_delivered(shop) -> None:
     assert taken <= observation.counts.total() <= taken + 1
 
 
-async def test_a_relay_that_was_killed_ends_the_observation_and_its_handler(shop) -> None:
+async def test_killed_relay_raises_observe_error_and_its_handler_is_detached(shop) -> None:
     with pytest.raises(ObserveError, match="exited"):  # noqa: PT012
         async with shop.connect() as node, node.events([SHOP_CATALOG]):
             shop.evaluate("""
@@ -217,11 +217,11 @@ async def test_a_relay_that_was_killed_ends_the_observation_and_its_handler(shop
             """)
             await anyio.sleep_forever()
 
-    assert int(shop.evaluate(HANDLERS)) == 0
+    assert int(shop.evaluate(COUNT_HANDLERS)) == 0
 
 
 @pytest.mark.medium
-async def test_a_node_that_ends_is_reported(start_node) -> None:
+async def test_killed_node_raises_unreachable_error_promptly(start_node) -> None:
     shop = start_node()
     with pytest.raises(UnreachableError, match="closed the connection"):  # noqa: PT012
         async with shop.connect() as node, node.events([SHOP_CATALOG]):
@@ -229,79 +229,81 @@ async def test_a_node_that_ends_is_reported(start_node) -> None:
             killed = anyio.current_time()
             await anyio.sleep_forever()
 
-    # The node may be back within a second. An answer of the killed one would be awaited for 120 s.
+    # The error must not wait for the call timeout of 120 s, because the node may be back sooner.
     assert anyio.current_time() - killed < 60
 
 
 @pytest.mark.slow
-async def test_a_quiet_connection_stays(start_node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node cuts a peer that has not answered four of its ticks."""
+async def test_idle_connection_stays_open(start_node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node disconnects a peer that hasn't responded to four ticks."""
     quiet, ticks = start_node("", "-kernel", "net_ticktime", "2"), []
-    arrived = distribution_connection.Link._handle_frame
+    handle_frame = distribution_connection.Link._handle_frame
 
-    async def noted(link: distribution_connection.Link, payload: bytes) -> None:
-        await arrived(link, payload)
+    async def spy(link: distribution_connection.Link, payload: bytes) -> None:
+        await handle_frame(link, payload)
         if not payload:
             ticks.append(payload)
 
-    monkeypatch.setattr(distribution_connection.Link, "_handle_frame", noted)
+    monkeypatch.setattr(distribution_connection.Link, "_handle_frame", spy)
     async with quiet.connect() as node, node.events([SHOP_CATALOG]):
         await async_wait_until(lambda: len(ticks) >= 6)
         assert quiet.evaluate("length(nodes(hidden))") == "1"
 
 
-async def test_a_node_may_be_silent_for_as_long_as_it_says(
+async def test_idle_timeout_follows_the_nodes_tick_time(
     shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     links = []
-    learn = distribution_connection.Link.adjust_idle_timeout
+    adjust_idle_timeout = distribution_connection.Link.adjust_idle_timeout
 
-    async def noted(link: distribution_connection.Link) -> None:
-        await learn(link)
+    async def spy(link: distribution_connection.Link) -> None:
+        await adjust_idle_timeout(link)
         links.append((link._idle_timeout_s, link._read_scope.deadline - anyio.current_time()))
 
-    monkeypatch.setattr(distribution_connection.Link, "adjust_idle_timeout", noted)
+    monkeypatch.setattr(distribution_connection.Link, "adjust_idle_timeout", spy)
     monkeypatch.setattr(distribution_connection, "_MIN_IDLE_TIMEOUT_S", 30.0)
     async with shop.connect():
         pass
-    # It says 60 seconds, and gets one and a half times that.
-    [(silence, left)] = links
-    assert silence == 90
-    assert left > 30
+    # The timeout is 1.5 times the default `net_ticktime` of 60 seconds.
+    [(idle_timeout_s, remaining_s)] = links
+    assert idle_timeout_s == 90
+    assert remaining_s > 30
 
 
-async def test_calls_and_pings_towards_the_observer_are_answered(shop) -> None:
-    """A ping that gets no `pong` ends the connection; without any answer it would not return."""
+async def test_calls_and_pings_to_the_observer_do_not_hang(shop) -> None:
+    """A failed ping closes the connection, whereas an ignored one would never return."""
 
-    async def ask(expressions: str) -> str:
+    async def evaluate(expressions: str) -> str:
         return await anyio.to_thread.run_sync(shop.evaluate, expressions)
 
-    with pytest.raises(UnreachableError):  # noqa: PT012 - what ends the block is in it
+    with pytest.raises(UnreachableError):  # noqa: PT012 - the block causes the disconnect
         async with shop.connect():
-            answer = await ask("[Us] = nodes(hidden), catch erpc:call(Us, os, getpid, [], 5000)")
-            assert answer.startswith("{'EXIT',{{erpc,notsup}")
-            await ask("[Us] = nodes(hidden), net_adm:ping(Us)")
+            response = await evaluate(
+                "[Us] = nodes(hidden), catch erpc:call(Us, os, getpid, [], 5000)"
+            )
+            assert response.startswith("{'EXIT',{{erpc,notsup}")
+            await evaluate("[Us] = nodes(hidden), net_adm:ping(Us)")
             await anyio.sleep_forever()
 
 
-async def test_connecting_again_makes_no_new_atom(shop) -> None:
-    async def once() -> int:
+async def test_reconnecting_creates_no_new_atoms(shop) -> None:
+    async def count_atoms() -> int:
         async with shop.connect() as node, node.events([SHOP_CATALOG]):
             return int(shop.evaluate("erlang:system_info(atom_count)"))
 
-    await once()
-    first = await once()
+    await count_atoms()
+    first = await count_atoms()
 
-    assert [await once() for _ in range(3)] == [first] * 3
+    assert [await count_atoms() for _ in range(3)] == [first] * 3
 
 
 @pytest.mark.medium
 async def test_unhandled_events_of_a_killed_observer_are_reported_to_the_next(
     shop, observer
 ) -> None:
-    """It holds still, and has credit for 1,000 events; the node counts the others as dropped."""
+    """The stalled observer has credit for 1,000 events, and the node drops the rest."""
     async with shop.connect() as node, node.events([SHOP_CATALOG]):
-        pass  # takes what other tests have left
+        pass  # resets the missed count that other tests have left
     observer.send_signal(signal.SIGSTOP)
     shop.evaluate(
         "[telemetry:execute([shop, order, placed], #{total => N}, #{}) || N <- lists:seq(1, 1500)]"
@@ -319,7 +321,7 @@ async def test_unhandled_events_of_a_killed_observer_are_reported_to_the_next(
 
 async def test_unexported_events_are_reported_to_the_next_process_only(shop) -> None:
     """A process that has only lost its connection still exports what it has handled."""
-    cut = """
+    disconnect = """
         [#{config := {_, Credit, _, _}} | _] = telemetry:list_handlers([]),
         (fun Wait(N) -> case atomics:get(Credit, 2) of 3 -> cut; _ when N > 0 ->
             timer:sleep(5), Wait(N - 1) end end)(4000),
@@ -332,14 +334,14 @@ async def test_unexported_events_are_reported_to_the_next_process_only(shop) -> 
                 with capture(telemetry=node.telemetry) as events:
                     async with node.events([SHOP_CATALOG], progress=progress):
                         shop.evaluate(orders)
-                        await anyio.to_thread.run_sync(shop.evaluate, cut)
+                        await anyio.to_thread.run_sync(shop.evaluate, disconnect)
                         await anyio.sleep_forever()
         assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
-        missed = [each for each in events if each.event == "beam.events.missed"]
-        return sum(each.measurements["events"] for each in missed)
+        missed = [event for event in events if event.event == "beam.events.missed"]
+        return sum(event.measurements["events"] for event in missed)
 
     async with shop.connect() as node, node.events([SHOP_CATALOG]):
-        pass  # takes what other tests have left
+        pass  # resets the missed count that other tests have left
     exporter, next_process = Progress(), Progress()
     exporter.exported = next_process.exported = lambda: 0
 
