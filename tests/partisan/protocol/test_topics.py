@@ -39,7 +39,8 @@ class Relay(TreesDriver, topics.Listener):
         self.topics = self.trees.topics
         self.topics.listener = self
         self.gaps = []
-        self.blocked = False
+        self.paused = set()
+        self.receiving = set()
         self.connect_neighbors()
 
     def deliver(self, topic, encoded, message_id, stamp):
@@ -48,8 +49,11 @@ class Relay(TreesDriver, topics.Listener):
     def missed(self, topic, missed):
         self.gaps.append(missed.total)
 
-    def is_blocked(self):
-        return self.blocked
+    def paused_channels(self):
+        return self.paused
+
+    def receiving_channels(self):
+        return self.receiving
 
     def hear(self, message_id, payload=0, topic=CHAT, now=0):
         message = Broadcast(message_id, payload, topic, 0, N2, N2)
@@ -91,9 +95,9 @@ def test_missing_message_is_requested_from_heliograph_nodes_and_delivered_even_a
     node = Relay()
     node.heliograph_peers = {N3}
     node.hear(stamp(3).pack(), 3)
-    node.blocked = True
+    node.paused = {UNDEFINED}
     assert not of_type(Write, node.fire("repair", times=10))
-    node.blocked = False
+    node.paused = set()
 
     requests = of_type(Write, node.fire("repair", times=2))
     node.hear(stamp(1).pack(), 1)
@@ -106,6 +110,65 @@ def test_missing_message_is_requested_from_heliograph_nodes_and_delivered_even_a
         Write(3, Graft(RepairRequest(b"sender", 1, 1, 2, 0).pack(), CHAT, 0, N1, N1))
     ]
     assert (node.gaps, node.delivered) == ([1], [3, 1, 2])
+
+
+def test_gap_is_not_reported_while_a_frame_is_arriving():
+    node = Relay()
+    node.heliograph_peers = {N3}
+    node.hear(stamp(2).pack())
+    node.receiving = {UNDEFINED}
+
+    requests = of_type(Write, node.fire("repair", times=60))
+    assert node.gaps == []
+    assert requests  # another neighbor may be faster
+
+    node.receiving = set()
+    node.fire("repair", times=5)
+    assert node.gaps == [1]
+
+
+def test_repair_times_out_on_a_node_without_a_listener():
+    node = Relay()
+    node.topics.listener = topics.Listener()
+    node.hear(stamp(2).pack())
+    assert node.topics.is_repairing
+
+    node.fire("repair", times=6)
+
+    assert not node.topics.is_repairing
+
+
+def test_saturated_link_delays_a_gap_for_at_most_the_retention():
+    node = Relay(retention=30 * SECOND_NS)
+    node.hear(stamp(2).pack())
+    node.receiving = {UNDEFINED}
+
+    node.fire("repair", times=35)
+    assert node.gaps == []
+    node.fire("repair")
+    assert node.gaps == [1]
+
+
+def test_busy_or_paused_channel_does_not_delay_gaps_on_other_channels():
+    node = Relay()
+    node.hear(stamp(2).pack())
+    node.paused = {DATA}
+    node.receiving = {DATA}
+
+    node.fire("repair", times=6)
+
+    assert node.gaps == [1]
+
+
+def test_paused_channel_delays_gaps_even_if_the_subscriber_chose_another_one():
+    node = Relay()
+    node.topics.subscribe(CHAT, DATA)
+    node.hear(stamp(2).pack())  # on the default channel
+    node.paused = {UNDEFINED}
+
+    node.fire("repair", times=60)
+
+    assert node.gaps == []
 
 
 @pytest.mark.parametrize(("peer", "topic"), [(Atom("stranger"), CHAT), (N3, OTHER)])

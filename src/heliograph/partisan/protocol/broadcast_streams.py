@@ -5,6 +5,9 @@ A node expects every message that was sent after it started, and every message a
 received. It learns that a message exists from a later one, or from an announcement. Missing
 messages are requested from neighbors in rounds. If a round makes no progress for too long, the rest
 is reported as a gap. Messages that arrive after that are still delivered.
+
+Time doesn't count toward that limit while a connection is busy receiving, because the missing
+messages may be in the frame that is arriving, or queued behind it.
 """
 
 from __future__ import annotations
@@ -98,7 +101,9 @@ class _RepairRound:
     missing_count: int = 0
     """How many of the round's messages were missing on the previous tick."""
     stalled_ticks: int = 0
-    """Ticks since the last of those messages arrived."""
+    """Ticks since the last of those messages arrived, except for the `grace_ticks`."""
+    grace_ticks: int = 0
+    """Ticks that didn't count because other data was arriving."""
 
 
 class Stream:
@@ -198,11 +203,13 @@ class Stream:
             return False
         return self._received.covers(self._first_awaited, self.head.sequence)
 
-    def repair(self, timeout_ticks: int) -> RepairRequest | Missed | None:
+    def repair(self, timeout_ticks: int, max_grace_ticks: int = 0) -> RepairRequest | Missed | None:
         """Advance the repair by one tick, and return a request to send or a gap to report.
 
         Args:
             timeout_ticks: The number of ticks without progress after which a round is abandoned.
+            max_grace_ticks: Nonzero if data is arriving, in which case this tick doesn't count. It
+                limits the number of such ticks, so that a saturated link can't hide a gap forever.
         """
         if self._unreported_count:
             count = self._unreported_count
@@ -220,7 +227,10 @@ class Stream:
             self._start_round(last_sequence)  # messages are arriving, so the timeout starts over
             return None
 
-        self._round.stalled_ticks += 1
+        if self._round.grace_ticks < max_grace_ticks:
+            self._round.grace_ticks += 1
+        else:
+            self._round.stalled_ticks += 1
         if self._round.stalled_ticks >= timeout_ticks:
             return self._abandon_round()
         return self._build_request(holes)

@@ -51,9 +51,13 @@ class Listener:
     def missed(self, topic: Atom, missed: Missed) -> None:
         """Handle a gap."""
 
-    def is_blocked(self) -> bool:
-        """Return whether backpressure is keeping the node from reading its connections."""
-        return False
+    def paused_channels(self) -> set[str]:
+        """Return the channels on which backpressure keeps the node from reading a connection."""
+        return set()
+
+    def receiving_channels(self) -> set[str]:
+        """Return the channels on which a frame has partly arrived, and is still making progress."""
+        return set()
 
 
 class _Entry(NamedTuple):
@@ -71,6 +75,8 @@ class Topic(BroadcastHandler):
     Attributes:
         size: The memory used by the cached messages, in bytes.
         touched: The monotonic time at which any node last mentioned the topic.
+        channels_in_use: The channels on which the topic has been sent or received. Each node
+            chooses the channel on which it forwards a topic, so there may be several.
     """
 
     def __init__(self, owner: Topics, name: Atom, channel: Atom) -> None:
@@ -78,6 +84,7 @@ class Topic(BroadcastHandler):
         self.channel = channel
         self.size: int = 0
         self.touched: int = 0
+        self.channels_in_use: set[Atom] = set()
         self._owner = owner
         self._cache: OrderedDict[Any, _Entry] = OrderedDict()
         self._streams: dict[tuple[bytes, int], Stream] = {}
@@ -341,6 +348,7 @@ class Topics:
             topic = Topic(self, name, self.channel(name, channel))
             self._handlers[name] = self._topics[name] = topic
         topic.touched = self.now
+        topic.channels_in_use.add(channel)
 
     def _evict_topic(self) -> None:
         for _ in range(len(self._topics)):
@@ -429,12 +437,18 @@ class Topics:
 
     def repair(self) -> list[tuple[Atom, RepairRequest]]:
         """Report the gaps that could not be repaired, and return the requests for the others."""
-        if self.listener.is_blocked():  # the missing messages may be waiting in a socket
-            return []
+        paused_channels = self.listener.paused_channels()
+        receiving_channels = self.listener.receiving_channels()
+        timeout_ticks = max(2, self.config.gap_timeout // self.config.lazy_tick)
+        retention_ticks = self.config.retention // self.config.lazy_tick
         requests = []
-        patience = max(2, self.config.gap_timeout // self.config.lazy_tick)
-        for stream, name in [*self._repairs.items()]:
-            step = stream.repair(patience)
+        for stream, name in list(self._repairs.items()):
+            topic = self._topics.get(name)
+            channels = set() if topic is None else topic.channels_in_use
+            if channels & paused_channels:
+                continue  # the missing messages may be waiting in a socket
+            max_grace_ticks = retention_ticks if channels & receiving_channels else 0
+            step = stream.repair(timeout_ticks, max_grace_ticks)
             if stream.is_complete:
                 del self._repairs[stream]
             if isinstance(step, Missed):
