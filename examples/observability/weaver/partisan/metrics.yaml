@@ -694,6 +694,25 @@ metrics:
       events: [partisan.connection.connections]
       measurement: count
       cardinality_limit: 2000
+- name: partisan.connection.paused.count
+  instrument: gauge
+  unit: '{connection}'
+  brief: Connections that are not read because an inbox is full
+  stability: development
+  attributes:
+  - ref: partisan.node.name
+    requirement_level: required
+  - ref: partisan.peer.name
+    requirement_level: required
+  - ref: partisan.channel.name
+    requirement_level: required
+  annotations:
+    heliograph:
+      instrument: last_value
+      value_type: int
+      events: [partisan.connection.paused]
+      measurement: count
+      cardinality_limit: 2000
 - name: partisan.connection.opened
   instrument: counter
   unit: '{connection}'
@@ -752,6 +771,23 @@ metrics:
       instrument: last_value
       value_type: int
       events: [partisan.connection.owners]
+      measurement: count
+      cardinality_limit: 2000
+- name: partisan.inbox.depth
+  instrument: gauge
+  unit: '{message}'
+  brief: Unread messages in an inbox
+  stability: development
+  attributes:
+  - ref: partisan.node.name
+    requirement_level: required
+  - ref: partisan.inbox.name
+    requirement_level: required
+  annotations:
+    heliograph:
+      instrument: last_value
+      value_type: int
+      events: [partisan.inbox.depth]
       measurement: count
       cardinality_limit: 2000
 - name: partisan.queue.unacknowledged.count

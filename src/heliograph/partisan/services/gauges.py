@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Polled gauges for a node's members, connections, message queues, views and broadcast trees."""
+"""Polled gauges for a node's members, connections, inboxes, queues, views and broadcast trees."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from heliograph.partisan.protocol.overlay_core import OverlayCore
 from heliograph.partisan.services.members import members_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from heliograph import Event
+    from heliograph.partisan.local.inbox import Inbox
     from heliograph.partisan.transport.driver import Driver
     from heliograph.poller import Poller
 
@@ -42,6 +43,20 @@ def _count_members(driver: Driver) -> dict[str, int]:
     return counts
 
 
+def _inbox_depths(inboxes: Iterable[Inbox]) -> dict[str, int]:
+    """Return the depth of each name's fullest inbox.
+
+    Empty inboxes are omitted, because an application may have a topic for each of its users.
+    """
+    depths: dict[str, int] = {}
+    for inbox in inboxes:
+        name = str(inbox.name)
+        depth = len(inbox)
+        if depth > depths.get(name, 0):
+            depths[name] = depth
+    return depths
+
+
 def report_members(driver: Driver) -> None:
     """Emit the member counts after a change, so that their alert works without a poller."""
     if events.MEMBERSHIP_MEMBERS.handlers:
@@ -53,8 +68,9 @@ def report_members(driver: Driver) -> None:
 class Gauges:
     """The gauges of one node. A series that disappears is reported one last time, as 0."""
 
-    def __init__(self, driver: Callable[[], Driver]) -> None:
+    def __init__(self, driver: Callable[[], Driver], inboxes: Callable[[], list[Inbox]]) -> None:
         self._driver = driver
+        self._inboxes = inboxes
         self._reported_series: set[_Series] = set()
         self._last_opened_count = 0
 
@@ -100,6 +116,9 @@ class Gauges:
             if link.peer is not None and link.channel is not None:
                 tags = {"peer": link.peer, "channel": link.channel, "side": link.side}
                 add(events.CONNECTION_CONNECTIONS, 1, **tags)
+                add(events.CONNECTION_PAUSED, int(link.held), peer=link.peer, channel=link.channel)
+        for name, depth in _inbox_depths(self._inboxes()).items():
+            add(events.INBOX_DEPTH, depth, inbox=name)
         add(events.CONNECTION_MONITORS, len(core.remote))
         add(events.CONNECTION_NEW, opened)
         add(events.CONNECTION_OUTSTANDING, driver.dialer.in_progress)
