@@ -11,8 +11,8 @@ import pytest
 from heliograph.web.panels import application_packages as applications
 from heliograph.web.panels.display_data import failed_code
 from heliograph.web.panels.stack_traces import (
-    collapse_library_frames,
     failed_line_first,
+    prepare_stack_trace,
     sole_group_member,
     without_folded_frames,
 )
@@ -38,7 +38,7 @@ LookupError: A-17"""
 
 
 def test_neighbouring_frames_of_libraries_are_one_line() -> None:
-    assert collapse_library_frames(TRACE).splitlines() == [
+    assert prepare_stack_trace(TRACE).splitlines() == [
         "Traceback (most recent call last):",
         "  (2 frames of uvicorn, starlette)",
         "    · uvicorn/protocols/http.py:425 in run",
@@ -61,7 +61,7 @@ def test_neighbouring_frames_of_libraries_are_one_line() -> None:
 def test_without_frames_of_the_application_the_last_one_stays() -> None:
     trace = TRACE.partition("\n\n")[0].replace("/srv", "/venv/site-packages")
 
-    assert without_folded_frames(collapse_library_frames(trace)).splitlines() == [
+    assert without_folded_frames(prepare_stack_trace(trace)).splitlines() == [
         "Traceback (most recent call last):",
         "  (3 frames of uvicorn, starlette, shop)",
         '  File "/usr/lib/python3.11/json/decoder.py", line 3, in decode',
@@ -71,25 +71,31 @@ def test_without_frames_of_the_application_the_last_one_stays() -> None:
 
 @pytest.mark.parametrize("text", ["", "Error: no money\n    at pay (shop.js:3:7)", "{}"])
 def test_stack_traces_of_other_languages_are_unchanged(text: str) -> None:
-    assert collapse_library_frames(text) == text
+    assert prepare_stack_trace(text) == text
 
 
-def test_long_stack_trace_loses_whole_leading_lines() -> None:
-    lines = [f"{number:0100}" for number in range(50)]
+def test_long_stack_trace_loses_its_outermost_frames() -> None:
+    lines = [f'  File "/srv/shop/main.py", line {number}, in order' for number in range(100)]
 
-    first, *rest = collapse_library_frames("\n".join(lines)).splitlines()
+    stored = prepare_stack_trace("\n".join(lines))
 
+    first, *rest = stored.splitlines()
     assert first == "…"
     assert rest == lines[-len(rest) :]
-    assert len(rest) == 29
-    assert collapse_library_frames("x" * 4000) == "x" * 3000
+    assert 2900 < len(stored) <= 3002
+
+
+def test_long_stack_trace_of_another_language_keeps_its_beginning() -> None:
+    text = "Error: no money\n" + "    at pay (shop.js:3:7)\n" * 200
+
+    assert prepare_stack_trace(text) == f"{text[:2999]}…"
 
 
 def test_the_failed_line_comes_first_and_causes_follow() -> None:
     outer = '  File "/srv/shop/main.py", line 3, in buy\n    order()\n    ^^^^^^^\n'
     inner = '  File "/srv/shop/main.py", line 14'
 
-    assert failed_line_first(collapse_library_frames(TRACE.replace(inner, outer + inner))) == [
+    assert failed_line_first(prepare_stack_trace(TRACE.replace(inner, outer + inner))) == [
         ("place", 'File "/srv/shop/main.py", line 14, in order'),
         ("code", "raise LookupError"),
         ("place", 'File "/srv/shop/main.py", line 3, in buy'),
@@ -115,9 +121,7 @@ def test_of_an_exception_group_the_failed_task_comes_first() -> None:
     try:
         raise ExceptionGroup("tasks", [task()])
     except ExceptionGroup as group:
-        lines = failed_line_first(
-            collapse_library_frames("".join(traceback.format_exception(group)))
-        )
+        lines = failed_line_first(prepare_stack_trace("".join(traceback.format_exception(group))))
 
     assert [text for kind, text in lines if kind != "place"] == [
         'raise LookupError("A-17")',
@@ -129,7 +133,7 @@ def test_of_an_exception_group_the_failed_task_comes_first() -> None:
 def test_folded_frames_have_their_own_limit():
     frames = "".join(f'  File "/site-packages/orm/a.py", line {n}, in f\n' for n in range(500))
 
-    lines = collapse_library_frames(f'  File "/srv/a.py", line 1, in g\n{frames}E').splitlines()
+    lines = prepare_stack_trace(f'  File "/srv/a.py", line 1, in g\n{frames}E').splitlines()
 
     assert lines[:3] == [
         '  File "/srv/a.py", line 1, in g',
@@ -192,7 +196,7 @@ def test_packages_of_the_same_distribution_are_application_code(tmp_path, monkey
     monkeypatch.syspath_prepend(metadata.parent)
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "mysite.settings")
 
-    collapsed = collapse_library_frames(TRACE.replace("/srv/shop", "/venv/site-packages/blog"))
+    collapsed = prepare_stack_trace(TRACE.replace("/srv/shop", "/venv/site-packages/blog"))
 
     assert '  File "/venv/site-packages/blog/main.py", line 12, in order' in collapsed
     assert "(2 frames of uvicorn, starlette)" in collapsed

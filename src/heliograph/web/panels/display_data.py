@@ -7,6 +7,7 @@ import hashlib
 import math
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.catalog.redaction import redact_text
 from heliograph.plain import Limits, pairs, plain, rendered
 from heliograph.web.panels.calls import (
     MAX_STATEMENT_LENGTH,
@@ -16,9 +17,9 @@ from heliograph.web.panels.calls import (
     summarize_queries,
 )
 from heliograph.web.panels.stack_traces import (
-    collapse_library_frames,
     failed_line_first,
     has_own_frames,
+    prepare_stack_trace,
     sole_group_member,
 )
 
@@ -26,10 +27,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
     from heliograph.plain import Plain
+    from heliograph.web.panels.stack_traces import DisplayLine
 
 # These limits are chosen to fit on the page.
 _LIMITS: Final = Limits(depth=3, items=24, text=400, nodes=64)
 _STATEMENT_LIMITS: Final = Limits(text=MAX_STATEMENT_LENGTH)
+# Long strings are searched for secrets up to this length before they are truncated.
+_MAX_REDACTED_LENGTH: Final = 8192
 _MAX_SPANS: Final = 200
 _MAX_SPAN_EVENTS: Final = 8
 _MAX_EXACT_JS_INTEGER: Final = 2**53
@@ -65,7 +69,7 @@ def span(
         "start": start,
         "took": end - start,
         "status": status,
-        "message": message[:400],
+        "message": _shorten(message),
         "retry": any(
             _is_at_least(attributes.get(key), minimum) for key, minimum in _RETRY_THRESHOLDS.items()
         ),
@@ -173,7 +177,7 @@ def _select_spans(
     return list(found.values())
 
 
-def failed_code(found: Mapping[str, Any]) -> list[tuple[str, str]]:
+def failed_code(found: Mapping[str, Any]) -> list[DisplayLine]:
     """Return the stack trace of a trace's failure, with the failed line first.
 
     If there are several, prefer the innermost that matches the failure's exception type and has
@@ -209,7 +213,7 @@ def log(
         "at": time // 1_000_000,
         "severity": severity,
         "name": name[:120],
-        "body": _json_safe(plain(body, _LIMITS)),
+        "body": _shorten(body) if isinstance(body, str) else _json_safe(plain(body, _LIMITS)),
         "from": sender[:80],
         "attributes": _attributes(attributes),
         "trace": trace_id,
@@ -239,20 +243,34 @@ def finite(value: float | None) -> float | None:
 def attributes(found: Mapping[str, Any]) -> dict[str, Plain]:
     """Convert attributes to plain data, truncating their number and length."""
     converted = {key: _json_safe(value) for key, value in pairs(found, _LIMITS).items()}
-    for key in STATEMENT_ATTRIBUTES:
-        if isinstance(statement := found.get(key), str):
-            converted[key] = plain(shorten_statement(statement), _STATEMENT_LIMITS)
-    trace = found.get(_STACKTRACE)
-    if isinstance(trace, str):
-        converted[_STACKTRACE] = collapse_library_frames(trace)
-        if member := sole_group_member(trace):
-            converted["exception.type"], converted["exception.message"] = (
-                plain(each, _LIMITS) for each in member
-            )
+    for key, value in found.items():
+        if not isinstance(value, str):
+            continue
+        if key == _STACKTRACE:
+            converted[key] = prepare_stack_trace(value)
+        elif key in STATEMENT_ATTRIBUTES:
+            converted[key] = plain(shorten_statement(value), _STATEMENT_LIMITS)
+        elif len(value) > _LIMITS.text and key in converted:
+            converted[key] = _shorten(value)
+    stack_trace = found.get(_STACKTRACE)
+    if isinstance(stack_trace, str) and (member := sole_group_member(stack_trace)):
+        converted["exception.type"], converted["exception.message"] = map(_shorten, member)
     return converted
 
 
 _attributes: Final = attributes
+
+
+def _shorten(text: str) -> Plain:
+    """Truncate a string like `plain`, but redact a long one first.
+
+    The cut could otherwise remove the text by which a secret is recognized, such as the `@` after
+    the password in a URL. All strings are redacted again when they are stored.
+    """
+    if len(text) <= _LIMITS.text:
+        return plain(text)
+    head = redact_text(text[:_MAX_REDACTED_LENGTH])[: _LIMITS.text]
+    return plain(f"{head}… ({len(text)} characters)")
 
 
 def _is_at_least(value: object, minimum: int) -> bool:

@@ -1,69 +1,333 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Formats stack traces (tracebacks): keeps application frames and collapses library frames."""
+"""Prepares stack traces (tracebacks) for storage, and reads the stored ones.
+
+A stack trace is parsed, then redacted, then shortened. The order matters:
+
+*   Each message and each frame's source is redacted separately, so that a secret without an end,
+    such as an unclosed quote, can't swallow the frames that follow it.
+*   Shortening comes last, because it could cut off the text by which a secret is recognized.
+
+The result is stored as text in Python's format, in which library frames are folded:
+
+    File "/srv/shop/views.py", line 12, in order
+      return json.loads(text)
+    (2 frames of Python)
+      · json/__init__.py:346 in loads
+      · json/decoder.py:337 in decode
+
+`static/attributes.js` reads this format too, and earlier releases have stored it.
+"""
 
 from __future__ import annotations
 
 import os
 import re
+from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 
+from heliograph.catalog.redaction import Secrets
 from heliograph.web.panels.application_packages import application_packages
 
-# The first line of a frame in a Python traceback. Its source code follows, indented further.
-_FRAME: Final = re.compile(r'(\s*(?:[+|] +)*)File "(.*)", line (\d+)(?:, in (.+))?')
-_LOCATION: Final = re.compile(r'File "(.*)", line (\d+), in (.+)')
-# Captures the name of the third-party package that contains a file.
-_LIBRARY: Final = re.compile(r"[/\\](?:site|dist)-packages[/\\]([^/\\]+?)(?:\.py)?(?:[/\\]|$)")
-_OWN_DIRECTORY: Final = f"{Path(__file__).parents[2]}{os.sep}"
-_STDLIB: Final = re.compile(r"<frozen |[/\\]lib[/\\]python3\.\d+t?[/\\]|[/\\]Lib[/\\]")
-_TRACEBACK_HEADER: Final = re.compile(r"^.*Traceback \(most recent call last\):$", re.MULTILINE)
-# The margin and separator lines in the traceback of an exception group.
-_MARGIN: Final = re.compile(r"^ *(?:\| ?|\+-.*)", re.MULTILINE)
-_FOLDED: Final = re.compile(r" *\(\d+ frames? of ")
-# A library frame, listed below the line that it was collapsed into.
-_FOLDED_FRAME: Final = re.compile(r"^[ |]*· (.*)\n?", re.MULTILINE)
-_SINGLE_MEMBER: Final = " (1 sub-exception)"
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+# In an exception group, each line starts with a margin such as "    | ".
+_GROUP_MARGIN: Final = re.compile(r" *\| ?")
+_FRAME: Final = re.compile(
+    r'(?P<margin>[\s|+]*)File "(?P<file>.*)", line (?P<line>\d+)(?:, in (?P<function>.+))?'
+)
+_REPETITION: Final = re.compile(r"[ |]*\[Previous line repeated (\d{1,9}) more times?\]")
+_FOLD_SUMMARY: Final = re.compile(r"(?P<margin>[ |]*)(?P<summary>\(\d+ frames? of .*)")
+_FOLDED_LOCATION: Final = re.compile(r"^[ |]*· (.*)\n?", re.MULTILINE)
+_TRACEBACK_HEADER: Final = re.compile(
+    r"[ |+]*(?:Exception Group )?Traceback \(most recent call last\):"
+)
+# The line above each member of an exception group, and below the last one.
+_GROUP_RULE: Final = re.compile(r" +\+(?:-\+)?-{16}(?: \S+ )?-+")
+# Maps the sentence between two chained exceptions to the label of the earlier one.
 _CHAIN_LABELS: Final = {
-    "The above exception was": "Caused by ",
-    "During handling of": "While handling ",
+    "The above exception was the direct cause of the following exception:": "Caused by ",
+    "During handling of the above exception, another exception occurred:": "While handling ",
 }
+_SINGLE_MEMBER_SUFFIX: Final = " (1 sub-exception)"
+
+# Captures the name of the third-party package that contains a file.
+_INSTALLED_PACKAGE: Final = re.compile(
+    r"[/\\](?:site|dist)-packages[/\\]([^/\\]+?)(?:\.py)?(?:[/\\]|$)"
+)
+_HELIOGRAPH_DIRECTORY: Final = f"{Path(__file__).parents[2]}{os.sep}"
+_STDLIB: Final = re.compile(r"<frozen |[/\\]lib(?:64)?[/\\]python3\.\d+t?[/\\]|[/\\]Lib[/\\]")
+_CYTHON_SUFFIXES: Final = (".pyx", ".pxd", ".pxi")
+# Code that the user typed has no file either, but it isn't generated.
+_INTERACTIVE_FILES: Final = ("<stdin", "<console", "<python-input", "<ipython-input")
+
+_ELLIPSIS: Final = "…"
 _MAX_LENGTH: Final = 3000
-"""Longer stack traces lose their beginning, because the exception is at the end."""
-# Folded frames have their own limits. Only the innermost ones are listed.
-_MAX_FOLDED_FRAMES: Final = 100
+# These leave room for several frames and causes within `_MAX_LENGTH`.
+_MAX_MESSAGE_LENGTH: Final = 800
+_MAX_SOURCE_LENGTH: Final = 500
+# The locations of folded frames don't count toward `_MAX_LENGTH`.
+_MAX_FOLDED_LOCATIONS: Final = 100
 _MAX_LOCATION_LENGTH: Final = 120
 
+# The history redacts the result again, because only it knows the routes with secret parameters.
+_SECRETS: Final = Secrets()
 
-def collapse_library_frames(text: str) -> str:
-    """Collapse each run of library frames into a summary line, followed by their locations.
 
-    If there are only library frames, the last one is kept. If the result is still too long, whole
-    lines are removed from its beginning.
-    """
-    parts = _split_frames(text.splitlines())
-    frames = [index for index, (library, _) in enumerate(parts) if library is not None]
-    if frames and all(parts[index][0] for index in frames):
-        parts[frames[-1]] = ("", parts[frames[-1]][1])
-    lines: list[tuple[str, list[str]]] = []
-    for is_folded, group in groupby(parts, key=lambda part: bool(part[0])):
-        found = list(group)
-        if is_folded:
-            names = ", ".join(dict.fromkeys(str(library) for library, _ in found))
-            count = "1 frame" if len(found) == 1 else f"{len(found)} frames"
-            matches = [frame for _, part in found if (frame := _FRAME.match(part[0]))]
-            margin = matches[0][1]
-            locations = [f"{margin}  · {_format_location(each)}" for each in matches]
-            lines.append((f"{margin}({count} of {names})", locations))
+class DisplayLine(NamedTuple):
+    """A line of a stack trace as the page displays it. The kind selects its style."""
+
+    kind: Literal["place", "code", "library", "folded", "cause"]
+    text: str
+
+
+class SourceLocation(NamedTuple):
+    """A line of the application's source code."""
+
+    file: str
+    line: str
+    function: str
+
+
+# -- Parsing --------------------------------------------------------------------------------------
+
+
+@dataclass(slots=True)
+class _Frame:
+    margin: str
+    file: str
+    line: str
+    function: str | None
+    """None for the location of a syntax error."""
+    library: str | None
+    """None for application code."""
+    source: list[str] = field(default_factory=list)
+    """The code and its underlining, including their margins."""
+    repetitions: int = 0
+    """The number of identical frames that Python omitted after this one."""
+
+    @property
+    def heading(self) -> str:
+        function = f", in {self.function}" if self.function else ""
+        return f'File "{self.file}", line {self.line}{function}'
+
+    @property
+    def repetition_note(self) -> str:
+        times = "time" if self.repetitions == 1 else "times"
+        return f"[Previous line repeated {self.repetitions} more {times}]"
+
+
+@dataclass(slots=True)
+class _Fold:
+    """Consecutive library frames, outermost first."""
+
+    margin: str
+    summary: str
+    locations: list[str] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class _Message:
+    """An exception's type, message and notes, or any other text that isn't recognized."""
+
+    lines: list[str]
+
+
+@dataclass(slots=True)
+class _Separator:
+    """A line between two exceptions: a header, a chaining sentence or a group's rule."""
+
+    line: str
+
+
+_Block: TypeAlias = _Frame | _Fold | _Message | _Separator
+
+
+@dataclass(slots=True)
+class _RaisedException:
+    """One of the exceptions in a stack trace."""
+
+    frames: list[_Frame] = field(default_factory=list)
+    folds: list[_Fold] = field(default_factory=list)
+    headline: str = ""
+    """The type and the first line of the message."""
+    depth: int = 0
+    """0 outside an exception group, 1 for the outermost group, 2 for its members, and so on."""
+    chain_label: str = ""
+    """How it relates to the next exception, if they are chained."""
+
+
+def _parse_blocks(text: str) -> list[_Block]:
+    """Parse a stack trace in Python's format or in the stored one."""
+    blocks: list[_Block] = []
+    # `splitlines` would drop carriage returns, by which redaction recognizes a multipart form.
+    for line in text.rstrip("\n").split("\n"):
+        previous = blocks[-1] if blocks else None
+        if frame := _FRAME.fullmatch(line):
+            file, function = frame["file"], frame["function"]
+            library = _library_name(file, function)
+            blocks.append(_Frame(frame["margin"], file, frame["line"], function, library))
+        elif isinstance(previous, _Frame) and line.startswith(f"{previous.margin} "):
+            previous.source.append(line)
+        elif repetition := _REPETITION.fullmatch(line):
+            if isinstance(previous, _Frame):  # earlier releases also stored it after a fold
+                previous.repetitions = int(repetition[1])
+        elif fold := _FOLD_SUMMARY.fullmatch(line):
+            blocks.append(_Fold(fold["margin"], fold["summary"]))
+        elif isinstance(previous, _Fold) and (location := _FOLDED_LOCATION.match(line)):
+            previous.locations.append(location[1])
+        elif _is_separator(line):
+            blocks.append(_Separator(line))
+        elif isinstance(previous, _Message):
+            previous.lines.append(line)
         else:
-            lines += ((line, []) for _, part in found for line in part)
-    return _truncate(lines)
+            blocks.append(_Message([line]))
+    return blocks
 
 
-def without_folded_frames(text: str) -> str:
-    """Remove the locations of library frames from a collapsed stack trace."""
-    return _FOLDED_FRAME.sub("", text)
+def _is_separator(line: str) -> bool:
+    return bool(
+        _TRACEBACK_HEADER.fullmatch(line)
+        or _GROUP_RULE.fullmatch(line)
+        or _strip_margin(line) in _CHAIN_LABELS
+    )
+
+
+def _strip_margin(line: str) -> str:
+    margin = _GROUP_MARGIN.match(line)
+    return line[margin.end() if margin else 0 :].strip()
+
+
+def _parse_exceptions(text: str) -> list[_RaisedException]:
+    """Return the exceptions in a stack trace: causes first, and a group before its members."""
+    exceptions = [_RaisedException()]
+    for block in _parse_blocks(text):
+        current = exceptions[-1]
+        if isinstance(block, _Frame):
+            current.frames.append(block)
+        elif isinstance(block, _Fold):
+            current.folds.append(block)
+        elif isinstance(block, _Separator):
+            current.chain_label = _CHAIN_LABELS.get(_strip_margin(block.line), "")
+            exceptions.append(_RaisedException())
+        elif not current.headline:
+            lines = (line for line in block.lines if _strip_margin(line).strip(_ELLIPSIS))
+            first_line = next(lines, "")
+            current.headline = _strip_margin(first_line)
+            if _GROUP_MARGIN.match(first_line):
+                current.depth = first_line.index("|") // 2
+    return [raised for raised in exceptions if raised.headline or raised.frames or raised.folds]
+
+
+def _library_name(file: str, function: str | None) -> str | None:
+    """Return the name of the library that a frame belongs to, or None for application code."""
+    if package := _INSTALLED_PACKAGE.search(file):
+        return None if package[1] in application_packages() else package[1]
+    if file.startswith(_HELIOGRAPH_DIRECTORY):  # an editable installation
+        return "heliograph"
+    if _STDLIB.search(file):
+        return "Python"
+    if file.startswith("<") and not file.startswith(_INTERACTIVE_FILES):
+        return "generated code"
+    # Cython reports the path at build time, which doesn't show where the package is installed.
+    # Unlike Python, it qualifies most function names, even if it compiled a .py file.
+    top_level_module, dot, _ = (function or "").partition(".")
+    if dot and file.endswith((".py", *_CYTHON_SUFFIXES)):
+        return top_level_module
+    return "Cython" if file.endswith(_CYTHON_SUFFIXES) else None
+
+
+# -- Preparing a stack trace for storage ----------------------------------------------------------
+
+
+def prepare_stack_trace(text: str) -> str:
+    """Redact a stack trace, fold its library frames, and shorten it.
+
+    Long messages lose their end. If the result is still too long, it loses its beginning, because
+    Python prints the failing line last. Other languages print it first, so they lose their end.
+    """
+    blocks = _parse_blocks(text)
+    if not any(isinstance(block, _Frame) for block in blocks):
+        return _redact_and_shorten([text], _MAX_LENGTH)
+    return _format_last_blocks(list(_fold_library_frames(blocks)))
+
+
+def _redact_and_shorten(lines: Iterable[str], max_length: int) -> str:
+    text = _SECRETS.text("\n".join(lines))
+    return text if len(text) <= max_length else text[: max_length - 1] + _ELLIPSIS
+
+
+def _fold_library_frames(blocks: Sequence[_Block]) -> Iterator[_Block]:
+    """Replace each run of library frames with a fold.
+
+    If there are no application frames, the last frame stays, so that the failure has a location.
+    """
+    frames = [block for block in blocks if isinstance(block, _Frame)]
+    exempt_frame = frames[-1] if all(frame.library for frame in frames) else None
+
+    def is_foldable(block: _Block) -> bool:
+        return isinstance(block, _Frame) and block is not exempt_frame and block.library is not None
+
+    for foldable, run in groupby(blocks, is_foldable):
+        if foldable:
+            yield _build_fold([block for block in run if isinstance(block, _Frame)])
+        else:
+            yield from run
+
+
+def _build_fold(frames: Sequence[_Frame]) -> _Fold:
+    libraries = ", ".join(dict.fromkeys(frame.library for frame in frames if frame.library))
+    count = sum(1 + frame.repetitions for frame in frames)
+    noun = "frame" if count == 1 else "frames"
+    locations = [_format_location(frame) for frame in frames]
+    return _Fold(frames[0].margin, f"({count} {noun} of {libraries})", locations)
+
+
+def _format_location(frame: _Frame) -> str:
+    """Format a library frame, with its path relative to the directory it was installed in."""
+    file = frame.file
+    if package := _INSTALLED_PACKAGE.search(file):
+        file = file[package.start(1) :]
+    elif not file.startswith("<"):
+        file = _STDLIB.split(file)[-1]
+    return f"{file}:{frame.line} in {frame.function or '?'}"[-_MAX_LOCATION_LENGTH:]
+
+
+def _format_last_blocks(blocks: Sequence[_Block]) -> str:
+    """Format as many of the last blocks, and of their folded locations, as the limits allow."""
+    reversed_lines: list[str] = []
+    remaining_length = _MAX_LENGTH
+    remaining_locations = _MAX_FOLDED_LOCATIONS
+    for block in reversed(blocks):
+        text = _format_block(block)
+        remaining_length -= len(text) + 1
+        if remaining_length < 0:
+            reversed_lines.append(_ELLIPSIS)
+            break
+        if isinstance(block, _Fold):
+            innermost = block.locations[::-1][:remaining_locations]
+            remaining_locations -= len(innermost)
+            reversed_lines += (f"{block.margin}  · {location}" for location in innermost)
+        reversed_lines.append(text)
+    return "\n".join(reversed(reversed_lines))
+
+
+def _format_block(block: _Block) -> str:
+    """Return the redacted and shortened text of a block, without the locations of a fold."""
+    if isinstance(block, _Separator):
+        return block.line
+    if isinstance(block, _Message):
+        return _redact_and_shorten(block.lines, _MAX_MESSAGE_LENGTH)
+    if isinstance(block, _Fold):
+        return block.margin + block.summary
+    lines = [block.margin + block.heading]
+    if block.source:
+        lines.append(_redact_and_shorten(block.source, _MAX_SOURCE_LENGTH))
+    if block.repetitions:
+        lines.append(block.margin + block.repetition_note)
+    return "\n".join(lines)
 
 
 def sole_group_member(text: str) -> tuple[str, str] | None:
@@ -71,133 +335,68 @@ def sole_group_member(text: str) -> tuple[str, str] | None:
 
     Returns None if the stack trace ends with any other exception.
     """
-    margin, member = "  | ", None
-    if not text.rstrip().endswith("-" * 8):  # the line that closes a group
+    last_line = text.rstrip().rpartition("\n")[2]
+    if not _GROUP_RULE.fullmatch(last_line):
         return None
-    text = text.rpartition("  + Exception Group Traceback")[2]  # skip the groups that caused it
-    raised = _last_exception_line(text, margin)
-    while raised.endswith(_SINGLE_MEMBER):
-        text, margin = text.rpartition(f"\n{margin}{raised}")[2], f"  {margin}"
-        raised = _last_exception_line(text, margin)
-        member = raised or member
-    if member is None:
+    # At each depth, the causes come first, so the last exception is the one that was raised.
+    headlines = {raised.depth: raised.headline for raised in _parse_exceptions(text)}
+    depth = 1
+    while headlines.get(depth, "").endswith(_SINGLE_MEMBER_SUFFIX) and depth + 1 in headlines:
+        depth += 1
+    if depth == 1:
         return None
-    kind, _, message = member.partition(": ")
-    return kind, message
+    exception_type, _, message = headlines[depth].partition(": ")
+    return exception_type, message
 
 
-def _last_exception_line(text: str, margin: str) -> str:
-    """Return "type: message" of the last exception in a chain, at one nesting level of a group."""
-    found = ""
-    for line in (each[len(margin) :] for each in text.splitlines() if each.startswith(margin)):
-        if line.startswith(tuple(_CHAIN_LABELS)):
-            found = ""
-        elif not found and line[:1].strip() and not _TRACEBACK_HEADER.match(line):
-            found = line
-    return found
+# -- Reading a stored stack trace -----------------------------------------------------------------
 
 
-def failed_line_first(text: str) -> list[tuple[str, str]]:
-    """Reorder a collapsed stack trace so that the failing line comes first.
+def without_folded_frames(text: str) -> str:
+    """Remove the locations of library frames from a stored stack trace."""
+    return _FOLDED_LOCATION.sub("", text)
+
+
+def failed_line_first(text: str) -> list[DisplayLine]:
+    """Reorder a stored stack trace so that the failing line comes first.
 
     Application frames come first, starting with the innermost. Library frames follow, and then each
     chained exception in the same order. Stack traces of other languages already have this order.
-
-    Returns:
-        Pairs of a kind (`place`, `code`, `library` or `cause`) and the text of the line. The
-        locations of folded frames follow their `library` line, with the kind `folded`.
     """
-    found: list[tuple[str, str]] = []
-    for part in reversed(_TRACEBACK_HEADER.split(_MARGIN.sub("", text))):
-        frames: list[tuple[str, str]] = []
-        libraries: list[list[tuple[str, str]]] = []
-        messages = []
-        for library, lines in _split_frames(part.splitlines()):
-            first, *code = (line.strip() for line in lines)
-            if library is not None:
-                frames[:0] = [("place", first), *(("code", c) for c in code if c.strip("~^"))]
-            elif _FOLDED.match(first):
-                libraries.append([("library", first)])
-            elif libraries and (folded := _FOLDED_FRAME.match(first)):
-                libraries[-1].insert(1, ("folded", folded[1]))
-            elif first.strip("…"):
-                messages.append(first)
-        if found and messages:
-            chain = (
-                label for prefix, label in _CHAIN_LABELS.items() if messages[-1].startswith(prefix)
-            )
-            found.append(("cause", next(chain, "") + messages[0]))
-        found += frames + [line for library in reversed(libraries) for line in library]
-    return found or [("place", line.strip()) for line in text.splitlines()]
+    lines: list[DisplayLine] = []
+    for raised in reversed(_parse_exceptions(text)):
+        if lines and raised.headline:  # the page already displays the last exception's message
+            lines.append(DisplayLine("cause", raised.chain_label + raised.headline))
+        for frame in reversed(raised.frames):
+            lines += _display_frame(frame)
+        for fold in reversed(raised.folds):
+            lines.append(DisplayLine("library", fold.summary))
+            lines += (DisplayLine("folded", location) for location in reversed(fold.locations))
+    return lines or [DisplayLine("place", line.strip()) for line in text.splitlines()]
+
+
+def _display_frame(frame: _Frame) -> Iterator[DisplayLine]:
+    yield DisplayLine("place", frame.heading)
+    for code in map(_strip_margin, frame.source):
+        if code.strip("~^"):  # skip the underlining
+            yield DisplayLine("code", code)
+    if frame.repetitions:
+        yield DisplayLine("code", frame.repetition_note)
 
 
 def has_own_frames(text: str) -> bool:
     """Return whether a stack trace has application frames. One from a library's span may not."""
-    return any(
-        not _get_library_name(frame[2]) for frame in map(_FRAME.match, text.splitlines()) if frame
-    )
+    return any(isinstance(block, _Frame) and not block.library for block in _parse_blocks(text))
 
 
-def failure_location(text: str) -> tuple[str, str, str] | None:
-    """Return the file, line and function of the innermost application frame, if there is one.
+def failure_location(text: str) -> SourceLocation | None:
+    """Return the innermost frame of a stored stack trace that isn't folded, if there is one.
 
     The path keeps one directory, because names such as `views.py` are ambiguous on their own and
     the leading directories may change with each deployment.
     """
-    frame_matches = (
-        _LOCATION.match(line) for kind, line in failed_line_first(text) if kind == "place"
-    )
-    found = next(filter(None, frame_matches), None)
-    return found and ("/".join(re.split(r"[/\\]", found[1])[-2:]), found[2], found[3])
-
-
-def _split_frames(lines: list[str]) -> list[tuple[str | None, list[str]]]:
-    """Split a stack trace into frames and other lines, each paired with its origin.
-
-    The origin is a library's name, "" for an application frame, or None for any other line.
-    """
-    parts: list[tuple[str | None, list[str]]] = []
-    code_prefix = None  # includes the margin of an exception group
-    for line in lines:
-        if frame := _FRAME.match(line):
-            parts.append((_get_library_name(frame[2]), [line]))
-            code_prefix = f"{frame[1]} "
-        elif code_prefix and line.startswith(code_prefix):
-            parts[-1][1].append(line)
-        else:
-            parts.append((None, [line]))
-            code_prefix = None
-    return parts
-
-
-def _get_library_name(file: str) -> str:
-    if found := _LIBRARY.search(file):
-        return "" if found[1] in application_packages() else found[1]
-    if file.startswith(_OWN_DIRECTORY):  # an editable installation
-        return "heliograph"
-    return "Python" if _STDLIB.search(file) else ""
-
-
-def _format_location(frame: re.Match[str]) -> str:
-    """Format a library frame, with its path relative to the directory it was installed in."""
-    file = frame[2]
-    if found := _LIBRARY.search(file):
-        file = file[found.start(1) :]
-    elif not file.startswith("<"):
-        file = _STDLIB.split(file)[-1]
-    return f"{file}:{frame[3]} in {frame[4] or '?'}"[-_MAX_LOCATION_LENGTH:]
-
-
-def _truncate(lines: list[tuple[str, list[str]]]) -> str:
-    """Join as many of the last lines, each with its folded frames, as the limits allow."""
-    kept: list[str] = []
-    length, folded_count = -1, 0
-    for line, folded in reversed(lines):
-        length += len(line) + 1
-        if length > _MAX_LENGTH:
-            kept.append("…" if kept else line[-_MAX_LENGTH:])
-            break
-        listed = folded[::-1][: _MAX_FOLDED_FRAMES - folded_count]
-        folded_count += len(listed)
-        kept += [*listed, line]
-    return "\n".join(reversed(kept))
+    for block in reversed(_parse_blocks(text)):
+        if isinstance(block, _Frame) and block.function:
+            short_path = "/".join(re.split(r"[/\\]", block.file)[-2:])
+            return SourceLocation(short_path, block.line, block.function)
+    return None
