@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Our node in the place of one whose partial views were recorded.
+"""Replays recorded HyParView sessions, with a heliograph node in place of an Erlang node.
 
-What a node chose by chance, it chooses as was recorded, if it may: whom a walk goes on to, who is
-given up, who is asked, and whom an exchange tells of must be among those that our node could have
-chosen. What was recorded of the original and cannot be asked of ours:
+Random choices follow the recording, provided that our node could have made them: the next hop of a
+walk, the evicted neighbor, the promoted peer and the content of an exchange list. These differences
+from Erlang's Partisan are allowed:
 
-*   It forgets whom it gives up, so our node may know more replacements, and tell of as many.
-*   A shuffle that cannot walk on before its end is dropped by the original, and answered by ours.
-*   Its acceptors tell of the views that the manager has just then: any that our node had at some
-    time in the scene will do.
-*   A node that was killed says nothing more; what our node would have done then is not looked at.
+*   Erlang forgets the neighbors that it evicts, so our passive view may be larger.
+*   Erlang drops a shuffle that has no next hop before its TTL expires. Our node replies to it.
+*   Erlang's handshake contains the view at that instant, so any view that our node had during the
+    scene is accepted.
+*   After a recorded node is killed, our node's frames are not compared.
 """
 
 from __future__ import annotations
@@ -42,90 +42,90 @@ from tests.partisan.recording import ANONYMOUS_NODE, Record, ReplayError
 __all__ = ["HyParViewPlayer"]
 
 
-class _Plan:
-    """What the recorded node sent from some time on, to whom. It is shared, not copied."""
+class _Script:
+    """The recorded node's upcoming messages and their receivers. Copies of a state share it."""
 
     def __init__(self) -> None:
-        self.ahead: Sequence[tuple[Atom, Message]] = ()
+        self.upcoming: Sequence[tuple[Atom, Message]] = ()
 
-    def __deepcopy__(self, memo: dict[int, Any]) -> _Plan:
+    def __deepcopy__(self, memo: dict[int, Any]) -> _Script:
         return self
 
-    def next(self, kind: type[Any] | tuple[type[Any], ...], **wanted: Any) -> Any:
-        """Return the next message of a kind that has what is wanted, with its receiver."""
-        for to, message in self.ahead:
+    def next(self, kind: type[Any] | tuple[type[Any], ...], **fields: Any) -> Any:
+        """Return the receiver and the next message with this type and these field values."""
+        for to, message in self.upcoming:
             if isinstance(message, kind) and all(
-                getattr(message, name) == value for name, value in wanted.items()
+                getattr(message, name) == value for name, value in fields.items()
             ):
                 return to, message
         return None, None
 
 
-class _Recorded(HyParView):
-    """Chooses what was recorded, and fails where it could not have chosen that."""
+class _ScriptedHyParView(HyParView):
+    """A HyParView that makes the recorded choices, if they are valid."""
 
-    plan: _Plan
-    to: Atom | None = None
-    """Whom the walk at hand goes on to."""
-    telling: type[Any] | tuple[type[Any], ...] = ()
-    """The kind of message that an exchange is for."""
-    told_to: Atom | None = None
+    script: _Script
+    next_hop: Atom | None = None
+    """The next hop of the current walk."""
+    exchange_type: type[Any] | tuple[type[Any], ...] = ()
+    """The type of message for which the next exchange list is built."""
 
     def received(self, peer: Atom | None, message: Message, now: int) -> list[on.Effect]:
-        self.to, self.telling, self.told_to = None, (), peer
+        self.next_hop = None
+        self.exchange_type = ()
         match message:
             case Shuffle(exchange, ttl):
-                self.to, _ = self.plan.next(Shuffle, exchange=exchange, ttl=ttl - 1)
-                self.telling = ShuffleReply
+                self.next_hop, _ = self.script.next(Shuffle, exchange=exchange, ttl=ttl - 1)
+                self.exchange_type = ShuffleReply
             case ForwardJoin(joiner, _, _, ttl):
-                self.to, _ = self.plan.next(ForwardJoin, joiner=joiner, ttl=ttl - 1)
+                self.next_hop, _ = self.script.next(ForwardJoin, joiner=joiner, ttl=ttl - 1)
             case NeighborRequest():
-                self.telling = (NeighborAccepted, NeighborRejected)
+                self.exchange_type = (NeighborAccepted, NeighborRejected)
             case _:
                 pass
         effects = super().received(peer, message, now)
         if isinstance(message, Shuffle) and message.ttl > 0:
-            # The original says nothing where the walk cannot go on.
-            effects = [each for each in effects if not _is(each, ShuffleReply)]
+            # Erlang doesn't reply if the walk has no next hop.
+            effects = [effect for effect in effects if not _sends(effect, ShuffleReply)]
         return effects
 
     def _random_neighbor(self, but: Atom | None = None, nor: Atom | None = None) -> NodeSpec | None:
-        if self.to is not None and self.to not in (but, nor):
-            return self.neighbors.get(self.to)
+        if self.next_hop is not None and self.next_hop not in (but, nor):
+            return self.neighbors.get(self.next_hop)
         return None
 
     def _choose_eviction(self) -> NodeSpec:
-        to, _ = self.plan.next(Disconnect)
+        to, _ = self.script.next(Disconnect)
         if to not in self.neighbors:
-            raise ReplayError(f"our node gives up a neighbor, the recorded one gives up {to}")
+            raise ReplayError(f"our node evicts a neighbor, but the recorded node evicts {to}")
         return self.neighbors[to]
 
     def _choose_promotions(self, replacements: list[NodeSpec], count: int) -> list[NodeSpec]:
-        to, _ = self.plan.next(NeighborRequest)
-        return [each for each in replacements if each.name == to][:count]
+        to, _ = self.script.next(NeighborRequest)
+        return [spec for spec in replacements if spec.name == to][:count]
 
     def some_passive(self, count: int) -> list[NodeSpec]:
-        _, reply = self.plan.next(ShuffleReply)
-        wanted = () if reply is None else reply.exchange
-        if len(wanted) > count or any(each.name not in self.passive for each in wanted):
-            wanted = ()
-        return list(wanted)
+        _, reply = self.script.next(ShuffleReply)
+        sample = () if reply is None else reply.exchange
+        if len(sample) > count or any(spec.name not in self.passive for spec in sample):
+            sample = ()
+        return list(sample)
 
     def request(self, spec: NodeSpec, now: int, *, high: bool = False) -> on.Effect:
-        self.telling = NeighborRequest
+        self.exchange_type = NeighborRequest
         return super().request(spec, now, high=high)
 
     def exchange(self) -> tuple[NodeSpec, ...]:
-        _, message = self.plan.next(self.telling)
+        _, message = self.script.next(self.exchange_type)
         if message is None:
             return (self.spec,)
         exchanged: tuple[NodeSpec, ...] = message.exchange
-        known = {each.name: each for each in (self.spec, *self.neighbors.values())}
-        known.update(self.passive)
+        specs = {spec.name: spec for spec in (self.spec, *self.neighbors.values())}
+        specs.update(self.passive)
         config = self.config
         if (
             self.spec not in exchanged
-            or any(known.get(each.name) != each for each in exchanged)
+            or any(specs.get(spec.name) != spec for spec in exchanged)
             or len(exchanged) > 1 + config.shuffle_active + config.shuffle_passive
         ):
             return (self.spec,)
@@ -133,24 +133,24 @@ class _Recorded(HyParView):
 
 
 class HyParViewPlayer(OverlayPlayer):
-    """Our node in the place of one whose partial views were recorded."""
+    """A player for the HyParView overlay."""
 
     channels = (UNDEFINED,)
 
     def make_machine(self) -> HyParView:
-        self.plan = _Plan()
+        self.script = _Script()
         self.views: list[frozenset[Atom]] = [frozenset({self.name})]
-        self.said: list[tuple[Record, frozenset[Atom]]] = []
-        own = [
+        self.handshake_views: list[tuple[Record, frozenset[Atom]]] = []
+        messages = [
             message
             for record in self.records
             if not record.ended
             for message in (record.message(),)
             if record.sender != ANONYMOUS_NODE
         ]
-        # What a file was recorded with is not in it: sizes and lengths of walks show in messages.
-        states = [len(_view(each.state)) for each in own if isinstance(each, State)]
-        walks = [each.ttl for each in own if isinstance(each, Shuffle)]
+        # A recording omits the settings, so infer the view size and walk length from messages.
+        states = [len(_view(message.state)) for message in messages if isinstance(message, State)]
+        walks = [message.ttl for message in messages if isinstance(message, Shuffle)]
         config = HyParViewConfig(
             active=max(states, default=6) - 1,
             active_walk=max(walks, default=6),
@@ -161,40 +161,49 @@ class HyParViewPlayer(OverlayPlayer):
             deny_for=0,
             emulate_erlang=True,
         )
-        node = _Recorded(self.specs[self.name], random=random.Random(1), config=config)
-        node.plan = self.plan
+        node = _ScriptedHyParView(self.specs[self.name], random=random.Random(1), config=config)
+        node.script = self.script
         return node
 
     # --- a scene ---
 
     def play_scene(self, records: Sequence[Record]) -> int:
-        self.mine = [each for each in records if not each.ended and each.sender == self.name]
-        self.views, self.said = [self._members()], []
-        last = max((each.line for each in self.mine), default=0)
-        self.scene_ends = records[-1].line if self._lives_on(records[-1].line) else last
+        self.sent_records = [
+            record for record in records if not record.ended and record.sender == self.name
+        ]
+        self.views = [self._members()]
+        self.handshake_views = []
+        last = max((record.line for record in self.sent_records), default=0)
+        self.last_live_line = records[-1].line if self._survives(records[-1].line) else last
         self.lost: set[int] = set()
         for record in records:
             if record.sender == ANONYMOUS_NODE and not record.ended:
-                raise ReplayError(f"line {record.line}: nobody is known to have sent it")
+                raise ReplayError(f"line {record.line}: unknown sender")
         compared = super().play_scene(records)
-        for record, view in self.said:
+        for record, view in self.handshake_views:
             if view not in self.views:
                 raise ReplayError(f"line {record.line}: our node never had the view {sorted(view)}")
         return compared
 
-    def _lives_on(self, line: int) -> bool:
-        """Tell whether a node is in the file after a line, or is not killed in this scene."""
-        ends = [each for each in self.records if each.ended and each.line <= line]
-        if any(each.line > line and each.sender == self.name for each in self.records):
+    def _survives(self, line: int) -> bool:
+        """Return whether the recorded node is still running after a line."""
+        closings = [record for record in self.records if record.ended and record.line <= line]
+        if any(record.line > line and record.sender == self.name for record in self.records):
             return True
-        mine = {each.connection for each in self.records if self.name in {each.client, each.server}}
-        return not ends or not mine <= {each.connection for each in self.records if each.ended}
+        connections = {
+            record.connection
+            for record in self.records
+            if self.name in {record.client, record.server}
+        }
+        return not closings or not connections <= {
+            record.connection for record in self.records if record.ended
+        }
 
     def on_disconnect(self, record: Record) -> None:
-        """A connection is gone; it counts if our node has dialled it, as in the original."""
+        """Report a closed connection only if our node dialed it, as Erlang does."""
         if record.client != self.name or record.connection in self.lost:
             return
-        if record.line > self.scene_ends:
+        if record.line > self.last_live_line:
             return
         self.lost.add(record.connection)
         self.current.inbox.setdefault(record.connection, []).append(record)
@@ -207,22 +216,23 @@ class HyParViewPlayer(OverlayPlayer):
             self.handle(on.Received(record.sender, message), current)
 
     def _look_ahead(self, line: int) -> None:
-        self.plan.ahead = [
-            (each.server if each.from_client else each.client, each.message())
-            for each in self.mine
-            if each.line >= line
+        self.script.upcoming = [
+            (record.server if record.from_client else record.client, record.message())
+            for record in self.sent_records
+            if record.line >= line
         ]
 
     def trigger(self, record: Record, message: Message) -> None:
         self._look_ahead(record.line)
-        overlay: _Recorded = self.current.machine
+        overlay: _ScriptedHyParView = self.current.machine
         match message:
             case Join():
                 self.handle(on.Join(self.specs[record.server]))
             case Shuffle(_, ttl, sender) if (
                 sender == overlay.spec and ttl == overlay.config.active_walk
             ):
-                overlay.to, overlay.telling = record.server, Shuffle
+                overlay.next_hop = record.server
+                overlay.exchange_type = Shuffle
                 self.handle(on.Fired("shuffle"))
             case NeighborRequest():
                 self.handle(on.Fired("promotion"))
@@ -231,8 +241,8 @@ class HyParViewPlayer(OverlayPlayer):
             case _:
                 super().trigger(record, message)
 
-    def handle(self, happened: on.Input, current: PlayerState | None = None) -> None:
-        super().handle(happened, current)
+    def handle(self, event: on.Input, current: PlayerState | None = None) -> None:
+        super().handle(event, current)
         machine = (current or self.current).machine
         self.views.append(frozenset({self.name, *machine.neighbors}))
 
@@ -241,15 +251,15 @@ class HyParViewPlayer(OverlayPlayer):
 
     def handshake_matches(self, record: Record, recorded: Term, ours: Term) -> bool:
         match recorded, ours:
-            case ("state", tag, ("state", _, epoch)), ("state", own_tag, ("state", _, own_epoch)):
-                known = recorded[2]
-                self.said.append((record, frozenset(_view(known))))
-                return tag == own_tag and epoch == own_epoch
+            case ("state", tag, ("state", _, epoch)), ("state", our_tag, ("state", _, our_epoch)):
+                state = recorded[2]
+                self.handshake_views.append((record, frozenset(_view(state))))
+                return tag == our_tag and epoch == our_epoch
             case _:
                 return super().handshake_matches(record, recorded, ours)
 
 
-def _is(effect: on.Effect, kind: type) -> bool:
+def _sends(effect: on.Effect, kind: type) -> bool:
     return isinstance(effect, on.Send) and isinstance(effect.message, kind)
 
 
@@ -258,4 +268,4 @@ def _view(state: Any) -> list[Atom]:
         case ("state", view, int()):
             return [NodeSpec.parse(key).name for key in [*view]]
         case _:
-            raise ReplayError(f"no state of HyParView: {state!r:.80}")
+            raise ReplayError(f"invalid HyParView state: {state!r:.80}")

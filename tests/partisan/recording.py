@@ -123,7 +123,7 @@ def load(path: Path) -> list[Record]:
                 continue  # a note about the recording
             direction = entry["direction"]
             if direction not in {"client->server", "server->client"}:
-                raise ReplayError(f"line {number}: no direction: {direction!r}")
+                raise ReplayError(f"line {number}: invalid direction: {direction!r}")
             channel = entry.get("channel")
             records.append(
                 Record(
@@ -150,17 +150,17 @@ def split_scenes(records: Sequence[Record]) -> list[list[Record]]:
         ReplayError: An application message is out of order according to its timestamp.
     """
     scenes: list[list[Record]] = []
-    last: dict[tuple[int, bool], float] = {}
+    last_times: dict[tuple[int, bool], float] = {}
     for record in records:
-        before = last.get((record.connection, record.from_client), 0.0)
-        if before > record.time >= SCENE_GAP_S and not record.ended and is_forward(record):
-            raise ReplayError(f"line {record.line}: it was sent before the line above, by its time")
-        last[record.connection, record.from_client] = record.time
-        before_this = scenes[-1][-1] if scenes else None
+        previous_time = last_times.get((record.connection, record.from_client), 0.0)
+        if previous_time > record.time >= SCENE_GAP_S and not record.ended and is_forward(record):
+            raise ReplayError(f"line {record.line}: timestamp is earlier than the previous one")
+        last_times[record.connection, record.from_client] = record.time
+        previous_record = scenes[-1][-1] if scenes else None
         if (
-            before_this is None
-            or record.time < before_this.time - SCENE_GAP_S
-            or record.scenario != before_this.scenario
+            previous_record is None
+            or record.time < previous_record.time - SCENE_GAP_S
+            or record.scenario != previous_record.scenario
         ):
             scenes.append([])
         scenes[-1].append(record)
@@ -175,26 +175,26 @@ def messages(records: Iterable[Record]) -> Iterator[Message]:
 def node_names(records: Sequence[Record]) -> list[Atom]:
     """Return the sorted names of the nodes in a recording, except for anonymous clients."""
     return sorted(
-        {end for each in records for end in (each.client, each.server)} - {ANONYMOUS_NODE}
+        {end for record in records for end in (record.client, record.server)} - {ANONYMOUS_NODE}
     )
 
 
 def node_specs(records: Sequence[Record], names: Sequence[Atom]) -> dict[Atom, NodeSpec]:
     """Return each node's spec from the last message that contains it, or a default spec."""
-    found = {
+    specs = {
         name: NodeSpec(name, (ListenAddr("127.0.0.1", port),), ())
         for port, name in enumerate(names, 10_001)
     }
 
     def collect(value: object) -> None:
         if isinstance(value, NodeSpec):
-            found[value.name] = value
+            specs[value.name] = value
         elif isinstance(value, tuple | list):
-            for each in value:
-                collect(each)
+            for item in value:
+                collect(item)
         elif isinstance(value, Message):
-            for each in fields(cast("Any", value)):
-                collect(getattr(value, each.name))
+            for item in fields(cast("Any", value)):
+                collect(getattr(value, item.name))
         elif isinstance(value, dict) and "name" in value:
             collect(NodeSpec.parse(value))
         elif isinstance(value, dict | TermMap):
@@ -204,7 +204,7 @@ def node_specs(records: Sequence[Record], names: Sequence[Atom]) -> dict[Atom, N
 
     for message in messages(records):
         collect(message)
-    return found
+    return specs
 
 
 def is_forward(record: Record) -> bool:
@@ -226,109 +226,118 @@ class Scene:
 
     def __init__(self, records: Sequence[Record]) -> None:
         self.records = records
-        self.messages = [None if each.ended else each.message() for each in records]
-        self.nodes = sorted({each.client for each in records} | {each.server for each in records})
-        self.ends = {each.connection: (each.client, each.server) for each in records}
-        self.fresh = {  # connections that are made in the scene
-            each.connection
-            for each, message in zip(records, self.messages, strict=True)
-            if isinstance(message, Hello) and not each.from_client
+        self.messages = [None if frame.ended else frame.message() for frame in records]
+        self.nodes = sorted(
+            {frame.client for frame in records} | {frame.server for frame in records}
+        )
+        self.endpoints = {frame.connection: (frame.client, frame.server) for frame in records}
+        self.new_connections = {
+            frame.connection
+            for frame, message in zip(records, self.messages, strict=True)
+            if isinstance(message, Hello) and not frame.from_client
         }
         for record in records:
-            if self.ends[record.connection] != (record.client, record.server):
-                raise ReplayError(f"line {record.line}: the connection had other ends before")
+            if self.endpoints[record.connection] != (record.client, record.server):
+                raise ReplayError(f"line {record.line}: the connection's endpoints changed")
         self.channels: dict[int, Atom] = {}
         for record, message in zip(records, self.messages, strict=True):
             if isinstance(message, ClientHello):
                 self.channels[record.connection] = message.channel
             elif record.channel is not None:
                 self.channels.setdefault(record.connection, record.channel)
-        self.specs = self._specs()
-        self.known = OrSet()
+        self.specs = self._infer_specs()
+        self.merged_members = OrSet()
         for message in self.messages:
-            known = None if message is None else _membership_in(message)
-            if known is not None:
-                self.known = self.known.merge(known)
+            membership = None if message is None else _membership_in(message)
+            if membership is not None:
+                self.merged_members = self.merged_members.merge(membership)
 
-    def standing(self, client: Atom) -> list[int]:
+    def existing_connections(self, client: Atom) -> list[int]:
         """Return the connections that `client` opened before the scene."""
         return sorted(
             number
-            for number, (dialler, _) in self.ends.items()
-            if dialler == client and number not in self.fresh and number in self.channels
+            for number, (dialer, _) in self.endpoints.items()
+            if dialer == client and number not in self.new_connections and number in self.channels
         )
 
-    def _specs(self) -> dict[Atom, NodeSpec]:
+    def _infer_specs(self) -> dict[Atom, NodeSpec]:
         """Return each node's recorded spec, or else one that matches its connections."""
-        found = node_specs(self.records, ())
+        specs = node_specs(self.records, ())
         for port, name in enumerate(self.nodes, 10_001):
-            if name not in found:
+            if name not in specs:
                 counts: dict[Atom, dict[Atom, int]] = {}
-                for number, (client, server) in self.ends.items():
+                for number, (client, server) in self.endpoints.items():
                     if server == name and number in self.channels:
                         slots = counts.setdefault(self.channels[number], {})
                         slots[client] = slots.get(client, 0) + 1
-                channels = [ChannelSpec(each, max(n.values())) for each, n in counts.items()]
+                channels = [
+                    ChannelSpec(channel, max(per_client.values()))
+                    for channel, per_client in counts.items()
+                ]
                 channels.extend(
-                    ChannelSpec(each) for each in (UNDEFINED, MEMBERSHIP) if each not in counts
+                    ChannelSpec(channel)
+                    for channel in (UNDEFINED, MEMBERSHIP)
+                    if channel not in counts
                 )
-                found[name] = NodeSpec(name, (ListenAddr("127.0.0.1", port),), tuple(channels))
-        return found
+                specs[name] = NodeSpec(name, (ListenAddr("127.0.0.1", port),), tuple(channels))
+        return specs
 
-    def start(self, name: Atom) -> OrSet:
+    def initial_members(self, name: Atom) -> OrSet:
         """Return a node's membership before the scene."""
         received = OrSet()  # the membership that it received before it first sent its own
         sent: OrSet | None = None
         removed: Atom | None = None
         for record, message in zip(self.records, self.messages, strict=True):
-            known = None if message is None else _membership_in(message)
-            if known is None or name not in {record.client, record.server}:
+            membership = None if message is None else _membership_in(message)
+            if membership is None or name not in {record.client, record.server}:
                 continue
             if record.sender == name:
-                sent = known
+                sent = membership
                 if isinstance(message, Gossip):
-                    removed = self._removed(name, sent, received)
+                    removed = self._removed_node(name, sent, received)
                 break
             if not record.dropped:
-                received = received.merge(known)
-        near = self._neighbours(name)
+                received = received.merge(membership)
+        neighbors = self._neighbors(name)
         members = OrSet()
-        for spec, tokens in (self.known if sent is None else sent).entries():
+        for spec, tokens in (self.merged_members if sent is None else sent).entries():
             for token, active in tokens.items():
                 received_active = received.tokens(spec).get(token)
                 if sent is None:
-                    before = active or spec.name in near
-                elif received_active is not None and spec.name not in near:
+                    was_active = active or spec.name in neighbors
+                elif received_active is not None and spec.name not in neighbors:
                     continue  # it learned of this node during the scene
                 else:
-                    before = active or received_active is False or spec.name == removed
-                members = members.merge(OrSet({spec: {token: before}}))
+                    was_active = active or received_active is False or spec.name == removed
+                members = members.merge(OrSet({spec: {token: was_active}}))
         mentioned = {spec.name for spec, _ in members.entries()}
-        for node in near - mentioned:  # connected nodes that the scene never mentions
+        for node in neighbors - mentioned:  # connected nodes that the scene never mentions
             members = members.add(self.specs[node], node.encode().ljust(20))
         return members
 
-    def _neighbours(self, name: Atom) -> set[Atom]:
+    def _neighbors(self, name: Atom) -> set[Atom]:
         """Return a node and those it was connected to before the scene."""
-        standing = {ends for number, ends in self.ends.items() if number not in self.fresh}
-        dialled = {self.ends[number] for number in self.fresh}
-        near = {name} | {server for client, server in standing if client == name}
+        existing = {
+            ends for number, ends in self.endpoints.items() if number not in self.new_connections
+        }
+        dialled = {self.endpoints[number] for number in self.new_connections}
+        neighbors = {name} | {server for client, server in existing if client == name}
         # An inbound connection implies membership, unless the node dials that peer during the
         # scene, in which case the connection remains from before the node left.
-        return near | {
+        return neighbors | {
             client
-            for client, server in standing
+            for client, server in existing
             if server == name and (name, client) not in dialled
         }
 
-    def _removed(self, name: Atom, sent: OrSet, received: OrSet) -> Atom | None:
+    def _removed_node(self, name: Atom, sent: OrSet, received: OrSet) -> Atom | None:
         """Return the node that the application removed just before the first gossip, if any."""
-        gone = [
+        removed = [
             spec.name
             for spec, _ in sent.entries()
             if spec not in sent and (spec in received or not received.tokens(spec))
         ]
-        if name in gone:
+        if name in removed:
             return name
-        reached = {server for client, server in self.ends.values() if client == name}
-        return next((each for each in gone if each in reached), None)
+        reached = {server for client, server in self.endpoints.values() if client == name}
+        return next((node for node in removed if node in reached), None)

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Our node in the place of one whose relayed messages were recorded.
+"""Replays recorded relay messages, with a heliograph node in place of one of the Erlang nodes.
 
-Our node passes a message on once, to all its eager neighbors but the one it came from. The original
-passes each copy on, to that one, too: such frames are expected of ours only if it had no copy yet,
-and otherwise must be what the original makes of a copy that it got, or began with. Its manager of
-full meshes drops what it is to pass on. The number in a padding, by which ours tells equal messages
-apart, is thrown away by every receiver, and here, too.
+Our node relays a message once, to all eager neighbors except its sender. Erlang's Partisan relays
+every copy, including back to the sender. Those extra frames are accepted if each corresponds to a
+copy that the recorded node received or originated. Erlang's full-mesh manager drops relay messages.
+The padding, which holds the number that heliograph uses to detect duplicates, is not compared.
 """
 
 from __future__ import annotations
@@ -25,24 +24,24 @@ __all__ = ["RelayPlayer"]
 
 
 class RelayPlayer(TreePlayer):
-    """Our node in the place of one whose relayed messages were recorded."""
+    """A tree player that also checks relay messages."""
 
     def play_scene(self, records: Sequence[Record]) -> int:
-        near = {each.client for each in records} | {each.server for each in records}
+        neighbors = {item.client for item in records} | {item.server for item in records}
         tree = self.current.machine
-        for each in (*tree.neighbors,):
-            if each not in near:
-                tree.neighbor_down(each)
-        for each in sorted(near):
-            tree.neighbor_up(each, 0)
-        relayed = [each for each in records if not each.ended and _is_relay(each)]
-        others = [each for each in records if each.ended or not _is_relay(each)]
-        begun: dict[bytes, Atom] = {}
-        for each in self.records:
-            if not each.ended and each.scenario == records[0].scenario and _is_relay(each):
-                message: Any = each.message()
-                begun.setdefault(_contents(message.node, message.message), each.sender)
-        return _Relayed(self.name, relayed, begun).play() + super().play_scene(others)
+        for item in (*tree.neighbors,):
+            if item not in neighbors:
+                tree.neighbor_down(item)
+        for item in sorted(neighbors):
+            tree.neighbor_up(item, 0)
+        relayed = [item for item in records if not item.ended and _is_relay(item)]
+        others = [item for item in records if item.ended or not _is_relay(item)]
+        origins: dict[bytes, Atom] = {}
+        for item in self.records:
+            if not item.ended and item.scenario == records[0].scenario and _is_relay(item):
+                message: Any = item.message()
+                origins.setdefault(_contents(message.node, message.message), item.sender)
+        return _RelayScene(self.name, relayed, origins).play() + super().play_scene(others)
 
     def trigger(self, record: Record, message: Message) -> None:
         if isinstance(message, Forward):
@@ -51,18 +50,20 @@ class RelayPlayer(TreePlayer):
             super().trigger(record, message)
 
 
-class _Relayed:
-    """The relayed messages of a scene."""
+class _RelayScene:
+    """Checks the relay messages of one scene."""
 
-    def __init__(self, name: Atom, records: Sequence[Record], begun: Mapping[bytes, Atom]) -> None:
+    def __init__(
+        self, name: Atom, records: Sequence[Record], origins: Mapping[bytes, Atom]
+    ) -> None:
         self.name = name
         self.records = records
-        self.begun = begun  # by whom each message was sent first
+        self.origins = origins  # the first sender of each message
         self.relays = Relays(name, random=random.Random(1))
-        self.known: set[bytes] = set()  # what our node got or began with
-        self.wanted: Counter[tuple[Atom, bytes, int]] = Counter()  # what it has yet to send
-        self.copies: Counter[tuple[bytes, int]] = Counter()  # what the recorded node got
-        self.passed: Counter[tuple[Atom, bytes, int]] = Counter()  # and sent
+        self.seen: set[bytes] = set()  # messages that our node received or originated
+        self.expected: Counter[tuple[Atom, bytes, int]] = Counter()  # our unmatched frames
+        self.received_copies: Counter[tuple[bytes, int]] = Counter()  # by the recorded node
+        self.sent_copies: Counter[tuple[Atom, bytes, int]] = Counter()
 
     def play(self) -> int:
         compared = 0
@@ -70,65 +71,63 @@ class _Relayed:
             message: Any = record.message()
             contents = _contents(message.node, message.message)
             if record.sender != self.name:
-                self._get(record, message, contents)
+                self._receive(record, message, contents)
                 continue
-            if contents not in self.known:
-                if self.begun[contents] != self.name:
-                    raise ReplayError(
-                        f"line {record.line}: nothing has come that this would pass on"
-                    )
-                self._begin(message, contents)
+            if contents not in self.seen:
+                if self.origins[contents] != self.name:
+                    raise ReplayError(f"line {record.line}: relayed without being received")
+                self._originate(message, contents)
             sent = (_receiver(record), contents, message.ttl)
-            if self.wanted[sent]:
-                self.wanted[sent] -= 1
+            if self.expected[sent]:
+                self.expected[sent] -= 1
                 compared += 1
-            elif self.passed[sent] >= self.copies[contents, message.ttl + 1]:
-                raise ReplayError(f"line {record.line}: nothing has come that this would pass on")
-            self.passed[sent] += 1
-        left = [sent for sent, count in self.wanted.items() if count]
-        if left:
+            elif self.sent_copies[sent] >= self.received_copies[contents, message.ttl + 1]:
+                raise ReplayError(f"line {record.line}: relayed without being received")
+            self.sent_copies[sent] += 1
+        unmatched = [sent for sent, count in self.expected.items() if count]
+        if unmatched:
             raise ReplayError(
-                f"after line {self.records[-1].line}: our node also relays to {left[0]!r:.200}"
+                f"after line {self.records[-1].line}: our node also relays to {unmatched[0]!r:.200}"
             )
         return compared
 
-    def _begin(self, message: Any, contents: bytes) -> None:
-        """Let the application of our node send the message."""
+    def _originate(self, message: Any, contents: bytes) -> None:
+        """Send the message as the application would."""
         match message.message:
             case ("forward_message", to, inner):
                 ttl = self.relays.config.ttl
-                step = self.relays.send(message.node, to, inner, self._links(contents), 0)
-                self.copies[contents, ttl + 1] += 1
-                self._want(contents, step)
+                step = self.relays.send(message.node, to, inner, self._receivers(contents), 0)
+                self.received_copies[contents, ttl + 1] += 1
+                self._expect(contents, step)
             case _:
                 pass
 
-    def _get(self, record: Record, message: Any, contents: bytes) -> None:
-        self.copies[contents, message.ttl] += 1
+    def _receive(self, record: Record, message: Any, contents: bytes) -> None:
+        self.received_copies[contents, message.ttl] += 1
         if isinstance(message, Relay):
             return  # dropped
-        links = self._links(contents)
+        links = self._receivers(contents)
         step = self.relays.received(
             record.sender, message.node, message.message, message.ttl, (), links, 0
         )
-        self._want(contents, step)
+        self._expect(contents, step)
 
-    def _want(self, contents: bytes, step: Step | None) -> None:
-        self.known.add(contents)
+    def _expect(self, contents: bytes, step: Step | None) -> None:
+        self.seen.add(contents)
         if isinstance(step, Passed):
-            for each in step.to:
+            for peer in step.to:
                 assert _contents(step.relay.node, step.relay.message) == contents
-                self.wanted[each, contents, step.relay.ttl] += 1
+                self.expected[peer, contents, step.relay.ttl] += 1
 
-    def _links(self, contents: bytes) -> list[Atom]:
-        """Return whom the recorded node passes a message to."""
-        found: dict[Atom, None] = {}
-        for each in self.records:
-            if each.sender == self.name:
-                message: Any = each.message()
+    def _receivers(self, contents: bytes) -> list[Atom]:
+        """Return the nodes to which the recorded node relayed a message."""
+        receivers: dict[Atom, None] = {}
+        for record in self.records:
+            if record.sender == self.name:
+                message: Any = record.message()
                 if _contents(message.node, message.message) == contents:
-                    found[_receiver(each)] = None
-        return [*found]
+                    receivers[_receiver(record)] = None
+        return [*receivers]
 
 
 def _is_relay(record: Record) -> bool:
@@ -140,7 +139,7 @@ def _receiver(record: Record) -> Atom:
 
 
 def _contents(node: Atom, message: Term) -> bytes:
-    """Return what a relayed message says, without the padding."""
+    """Return a key for a relay message's content, ignoring its padding."""
     match message:
         case ("forward_message", to, ("$partisan_padded", _, inner)):
             return exact((node, to, inner))

@@ -40,7 +40,7 @@ class ScriptedRandom(Random):
         return 0.0 if self.keep else 0.999
 
     def sample(self, population: Any, k: int, **_: Any) -> list[Any]:
-        return [each for each in population if self.everybody or each == self.to][:k]
+        return [name for name in population if self.everybody or name == self.to][:k]
 
 
 @dataclass
@@ -48,116 +48,120 @@ class ReferenceNode:
     """The state of a recorded Erlang node that determines which frames it sends."""
 
     view: list[Atom]
-    """With itself, and whom it has twice."""
-    came: dict[Atom, deque[tuple[Record, ForwardSubscription]]] = field(
+    """The partial view, including the node itself and any duplicates."""
+    pending_subscriptions: dict[Atom, deque[tuple[Record, ForwardSubscription]]] = field(
         default_factory=lambda: defaultdict(deque)
     )
-    """Subscriptions by the node that they are of, each to be kept or passed on once."""
-    decided: dict[tuple[int, int], int] = field(default_factory=dict)
-    """The last line of one connection whose consequence went over another, by both."""
-    more: Counter[tuple[Atom, Atom]] = field(default_factory=Counter)
-    """Of whom it may tell whom by a fault, and how often."""
-    more_since: float = NEVER
-    """When it last began with that; it does all of it at once."""
+    """Received subscriptions by subscriber. Each is kept or forwarded once."""
+    last_forwarded: dict[tuple[int, int], int] = field(default_factory=dict)
+    """The last line forwarded from one connection to another, by their IDs."""
+    extra_allowed: Counter[tuple[Atom, Atom]] = field(default_factory=Counter)
+    """How many extra subscriptions Erlang's bugs allow, by subscriber and receiver."""
+    extra_since: float = NEVER
+    """When the latest burst of extra subscriptions started."""
     contacts: set[Atom] = field(default_factory=set)
-    """Whom it takes for a contact as soon as it is connected."""
-    met: dict[Atom, float] = field(default_factory=dict)
-    """When each last said what it knows."""
-    heard: deque[Record] = field(default_factory=deque)
-    """Pings that came, and may have been heeded a moment later."""
-    fired: float = NEVER
-    """When its timer last did."""
-    period: float = NEVER
-    """When it began to ping."""
-    pinged: Counter[Atom] = field(default_factory=Counter)
-    """How often each was in this period."""
-    leaving: tuple[type, Atom] | None = None
-    """What it last said of whom who is to leave."""
-    left: float = NEVER
-    expelled: Counter[Atom] = field(default_factory=Counter)
-    """How often each was told that."""
+    """The peers that the node treats as contacts as soon as they are connected."""
+    handshake_times: dict[Atom, float] = field(default_factory=dict)
+    """When each peer last sent its state in a handshake."""
+    pending_pings: deque[Record] = field(default_factory=deque)
+    """Received pings, which the node may have processed slightly later."""
+    timer_fired_at: float = NEVER
+    """When the periodic timer last fired."""
+    round_started_at: float = NEVER
+    """When the current round of pings started."""
+    ping_counts: Counter[Atom] = field(default_factory=Counter)
+    """The number of pings to each peer in this round."""
+    last_removal: tuple[type, Atom] | None = None
+    """The type and subject of the last removal that the node sent."""
+    last_removal_at: float = NEVER
+    removal_counts: Counter[Atom] = field(default_factory=Counter)
+    """How often that removal was sent to each peer."""
 
-    def begin_again(self) -> None:
-        """Forget all times: another scene has a clock of its own."""
-        self.more_since = self.fired = self.period = self.left = NEVER
-        self.met.clear()
+    def reset_times(self) -> None:
+        """Reset all timestamps, because each scene has a separate clock."""
+        self.extra_since = self.timer_fired_at = self.round_started_at = self.last_removal_at = (
+            NEVER
+        )
+        self.handshake_times.clear()
 
-    def undecided(self, by: Record | None, message: ForwardSubscription) -> list[Record]:
-        """Find subscriptions like this that came and were not decided of, the likeliest first.
+    def find_pending(self, outcome: Record | None, message: ForwardSubscription) -> list[Record]:
+        """Return the pending subscriptions that equal `message`, the most likely first.
 
-        Frames of one connection are decided of in their order, and what comes of that goes over
-        another one in the same: so it is the first of some connection.
+        A connection's frames are processed and forwarded in order, so only the first match of each
+        connection is a candidate.
 
         Args:
-            by: The frame that shows what became of it; None if none does.
+            outcome: The frame that shows how the subscription was handled, if there is one.
             message: The subscription.
         """
-        found: dict[int, Record] = {}
-        for record, each in self.came[message.spec.name]:
+        candidates: dict[int, Record] = {}
+        for record, subscription in self.pending_subscriptions[message.spec.name]:
             number = record.connection
-            if each != message or number in found:
+            if subscription != message or number in candidates:
                 continue
-            if by is None or (
-                by.time < record.time + DIAL_BLOCK_S
-                and record.line > self.decided.get((number, by.connection), 0)
+            if outcome is None or (
+                outcome.time < record.time + DIAL_BLOCK_S
+                and record.line > self.last_forwarded.get((number, outcome.connection), 0)
             ):
-                found[number] = record
-        return sorted(found.values(), key=self._passed_over)
+                candidates[number] = record
+        return sorted(candidates.values(), key=self._skipped_frames)
 
-    def _passed_over(self, record: Record) -> tuple[int, int]:
-        """Return how many before a frame are not decided of: each would be lost."""
+    def _skipped_frames(self, record: Record) -> tuple[int, int]:
+        """Return a sort key that starts with the number of pending frames before `record`."""
         before = [
-            each.line
-            for came in self.came.values()
-            for each, _ in came
-            if each.connection == record.connection and each.line < record.line
+            other.line
+            for subscriptions in self.pending_subscriptions.values()
+            for other, _ in subscriptions
+            if other.connection == record.connection and other.line < record.line
         ]
         return len(before), record.line
 
-    def decide(self, by: Record | None, record: Record, message: ForwardSubscription) -> None:
-        """Decide of a subscription that came.
+    def resolve(self, outcome: Record | None, record: Record, message: ForwardSubscription) -> None:
+        """Mark a received subscription as kept or forwarded.
 
         Args:
-            by: The frame that shows what became of it; None if none does.
-            record: It.
-            message: What it says.
+            outcome: The frame that shows how the subscription was handled, if there is one.
+            record: The received frame.
+            message: The subscription in that frame.
         """
-        self.came[message.spec.name].remove((record, message))
-        if by is not None:
-            self.decided[record.connection, by.connection] = record.line
+        self.pending_subscriptions[message.spec.name].remove((record, message))
+        if outcome is not None:
+            self.last_forwarded[record.connection, outcome.connection] = record.line
 
-    def may_tell(self, of: Atom, to: Atom, time: float) -> bool:
-        """Tell whether it may tell one of another by a fault, still."""
-        return self.more[of, to] > 0 and time < self.more_since + DIAL_BLOCK_S
+    def allows_extra(self, subscriber: Atom, to: Atom, time: float) -> bool:
+        """Return whether Erlang's bugs still allow an extra subscription to `to`."""
+        return self.extra_allowed[subscriber, to] > 0 and time < self.extra_since + DIAL_BLOCK_S
 
-    def first(self, name: Atom) -> tuple[Record, ForwardSubscription] | None:
-        """Return the first subscription of a node that was not decided of."""
-        return self.came[name][0] if self.came[name] else None
+    def oldest_pending(self, name: Atom) -> tuple[Record, ForwardSubscription] | None:
+        """Return a node's oldest pending subscription."""
+        return self.pending_subscriptions[name][0] if self.pending_subscriptions[name] else None
 
-    def enter(self, name: Atom) -> None:
-        """Enter a node whose subscription was kept."""
+    def add_subscriber(self, name: Atom) -> None:
+        """Add a node whose subscription was kept to the view."""
         self.view.insert(0, name)
         self.contacts.add(name)
 
-    def joined(self, contact: Atom, time: float, *, twice: bool) -> None:
-        """Enter a contact, also of the view: it may then be in there twice."""
+    def add_contact(self, contact: Atom, time: float, *, twice: bool) -> None:
+        """Add a contact to the view, with `twice` even if it is already there."""
         if twice or contact not in self.view:
             self.view.insert(0, contact)
         self.contacts.discard(contact)
-        self.more_since = time
+        self.extra_since = time
 
-    def told_of(self, contact: Atom, but: Atom, copies: int) -> Counter[tuple[Atom, Atom]]:
-        """Return whom it tells of a contact, all of its view but itself, and how often at most."""
-        times = Counter(each for each in self.view if each != but)
-        return Counter({(contact, to): n + min(n, copies) for to, n in times.items()})
+    def max_announcements(
+        self, contact: Atom, excluded: Atom, copies: int
+    ) -> Counter[tuple[Atom, Atom]]:
+        """Return the maximum number of subscriptions for a contact that each peer is sent."""
+        counts = Counter(name for name in self.view if name != excluded)
+        return Counter({(contact, to): count + min(count, copies) for to, count in counts.items()})
 
-    def removal(self, message: Any) -> None:
-        """Hear that somebody has left."""
+    def apply_removal(self, message: Any) -> None:
+        """Apply a received removal or replacement to the view."""
         name = message.spec.name
         match message:
             case RemoveSubscription() if name in self.view:
                 self.view.remove(name)
-            case ReplaceSubscription(_, other):
-                self.view = [other.name if each == name else each for each in self.view]
+            case ReplaceSubscription(_, replacement):
+                self.view = [replacement.name if member == name else member for member in self.view]
             case _:
                 pass

@@ -24,13 +24,13 @@ class TermUnifier:
     def unify(self, recorded: Term, ours: Term) -> bool:
         """Return whether a frame matches the recorded one, and extend the mapping."""
         match recorded, ours:
-            case ("ping", node, name, int()), ("ping", other, own, int()) if isinstance(
-                recorded, tuple
+            case ("ping", node, ping_id, int()), ("ping", our_node, our_ping_id, int()) if (
+                isinstance(recorded, tuple)
             ):
-                return node == other and self._bind(name, own)
-        return self._walk(recorded, ours)
+                return node == our_node and self._bind(ping_id, our_ping_id)
+        return self._unify_term(recorded, ours)
 
-    def _walk(self, recorded: Term, ours: Term) -> bool:
+    def _unify_term(self, recorded: Term, ours: Term) -> bool:
         if _is_random(recorded) and _is_random(ours):
             return self._bind(recorded, ours)
         if type(recorded) is not type(ours):
@@ -38,40 +38,40 @@ class TermUnifier:
         match recorded, ours:
             case tuple(), tuple():
                 if _is_clock(recorded) and _is_clock(ours):
-                    return self._clock(recorded, ours)
-                return self._each(recorded, ours)
+                    return self._unify_clock(recorded, ours)
+                return self._unify_elements(recorded, ours)
             case list(), list():
-                return self._each(recorded, ours)
+                return self._unify_elements(recorded, ours)
             case ImproperList(), ImproperList():
-                return self._each(recorded.elements, ours.elements) and self._walk(
+                return self._unify_elements(recorded.elements, ours.elements) and self._unify_term(
                     recorded.tail, ours.tail
                 )
             case dict(), dict():
                 return recorded.keys() == ours.keys() and all(
-                    self._walk(value, ours[key]) for key, value in recorded.items()
+                    self._unify_term(value, ours[key]) for key, value in recorded.items()
                 )
             case _:
                 return exact(recorded) == exact(ours)
 
-    def _each(self, recorded: Sequence[Term], ours: Sequence[Term]) -> bool:
-        return len(recorded) == len(ours) and all(map(self._walk, recorded, ours))
+    def _unify_elements(self, recorded: Sequence[Term], ours: Sequence[Term]) -> bool:
+        return len(recorded) == len(ours) and all(map(self._unify_term, recorded, ours))
 
-    def _clock(self, recorded: Any, ours: Any) -> bool:
+    def _unify_clock(self, recorded: Any, ours: Any) -> bool:
         label, [(node, number)] = recorded
-        own_label, [(own_node, own_number)] = ours
-        key, own = ("clock", node, number), ("clock", own_node, own_number)
-        return (label, node) == (own_label, own_node) and self._bind(key, own)
+        our_label, [(our_node, our_number)] = ours
+        key, our_key = ("clock", node, number), ("clock", our_node, our_number)
+        return (label, node) == (our_label, our_node) and self._bind(key, our_key)
 
     def _bind(self, recorded: Term, ours: Term) -> bool:
-        key, own = exact(recorded), exact(ours)
+        key, our_key = exact(recorded), exact(ours)
         if _is_alias(recorded):
             # An Erlang process uses one alias for all its calls, but heliograph uses one per call.
             self._ours[key] = ours
             return _is_alias(ours)
-        if key not in self._ours and own not in self._theirs:
+        if key not in self._ours and our_key not in self._theirs:
             self._ours[key] = ours
-            self._theirs[own] = recorded
-        return key in self._ours and exact(self._ours[key]) == own
+            self._theirs[our_key] = recorded
+        return key in self._ours and exact(self._ours[key]) == our_key
 
     def translate(self, recorded: Term) -> Term:
         """Return the term that the peer would have sent to the node under test."""
@@ -82,14 +82,14 @@ class TermUnifier:
                 if _is_clock(recorded):
                     clock: Any = recorded
                     label, [(node, number)] = clock
-                    known: Any = self._ours.get(exact(("clock", node, number)))
-                    return (label, [(node, number if known is None else known[2])])
-                return tuple([self.translate(each) for each in recorded])
+                    our_clock: Any = self._ours.get(exact(("clock", node, number)))
+                    return (label, [(node, number if our_clock is None else our_clock[2])])
+                return tuple([self.translate(element) for element in recorded])
             case list():
-                return [self.translate(each) for each in recorded]
+                return [self.translate(element) for element in recorded]
             case ImproperList(elements, tail):
                 return ImproperList(
-                    tuple([self.translate(each) for each in elements]), self.translate(tail)
+                    tuple([self.translate(element) for element in elements]), self.translate(tail)
                 )
             case dict():
                 return {key: self.translate(value) for key, value in recorded.items()}

@@ -20,7 +20,7 @@ FULL_MESH = [
     "leave_other",
     "leave_self",
     "rpc_monitor",
-    # Three nodes, their terms as text in our own form.
+    # Three nodes each. The terms are printed in heliograph's format.
     "full_mesh/forward_mixed",
     "full_mesh/join_again",
     "full_mesh/join_through_second",
@@ -30,9 +30,8 @@ FULL_MESH = [
 OVERLAYS = ["causal", "client_server", "monotonic", "plumtree", "scamp_v1", "transitive_relay"]
 
 
-# Of nodes of the original, whose views are as it leaves them: nobody keeps a subscription; some do,
-# and then have a node twice; applications call and broadcast; a node is killed and starts again;
-# one leaves; all are told to join at once.
+# Recorded from Erlang nodes. In order: no subscription is kept; some are kept, which duplicates a
+# peer; applications call and broadcast; a node restarts; a node leaves; all join concurrently.
 SCAMP = [
     "scamp_v2",
     "scamp_v2_kept",
@@ -46,16 +45,16 @@ SCAMP = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [*FULL_MESH, *OVERLAYS, *SCAMP, "hyparview"])
-def test_our_node_sends_what_was_recorded_in_the_place_of_each_node(name: str) -> None:
+def test_node_sends_the_recorded_frames_in_every_role(name: str) -> None:
     outcomes = replay.replay(replay.load(DATA / f"{name}.jsonl"))
 
     assert outcomes
-    assert [each for each in outcomes if each.error is not None] == []
+    assert [outcome for outcome in outcomes if outcome.error is not None] == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [*FULL_MESH[:9], *OVERLAYS, *SCAMP[:3]])
-def test_no_broken_conversation_passes(name: str) -> None:
+def test_every_mutated_recording_fails(name: str) -> None:
     count, passed = replay.self_test(DATA / f"{name}.jsonl")
 
     assert count > 0
@@ -63,8 +62,8 @@ def test_no_broken_conversation_passes(name: str) -> None:
 
 
 @pytest.mark.slow
-def test_nor_does_a_broken_one_of_partial_views() -> None:
-    # Each of some hundred frames is broken in three ways; a few of them, so that it does not last.
+def test_mutated_hyparview_recording_fails() -> None:
+    # Only a sample of the mutations is replayed, because there are several hundred frames.
     count, passed = replay.self_test(DATA / "hyparview.jsonl", every=23)
 
     assert count > 30
@@ -73,7 +72,7 @@ def test_nor_does_a_broken_one_of_partial_views() -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", SCAMP[3:])
-def test_nor_does_a_broken_one_of_views_that_change(name: str) -> None:
+def test_mutated_scamp_recording_with_churn_fails(name: str) -> None:
     count, passed = replay.self_test(DATA / f"{name}.jsonl", every=7)
 
     assert count > 30
@@ -83,33 +82,37 @@ def test_nor_does_a_broken_one_of_views_that_change(name: str) -> None:
 def test_frames_caused_by_erlang_partisan_bugs_are_recognized(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    # It has a node twice in its view, and pings it twice.
+    # n1 has a duplicate in its view, and pings that peer twice.
     assert replay.main([str(DATA / "scamp_v2_kept.jsonl")]) == 0
     printed = capsys.readouterr().out.splitlines()
-    assert printed[0].endswith("as n1@127.0.0.1: 22 frames, and 12 by faults of the original")
+    assert printed[0].endswith("as n1@127.0.0.1: 22 frames, and 12 caused by Erlang bugs")
     assert printed[1].endswith("as n2@127.0.0.1: 14 frames")
 
 
-def _of(line: int, *others: Record) -> list[Record]:
-    """Return a conversation with a line replaced."""
+def _replace_line(line: int, *others: Record) -> list[Record]:
+    """Return the recording with one line replaced by `others`."""
     records = replay.load(DATA / "scamp_v2_kept.jsonl")
-    return [each for record in records for each in ([record] if record.line != line else others)]
+    return [
+        replacement
+        for record in records
+        for replacement in ([record] if record.line != line else others)
+    ]
 
 
 @pytest.mark.parametrize(
-    ("line", "why"),
+    ("line", "reason"),
     [
-        (14, "nothing has come yet"),  # a subscription is kept, and nobody told
-        (25, "nothing has come yet"),  # another's is passed on twice
-        (31, "pinged all only now"),
-        (34, "pinged all only now"),  # a node that is twice in a view is pinged thrice
+        (14, "no earlier input"),  # a subscription is kept without a notification
+        (25, "no earlier input"),  # a subscription is forwarded twice
+        (31, "timer has just fired"),
+        (34, "timer has just fired"),  # a duplicate peer is pinged three times
     ],
 )
-def test_a_frame_too_many_or_too_few_is_noticed(line: int, why: str) -> None:
-    [record] = [each for each in _of(0) if each.line == line]
-    changed = _of(line) if line == 14 else _of(line, record, record)
+def test_extra_or_missing_frame_fails_the_replay(line: int, reason: str) -> None:
+    [record] = [item for item in _replace_line(0) if item.line == line]
+    changed = _replace_line(line) if line == 14 else _replace_line(line, record, record)
 
-    assert why in " ".join(each.error or "" for each in replay.replay(changed))
+    assert reason in " ".join(item.error or "" for item in replay.replay(changed))
 
 
 def test_keep_alive_pings_are_sent_and_answered_as_recorded(tmp_path: Path) -> None:
@@ -120,16 +123,16 @@ def test_keep_alive_pings_are_sent_and_answered_as_recorded(tmp_path: Path) -> N
 
     outcomes = replay.replay(replay.load(conversation))
 
-    assert [each.error for each in outcomes] == [None, None, None]
-    assert sum(each.frames for each in outcomes) == len(pings)
+    assert [outcome.error for outcome in outcomes] == [None, None, None]
+    assert sum(outcome.frames for outcome in outcomes) == len(pings)
 
 
-def test_the_program_counts_what_passed_and_failed(
+def test_main_counts_passed_and_failed_recordings(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     good = DATA / "forward_acked.jsonl"
     bad = tmp_path / "bad.jsonl"
-    bad.write_text("\n".join(good.read_text().splitlines()[1:2]))  # an answer to nothing
+    bad.write_text("\n".join(good.read_text().splitlines()[1:2]))  # an unsolicited acknowledgment
     none = tmp_path / "none.jsonl"
     none.write_text("nothing")
 
@@ -137,6 +140,6 @@ def test_the_program_counts_what_passed_and_failed(
     assert capsys.readouterr().out.endswith("1 conversations passed, 0 failed\n")
     assert replay.main([str(good), str(bad), str(none)]) == 1
     printed = capsys.readouterr().out
-    assert "FAILED: line 1: nothing has come yet that this would answer" in printed
+    assert "FAILED: line 1: no earlier input explains this frame" in printed
     assert printed.endswith("1 conversations passed, 2 failed\n")
     assert replay.main(["--self-test", str(good)]) == 0

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Our node in the place of one whose broadcasts, or causal messages, were recorded."""
+"""Players for recorded Plumtree broadcasts and causal messages."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ from tests.partisan.recording import Record, ReplayError
 __all__ = ["TREE_MESSAGES", "CausalPlayer", "TreePlayer"]
 
 TREE_MESSAGES = (Broadcast, Prune, IHave, IgnoredIHave, Graft)
-_SECOND = 1_000_000_000
+_SECOND_NS = 1_000_000_000
 
 
-class _Values(BroadcastHandler):
-    """A handler that knows each message; of heartbeats, the latest of each node."""
+class _MessageStore(BroadcastHandler):
+    """A handler that stores every message, and the latest heartbeat of each node."""
 
     def __init__(self, channel: Atom) -> None:
         self.channel = channel
         self._values: dict[bytes, Term] = {}
-        self._beats: dict[bytes, tuple[int, int]] = {}
+        self._heartbeats: dict[bytes, tuple[int, int]] = {}
 
     def broadcast_data(self, broadcast: Any) -> tuple[Term, Term]:
         self.merge(*broadcast)
@@ -52,7 +52,7 @@ class _Values(BroadcastHandler):
             self._values[exact(message_id)] = payload
             match message_id:
                 case (node, int(epoch), int(count)):
-                    self._beats[exact(node)] = (epoch, count)
+                    self._heartbeats[exact(node)] = (epoch, count)
                 case _:
                     pass
         return new
@@ -60,7 +60,7 @@ class _Values(BroadcastHandler):
     def is_stale(self, message_id: Term) -> bool:
         match message_id:
             case (node, int(epoch), int(count)):
-                return (epoch, count) <= self._beats.get(exact(node), (0, 0))
+                return (epoch, count) <= self._heartbeats.get(exact(node), (0, 0))
             case _:
                 return exact(message_id) in self._values
 
@@ -72,38 +72,38 @@ class TreePlayer(Player):
     channels = (UNDEFINED, Atom("partisan_membership"))
 
     def make_machine(self) -> Plumtree:
-        found: dict[Atom, Atom] = {}
+        channels: dict[Atom, Atom] = {}
         for record in self.records:
             message = None if record.ended else record.message()
             if isinstance(message, Broadcast | IHave):
-                found.setdefault(message.module, record.channel or UNDEFINED)
+                channels.setdefault(message.module, record.channel or UNDEFINED)
         handlers: dict[Atom, BroadcastHandler] = {
-            module: _Values(channel) for module, channel in found.items()
+            module: _MessageStore(channel) for module, channel in channels.items()
         }
-        # Peers that could not be read from the wire play no part: all the others are neighbors.
+        # The recording doesn't show the tree's peers, so every node starts as a neighbor.
         config = PlumtreeConfig(threshold=None, frugal=False)
         tree = Plumtree(self.name, handlers, random=random.Random(1), config=config)
-        for each in self.names:
-            tree.neighbor_up(each, 0)
+        for name in self.names:
+            tree.neighbor_up(name, 0)
         return tree
 
     def receive(self, current: PlayerState, record: Record, message: Message) -> None:
         if isinstance(message, TREE_MESSAGES):
-            self._take(current, current.machine.received(record.sender, message, current.now))
+            self._apply(current, current.machine.received(record.sender, message, current.now))
 
     def trigger(self, record: Record, message: Message) -> None:
         current = self.current
         match message:
             case Broadcast(message_id, payload, module, 0, root) if root == self.name:
                 data = (message_id, payload)
-                self._take(current, current.machine.broadcast(module, data, current.now))
+                self._apply(current, current.machine.broadcast(module, data, current.now))
             case IHave():
-                current.now += 2 * _SECOND
-                self._take(current, current.machine.lazy_tick(current.now))
+                current.now += 2 * _SECOND_NS
+                self._apply(current, current.machine.lazy_tick(current.now))
             case _:
                 super().trigger(record, message)
 
-    def _take(self, current: PlayerState, effects: Iterable[Any]) -> None:
+    def _apply(self, current: PlayerState, effects: Iterable[Any]) -> None:
         for effect in effects:
             if isinstance(effect, Push):
                 for to in effect.to:
@@ -127,26 +127,26 @@ class CausalPlayer(Player):
             order = self._order(current, causal.label)
             if order.received(causal, current.now) != [causal]:
                 raise ReplayError(
-                    f"line {record.line}: our node holds back what the original delivers"
+                    f"line {record.line}: our node buffers a message that Erlang delivered"
                 )
 
     def trigger(self, record: Record, message: Message) -> None:
         match message:
             case Forward(to, content):
-                causal = self._emitted(record, content)
+                causal = self._emit(record, content)
                 self.send(self.current, record.server, UNDEFINED, Forward(to, causal.term()))
             case AckedForward(_, clock, to, content):
-                causal = self._emitted(record, content)
+                causal = self._emit(record, content)
                 label = clock._replace(label=causal.label, counts=causal.clock)
                 sent = AckedForward(self.name, label, to, causal.term())
                 self.send(self.current, record.server, UNDEFINED, sent)
             case _:
                 super().trigger(record, message)
 
-    def _emitted(self, record: Record, content: Term) -> Causal:
+    def _emit(self, record: Record, content: Term) -> Causal:
         causal = parse_payload(content)
         if not isinstance(causal, Causal):
-            raise ReplayError(f"line {record.line}: no causal message")
+            raise ReplayError(f"line {record.line}: not a causal message")
         order = self._order(self.current, causal.label)
         return order.emit(record.server, causal.to, causal.message)
 

@@ -76,7 +76,7 @@ class PrintedIdentifier:
                 return False
 
     def _numbers(self) -> list[int]:
-        _node, *numbers = [int(each) for each in self.rest.split(".")]
+        _node, *numbers = [int(part) for part in self.rest.split(".")]
         return numbers
 
 
@@ -125,13 +125,13 @@ def check(vector: Vector) -> str | None:
     except PartisanError as error:
         return f"decode: {error}"
     except ValueError:
-        return "the hex is none"
+        return "invalid hex"
     if not _text_matches(vector.shown, term):
         return f"decoded {format_term(term, limit=200)}, expected {vector.shown[:200]}"
     for compression in (0, 6):
-        again = decode(encode(term, compression=compression))
-        if not same(again, term):
-            return f"encoded and decoded {format_term(again, limit=200)}"
+        round_tripped = decode(encode(term, compression=compression))
+        if not same(round_tripped, term):
+            return f"encoded and decoded {format_term(round_tripped, limit=200)}"
     return None
 
 
@@ -139,10 +139,10 @@ def _text_matches(text: str, term: Term) -> bool:
     try:
         shown = _PrintedTermParser(text).whole()
     except TermSyntaxError:
-        # Cut inside a string, a binary or a map.
-        start, cut, _ = text.partition(ELLIPSIS)
-        start = _BINARY.sub(lambda found: format_term(Parser(found[0]).whole()), start)
-        return bool(cut) and format_term(term).startswith(start.rstrip('|,"'))
+        # The text was truncated inside a string, a binary or a map.
+        start, ellipsis, _ = text.partition(ELLIPSIS)
+        start = _BINARY.sub(lambda binary: format_term(Parser(binary[0]).whole()), start)
+        return bool(ellipsis) and format_term(term).startswith(start.rstrip('|,"'))
     return _matches(shown, term)
 
 
@@ -175,12 +175,12 @@ def _matches(shown: Term, term: Term) -> bool:
 
 
 def _names_match(shown: str, name: str) -> bool:
-    """Compare names in funs: what is not ASCII is shown by Erlang/OTP 25 as bytes or escaped."""
+    """Compare names in funs, ignoring non-ASCII characters, which Erlang/OTP 25 garbles."""
     return shown == name or (not name.isascii() and _ascii(shown) == _ascii(name))
 
 
 def _ascii(text: str) -> str:
-    return "".join([each for each in text if " " <= each <= "~"])
+    return "".join([character for character in text if " " <= character <= "~"])
 
 
 def _all_match(shown: Sequence[Term], terms: Sequence[Term]) -> bool:
@@ -198,24 +198,27 @@ def mutations(vector: Vector, rng: random.Random) -> Iterator[tuple[str, Vector]
     yield "term in a tuple", replace(vector, shown=f"{{{vector.shown}}}")
 
     original = format_term(decode(raw))
-    seen = (
-        min(len(raw), 20) if ELLIPSIS in vector.shown else len(raw)
-    )  # what follows a cut is not shown
-    for at in rng.sample(range(1, seen), min(seen - 1, 20)):
+    # Bytes after a truncation aren't printed, so changing them can't be detected.
+    visible_bytes = min(len(raw), 20) if ELLIPSIS in vector.shown else len(raw)
+    for index in rng.sample(range(1, visible_bytes), min(visible_bytes - 1, 20)):
         flipped = bytearray(raw)
-        flipped[at] ^= 1 << rng.randrange(8)
-        # What nobody is shown, such as the creation of a pid, cannot be missed.
+        flipped[index] ^= 1 << rng.randrange(8)
+        # Skip changes to fields that aren't printed, such as a pid's creation.
         if _format_or_none(bytes(flipped)) != original:
-            yield f"flipped bit of byte {at}", replace(vector, hex=flipped.hex())
+            yield f"flipped bit of byte {index}", replace(vector, hex=flipped.hex())
 
     text = vector.shown.partition(ELLIPSIS)[0]
-    for at in rng.sample(range(len(text)), min(len(text), 20)):
-        if text[at].isalnum() and not _is_node_digit(text, at):
-            other = str((int(text[at]) + 5) % 10) if text[at].isdecimal() else "qz"[text[at] == "q"]
-            shown = vector.shown[:at] + other + vector.shown[at + 1 :]
-            # The least of all floats, 5.0e-324, is 5.5e-324, too.
+    for index in rng.sample(range(len(text)), min(len(text), 20)):
+        if text[index].isalnum() and not _is_node_digit(text, index):
+            other = (
+                str((int(text[index]) + 5) % 10)
+                if text[index].isdecimal()
+                else "qz"[text[index] == "q"]
+            )
+            shown = vector.shown[:index] + other + vector.shown[index + 1 :]
+            # 5.5e-324 rounds to the smallest float, 5.0e-324.
             if shown != "5.5e-324":
-                yield f"character {at} of the term", replace(vector, shown=shown)
+                yield f"character {index} of the term", replace(vector, shown=shown)
 
 
 def _format_or_none(raw: bytes) -> str | None:
@@ -225,13 +228,15 @@ def _format_or_none(raw: bytes) -> str | None:
         return None
 
 
-def _is_node_digit(text: str, at: int) -> bool:
+def _is_node_digit(text: str, index: int) -> bool:
     """Return whether `text[at]` is a digit of a node number, as in `<8648.` or `#Ref<8648.`."""
-    start = at
+    start = index
     while start and text[start - 1].isdecimal():
         start -= 1
     return (
-        text[at].isdecimal() and text[start - 1 : start] == "<" and text[start - 2 : start] != "<<"
+        text[index].isdecimal()
+        and text[start - 1 : start] == "<"
+        and text[start - 2 : start] != "<<"
     )
 
 
@@ -243,7 +248,7 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     sys.set_int_max_str_digits(0)  # integers of any size
 
-    passed = failed = noticed = missed = 0
+    passed = failed = detected = missed = 0
     for path in options.files:
         for vector in load(path):
             reason = check(vector)
@@ -254,15 +259,15 @@ def main(arguments: list[str] | None = None) -> int:
                 print(f"{path}: {vector.name}: {reason}")
             if not options.self_test or reason is not None:
                 continue
-            for what, bad in mutations(vector, random.Random(vector.name)):
-                if check(bad) is None:
+            for description, mutated in mutations(vector, random.Random(vector.name)):
+                if check(mutated) is None:
                     missed += 1
-                    print(f"{path}: {vector.name}: passes though broken: {what}")
+                    print(f"{path}: {vector.name}: passes though broken: {description}")
                 else:
-                    noticed += 1
+                    detected += 1
     print(f"{passed} passed, {failed} failed")
     if options.self_test:
-        print(f"{noticed} broken ones noticed, {missed} missed")
+        print(f"{detected} broken ones noticed, {missed} missed")
     return 1 if failed or missed or not passed else 0
 
 
