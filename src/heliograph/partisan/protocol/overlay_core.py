@@ -387,6 +387,7 @@ class OverlayCore(BaseCore):
             effects += self._drop_undelivered(name)  # it would crash on them
         first = self._reroute(name, channel) == 1
         partner.tried = 0
+        partner.spec = self.overlay.neighbors.get(name, partner.spec)  # it may have moved
         if self.detecting is not None:
             effects += self.detecting.met(name, now)
         if name in self._joins:

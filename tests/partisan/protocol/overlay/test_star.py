@@ -168,3 +168,38 @@ def test_the_state_is_what_the_original_tells() -> None:
     assert isinstance(state, TermMap)
     assert [*state] == [ME.term(), node_spec(1).term()]
     assert client.tag == "client"
+
+
+def test_server_stops_dialing_a_client_that_stays_unreachable() -> None:
+    server = star("server")
+    server.handle(on.Join(node_spec(1)), 0)
+    server.handle(on.Received(node_spec(2).name, Custom((CLIENT, node_spec(2).term()))), 0)
+
+    retries = [server.handle(on.Fired("retry"), 0)[1:] for _ in range(31)]
+
+    assert retries[29] == [on.Connect((node_spec(1), node_spec(2)))]
+    assert retries[30] == [on.Connect((node_spec(1),))]
+
+
+def test_server_keeps_a_connected_client_indefinitely() -> None:
+    server = star("server")
+    server.handle(on.Received(node_spec(2).name, Custom((CLIENT, node_spec(2).term()))), 0)
+    server.handle(on.Met(node_spec(2).name, CLIENT), 0)
+    for _ in range(100):
+        server.handle(on.Fired("retry"), 0)
+
+    server.handle(on.Lost(node_spec(2).name), 0)
+
+    assert server.handle(on.Fired("retry"), 0)[1:] == [on.Connect((node_spec(2),))]
+
+
+def test_server_keeps_dialing_a_node_that_it_has_joined_after_an_introduction() -> None:
+    server = star("server")
+    introduction = on.Received(node_spec(1).name, Custom((CLIENT, node_spec(1).term())))
+    server.handle(introduction, 0)
+    server.handle(on.Join(node_spec(1)), 0)
+    server.handle(introduction, 0)
+
+    retries = [server.handle(on.Fired("retry"), 0)[1:] for _ in range(100)]
+
+    assert retries[-1] == [on.Connect((node_spec(1),))]
