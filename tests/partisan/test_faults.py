@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One script of faults, the same promises: in the simulator and on sockets."""
+"""Fault injection, with one script that runs both in the simulator and on sockets."""
 
 from __future__ import annotations
 
@@ -34,17 +34,17 @@ SCRIPT = Path(__file__).parents[1] / "data" / "partisan" / "faults.toml"
 NAMES = ("n1", "n2", "n3")
 DATA = "data"
 ROUNDS = 90
-# The plan's own pace, in simulated seconds and in real ones: faults begin and end by the clock.
-PAUSE = 0.05
-# So that a connection that lost its handshake is given up in the time of a test.
+# The rounds are paced, because the script's faults start and end at fixed times.
+ROUND_INTERVAL_S = 0.05
+# A short timeout lets a connection recover from a dropped handshake during the test.
 CONFIG: ProtocolConfig = replace(FAST_TIMERS, handshake_timeout=500 * MILLISECOND)
 
 
-# -- What must hold --------------------------------------------------------------------------------
+# -- Guarantees ------------------------------------------------------------------------------------
 
 
 class Sent(NamedTuple):
-    """A message, told apart from all others by its number."""
+    """A message with a unique number."""
 
     sender: str
     receiver: str
@@ -52,8 +52,8 @@ class Sent(NamedTuple):
     number: int
 
 
-def plan() -> list[list[Sent]]:
-    """What is sent in each round: from each node to each other one, by three keys."""
+def plan_rounds() -> list[list[Sent]]:
+    """Return each round's messages: one for every pair of nodes, using three partition keys."""
     numbers = itertools.count()
     return [
         [
@@ -65,11 +65,11 @@ def plan() -> list[list[Sent]]:
     ]
 
 
-def check(sent: Iterable[Sent], received: dict[str, list[int]]) -> None:
-    """All has arrived, once, and what has one key in order."""
-    by_number = {each.number: each for each in sent}
+def assert_delivered(sent: Iterable[Sent], received: dict[str, list[int]]) -> None:
+    """Assert that every message arrived exactly once, and in order for its partition key."""
+    by_number = {message.number: message for message in sent}
     for name in NAMES:
-        expected = [each.number for each in by_number.values() if each.receiver == name]
+        expected = [message.number for message in by_number.values() if message.receiver == name]
         assert sorted(received[name]) == expected
         last: dict[tuple[str, int], int] = {}
         for number in received[name]:
@@ -80,39 +80,40 @@ def check(sent: Iterable[Sent], received: dict[str, list[int]]) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [7, 8])
-def test_in_the_simulator(seed: int) -> None:
+def test_acknowledged_messages_survive_faults_in_the_simulator(seed: int) -> None:
     faults = Faults(Faults.from_file(SCRIPT).faults, seed=seed)
     network = Network(seed, config=CONFIG)
     channels = (ChannelSpec(UNDEFINED), ChannelSpec(MEMBERSHIP), ChannelSpec(Atom(DATA), 2))
-    full = {name: Atom(f"{name}@127.0.0.1") for name in NAMES}
+    full_names = {name: Atom(f"{name}@127.0.0.1") for name in NAMES}
     first = ListenAddr("127.0.0.1", 10_001)
     network.harm(faults)
-    for port, name in enumerate(full.values(), 10_001):
+    for port, name in enumerate(full_names.values(), 10_001):
         network.start(NodeSpec(name, (ListenAddr("127.0.0.1", port),), channels))
-        if name != full["n1"]:
-            network.tell(name, inputs.Join(full["n1"], (first,)))
+        if name != full_names["n1"]:
+            network.tell(name, inputs.Join(full_names["n1"], (first,)))
     sent: list[Sent] = []
-    for messages in plan():
+    for messages in plan_rounds():
         for message in messages:
             send = inputs.Send(
-                full[message.receiver],
+                full_names[message.receiver],
                 Atom("sink"),
                 message.number,
                 Atom(DATA),
                 message.key,
                 ack=True,
             )
-            if network.tell(full[message.sender], send):
+            if network.tell(full_names[message.sender], send):
                 sent.append(message)
-        network.run(int(PAUSE * SECOND))
+        network.run(int(ROUND_INTERVAL_S * SECOND))
     network.run(60 * SECOND)
 
-    views = [network.nodes[name].members for name in full.values()]
-    assert views == [sorted(full.values())] * 3
+    views = [network.nodes[name].members for name in full_names.values()]
+    assert views == [sorted(full_names.values())] * 3
     received: dict[str, list[Any]] = {
-        name: [content for _, _, content in network.nodes[full[name]].received] for name in NAMES
+        name: [content for _, _, content in network.nodes[full_names[name]].received]
+        for name in NAMES
     }
-    check(sent, received)
+    assert_delivered(sent, received)
     assert len(sent) > 200
     streams = [
         stream
@@ -137,7 +138,7 @@ def run(request: pytest.FixtureRequest) -> Run:
 
 
 @pytest.mark.thorough
-def test_on_sockets(run: Run) -> None:
+def test_acknowledged_messages_survive_faults_on_sockets(run: Run) -> None:
     faults = Faults.from_file(SCRIPT)
     received: dict[str, list[int]] = {}
     sent: list[Sent] = []
@@ -151,18 +152,18 @@ def test_on_sockets(run: Run) -> None:
             inboxes = {name: node.register("sink") for name, node in zip(NAMES, nodes, strict=True)}
             for node in nodes[1:]:
                 await node.join(first.name, first.listen_addrs[0])
-            known = dict(zip(NAMES, nodes, strict=True))
+            nodes_by_name = dict(zip(NAMES, nodes, strict=True))
             await async_wait_until(lambda: all(len(node.members()) == 3 for node in nodes))
-            for messages in plan():
+            for messages in plan_rounds():
                 for message in messages:
-                    await send(known[message.sender], message)
+                    await send(nodes_by_name[message.sender], message)
                     sent.append(message)
-                await anyio.sleep(PAUSE)
+                await anyio.sleep(ROUND_INTERVAL_S)
             await wait_until_connected(nodes)
             for name, inbox in inboxes.items():
-                wanted = sum(1 for each in sent if each.receiver == name)
-                received[name] = [await inbox.receive() for _ in range(wanted)]
-            # Whatever came twice would be there by now.
+                expected_count = sum(1 for message in sent if message.receiver == name)
+                received[name] = [await inbox.receive() for _ in range(expected_count)]
+            # Once everything is acknowledged, any duplicate would have arrived.
             for node in nodes:
                 await async_wait_until(lambda: not any(map(len, node._core.delivery.streams())))  # noqa: B023
             assert all(not len(inbox) for inbox in inboxes.values())
@@ -175,10 +176,10 @@ def test_on_sockets(run: Run) -> None:
         )
 
     run(main)
-    check(sent, received)
+    assert_delivered(sent, received)
 
 
-def test_hanging_up_waits_for_what_is_held_back(run: Run) -> None:
+def test_closing_flushes_delayed_frames(run: Run) -> None:
     async def main() -> None:
         faults = Faults([Fault("delay", share=1.0, time=0.1)])
         async with make_node("n1", faults=faults) as first:
@@ -197,7 +198,7 @@ def test_hanging_up_waits_for_what_is_held_back(run: Run) -> None:
 
 @pytest.mark.thorough
 @given(st.integers(0, 2**63 - 1), st.lists(st.integers(0, 5 * SECOND), max_size=50))
-def test_the_same_seed_does_the_same_harm(seed: int, times: list[int]) -> None:
+def test_same_seed_injects_the_same_faults(seed: int, times: list[int]) -> None:
     ways = []
     for _ in range(2):
         faults = Faults(Faults.from_file(SCRIPT).faults, seed=seed)
@@ -210,7 +211,7 @@ def test_the_same_seed_does_the_same_harm(seed: int, times: list[int]) -> None:
         assert all(0 <= delay <= 70 * MILLISECOND for delay in way.delays)
 
 
-def test_a_fault_concerns_whom_and_what_it_says_in_its_time() -> None:
+def test_fault_only_affects_its_nodes_frames_and_period() -> None:
     faults = Faults(
         [Fault("drop", begin=1.0, end=2.0, frames="messages", between=(("a",), ("b", "c")))]
     )
@@ -226,12 +227,12 @@ def test_a_fault_concerns_whom_and_what_it_says_in_its_time() -> None:
     assert not lost("a", "b", 2.0)
     assert not lost("b", "a", 1.5)
     assert not lost("a", "b", 1.5, message=False)
-    faults.begin(0)  # it has begun
+    faults.begin(0)  # a second call has no effect
     assert lost("a", "b", 1.0)
     assert faults.changes() == [100 + SECOND, 100 + 2 * SECOND]
 
 
-def test_partitions_are_between_groups_and_the_rest() -> None:
+def test_partition_separates_groups_and_unlisted_nodes() -> None:
     faults = Faults([Fault("partition", end=1.0, groups=(("a",), ("b",)))])
     faults.begin(0)
 
@@ -284,19 +285,19 @@ def test_invalid_script_is_rejected(tmp_path: Path, text: str, match: str) -> No
 
 
 @pytest.mark.parametrize(
-    ("given", "match"),
+    ("options", "match"),
     [
         ({"kind": "lose"}, "kind is 'lose'; it must be one of drop"),
         ({"kind": "drop", "frames": "some"}, "frames is 'some'; it must be all or messages"),
         ({"kind": "drop", "between": [("a",)]}, "between must be two groups"),
     ],
 )
-def test_invalid_fault_is_rejected(given: dict[str, Any], match: str) -> None:
+def test_invalid_fault_is_rejected(options: dict[str, Any], match: str) -> None:
     with pytest.raises(ValueError, match=match):
-        Fault(**given)
+        Fault(**options)
 
 
-def test_a_seed_is_within_its_range() -> None:
+def test_negative_seed_is_rejected() -> None:
     with pytest.raises(ValueError, match="seed is -1; it must be from 0 to"):
         Faults([], seed=-1)
 

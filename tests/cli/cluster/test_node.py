@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph cluster node` as a process: joined, talked through, and ended."""
+"""`heliograph cluster node`, run as a child process."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from tests.support.cli import RunCli
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
-class Running:
-    """The command, running with --json."""
+class NodeProcess:
+    """A running `cluster node --json` process."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
-        self.listening = self.until("listening")
+        self.listening = self.read_until("listening")
         (self.address,) = self.listening["listen_addrs"]
 
-    def until(self, kind: str, **data: Any) -> dict[str, Any]:
-        """Read documents until one is of a kind and has the data."""
+    def read_until(self, kind: str, **data: Any) -> dict[str, Any]:
+        """Return the next output document that has this kind and these fields."""
         assert self.process.stdout is not None
         for line in self.process.stdout:
             document: dict[str, Any] = json.loads(line)
@@ -35,10 +35,10 @@ class Running:
             assert document["command"] == "cluster node"
             if document["kind"] == kind and data.items() <= document.items():
                 return document
-        raise AssertionError(f"no {kind} with {data} came")
+        raise AssertionError(f"the output ended without a {kind} with {data}")
 
-    def say(self, line: str) -> None:
-        """Give it a command."""
+    def write_line(self, line: str) -> None:
+        """Write a command to standard input."""
         assert self.process.stdin is not None
         self.process.stdin.write(f"{line}\n")
         self.process.stdin.flush()
@@ -60,50 +60,50 @@ def command(*options: str) -> Iterator[subprocess.Popen[str]]:
 
 
 @contextmanager
-def node(name: str, *options: str) -> Iterator[Running]:
+def node(name: str, *options: str) -> Iterator[NodeProcess]:
     with command("--name", f"{name}@127.0.0.1", "--json", *options) as process:
-        yield Running(process)
+        yield NodeProcess(process)
 
 
 @pytest.mark.thorough
-def test_two_nodes_join_talk_and_leave() -> None:
+def test_two_nodes_join_exchange_messages_and_leave() -> None:
     with node("py1", "--channel", "data:2") as one:
         join = f"py1@127.0.0.1={one.address}"
         with node("py2", "--channel", "data:2", "--join", join, "--inbox", "printer") as two:
-            one.until("change", change="up", node="py2@127.0.0.1")
-            two.until("change", change="up", node="py1@127.0.0.1")
+            one.read_until("change", change="up", node="py2@127.0.0.1")
+            two.read_until("change", change="up", node="py1@127.0.0.1")
 
-            one.say("members")
-            members = one.until("members")["members"]
-            assert [each["state"] for each in members] == ["self", "up"]
-            one.say("connections")
-            rows = one.until("connections")["connections"]
-            assert {each["side"] for each in rows} == {"client", "server"}
+            one.write_line("members")
+            members = one.read_until("members")["members"]
+            assert [row["state"] for row in members] == ["self", "up"]
+            one.write_line("connections")
+            rows = one.read_until("connections")["connections"]
+            assert {row["side"] for row in rows} == {"client", "server"}
             assert list(rows[0]) == ["socket", "peer", "channel", "side", "peer_addr"]
 
-            one.say('send py2@127.0.0.1 printer {hello, "text", [1.5, <<"bytes">> | tail]}')
-            assert one.until("sent")["ack"] is False
-            message = two.until("message", name="printer")
+            one.write_line('send py2@127.0.0.1 printer {hello, "text", [1.5, <<"bytes">> | tail]}')
+            assert one.read_until("sent")["ack"] is False
+            message = two.read_until("message", name="printer")
             assert message["message"] == '{hello,"text",[1.5,<<"bytes">>|tail]}'
             assert message["request"] is False
-            two.say("send py1@127.0.0.1 sink #{key => value} ack")
-            assert two.until("sent")["ack"] is True
-            assert one.until("message", name="sink")["message"] == "#{key => value}"
+            two.write_line("send py1@127.0.0.1 sink #{key => value} ack")
+            assert two.read_until("sent")["ack"] is True
+            assert one.read_until("message", name="sink")["message"] == "#{key => value}"
 
-            for wrong, match in (
+            for line, match in (
                 ("jump", "unknown command 'jump'"),
                 ("send", "NODE NAME TERM"),
                 ("send py2@127.0.0.1 printer {", ""),
                 ("send nobody@nowhere printer 1", "not a member"),
             ):
-                one.say(wrong)
-                error = one.until("error", line=wrong)
+                one.write_line(line)
+                error = one.read_until("error", line=line)
                 assert match in error["error"]
-            one.say("")
+            one.write_line("")
 
-            two.say("leave")
-            two.until("left", node="py2@127.0.0.1")
-            assert two.until("summary") == {
+            two.write_line("leave")
+            two.read_until("left", node="py2@127.0.0.1")
+            assert two.read_until("summary") == {
                 "version": 1,
                 "command": "cluster node",
                 "kind": "summary",
@@ -111,26 +111,26 @@ def test_two_nodes_join_talk_and_leave() -> None:
                 "sent": 1,
             }
             assert two.process.wait(WAIT_TIMEOUT_S) == 0
-        one.until("change", change="leave", node="py2@127.0.0.1")
+        one.read_until("change", change="leave", node="py2@127.0.0.1")
         one.process.send_signal(signal.SIGTERM)
-        one.until("summary", messages=1, sent=1)
+        one.read_until("summary", messages=1, sent=1)
         assert one.process.wait(WAIT_TIMEOUT_S) == 0
 
 
 @pytest.mark.thorough
 def test_message_without_an_inbox_is_reported_as_dropped() -> None:
     with node("py1") as one, node("py2", "--join", f"py1@127.0.0.1={one.address}") as two:
-        two.until("change", change="up", node="py1@127.0.0.1")
-        two.say("send py1@127.0.0.1 printer lost")
-        dropped = one.until("dropped")
+        two.read_until("change", change="up", node="py1@127.0.0.1")
+        two.write_line("send py1@127.0.0.1 printer lost")
+        dropped = one.read_until("dropped")
         assert {key: dropped[key] for key in ("count", "target", "peer", "reason")} == {
             "count": 1,
             "target": "printer",
             "peer": "py2@127.0.0.1",
             "reason": "unknown_name",
         }
-        one.say("send py1@127.0.0.1 'an odd name' {'so it', is}")
-        assert one.until("dropped")["target"] == "an odd name"
+        one.write_line("send py1@127.0.0.1 'an odd name' {'so it', is}")
+        assert one.read_until("dropped")["target"] == "an odd name"
 
 
 @pytest.mark.slow
@@ -141,7 +141,7 @@ def test_commands_from_a_pipe_wait_for_the_join() -> None:
             assert process.stdin is not None
             process.stdin.write("send py1@127.0.0.1 sink hello ack\n")
             process.stdin.flush()
-            assert one.until("message")["message"] == "hello"
+            assert one.read_until("message")["message"] == "hello"
 
 
 @pytest.mark.slow
@@ -150,15 +150,15 @@ def test_nodes_with_partial_views_broadcast() -> None:
     with node("py1", *views) as one:
         join = f"py1@127.0.0.1={one.address}"
         with node("py2", *views, "--join", join, "--topic", "news", "--topic", "alarms") as two:
-            one.until("change", change="neighbor_up", node="py2@127.0.0.1")
-            two.until("change", change="up", node="py1@127.0.0.1")
-            two.say("broadcast news {hello, all}")
-            assert two.until("broadcasted")["name"] == "news"
-            assert one.until("broadcast", name="news")["message"] == "{hello,all}"
-            one.say("broadcast alarms 1")  # it takes no part in those itself
-            assert two.until("broadcast", name="alarms")["message"] == "1"
-            one.say("broadcast news")
-            assert "NAME TERM" in one.until("error", line="broadcast news")["error"]
+            one.read_until("change", change="neighbor_up", node="py2@127.0.0.1")
+            two.read_until("change", change="up", node="py1@127.0.0.1")
+            two.write_line("broadcast news {hello, all}")
+            assert two.read_until("broadcasted")["name"] == "news"
+            assert one.read_until("broadcast", name="news")["message"] == "{hello,all}"
+            one.write_line("broadcast alarms 1")  # py1 doesn't subscribe to this topic
+            assert two.read_until("broadcast", name="alarms")["message"] == "1"
+            one.write_line("broadcast news")
+            assert "NAME TERM" in one.read_until("error", line="broadcast news")["error"]
 
 
 @pytest.mark.parametrize(
@@ -170,7 +170,9 @@ def test_nodes_with_partial_views_broadcast() -> None:
         (["--manager", "boss"], "boss"),
     ],
 )
-def test_a_manager_is_chosen_soundly(run_cli: RunCli, options: list[str], match: str) -> None:
+def test_invalid_manager_options_are_a_usage_error(
+    run_cli: RunCli, options: list[str], match: str
+) -> None:
     result = run_cli("cluster", "node", "--name", "a@h", *options)
 
     assert result.exit_code == 2
@@ -182,22 +184,22 @@ def test_a_manager_is_chosen_soundly(run_cli: RunCli, options: list[str], match:
 def test_every_manager_runs(manager: str) -> None:
     peers = ["--join", "py9@127.0.0.1=127.0.0.1:9"] if manager == "static" else []
     with node("py1", "--manager", manager, *peers) as one:
-        one.say("members")
-        assert [each["state"] for each in one.until("members")["members"]] == ["self"]
+        one.write_line("members")
+        assert [row["state"] for row in one.read_until("members")["members"]] == ["self"]
 
 
 @pytest.mark.slow
-def test_a_node_finds_another_and_says_what_is_no_source() -> None:
+def test_discover_joins_a_listed_node_and_rejects_an_invalid_source() -> None:
     with (
         node("py1") as one,
         node("py2", "--discover", f"list:127.0.0.1:1,{one.address}") as two,
     ):
-        two.until("change", change="up", node="py1@127.0.0.1")
-        one.until("change", change="up", node="py2@127.0.0.1")
+        two.read_until("change", change="up", node="py1@127.0.0.1")
+        one.read_until("change", change="up", node="py2@127.0.0.1")
     with command("--name", "a@127.0.0.1", "--discover", "mdns:here") as process:
-        _, said = process.communicate(timeout=90)
+        _, stderr = process.communicate(timeout=90)
     assert process.returncode == 2
-    assert "invalid source 'mdns:here': expected list:HOST:PORT" in said
+    assert "invalid source 'mdns:here': expected list:HOST:PORT" in stderr
 
 
 @pytest.mark.medium
@@ -212,35 +214,35 @@ def test_human_readable_output() -> None:
             "send py1@127.0.0.1 odd 1\nnothing\nleave\n"
         )
         process.stdin.flush()
-        out, said = process.communicate(timeout=WAIT_TIMEOUT_S)
+        out, stderr = process.communicate(timeout=WAIT_TIMEOUT_S)
         assert process.returncode == 0
     assert out.splitlines()[0].startswith("py1@127.0.0.1\tself\t127.0.0.1:")
     assert "message\tsink\t<<1,2>>" in out.splitlines()
     lost = "dropped\t1\todd\tpy1@127.0.0.1\tunknown_name\tto receive these, use --inbox odd"
     assert lost in out.splitlines()
     assert "py1@127.0.0.1 has left" in out.splitlines()
-    assert "unknown command 'nothing'" in said
+    assert "unknown command 'nothing'" in stderr
 
 
 @pytest.mark.thorough
-def test_a_node_that_cannot_be_joined_ends_the_command() -> None:
+def test_failed_join_exits_with_status_4() -> None:
     with (
         node("other") as other,
         command("--name", "a@127.0.0.1", "--join", f"b@127.0.0.1={other.address}") as process,
     ):
-        _, said = process.communicate(timeout=90)
+        _, stderr = process.communicate(timeout=90)
     assert process.returncode == 4
-    assert "join b@127.0.0.1" in said
+    assert "join b@127.0.0.1" in stderr
 
 
 @pytest.mark.medium
-def test_an_address_in_use_ends_the_command() -> None:
+def test_address_in_use_exits_with_status_4() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         with command("--name", "a@127.0.0.1", "--listen", address) as process:
-            _, said = process.communicate(timeout=90)
+            _, stderr = process.communicate(timeout=90)
     assert process.returncode == 4
-    assert f"cannot listen at {address}: address already in use; choose" in said
+    assert f"cannot listen at {address}: address already in use; choose" in stderr
 
 
 @pytest.mark.parametrize(
@@ -269,7 +271,7 @@ def test_invalid_options_fail_immediately(
 def test_node_exits_when_its_output_is_closed() -> None:
     with node("py1") as one:
         one.process.stdout.close()
-        one.say("members")
+        one.write_line("members")
 
         assert one.process.wait(WAIT_TIMEOUT_S) == 0
 
@@ -291,4 +293,4 @@ def test_commands_accept_tabs_quoted_topics_and_undecodable_bytes() -> None:
         two.process.stdin.buffer.write(b"broadcast\t'odd name' <<\"\x81\">>\n")
         two.process.stdin.buffer.flush()
 
-        assert one.until("broadcast", name="odd name")["message"] == "<<129>>"
+        assert one.read_until("broadcast", name="odd name")["message"] == "<<129>>"

@@ -25,7 +25,7 @@ def scenario(workdir: Path) -> Path:
     return path
 
 
-def test_a_scenario_is_simulated(run_cli: RunCli, scenario: Path) -> None:
+def test_scenario_prints_a_row_and_a_summary(run_cli: RunCli, scenario: Path) -> None:
     result = run_cli("cluster", "simulate", "half.toml")
 
     assert result.exit_code == 0
@@ -35,7 +35,7 @@ def test_a_scenario_is_simulated(run_cli: RunCli, scenario: Path) -> None:
 
 
 @pytest.mark.medium
-def test_the_report_in_json_is_the_same_byte_for_byte(run_cli: RunCli, scenario: Path) -> None:
+def test_json_report_is_reproducible(run_cli: RunCli, scenario: Path) -> None:
     one = run_cli("cluster", "simulate", "half.toml", "--json", "--set", "seed=7")
     two = run_cli("cluster", "simulate", "half.toml", "--json", "--set", "seed=7")
 
@@ -47,13 +47,13 @@ def test_the_report_in_json_is_the_same_byte_for_byte(run_cli: RunCli, scenario:
 
 
 @pytest.mark.medium
-def test_a_plot_is_drawn(run_cli: RunCli, scenario: Path, workdir: Path) -> None:
+def test_plot_option_writes_an_svg_file(run_cli: RunCli, scenario: Path, workdir: Path) -> None:
     run_cli("cluster", "simulate", "half.toml", "--plot", "half.svg")
 
     assert (workdir / "half.svg").read_text(encoding="utf-8").startswith("<svg ")
 
 
-def test_a_table_is_shown_on_a_terminal(
+def test_terminal_output_has_column_headers(
     run_cli: RunCli, scenario: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
@@ -82,7 +82,7 @@ def test_progress_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.parametrize(
-    ("arguments", "code", "said"),
+    ("arguments", "code", "message"),
     [
         (("none.toml",), 4, "No such file or directory: none.toml"),
         (
@@ -97,10 +97,10 @@ def test_progress_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> Non
     ids=["missing", "nodes", "change", "seed", "nothing"],
 )
 def test_errors_are_reported_in_one_line(
-    run_cli: RunCli, scenario: Path, arguments: tuple[str, ...], code: int, said: str
+    run_cli: RunCli, scenario: Path, arguments: tuple[str, ...], code: int, message: str
 ) -> None:
     result = run_cli("cluster", "simulate", *arguments)
 
     assert result.exit_code == code
-    assert said in result.stderr
+    assert message in result.stderr
     assert "Traceback" not in result.stderr

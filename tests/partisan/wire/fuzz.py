@@ -45,13 +45,13 @@ SMALL_LIMITS = Limits(depth=16, elements=200, inflated=1_000, integer=64)
 
 def load_corpus() -> list[bytes]:
     """Return the distinct recorded frames."""
-    found: dict[bytes, None] = {}
+    frames: dict[bytes, None] = {}
     for path in sorted(RECORDINGS.glob("*.jsonl")):
         for line in path.read_text(encoding="utf-8").splitlines():
             raw = bytes.fromhex(json.loads(line).get("hex", ""))
             if 0 < len(raw) <= MAX_SEED_BYTES:
-                found[raw] = None
-    return list(found)
+                frames[raw] = None
+    return list(frames)
 
 
 def flip_bit(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
@@ -105,18 +105,16 @@ def replace_body(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
 
 
 MUTATIONS: tuple[Callable[[bytearray, random.Random, list[bytes]], None], ...] = (
-    *(
-        flip_bit,
-        replace_tag,
-        truncate,
-        delete_bytes,
-        insert_bytes,
-        splice,
-        repeat_bytes,
-        replace_length,
-        compress,
-        replace_body,
-    ),
+    flip_bit,
+    replace_tag,
+    truncate,
+    delete_bytes,
+    insert_bytes,
+    splice,
+    repeat_bytes,
+    replace_length,
+    compress,
+    replace_body,
 )
 
 
@@ -130,7 +128,7 @@ def generate_case(rng: random.Random, corpus: list[bytes]) -> bytes:
 
 
 def check_decoders(raw: bytes) -> str:
-    """Assert that all decoders agree on `raw`, and return "decoded" or "refused"."""
+    """Assert that all decoders agree on `raw`, and return "decoded" or "rejected"."""
     term: Term = None
     decode_error: DecodeError | None = None
     try:
@@ -150,50 +148,50 @@ def check_decoders(raw: bytes) -> str:
     else:
         assert decode_error is None
 
-    found = None
+    forwarded = None
     fast_path_error: DecodeError | None = None
     try:
-        found = decode_forward(b"before" + raw + b"after", 6, 6 + len(raw))
+        forwarded = decode_forward(b"before" + raw + b"after", 6, 6 + len(raw))
     except DecodeError as error:
         fast_path_error = error
     if fast_path_error is not None:
         assert decode_error is not None
         assert fast_path_error.offset >= 0
-    elif found is not None:
+    elif forwarded is not None:
         assert decode_error is None
         assert isinstance(term, tuple)
-        assert same((term[1], term[2]), found)
+        assert same((term[1], term[2]), forwarded)
 
     stream = frame(raw) + raw
     reader = FrameReader(limit=10_000)
-    cuts = len(stream) // 3
+    third = len(stream) // 3
     try:
         frames = [
             payload
-            for piece in (stream[:cuts], stream[cuts : 2 * cuts], stream[2 * cuts :])
+            for piece in (stream[:third], stream[third : 2 * third], stream[2 * third :])
             for payload in reader.feed(piece)
         ]
     except FrameError:
         frames = [raw]
     assert frames[0] == raw
-    return "decoded" if decode_error is None else "refused"
+    return "decoded" if decode_error is None else "rejected"
 
 
 def check_term(term: Term) -> None:
     """Assert that a term can be encoded, compared, formatted and parsed."""
-    again = decode(encode(term))
-    assert same(again, term)
-    assert compare(again, term) == 0
+    round_tripped = decode(encode(term))
+    assert same(round_tripped, term)
+    assert compare(round_tripped, term) == 0
     assert same(messages.parse(term).term(), term)
     assert same(messages.parse_payload(term).term(), term)
     format_term(term, limit=10_000)
     target(term)
     for kind in (NodeSpec, RemoteRef):
         try:
-            read = kind.parse(term)
+            parsed = kind.parse(term)
         except ValueError:
             continue
-        assert kind.parse(read.term()) == read
+        assert kind.parse(parsed.term()) == parsed
 
 
 def run(cases: int, seed: int) -> Counter[str]:
@@ -231,7 +229,7 @@ def main(arguments: list[str] | None = None) -> int:
     elapsed_s = time.perf_counter() - started_at
     print(
         f"{options.cases} cases, seed {options.seed}: {counts['decoded']} decoded,"
-        f" {counts['refused']} refused; {elapsed_s:.0f} s, {peak} MiB at most"
+        f" {counts['rejected']} rejected; {elapsed_s:.0f} s, {peak} MiB peak"
     )
     return 0
 

@@ -64,7 +64,7 @@ FUN = fun(FUN_BODY + FUN_PID + b"a\x01")
         (b"r\x00\x01" + NODE + pack(">BI", 3, 9), Reference(Atom("n@h"), 3, (9,))),
         (b"X" + b"w\x04true" + bytes(12), Pid(Atom("true"), 0, 0, 0)),
         (b"X" + b"w\x05false" + bytes(12), Pid(Atom("false"), 0, 0, 0)),
-        # A list goes on in its tail.
+        # A list may continue in its tail.
         (b"l\x00\x00\x00\x01a\x01l\x00\x00\x00\x01a\x02j", [1, 2]),
         (b"l\x00\x00\x00\x01a\x01k\x00\x01\x02", [1, 2]),
         (b"l\x00\x00\x00\x00j", []),
@@ -74,7 +74,7 @@ FUN = fun(FUN_BODY + FUN_PID + b"a\x01")
         (FUN, Fun(Atom("m"), 7, 9, FUN)),
     ],
 )  # fmt: skip
-def test_forms_that_a_modern_node_does_not_write_are_read(raw: bytes, term: Term) -> None:
+def test_legacy_and_noncanonical_encodings_decode(raw: bytes, term: Term) -> None:
     assert decode(b"\x83" + raw) == term
     assert type(decode(b"\x83" + raw)) is type(term)
 
@@ -86,7 +86,7 @@ def test_forms_that_a_modern_node_does_not_write_are_read(raw: bytes, term: Term
         (b"\x83", 1, "end of data"),
         (b"\x82a\x01", 0, "starts with byte 131"),
         (b"\x83a\x01\x00", 3, "1 bytes follow"),
-        (b"\x83h\x00\x00\x01\x00", 3, "3 bytes follow"),  # the original's tuples beyond 255
+        (b"\x83h\x00\x00\x01\x00", 3, "3 bytes follow"),  # how Partisan writes a tuple of 256
         (b"\x83\xff", 1, "unknown tag 255"),
         (b"\x83R\x00", 1, "unknown tag 82"),
         (b"\x83h\x02a\x01", 5, "end of data"),
@@ -139,7 +139,9 @@ def test_forms_that_a_modern_node_does_not_write_are_read(raw: bytes, term: Term
         (b"\x83P\x00", 3, "end of data"),
     ],
 )  # fmt: skip
-def test_anything_else_is_one_error_with_its_offset(raw: bytes, offset: int, reason: str) -> None:
+def test_invalid_data_raises_decode_error_with_its_offset(
+    raw: bytes, offset: int, reason: str
+) -> None:
     with pytest.raises(DecodeError, match=reason) as caught:
         decode(raw)
 
@@ -153,7 +155,7 @@ def nested(form: bytes, times: int, end: bytes = b"j") -> bytes:
 
 
 @pytest.mark.parametrize("form", [b"h\x01", b"i\0\0\0\x01", b"l\0\0\0\x01", b"t\0\0\0\x01a\x01"])
-def test_terms_nest_only_so_deep(form: bytes) -> None:
+def test_nesting_depth_is_limited(form: bytes) -> None:
     decode(nested(form, 128))
 
     with pytest.raises(DecodeError, match="deeper than 128") as caught:
@@ -165,7 +167,7 @@ def test_terms_nest_only_so_deep(form: bytes) -> None:
         decode(nested(form, 4), limits=Limits(depth=3))
 
 
-def test_funs_nest_only_so_deep() -> None:
+def test_depth_limit_applies_to_funs() -> None:
     raw = b"a\x01"
     for _ in range(3):
         raw = fun(FUN_BODY + FUN_PID + raw)
@@ -175,25 +177,25 @@ def test_funs_nest_only_so_deep() -> None:
         decode(b"\x83" + raw, limits=Limits(depth=2))
 
 
-def test_a_full_stack_is_no_crash() -> None:
+def test_stack_exhaustion_raises_decode_error() -> None:
     raw = nested(b"h\x01", 100)
     forward = b"\x83h\x03w\x0fforward_messagew\x01a" + nested(b"h\x01", 100)[1:]
 
-    def fill(depth: int, call: Callable[[], object]) -> None:
+    def call_at_depth(depth: int, call: Callable[[], object]) -> None:
         if depth:
-            fill(depth - 1, call)
+            call_at_depth(depth - 1, call)
         else:
             call()
 
-    room = sys.getrecursionlimit()
+    recursion_limit = sys.getrecursionlimit()
 
-    def fill_more_and_more(call: Callable[[], object]) -> None:
-        for depth in range(room - 300, room):
-            fill(depth, call)
+    def call_at_increasing_depths(call: Callable[[], object]) -> None:
+        for depth in range(recursion_limit - 300, recursion_limit):
+            call_at_depth(depth, call)
 
     for call in (lambda: decode(raw), lambda: decode_next(raw), lambda: decode_forward(forward)):
         with pytest.raises(DecodeError, match="stack"):
-            fill_more_and_more(call)
+            call_at_increasing_depths(call)
 
 
 @pytest.mark.parametrize(
@@ -207,16 +209,16 @@ def test_a_full_stack_is_no_crash() -> None:
         (b"\x83l\0\0\0\x01h\x02jjj", Limits(elements=2)),
     ],
 )
-def test_elements_are_counted(raw: bytes, limits: Limits) -> None:
+def test_element_count_is_limited(raw: bytes, limits: Limits) -> None:
     decode(raw)
 
     with pytest.raises(DecodeError, match="exceeds the limit of"):
         decode(raw, limits=limits)
 
 
-def test_large_frames_are_counted_with_the_default_limits_too() -> None:
-    amount = 4 * 1024 * 1024 + 1
-    body = b"l" + pack(">I", amount) + b"j" * (amount + 1)
+def test_default_element_limit_applies_to_large_frames() -> None:
+    count = 4 * 1024 * 1024 + 1
+    body = b"l" + pack(">I", count) + b"j" * (count + 1)
     forward = b"\x83h\x03w\x0fforward_messagew\x04sink"
 
     for case in (b"\x83" + body, b"\x83P" + pack(">I", len(body)) + zlib.compress(body, 1)):
@@ -224,7 +226,7 @@ def test_large_frames_are_counted_with_the_default_limits_too() -> None:
             decode(case)
     with pytest.raises(DecodeError, match="exceeds the limit of"):
         decode_forward(forward + body)
-    large = b"x" * amount
+    large = b"x" * count
     assert decode_forward(forward + encode((large,))[1:]) == ("sink", (large,))
 
 
@@ -257,17 +259,17 @@ def test_declared_length_allocates_no_memory(raw: bytes) -> None:
 
 
 @pytest.mark.parametrize("value", [b"a\x01", b"j"])
-def test_keys_made_to_collide_are_refused(value: bytes) -> None:
-    def colliding(amount: int) -> bytes:
+def test_map_with_many_colliding_keys_is_rejected(value: bytes) -> None:
+    def colliding(count: int) -> bytes:
         modulus = sys.hash_info.modulus
-        keys = [encode(1 + each * modulus)[1:] for each in range(amount)]
-        return b"\x83t" + pack(">I", amount) + b"".join([key + value for key in keys])
+        keys = [encode(1 + index * modulus)[1:] for index in range(count)]
+        return b"\x83t" + pack(">I", count) + b"".join([key + value for key in keys])
 
     assert len(decode(colliding(64))) == 64  # type: ignore[arg-type]
-    began = process_time()
+    started_at = process_time()
     with pytest.raises(DecodeError, match="same hash"):
         decode(colliding(20_000))
-    assert process_time() - began < 10
+    assert process_time() - started_at < 10
 
 
 def test_large_maps_decode() -> None:
@@ -276,36 +278,36 @@ def test_large_maps_decode() -> None:
     assert decode(encode(term)) == term
 
 
-def test_keys_that_no_dictionary_takes_cannot_collide() -> None:
+def test_collision_limit_does_not_apply_to_unhashable_keys() -> None:
     modulus = sys.hash_info.modulus
-    amount = 2_000
-    keys = [encode([1 + each * modulus, {}])[1:] for each in range(amount)]
-    raw = b"\x83t" + pack(">I", amount) + b"".join([key + b"j" for key in keys])
+    count = 2_000
+    keys = [encode([1 + index * modulus, {}])[1:] for index in range(count)]
+    raw = b"\x83t" + pack(">I", count) + b"".join([key + b"j" for key in keys])
 
     term = decode(raw)
 
     assert isinstance(term, TermMap)
-    assert len(term) == amount
+    assert len(term) == count
 
 
-def test_maps_as_keys_of_maps_take_linear_time() -> None:
+def test_nested_map_keys_decode_in_bounded_time() -> None:
     raw = b"j"
     for _ in range(100):
         raw = b"t\0\0\0\x02" + raw + b"ja\x01" + encode([*range(300)])[1:]
 
-    began = process_time()
+    started_at = process_time()
     decode(b"\x83" + raw)
-    assert process_time() - began < 10
+    assert process_time() - started_at < 10
 
 
-def test_atoms_are_remembered_to_a_bound() -> None:
+def test_atom_cache_is_bounded() -> None:
     for number in range(10_000):
         assert decode(encode(Atom(f"atom {number}"))) == f"atom {number}"
 
     assert len(_ATOM_CACHE) <= 4096
 
 
-def test_the_fast_path_reads_forwarded_messages_only() -> None:
+def test_decode_forward_only_matches_messages_to_a_name() -> None:
     sink = Atom("sink")
     forward = Atom("forward_message")
 
@@ -336,7 +338,9 @@ def test_the_fast_path_reads_forwarded_messages_only() -> None:
         (b"w\x02\xc3\x28a\x01", 22, "not UTF-8"),
     ],
 )
-def test_the_fast_path_has_the_same_errors(rest: bytes, offset: int, reason: str) -> None:
+def test_decode_forward_reports_offsets_relative_to_the_frame(
+    rest: bytes, offset: int, reason: str
+) -> None:
     raw = b"\x83h\x03w\x0fforward_message" + rest
 
     for before, after in ((b"", b""), (b"before", b"w\x01ah\x03")):

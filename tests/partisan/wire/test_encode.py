@@ -58,7 +58,7 @@ class Names(list[Term]):
     __slots__ = ()
 
 
-WRITTEN: list[tuple[Term, bytes]] = [
+ENCODINGS: list[tuple[Term, bytes]] = [
     (0, b"a\x00"),
     (255, b"a\xff"),
     (256, b"b\x00\x00\x01\x00"),
@@ -112,8 +112,8 @@ WRITTEN: list[tuple[Term, bytes]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize(("term", "raw"), WRITTEN, ids=map(str, range(len(WRITTEN))))
-def test_terms_are_written_as_a_current_node_writes_them(term: Term, raw: bytes) -> None:
+@pytest.mark.parametrize(("term", "raw"), ENCODINGS, ids=map(str, range(len(ENCODINGS))))
+def test_term_encodes_to_the_expected_bytes(term: Term, raw: bytes) -> None:
     assert encode(term) == b"\x83" + raw
     assert encode((term,)) == b"\x83h\x01" + raw
     assert encode_forward(Atom("sink"), term) == b"\x83h\x03w\x0fforward_messagew\x04sink" + raw
@@ -156,39 +156,39 @@ def test_too_deep_or_cyclic_term_is_an_error() -> None:
         return term
 
     assert decode(encode(nested(128))) == nested(128)
-    endless: list[Term] = []
-    endless.append(endless)
+    cyclic: list[Term] = []
+    cyclic.append(cyclic)
     deep_map: Term = {}
     for _ in range(128):
         deep_map = {1: deep_map}
-    for term in (nested(129), endless, {1: endless}, deep_map, ImproperList((nested(128),), 1)):
+    for term in (nested(129), cyclic, {1: cyclic}, deep_map, ImproperList((nested(128),), 1)):
         with pytest.raises(EncodeError, match="deeper than 128"):
             encode(term)
     with pytest.raises(EncodeError, match="deeper than 128"):
         encode_forward(NODE, nested(128))
 
 
-def test_a_full_stack_is_no_crash() -> None:
+def test_stack_exhaustion_raises_encode_error() -> None:
     term: Term = []
     for _ in range(100):
         term = [term]
 
-    def fill(depth: int, call: Callable[[], object]) -> None:
+    def call_at_depth(depth: int, call: Callable[[], object]) -> None:
         if depth:
-            fill(depth - 1, call)
+            call_at_depth(depth - 1, call)
         else:
             call()
 
-    def fill_more_and_more(call: Callable[[], object]) -> None:
+    def call_at_increasing_depths(call: Callable[[], object]) -> None:
         for depth in range(sys.getrecursionlimit() - 300, sys.getrecursionlimit()):
-            fill(depth, call)
+            call_at_depth(depth, call)
 
     for call in (lambda: encode(term), lambda: encode_forward(NODE, term)):
         with pytest.raises(EncodeError, match="stack"):
-            fill_more_and_more(call)
+            call_at_increasing_depths(call)
 
 
-def test_compression_is_kept_where_it_pays() -> None:
+def test_compression_is_only_used_if_it_saves_space() -> None:
     text = b"abcdefgh" * 100
 
     packed = encode(text, compression=9)
@@ -197,7 +197,7 @@ def test_compression_is_kept_where_it_pays() -> None:
     assert encode(b"short", compression=9) == encode(b"short")
 
 
-def test_forms_are_remembered_to_a_bound() -> None:
+def test_atom_and_prefix_caches_are_bounded() -> None:
     for number in range(10_000):
         encode_forward(Atom(f"process {number}"), 1)
 
@@ -206,7 +206,7 @@ def test_forms_are_remembered_to_a_bound() -> None:
 
 
 def test_length_beyond_four_bytes_is_an_error() -> None:
-    large = bytes(2**32)  # zeros that nobody reads take no memory
+    large = bytes(2**32)  # untouched zero pages use no memory
 
     calls: list[Callable[[], bytes]] = [lambda: encode(large), lambda: encode_forward(NODE, large)]
     for call in calls:
@@ -216,15 +216,15 @@ def test_length_beyond_four_bytes_is_an_error() -> None:
         frame(large)
 
 
-def test_an_integer_that_no_decoder_would_take_is_an_error() -> None:
-    longest = (1 << 8 * 524_288) - 1
+def test_integer_above_the_decoder_limit_is_rejected() -> None:
+    largest = (1 << 8 * 524_288) - 1
 
-    assert decode(encode(-longest)) == -longest
+    assert decode(encode(-largest)) == -largest
     with pytest.raises(EncodeError, match="at most 524288 bytes, not 524289; send a binary"):
-        encode(longest + 1)
+        encode(largest + 1)
 
 
-def test_a_message_that_stands_in_others_nests_less_deep() -> None:
+def test_within_reduces_the_allowed_depth() -> None:
     term: Any = []
     for _ in range(124):
         term = (term,)

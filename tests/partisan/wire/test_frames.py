@@ -14,69 +14,69 @@ from heliograph.partisan.wire import FRAME_LIMIT, FrameReader, frame
 
 @pytest.mark.medium
 @given(st.lists(st.binary(max_size=40)), st.data())
-def test_frames_come_out_as_they_went_in_however_they_are_cut(
-    payloads: list[bytes], data: st.DataObject
-) -> None:
+def test_frames_round_trip_for_any_chunking(payloads: list[bytes], data: st.DataObject) -> None:
     stream = b"".join(map(frame, payloads))
     cuts = sorted(data.draw(st.lists(st.integers(0, len(stream)))))
     reader = FrameReader()
 
-    found = [
+    frames = [
         payload
         for start, end in zip([0, *cuts], [*cuts, len(stream)], strict=True)
         for payload in reader.feed(stream[start:end])
     ]
 
-    assert found == payloads
+    assert frames == payloads
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("piece", [1, 3, 4096, 5000, 70_000])
-def test_a_large_frame_comes_in_pieces(piece: int) -> None:
+@pytest.mark.parametrize("chunk_size", [1, 3, 4096, 5000, 70_000])
+def test_large_frame_is_reassembled(chunk_size: int) -> None:
     payload = bytes(range(256)) * 800
     stream = frame(payload) + frame(b"next")
     reader = FrameReader()
 
-    found = [
-        each
-        for start in range(0, len(stream), piece)
-        for each in reader.feed(stream[start : start + piece])
+    frames = [
+        received
+        for start in range(0, len(stream), chunk_size)
+        for received in reader.feed(stream[start : start + chunk_size])
     ]
 
-    assert found == [payload, b"next"]
+    assert frames == [payload, b"next"]
 
 
-def test_pieces_of_all_sizes_stay_in_order() -> None:
+def test_chunks_of_mixed_sizes_stay_in_order() -> None:
     payload = bytes(range(256)) * 100
     stream = frame(payload)
     reader = FrameReader()
     start = 0
-    found: list[bytes] = []
+    frames: list[bytes] = []
     for size in (10, 5000, 10, 10, 4090, 6000, 1, 20_000):
-        found += reader.feed(stream[start : start + size])
+        frames += reader.feed(stream[start : start + size])
         start += size
 
-    assert found == [payload]
+    assert frames == [payload]
 
 
 @pytest.mark.slow
-def test_a_frame_of_many_small_pieces_takes_little_more_than_its_own_size() -> None:
+def test_memory_is_bounded_for_one_byte_chunks() -> None:
     size = 300_000
     stream = frame(bytes(size))
     reader = FrameReader()
 
     tracemalloc.start()
     try:
-        found = [each for at in range(len(stream)) for each in reader.feed(stream[at : at + 1])]
+        frames = [
+            received for i in range(len(stream)) for received in reader.feed(stream[i : i + 1])
+        ]
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
 
-    assert found == [bytes(size)]
+    assert frames == [bytes(size)]
     assert peak < 3 * size
 
 
-def test_a_frame_announced_takes_no_memory_before_it_comes() -> None:
+def test_declared_frame_length_allocates_no_memory() -> None:
     reader = FrameReader()
 
     tracemalloc.start()
@@ -89,7 +89,7 @@ def test_a_frame_announced_takes_no_memory_before_it_comes() -> None:
     assert peak < 10_000
 
 
-def test_a_frame_beyond_the_limit_is_an_error_after_those_before_it() -> None:
+def test_oversized_frame_raises_after_earlier_frames_are_yielded() -> None:
     reader = FrameReader(limit=10)
     frames = reader.feed(frame(b"x" * 10) + b"\x00\x00\x00\x0b")
 
@@ -98,12 +98,12 @@ def test_a_frame_beyond_the_limit_is_an_error_after_those_before_it() -> None:
         next(frames)
     assert (caught.value.length, caught.value.limit) == (11, 10)
     assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)
-    # HTTP, as often as not.
+    # The usual cause is an HTTP client.
     with pytest.raises(FrameError, match="a different protocol"):
         list(FrameReader().feed(b"GET / HTTP/1.1\r\n"))
 
 
-def test_a_limit_allows_something() -> None:
+def test_zero_limit_is_rejected() -> None:
     with pytest.raises(ValueError, match="at least 1 byte, not 0"):
         FrameReader(limit=0)
 

@@ -9,13 +9,13 @@ from heliograph.partisan.wire import DEFAULT_LIMITS, Limits
 
 
 @pytest.mark.parametrize("name", ["depth", "elements", "inflated", "integer"])
-def test_every_limit_allows_something(name: str) -> None:
+def test_zero_limit_is_rejected(name: str) -> None:
     options: dict[str, Any] = {name: 0}
     with pytest.raises(ValueError, match=f"{name} must be at least 1"):
         Limits(**options)
 
 
-def test_the_depth_is_what_the_stack_is_good_for() -> None:
+def test_depth_above_256_is_rejected() -> None:
     assert Limits(depth=256) != DEFAULT_LIMITS
     with pytest.raises(ValueError, match="at most 256, got 257"):
         Limits(depth=257)

@@ -15,7 +15,7 @@ DATA = Path(__file__).parents[2] / "data" / "partisan"
 SPEC = "#{name => n, listen_addrs => [], channels => #{}}"
 
 
-def recorded() -> list[Term]:
+def recorded_terms() -> list[Term]:
     return [
         decode(bytes.fromhex(entry["hex"]))
         for path in sorted(DATA.glob("*.jsonl"))
@@ -26,9 +26,9 @@ def recorded() -> list[Term]:
 
 
 @pytest.mark.medium
-def test_every_recorded_message_is_known_and_is_itself_again() -> None:
+def test_every_recorded_message_parses_and_round_trips() -> None:
     counts: Counter[str] = Counter()
-    for term in recorded():
+    for term in recorded_terms():
         message = messages.parse(term)
         counts[type(message).__name__] += 1
         assert same(message.term(), term)
@@ -51,7 +51,7 @@ def broadcast(text: str) -> str:
     return f"{{forward_message,partisan_plumtree_broadcast,{{'$gen_cast',{text}}}}}"
 
 
-# A term for each class, so that none is left out.
+# An example term for every message class.
 EXAMPLES: dict[str, str] = {
     "Hello": "{hello,n}",
     "ClientHello": "{hello,n,undefined}",
@@ -99,7 +99,7 @@ EXAMPLES: dict[str, str] = {
     "SwitchReply": f"{{switch_reply,true,{SPEC},{SPEC},{SPEC},{SPEC}}}",
     "Shuffle": f"{{shuffle,[{SPEC}],5,{SPEC}}}",
     "ShuffleReply": f"{{shuffle_reply,[],{SPEC}}}",
-    # None of these has a tag that the table goes by.
+    # These aren't registered by tag.
     "HelloRefused": "{hello,{error,pang}}",
     "Gossip": strategy(f"{{{SPEC},{{full_v1,a,b}}}}"),
 }  # fmt: skip
@@ -120,7 +120,7 @@ def test_every_message_has_an_example() -> None:
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_a_message_is_what_its_term_is(name: str) -> None:
+def test_message_round_trips(name: str) -> None:
     term = parse_term(EXAMPLES[name])
 
     message = messages.parse(term)
@@ -131,7 +131,7 @@ def test_a_message_is_what_its_term_is(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", PAYLOADS)
-def test_a_payload_is_what_its_term_is(name: str) -> None:
+def test_payload_round_trips(name: str) -> None:
     term = parse_term(PAYLOADS[name])
 
     message = messages.parse_payload(term)
@@ -140,7 +140,7 @@ def test_a_payload_is_what_its_term_is(name: str) -> None:
     assert same(message.term(), term)
 
 
-def test_fields_are_what_they_stand_for() -> None:
+def test_fields_are_converted_to_their_declared_types() -> None:
     acked = messages.parse(parse_term(EXAMPLES["AckedForward"]))
     assert acked == messages.AckedForward(
         source=Atom("n"),
@@ -154,7 +154,7 @@ def test_fields_are_what_they_stand_for() -> None:
     )
 
 
-def test_an_acknowledgement_that_nothing_wraps_is_taken_too() -> None:
+def test_ack_without_an_envelope_is_accepted() -> None:
     clock = messages.Clock(messages.UNDEFINED, ((Atom("n"), 6),))
 
     bare = messages.parse(parse_term("{ack,{undefined,[{n,6}]}}"))
@@ -162,11 +162,11 @@ def test_an_acknowledgement_that_nothing_wraps_is_taken_too() -> None:
     assert messages.parse(bare.term()) == bare
 
 
-def test_a_reply_repeats_the_tag_of_its_call() -> None:
+def test_reply_is_a_pair_of_tag_and_result() -> None:
     assert messages.Reply(Atom("tag"), 5).term() == (Atom("tag"), 5)
 
 
-def test_messages_to_others_are_for_them_to_understand() -> None:
+def test_unrecognized_payload_parses_as_a_plain_forward() -> None:
     for to in ("sink", "partisan_monitor", "partisan_rpc_backend", "partisan_plumtree_broadcast"):
         assert messages.parse_forward(Atom(to), (Atom("hello"), 1)) == messages.Forward(
             Atom(to), (Atom("hello"), 1)
@@ -208,8 +208,8 @@ def test_invalid_message_is_preserved_with_the_reason(text: str, reason: str) ->
     assert same(message.term(), term)
 
 
-def test_messages_are_small_and_may_be_keys() -> None:
+def test_messages_use_slots_and_are_hashable() -> None:
     for kind in _SHAPES.values():
         assert issubclass(kind, Message)
-        assert not hasattr(kind, "__dict__") or "__dict__" not in kind.__slots__
+        assert not hasattr(object.__new__(kind), "__dict__")
     assert len({messages.Hello(Atom("n")), messages.Hello(Atom("n"))}) == 1

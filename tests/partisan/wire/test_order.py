@@ -24,7 +24,7 @@ from heliograph.partisan.wire import (
 )
 from tests.partisan.wire.strategies import terms
 
-N = Atom("n@h")
+NODE = Atom("n@h")
 
 ASCENDING: list[Term] = [
     # Numbers by value, however large.
@@ -32,20 +32,20 @@ ASCENDING: list[Term] = [
     # Atoms by code points.
     Atom(""), Atom("B"), Atom("a"), Atom("ab"), False, Atom("tru"), True, Atom("trues"), Atom("é"),
     Atom("λ"),
-    Reference(N, 1, (9, 1)), Reference(N, 1, (1, 2)),
-    Fun(N, 1, 2, b""), Export(N, N, 1), Export(N, N, 2),
-    Port(N, 1, 1), Port(N, 2, 1),
-    Pid(N, 5, 0, 1), Pid(N, 6, 0, 1), Pid(N, 1, 1, 1),
+    Reference(NODE, 1, (9, 1)), Reference(NODE, 1, (1, 2)),
+    Fun(NODE, 1, 2, b""), Export(NODE, NODE, 1), Export(NODE, NODE, 2),
+    Port(NODE, 1, 1), Port(NODE, 2, 1),
+    Pid(NODE, 5, 0, 1), Pid(NODE, 6, 0, 1), Pid(NODE, 1, 1, 1),
     # Tuples by size, then by elements.
     (), (9,), (1, 2), (1, 3), (2, 1),
     # Maps by size, then by keys, then by values; integers as keys come before floats.
     {}, {1: 9}, {2: 1}, {1.0: 0}, {Atom("a"): 1}, {Atom("a"): 2}, {Atom("b"): 0},
     {1: 1, 3: 1}, {2: 0, 3: 0}, {2: 1, 3: 0}, TermMap([(2, 0), ([], 0)]),
-    # Lists by elements, and what follows them.
+    # Lists by elements, then by tail.
     [], ImproperList((1,), 1), ImproperList((1,), (1,)), [1], ImproperList((1, 2), 3), [1, 2],
     [1, 3],
     ImproperList((1, 3), b""), [2],
-    # Bits from the first on.
+    # Bit strings bit by bit.
     b"", b"\x00", b"\x00\x01", BitString(b"\x80", 1), b"\x80", b"\x80\x00", b"\xff",
 ]  # fmt: skip
 
@@ -59,12 +59,12 @@ def test_shuffled_terms_sort_back_into_order() -> None:
     shuffled = ASCENDING[:]
     random.Random(5).shuffle(shuffled)
 
-    assert [exact(each) for each in sorted(shuffled, key=order_key)] == [
-        exact(each) for each in ASCENDING
+    assert [exact(term) for term in sorted(shuffled, key=order_key)] == [
+        exact(term) for term in ASCENDING
     ]
 
 
-def test_integers_and_floats_of_one_value_come_together_but_not_as_keys() -> None:
+def test_equal_integers_and_floats_compare_equal_except_as_map_keys() -> None:
     assert compare(1, 1.0) == 0
     assert compare((1, [1.0]), (1.0, [1])) == 0
     assert compare({Atom("a"): 1}, {Atom("a"): 1.0}) == 0
@@ -75,13 +75,13 @@ def test_integers_and_floats_of_one_value_come_together_but_not_as_keys() -> Non
 
 
 def test_references_compare_by_value() -> None:
-    assert compare(Reference(N, 1, (7,)), Reference(N, 1, (7, 0, 0))) == 0
-    assert compare(Reference(N, 1, (7, 0, 0)), Reference(N, 1, (6, 1))) == -1
+    assert compare(Reference(NODE, 1, (7,)), Reference(NODE, 1, (7, 0, 0))) == 0
+    assert compare(Reference(NODE, 1, (7, 0, 0)), Reference(NODE, 1, (6, 1))) == -1
 
 
 @pytest.mark.slow
 @given(terms, terms, terms)
-def test_the_order_is_one(a: Term, b: Term, c: Term) -> None:
+def test_order_is_total(a: Term, b: Term, c: Term) -> None:
     assert compare(a, a) == 0
     assert compare(a, b) == -compare(b, a)
     if compare(a, b) <= 0 and compare(b, c) <= 0:

@@ -39,7 +39,7 @@ FORMS: list[tuple[RefKind, str, RefFormat, str]] = [
 
 
 @pytest.mark.parametrize(("kind", "numbers", "form", "text"), FORMS)
-def test_references_have_three_formats(
+def test_reference_round_trips_in_each_format(
     kind: RefKind, numbers: str, form: RefFormat, text: str
 ) -> None:
     ref = RemoteRef(NODE, kind, numbers)
@@ -50,7 +50,7 @@ def test_references_have_three_formats(
 
 
 @pytest.mark.parametrize("form", ["improper_list", "tuple", "uri"])
-def test_an_alias_is_a_reference_to_be_used_once(form: RefFormat) -> None:
+def test_alias_round_trips_in_each_format(form: RefFormat) -> None:
     ref = RemoteRef(NODE, "ref", "0.1.2.3", alias=True)
     term = ref.term(form)
 
@@ -59,13 +59,13 @@ def test_an_alias_is_a_reference_to_be_used_once(form: RefFormat) -> None:
     assert RemoteRef.parse(term) == ref
 
 
-def test_an_alias_is_written_as_the_original_writes_it() -> None:
+def test_alias_has_partisans_format() -> None:
     ref = RemoteRef(NODE, "ref", "0.1.2.3", alias=True)
 
     assert format_term(ref.term()) == "[alias,'n1@127.0.0.1'|<<\"#Ref<0.1.2.3>\">>]"
 
 
-def test_a_uri_may_be_padded_or_have_more_to_it() -> None:
+def test_uri_padding_and_suffix_are_ignored() -> None:
     uri = b"partisan:pid:n1@127.0.0.1:0.9.0:"
 
     assert RemoteRef.parse(uri.ljust(65, b"\31")) == RemoteRef(NODE, "pid", "0.9.0")
@@ -108,7 +108,7 @@ def test_destination_parsing(text: str, expected: Target | None) -> None:
     assert target(parse_term(text)) == expected
 
 
-def test_a_target_has_a_form_for_its_own_node() -> None:
+def test_target_round_trips_in_its_local_form() -> None:
     assert Target("name", "sink").term() == Atom("sink")
     for kind, numbers in (("pid", "0.1.0"), ("ref", "0.1.2.3")):
         term: Term = Target(kind, numbers).term()  # type: ignore[arg-type]  # both are kinds
@@ -118,7 +118,7 @@ def test_a_target_has_a_form_for_its_own_node() -> None:
 @pytest.mark.parametrize(
     ("kind", "text"), [("pid", "1"), ("ref", "0.x"), ("name", ""), ("name", "x" * 256)]
 )
-def test_a_reference_is_not_made_of_anything(kind: RefKind, text: str) -> None:
+def test_invalid_id_is_rejected(kind: RefKind, text: str) -> None:
     with pytest.raises(ValueError, match=r"invalid (pid|ref) ID|1 to 255 characters"):
         RemoteRef(NODE, kind, text)
 

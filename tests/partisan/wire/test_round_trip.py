@@ -36,7 +36,7 @@ def test_binary_encoding_round_trips(term: Term) -> None:
 
 @pytest.mark.slow
 @given(terms, st.integers(1, 9))
-def test_compression_changes_nothing_but_the_size(term: Term, level: int) -> None:
+def test_compressed_term_round_trips_and_is_not_larger(term: Term, level: int) -> None:
     packed = encode(term, compression=level)
 
     assert len(packed) <= len(encode(term))
@@ -45,13 +45,13 @@ def test_compression_changes_nothing_but_the_size(term: Term, level: int) -> Non
 
 @pytest.mark.thorough
 @given(terms)
-def test_limits_of_ones_own_change_nothing_within_them(term: Term) -> None:
+def test_term_within_custom_limits_round_trips(term: Term) -> None:
     assert same(decode(encode(term), limits=Limits(elements=100_000)), term)
 
 
 @pytest.mark.thorough
 @given(terms, st.data())
-def test_no_prefix_of_a_term_is_a_term(term: Term, data: st.DataObject) -> None:
+def test_truncated_term_raises_decode_error(term: Term, data: st.DataObject) -> None:
     raw = encode(term)
     cut = data.draw(st.integers(0, len(raw) - 1))
 
@@ -63,28 +63,28 @@ def test_no_prefix_of_a_term_is_a_term(term: Term, data: st.DataObject) -> None:
 @pytest.mark.thorough
 @given(atoms, terms, st.binary(max_size=8), st.binary(max_size=8))
 @example(Atom(200 * "é"), (), b"", b"")  # its length takes two bytes
-def test_the_fast_path_gives_what_the_other_gives(
+def test_forward_fast_path_matches_the_general_codec(
     name: Atom, message: Term, before: bytes, after: bytes
 ) -> None:
     raw = encode((Atom("forward_message"), name, message))
 
     assert encode_forward(name, message) == raw
-    found = decode_forward(before + raw + after, len(before), len(before) + len(raw))
-    assert found is not None
-    assert same(found, (name, message))
+    forwarded = decode_forward(before + raw + after, len(before), len(before) + len(raw))
+    assert forwarded is not None
+    assert same(forwarded, (name, message))
     assert same(decode_forward(raw), (name, message))
 
 
 @pytest.mark.thorough
 @given(terms)
-def test_any_term_is_a_message_and_is_it_again(term: Term) -> None:
+def test_any_term_round_trips_through_the_message_parser(term: Term) -> None:
     assert same(messages.parse(term).term(), term)
     assert same(messages.parse_payload(term).term(), term)
 
 
 @pytest.mark.slow
 @given(terms, terms)
-def test_two_terms_are_spelled_alike_only_if_they_are_the_same(a: Term, b: Term) -> None:
+def test_exact_keys_are_equal_only_for_identical_terms(a: Term, b: Term) -> None:
     assert (exact(a) == exact(b)) is (encode(a) == encode(b) or same(a, b))
     assert exact(a) == exact(decode(encode(a)))
 
@@ -115,6 +115,6 @@ def test_erlang_syntax_round_trips(term: Term) -> None:
 @given(leaves, st.integers(0, 40))
 def test_formatted_term_can_be_truncated(term: Term, limit: int) -> None:
     whole = format_term(term)
-    shown = format_term(term, limit=limit)
+    truncated = format_term(term, limit=limit)
 
-    assert shown == (whole if len(whole) <= limit else whole[:limit] + "...")
+    assert truncated == (whole if len(whole) <= limit else whole[:limit] + "...")

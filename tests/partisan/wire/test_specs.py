@@ -12,7 +12,7 @@ PARALLELISM, MONOTONIC, COMPRESSION = Atom("parallelism"), Atom("monotonic"), At
 
 
 def spec_term(**changes: Term) -> Term:
-    channels = {Atom("data"): {PARALLELISM: 4, COMPRESSION: 9, Atom("colour"): Atom("red")}}
+    channels = {Atom("data"): {PARALLELISM: 4, COMPRESSION: 9, Atom("color"): Atom("red")}}
     term: dict[Term, Term] = {
         Atom("channels"): channels,
         Atom("listen_addrs"): [{IP: (127, 0, 0, 1), PORT: 10200}],
@@ -21,14 +21,14 @@ def spec_term(**changes: Term) -> Term:
     return term | {Atom(key): value for key, value in changes.items()}
 
 
-def test_a_specification_is_kept_as_it_came() -> None:
+def test_spec_round_trips_with_unknown_keys() -> None:
     term = spec_term(weight=[1])
 
     spec = NodeSpec.parse(term)
 
     assert spec.name == "n1@127.0.0.1"
     assert spec.listen_addrs == (ListenAddr("127.0.0.1", 10200),)
-    data = ChannelSpec(Atom("data"), 4, None, 9, ((Atom("colour"), Atom("red")),))
+    data = ChannelSpec(Atom("data"), 4, None, 9, ((Atom("color"), Atom("red")),))
     assert spec.channels == (data,)
     assert spec.channel("data") is spec.channels[0]
     assert spec.channel("bulk") is None
@@ -36,13 +36,13 @@ def test_a_specification_is_kept_as_it_came() -> None:
     assert same(spec.term(), term)
 
 
-def test_specifications_are_equal_if_they_are_the_same_term() -> None:
-    one = NodeSpec.parse(spec_term())
+def test_specs_are_equal_only_if_their_terms_are_identical() -> None:
+    spec = NodeSpec.parse(spec_term())
 
-    assert one == NodeSpec.parse(spec_term())
-    assert hash(one) == hash(NodeSpec.parse(spec_term()))
-    assert one != NodeSpec.parse(spec_term(weight=1))
-    assert one != one.term()
+    assert spec == NodeSpec.parse(spec_term())
+    assert hash(spec) == hash(NodeSpec.parse(spec_term()))
+    assert spec != NodeSpec.parse(spec_term(weight=1))
+    assert spec != spec.term()
     channels = [
         {Atom("data"): {COMPRESSION: compression}} for compression in (True, 1)
     ]  # equal in Python
@@ -51,14 +51,14 @@ def test_specifications_are_equal_if_they_are_the_same_term() -> None:
     )
 
 
-def test_channels_are_in_the_order_of_their_names() -> None:
+def test_channels_are_sorted_by_name() -> None:
     names = [Atom("undefined"), Atom("bulk"), Atom("data")]
     spec = NodeSpec(Atom("n"), (), tuple(map(ChannelSpec, names)))
 
-    assert [each.name for each in spec.channels] == ["bulk", "data", "undefined"]
+    assert [channel.name for channel in spec.channels] == ["bulk", "data", "undefined"]
 
 
-def test_a_channel_says_only_what_is_given() -> None:
+def test_channel_term_omits_options_that_are_none() -> None:
     assert ChannelSpec(Atom("a")).term() == {
         PARALLELISM: 1, MONOTONIC: False, COMPRESSION: False,
     }  # fmt: skip
@@ -67,12 +67,12 @@ def test_a_channel_says_only_what_is_given() -> None:
     assert ChannelSpec.parse(Atom("a"), {}) == bare
 
 
-def test_addresses_are_of_either_kind() -> None:
-    six = ListenAddr("0:0::1", 10200)
+def test_listen_address_supports_ipv4_and_ipv6() -> None:
+    ipv6 = ListenAddr("0:0::1", 10200)
 
-    assert str(six) == "[::1]:10200"
-    assert six.term() == {IP: (0, 0, 0, 0, 0, 0, 0, 1), PORT: 10200}
-    assert ListenAddr.parse(six.term()) == six
+    assert str(ipv6) == "[::1]:10200"
+    assert ipv6.term() == {IP: (0, 0, 0, 0, 0, 0, 0, 1), PORT: 10200}
+    assert ListenAddr.parse(ipv6.term()) == ipv6
     assert str(ListenAddr("127.0.0.1", 10200)) == "127.0.0.1:10200"
 
 
@@ -120,7 +120,7 @@ def test_invalid_channel_is_rejected(options: Any) -> None:
         NodeSpec.parse(spec_term(channels={Atom("data"): options}))
 
 
-def test_a_channel_is_named_by_an_atom() -> None:
+def test_channel_name_must_be_an_atom() -> None:
     with pytest.raises(ValueError, match="a channel must be an atom"):
         NodeSpec.parse(spec_term(channels={b"data": {}}))
 

@@ -25,27 +25,27 @@ class Level(enum.IntEnum):
     ONE = 1
 
 
-def test_an_atom_is_its_text() -> None:
+def test_atom_equals_its_string() -> None:
     assert Atom("ok") == "ok"
     assert hash(Atom("ok")) == hash("ok")
     assert repr(Atom("ok")) == "Atom('ok')"
     assert {"ip": 1}[Atom("ip")] == 1
 
 
-def test_an_improper_list_is_not_empty_and_ends_on_no_list() -> None:
+def test_improper_list_requires_elements_and_a_non_list_tail() -> None:
     for elements, tail in (((), 1), ((1,), []), ((1,), ImproperList((1,), 2))):
         with pytest.raises(ValueError, match="at least one element and a tail that is not a list"):
             ImproperList(elements, tail)
 
 
-def test_a_bit_string_has_no_bits_beyond_its_own() -> None:
+def test_bit_string_clears_unused_bits_and_validates_its_size() -> None:
     assert BitString(b"\xff\xff", 3) == BitString(b"\xff\xe0", 3)
     for data, bits in ((b"", 1), (b"a", 0), (b"a", 8)):
         with pytest.raises(ValueError, match="1 to 7 bits"):
             BitString(data, bits)
 
 
-def test_a_term_map_tells_keys_apart_as_erlang_does() -> None:
+def test_term_map_distinguishes_keys_as_erlang_does() -> None:
     pairs: list[tuple[Term, Term]] = [
         (1, Atom("integer")), (1.0, Atom("float")), (True, Atom("true")), ([1], Atom("list")),
         ({1: []}, Atom("map")),
@@ -64,7 +64,7 @@ def test_a_term_map_tells_keys_apart_as_erlang_does() -> None:
         term[[2]]
 
 
-def test_term_maps_are_equal_if_they_are_the_same_map() -> None:
+def test_term_map_equality_is_exact_and_ignores_order() -> None:
     one = TermMap([([], 1), (1, 2)])
 
     assert one == TermMap([(1, 2), ([], 1)])
@@ -76,7 +76,7 @@ def test_term_maps_are_equal_if_they_are_the_same_map() -> None:
     assert pickle.loads(pickle.dumps(one)) == one
 
 
-def test_a_map_has_no_key_twice() -> None:
+def test_term_map_rejects_duplicate_keys() -> None:
     twice: list[list[tuple[Term, Term]]] = [[(1, 2), (1, 3)], [([], 2), ([], 3)]]
     for pairs in twice:
         with pytest.raises(ValueError, match="same key twice"):
@@ -85,7 +85,7 @@ def test_a_map_has_no_key_twice() -> None:
     assert type(term_map([(1, 2), (1.0, 3)])) is TermMap
 
 
-ALIKE: list[tuple[Any, Any]] = [
+EQUIVALENT: list[tuple[Any, Any]] = [
     (1, Level.ONE),
     (b"a", bytearray(b"a")),
     (b"a", memoryview(b"a")),
@@ -95,7 +95,7 @@ ALIKE: list[tuple[Any, Any]] = [
     (TermMap([([], 1)]), TermMap([([], 1)])),
     (Pid(Atom("n"), 1, 2, 3), Pid(Atom("n"), 1, 2, 3)),
 ]
-UNLIKE: list[tuple[Any, Any]] = [
+DISTINCT: list[tuple[Any, Any]] = [
     (1, 1.0),
     (1, True),
     (0.0, -0.0),
@@ -113,13 +113,13 @@ UNLIKE: list[tuple[Any, Any]] = [
 ]
 
 
-@pytest.mark.parametrize("pair", ALIKE, ids=map(str, range(len(ALIKE))))
-def test_some_terms_are_the_same(pair: tuple[Term, Term]) -> None:
+@pytest.mark.parametrize("pair", EQUIVALENT, ids=map(str, range(len(EQUIVALENT))))
+def test_same_accepts_equivalent_values(pair: tuple[Term, Term]) -> None:
     assert same(*pair)
 
 
-@pytest.mark.parametrize("pair", UNLIKE, ids=map(str, range(len(UNLIKE))))
-def test_some_terms_only_look_the_same(pair: tuple[Term, Term]) -> None:
+@pytest.mark.parametrize("pair", DISTINCT, ids=map(str, range(len(DISTINCT))))
+def test_same_rejects_distinct_terms(pair: tuple[Term, Term]) -> None:
     assert not same(*pair)
     assert not same([pair[0]], [pair[1]])
     assert not same({1: pair[0]}, {1: pair[1]})

@@ -21,9 +21,9 @@ from heliograph.partisan.wire import (
     same,
 )
 
-N = Atom("n@h")
+NODE = Atom("n@h")
 
-READ: list[tuple[str, Term]] = [
+LITERALS: list[tuple[str, Term]] = [
     ("1", 1),
     ("-1", -1),
     ("+1", 1),
@@ -74,12 +74,12 @@ READ: list[tuple[str, Term]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize(("text", "term"), READ, ids=map(str, range(len(READ))))
-def test_terms_are_read_as_erlang_reads_them(text: str, term: Term) -> None:
+@pytest.mark.parametrize(("text", "term"), LITERALS, ids=map(str, range(len(LITERALS))))
+def test_literal_parses_as_in_erlang(text: str, term: Term) -> None:
     assert same(parse_term(text), term)
 
 
-REFUSED: list[tuple[str, int, str]] = [
+SYNTAX_ERRORS: list[tuple[str, int, str]] = [
     ("", 0, "expected a term"),
     ("Variable", 0, "expected a term"),
     ("ok ok", 3, "expected the end of the term"),
@@ -121,7 +121,9 @@ REFUSED: list[tuple[str, int, str]] = [
 ]
 
 
-@pytest.mark.parametrize(("text", "position", "reason"), REFUSED, ids=map(str, range(len(REFUSED))))
+@pytest.mark.parametrize(
+    ("text", "position", "reason"), SYNTAX_ERRORS, ids=map(str, range(len(SYNTAX_ERRORS)))
+)
 def test_syntax_error_reports_its_position(text: str, position: int, reason: str) -> None:
     with pytest.raises(TermSyntaxError) as caught:
         parse_term(text)
@@ -132,7 +134,7 @@ def test_syntax_error_reports_its_position(text: str, position: int, reason: str
     assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)
 
 
-SHOWN: list[tuple[Term, str]] = [
+FORMATTED: list[tuple[Term, str]] = [
     (Atom("ok"), "ok"),
     (Atom("hello world"), "'hello world'"),
     (Atom("it's\n\x00"), "'it\\'s\\n\\x{0}'"),
@@ -161,9 +163,9 @@ SHOWN: list[tuple[Term, str]] = [
     ({Atom("a"): {}, 1: [()]}, "#{a => #{},1 => [{}]}"),
     (TermMap([([], 1)]), "#{[] => 1}"),
     (ImproperList((1, 2), 3), "[1,2|3]"),
-    (Pid(N, 151, 2, 3), "<0.151.2>"),
-    (Reference(N, 1, (3, 2, 1)), "#Ref<0.1.2.3>"),
-    (Port(N, 5, 1), "#Port<0.5>"),
+    (Pid(NODE, 151, 2, 3), "<0.151.2>"),
+    (Reference(NODE, 1, (3, 2, 1)), "#Ref<0.1.2.3>"),
+    (Port(NODE, 5, 1), "#Port<0.5>"),
     (Export(Atom("lists"), Atom("map"), 2), "fun lists:map/2"),
     (Fun(Atom("m"), 1, 2, b""), "#Fun<m.1.2>"),
     (None, "undefined"),
@@ -173,13 +175,13 @@ SHOWN: list[tuple[Term, str]] = [
 ]
 
 
-@pytest.mark.parametrize(("term", "text"), SHOWN, ids=map(str, range(len(SHOWN))))
-def test_terms_are_shown_as_erlang_shows_them(term: Term, text: str) -> None:
+@pytest.mark.parametrize(("term", "text"), FORMATTED, ids=map(str, range(len(FORMATTED))))
+def test_term_formats_as_in_erlang(term: Term, text: str) -> None:
     assert format_term(term) == text
     assert format_term(term, limit=3) == (text[:3] + "..." if len(text) > 3 else text)
 
 
-def test_long_terms_are_not_written_out_to_be_cut() -> None:
+def test_formatting_stops_at_the_limit() -> None:
     assert format_term([[1000] * 1_000_000] * 1_000, limit=10) == "[[1000,100..."
 
 

@@ -16,8 +16,8 @@ VECTORS = DATA / "etf_vectors.jsonl"
 
 
 @pytest.fixture(autouse=True)
-def digits() -> Iterator[None]:
-    """The runner lets Python write integers of any size."""
+def restore_int_digit_limit() -> Iterator[None]:
+    """Restore the limit on integer digits, which `vectors.main` removes."""
     limit = sys.get_int_max_str_digits()
     yield
     sys.set_int_max_str_digits(limit)
@@ -25,7 +25,7 @@ def digits() -> Iterator[None]:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
-def test_every_recorded_term_decodes_and_survives_our_encoding(
+def test_every_recorded_term_decodes_and_round_trips(
     path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert vectors.main([str(path)]) == 0
@@ -35,7 +35,7 @@ def test_every_recorded_term_decodes_and_survives_our_encoding(
 
 
 @pytest.mark.slow
-def test_broken_vectors_are_noticed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_mutated_vectors_fail(capsys: pytest.CaptureFixture[str]) -> None:
     assert vectors.main(["--self-test", str(VECTORS)]) == 0
 
     noticed, missed = capsys.readouterr().out.splitlines()[-1].split(" broken ones noticed, ")
@@ -43,7 +43,9 @@ def test_broken_vectors_are_noticed(capsys: pytest.CaptureFixture[str]) -> None:
     assert missed == "0 missed"
 
 
-def test_a_vector_that_fails_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_failing_vector_is_reported_by_name(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     path = tmp_path / "vectors.jsonl"
     lines = [
         {"name": "right", "hex": "836101", "term": "1"},
@@ -59,17 +61,17 @@ def test_a_vector_that_fails_is_named(tmp_path: Path, capsys: pytest.CaptureFixt
 
 
 @pytest.mark.parametrize(
-    ("hexed", "shown"),
+    ("hex_data", "shown"),
     [
         ("836b0003010203", "[1|...]"),
         ("836b0003010203", "[1,2,...]"),
-        ("83680361016102610 3".replace(" ", ""), "{1,...}"),
-        ("836d00000005 68656c6c6f".replace(" ", ""), '<<"hel"...>>'),
+        ("836803610161026103", "{1,...}"),
+        ("836d0000000568656c6c6f", '<<"hel"...>>'),
         ("8374000000026101610261036104", "#{1 => 2,...}"),
         ("836b0003010203", "..."),
         ("8368036d00000001b66b0001616101", '{<<"\xb6">>,"a...'),
     ],
 )
-def test_truncated_vector_is_checked_up_to_the_truncation(hexed: str, shown: str) -> None:
-    assert vectors.check(vectors.Vector("cut", hexed, shown)) is None
+def test_truncated_vector_is_checked_up_to_the_truncation(hex_data: str, shown: str) -> None:
+    assert vectors.check(vectors.Vector("cut", hex_data, shown)) is None
     assert vectors.check(vectors.Vector("cut", "8361ff", shown.replace("...", "9,..."))) is not None
