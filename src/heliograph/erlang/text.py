@@ -174,7 +174,7 @@ class Parser:
     def _parse_term(self) -> Term:
         self._skip_whitespace()
         first = self._text[self._pos : self._pos + 1]
-        if first in "+-" and first:
+        if first in {"+", "-"}:
             self._pos += 1
             number = self._parse_number()
             return -number if first == "-" else number
@@ -188,7 +188,7 @@ class Parser:
             return self.opaque(opaque["kind"] or "Pid", opaque["pid"] or opaque["rest"])
         if self._accept("..."):
             return self.cut()
-        if first and first in "{[#":
+        if first in {"{", "[", "#"}:
             return self._parse_compound()
         name = self._parse_name()
         if name == "fun" and self._text[self._pos - 1] != "'":
@@ -253,9 +253,9 @@ class Parser:
 
     def _parse_binary(self) -> Term:
         data = bytearray()
-        pending_bits = pending_count = (
-            0  # the value and number of the bits that don't fill a byte yet
-        )
+        # The value and number of the bits that don't fill a byte yet.
+        pending_bits = 0
+        pending_count = 0
         if self._accept(">>"):
             return b""
         while True:
@@ -486,7 +486,8 @@ class _Writer:
         try:
             text = data.decode()
         except UnicodeDecodeError:
-            text = "\0"
+            self._write_sequence("<<", data, ">>")
+            return
         if all(character.isprintable() or character in _ESCAPE_SEQUENCES for character in text):
             end = '">>' if text.isascii() else '"/utf8>>'
             self._add('<<"')
@@ -529,10 +530,10 @@ def _format_hex(number: int) -> str:
 
 
 def _format_float(number: float) -> str:
-    digits, e, exponent = repr(number).partition("e")
+    digits, separator, exponent = repr(number).partition("e")
     if "." not in digits and isfinite(number):
         digits += ".0"
-    return f"{digits}e{int(exponent)}" if e else digits
+    return f"{digits}e{int(exponent)}" if separator else digits
 
 
 def _format_other(term: Term) -> str:

@@ -127,9 +127,10 @@ class AcceptorExchange:
 
     def __init__(self, keyring: Keyring, node: str) -> None:
         self._keyring = keyring
-        self._own = own = _new_party(node)
-        fields = _pack((*_METHODS, own.name, own.nonce))
-        self.challenge: bytes = _CHALLENGE + bytes([len(_METHODS)]) + fields + own.flag
+        local = _new_party(node)
+        self._local = local
+        fields = _pack((*_METHODS, local.name, local.nonce))
+        self.challenge: bytes = _CHALLENGE + bytes([len(_METHODS)]) + fields + local.flag
         self.peer: str | None = None
 
     def receive(self, frame: bytes) -> bytes:
@@ -142,7 +143,7 @@ class AcceptorExchange:
         dialer = _parse_party(name, nonce, flag)
         if method not in _METHODS:
             raise AuthenticationError(_NOT_AUTHENTICATING)
-        transcript = _Transcript(method, _METHODS, self._own, dialer)
+        transcript = _Transcript(method, _METHODS, self._local, dialer)
         if not self._keyring.verify(transcript.signed_by(b"client"), proof):
             raise _proof_mismatch_error(dialer)
         self.peer = name.decode(errors="replace")
@@ -160,7 +161,7 @@ class DialerExchange:
 
     def __init__(self, keyring: Keyring | None, node: str, expected: str) -> None:
         self._keyring = keyring
-        self._own = _new_party(node)
+        self._local = _new_party(node)
         self._expected = expected
         self._transcript: _Transcript | None = None
         self.peer: str | None = None
@@ -192,12 +193,12 @@ class DialerExchange:
             name = acceptor.name.decode(errors="replace")
             raise WrongNodeError(f"the node there is {name!r}, not {self._expected!r}")
         method = self._choose_method(offered)
-        own = self._own
-        self._transcript = _Transcript(method, offered, acceptor, own)
+        local = self._local
+        self._transcript = _Transcript(method, offered, acceptor, local)
         proof = b""
         if self._keyring is not None:
             proof = self._keyring.sign(self._transcript.signed_by(b"client"))
-        return _RESPONSE + _pack((method, own.name, own.nonce, proof)) + own.flag
+        return _RESPONSE + _pack((method, local.name, local.nonce, proof)) + local.flag
 
     def _choose_method(self, offered: tuple[bytes, ...]) -> bytes:
         if self._keyring is None:

@@ -127,7 +127,7 @@ def _identity(term: Term) -> Term:
 
 
 def _read_specs(term: Term) -> tuple[NodeSpec, ...]:
-    return tuple([NodeSpec.parse(each) for each in _LIST.read(term)])
+    return tuple([NodeSpec.parse(spec) for spec in _LIST.read(term)])
 
 
 def _write_specs(specs: tuple[NodeSpec, ...]) -> Term:
@@ -202,57 +202,57 @@ class _Shape(NamedTuple):
         return (self.tag, *[codec.write(getattr(source, name)) for name, codec in self.fields])
 
 
-_Kind = TypeVar("_Kind", bound=Message)
+_MessageT = TypeVar("_MessageT", bound=Message)
 _SHAPES: Final[dict[tuple[Where, str, int], type[Message]]] = {}
 """All message classes, by envelope, tag and tuple size."""
 
 
 @dataclass_transform(frozen_default=True)
-def shared(given: type[_Kind]) -> type[_Kind]:
+def shared(cls: type[_MessageT]) -> type[_MessageT]:
     """Declare the fields that several messages have in common."""
     # Frozen for type checkers only: at runtime that would make a message three times as expensive.
-    return dataclass(slots=True, unsafe_hash=True)(given)
+    return dataclass(slots=True, unsafe_hash=True)(cls)
 
 
 @dataclass_transform(frozen_default=True)
-def message(where: Where, tag: str) -> Callable[[type[_Kind]], type[_Kind]]:
+def message(where: Where, tag: str) -> Callable[[type[_MessageT]], type[_MessageT]]:
     """Register the decorated class as a message with the given envelope and tag."""
 
-    def declare(given: type[_Kind]) -> type[_Kind]:
-        kind = shared(given)
-        declared = fields(cast("Any", kind))  # `shared` has made it a dataclass
-        given_fields = [(each.name, _CODECS[str(each.type)]) for each in declared]
+    def declare(cls: type[_MessageT]) -> type[_MessageT]:
+        message_class = shared(cls)
+        declared = fields(cast("Any", message_class))  # `shared` has made it a dataclass
+        codecs = [(field.name, _CODECS[str(field.type)]) for field in declared]
         if where is Where.MONITOR_CALL:
-            given_fields.pop(0)  # the caller is part of the envelope
-        shape = _Shape(where, Atom(tag), tuple(given_fields))
-        kind._shape = shape
-        _SHAPES[where, tag, 1 + len(shape.fields)] = kind
-        return kind
+            codecs.pop(0)  # the caller is part of the envelope
+        shape = _Shape(where, Atom(tag), tuple(codecs))
+        message_class._shape = shape
+        _SHAPES[where, tag, 1 + len(shape.fields)] = message_class
+        return message_class
 
     return declare
 
 
-def parsed(where: Where, term: Term, whole: Term, *first: Term) -> Message:
+def parsed(where: Where, term: Term, full_term: Term, *envelope_fields: Term) -> Message:
     """Parse an unwrapped term as a message, or return `Unknown`.
 
     Args:
         where: The envelope in which the term was found.
         term: The message's own tuple.
-        whole: The complete term, including the envelope.
-        first: Leading fields that were taken from the envelope.
+        full_term: The complete term, including the envelope.
+        envelope_fields: Leading fields that were taken from the envelope.
     """
     if not isinstance(term, tuple) or not term or not isinstance(term[0], Atom):
-        return Unknown(whole, "expected a tuple that begins with an atom")
-    kind = _SHAPES.get((where, term[0], len(term)))
-    if kind is None:
-        return Unknown(whole, f"unknown message {term[0]} with {len(term)} elements")
-    values = [*first]
-    for (name, codec), value in zip(kind._shape.fields, term[1:], strict=True):
+        return Unknown(full_term, "expected a tuple that begins with an atom")
+    message_class = _SHAPES.get((where, term[0], len(term)))
+    if message_class is None:
+        return Unknown(full_term, f"unknown message {term[0]} with {len(term)} elements")
+    values = [*envelope_fields]
+    for (name, codec), value in zip(message_class._shape.fields, term[1:], strict=True):
         try:
             values.append(codec.read(value))
         except (_FieldTypeError, TypeError, ValueError) as error:
-            return Unknown(whole, f"{kind.__name__}: {name}: {error}")
-    return kind(*values)
+            return Unknown(full_term, f"{message_class.__name__}: {name}: {error}")
+    return message_class(*values)
 
 
 _WRAPPERS: Final[dict[Where, Callable[[Any, Term], Term]]] = {
@@ -808,7 +808,7 @@ def parse_forward(to: Term, message: Term) -> Message:
     full_term = (FORWARD, to, message)
     match full_term:
         case (_, "partisan_pluggable_peer_service_manager", ("membership_strategy", inner)):
-            return _parsed_strategy(inner, full_term)
+            return _parse_strategy(inner, full_term)
         case (_, "partisan_pluggable_peer_service_manager", _):
             return parsed(Where.MANAGER, message, full_term)
         case (_, "partisan_plumtree_broadcast", ("$gen_cast", inner)):
@@ -820,8 +820,8 @@ def parse_forward(to: Term, message: Term) -> Message:
         case (_, "partisan_monitor", ("$gen_call", caller, inner)):
             return parsed(Where.MONITOR_CALL, inner, full_term, caller)
         case (_, Atom() as name, ("$gen_cast", inner)) if name.startswith(_GROUP_PREFIX):
-            found = parsed(Where.BROADCAST, inner, full_term)
-            return Forward(to, message) if isinstance(found, Unknown) else found
+            tree_message = parsed(Where.BROADCAST, inner, full_term)
+            return Forward(to, message) if isinstance(tree_message, Unknown) else tree_message
         case _:
             return Forward(to, message)
 
@@ -834,7 +834,7 @@ def parse_payload(message: Term) -> Message:
     return parsed(Where.PAYLOAD, message, message)
 
 
-def _parsed_strategy(inner: Term, full_term: Term) -> Message:
+def _parse_strategy(inner: Term, full_term: Term) -> Message:
     match inner:
         case (dict(sender), state):
             try:
