@@ -281,23 +281,35 @@ class Parser:
         if self._text.startswith('"', self._pos):
             text = self._parse_strings()
             if self._accept("/utf8"):
-                try:
-                    return [(byte, 8) for byte in text.encode()]
-                except UnicodeEncodeError as error:
-                    self._fail(f"cannot encode as UTF-8: {error}")
+                return self._encode_utf8(text)
             return [(ord(character), 8) for character in text]
         negative = self._accept("-")
         self._skip_whitespace()
         value = self._parse_number()
         if isinstance(value, float):
             self._fail("floats in binaries are not supported")
+        if negative:
+            value = -value
+        if self._accept("/utf8"):
+            return self._encode_utf8(self._to_character(value))
         size: int | float = 8
         if self._accept(":"):
             self._skip_whitespace()
             size = self._parse_number()
         if isinstance(size, float) or size > _MAX_SEGMENT_BITS:
             self._fail(f"a segment of a binary has at most {_MAX_SEGMENT_BITS} bits")
-        return [(-value if negative else value, size)]
+        return [(value, size)]
+
+    def _encode_utf8(self, text: str) -> list[tuple[int, int]]:
+        try:
+            return [(byte, 8) for byte in text.encode()]
+        except UnicodeEncodeError as error:
+            self._fail(f"cannot encode as UTF-8: {error}")
+
+    def _to_character(self, point: int) -> str:
+        if not 0 <= point <= 0x10FFFF:
+            self._fail(f"invalid code point {point:#x}")
+        return chr(point)
 
     def _parse_fun(self) -> Term:
         module = self._parse_name()
@@ -390,9 +402,7 @@ class Parser:
             point = ord(control) & 31
         else:
             return _UNESCAPED.get(literal, literal)
-        if point > 0x10FFFF:
-            self._fail(f"invalid code point {point:#x}")
-        return chr(point)
+        return self._to_character(point)
 
 
 class _LimitReached(Exception):
@@ -436,7 +446,7 @@ class _Writer:
         elif isinstance(term, str):
             self._write_binary(term.encode("utf-8", "surrogatepass"))
         elif isinstance(term, int):
-            self._add(str(term) if term.bit_length() < _MAX_DECIMAL_BITS else _format_hex(term))
+            self._add(_format_integer(int(term)))
         elif isinstance(term, float):
             self._add(_format_float(float(term)))
         elif isinstance(term, bytes | bytearray | memoryview):
@@ -525,7 +535,9 @@ def _format_atom(text: str) -> str:
     return f"'{escaped}'"
 
 
-def _format_hex(number: int) -> str:
+def _format_integer(number: int) -> str:
+    if number.bit_length() < _MAX_DECIMAL_BITS:
+        return str(number)
     return f"{'-' if number < 0 else ''}16#{abs(number):X}"
 
 

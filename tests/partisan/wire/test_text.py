@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
+import enum
 import pickle
 
 import pytest
@@ -65,6 +66,7 @@ LITERALS: list[tuple[str, Term]] = [
     ('<<"hi">>', b"hi"),
     ('<<"λ"/utf8, "é">>', "λ".encode() + b"\xe9"),
     ("<<1, 2:16, -1, 256, $a>>", b"\x01\x00\x02\xff\x00a"),
+    ("<<955/utf8, $é/utf8>>", "λé".encode()),
     ("<<1:1>>", BitString(b"\x80", 1)),
     ("<<5:3, 255, 1:5>>", b"\xbf\xe1"),
     ("<<1:0>>", b""),
@@ -111,6 +113,8 @@ SYNTAX_ERRORS: list[tuple[str, int, str]] = [
     ("<<1:65537>>", 9, "at most 65536 bits"),
     ("<<1:1.5>>", 7, "at most 65536 bits"),
     (r'<<"\x{d800}"/utf8>>', 17, "cannot encode as UTF-8"),
+    ("<<16#110000/utf8>>", 16, "invalid code point 0x110000"),
+    ("<<-1/utf8>>", 9, "invalid code point -0x1"),
     ("fun lists/2", 9, "expected `:`"),
     ("fun lists:map/256", 17, "the arity of a function is 0 to 255"),
     ("fun lists:map/1.5", 17, "the arity of a function is 0 to 255"),
@@ -191,3 +195,10 @@ def test_buffers_and_float_subclasses_are_formatted_like_their_encoding() -> Non
             return "Celsius()"
 
     assert format_term((bytearray(b"a"), memoryview(b"b"), Celsius(1.5))) == '{<<"a">>,<<"b">>,1.5}'
+
+
+def test_integer_enum_is_formatted_as_its_value() -> None:
+    class Level(int, enum.Enum):
+        HIGH = 300
+
+    assert format_term(Level.HIGH) == "300"
