@@ -12,6 +12,7 @@ import pytest
 from heliograph.partisan import Channel, ClientServer, UnknownNodeError
 from heliograph.partisan.discovery import DiscoveryConfig, FileSource
 from heliograph.partisan.faults import Fault, Faults
+from heliograph.partisan.protocol import DeliveryConfig
 from tests.partisan.node.support import receive_exactly
 from tests.support.cluster import (
     FAST_TIMERS,
@@ -150,6 +151,55 @@ async def test_causal_messages_queued_for_a_restarting_receiver_keep_their_order
 
         assert await receive_exactly(at_c, 2) == ["question", "answer"]
     telemetry_events.assert_none("partisan.message.forced", "partisan.message.dropped")
+
+
+async def send_answer_before_question(a, b, c):
+    """Let `c` acknowledge an answer whose question it hasn't accepted yet."""
+    await a.send(c.name, "questions", "question", causal="chat", ack=True)  # not registered yet
+    with b.register("questions") as questions:
+        await a.send(b.name, "questions", "question", causal="chat", ack=True)
+        await questions.receive()
+    await b.send(c.name, "answers", "answer", causal="chat", ack=True)
+    assert await b.flush() == 0
+
+
+@pytest.mark.parametrize("crash", [False, True], ids=["stop", "crash"])
+@pytest.mark.parametrize("stage", ["held back", "in the inbox", "read"])
+@virtual_time
+async def test_causal_message_that_had_to_wait_is_resent_unless_it_was_read(stage, crash):
+    async with cluster("a", "b", "c", causal_labels=["chat"]) as nodes:
+        a, b, c = nodes
+        answers = c.register("answers")
+        await send_answer_before_question(a, b, c)
+        assert len(answers) == 0
+        if stage != "held back":
+            await c.register("questions").receive()
+            assert len(answers) == 1
+        if stage == "read":
+            await answers.receive()
+        await anyio.sleep(2)  # until any read receipt has arrived
+
+        c = await nodes.restart(c, crash=crash, join=a)
+
+        c.register("questions")
+        answers = c.register("answers")
+        await anyio.sleep(10)
+        assert len(answers) == (0 if stage == "read" else 1)
+
+
+@virtual_time
+async def test_unread_message_does_not_make_the_receiver_track_all_later_ones():
+    protocol = replace(FAST_TIMERS, delivery=DeliveryConfig(window_messages=8))
+    async with cluster("a", "b", protocol=protocol) as (a, b):
+        b.register("unread")
+        jobs = b.register("jobs")
+        await a.send(b.name, "unread", "first", ack=True)
+
+        for number in range(20):
+            await a.send(b.name, "jobs", number, ack=True)
+            await jobs.receive()
+
+        assert sum(map(len, b._driver.receiver._unread.values())) <= 8
 
 
 @pytest.mark.parametrize(
