@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
+import trio
 from fastapi import FastAPI
 
 from heliograph import web
@@ -133,3 +134,15 @@ def test_app_handles_lifespan_and_rejects_websockets() -> None:
     assert lived == ["lifespan.startup.complete", "lifespan.shutdown.complete"]
     assert asyncio.run(talk("websocket", "websocket.connect")) == ["websocket.close"]
     assert asyncio.run(talk("another")) == []
+
+
+@pytest.mark.medium
+def test_metrics_are_served_on_trio():
+    messages = []
+
+    async def send(message):
+        messages.append(message)
+
+    trio.run(web.asgi(), http_scope("/metrics"), trio.sleep_forever, send)
+
+    assert messages[0]["status"] == 200

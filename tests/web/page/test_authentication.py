@@ -6,6 +6,7 @@ from __future__ import annotations
 import time
 
 import pytest
+import trio
 from opentelemetry.instrumentation.asgi import OpenTelemetryMiddleware
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -222,3 +223,16 @@ def test_scrapes_do_not_call_authorize(mount, tmp_path):
 def test_startup_warning_only_without_a_lock(mount, caplog, settings):
     mount(**settings)()
     assert caplog.text.count("set HELIOGRAPH_PAGE_TOKEN") == (0 if settings else 1)
+
+
+@pytest.mark.medium
+def test_authorize_runs_on_trio(tmp_path):
+    messages = []
+
+    async def send(message):
+        messages.append(message)
+
+    app = web.asgi(page=web.Page(directory=tmp_path, authorize=lambda _: True))
+    trio.run(app, http_scope("/latest"), trio.sleep_forever, send)
+
+    assert messages[0]["status"] == 200

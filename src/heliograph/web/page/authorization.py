@@ -6,7 +6,6 @@ Access is only granted if the callback returns `True`. Any other result, or an e
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import logging
 import secrets
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from opentelemetry import context
 from opentelemetry.trace import NonRecordingSpan, SpanContext, set_span_in_context
 
+from heliograph.web.asgi import run_in_thread
 from heliograph.web.routes import Access, restrict
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ async def authorize_asgi(callback: Callable[[Any], object], scope: Any) -> Acces
     """
     with _unsampled_trace():
         try:
-            result = await asyncio.to_thread(callback, scope)
+            result = await run_in_thread(callback, scope)
             if inspect.isawaitable(result):
                 result = await result
         except Exception:  # noqa: BLE001 - the application's callback may raise anything
