@@ -253,3 +253,33 @@ def test_a_verdict_judges_only_what_the_program_exports_itself(tmp_path: Path) -
     arrived, _ = collected(tmp_path, FASTAPI, "--catalog", str(catalog))
 
     assert arrived[-1]["result"] == "nothing"
+
+
+CONCURRENT_CLIENTS = """
+clients = [threading.Thread(target=app.test_client().get, args=["/orders/1"]) for _ in range(8)]
+for client in clients:
+    client.start()
+for client in clients:
+    client.join()
+"""
+
+
+@pytest.mark.thorough
+def test_concurrent_first_requests_are_all_traced(tmp_path):
+    received, _ = collected(tmp_path, FLASK, server=CONCURRENT_CLIENTS)
+
+    names = [item["name"] for item in received if item["kind"] == "span"]
+    assert names.count("GET /orders/<int:number>") == 8
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("server", "has_requests"), [("", False), (WSGI, True)], ids=["idle", "used"]
+)
+def test_missing_django_spans_are_only_reported_after_a_request(tmp_path, server, has_requests):
+    own_exporter = "from heliograph import otel\notel.configure('none')\n"
+
+    _, stderr = collected(tmp_path, own_exporter + DJANGO, server=server)
+
+    assert ("has handled requests" in stderr) is has_requests
+    assert ("its own exporter" in stderr) is has_requests
