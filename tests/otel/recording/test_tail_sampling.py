@@ -325,6 +325,24 @@ def test_health_check_status_may_be_a_string(status, exported):
     assert len(received) == exported
 
 
+@pytest.mark.parametrize(
+    ("attributes", "exported"),
+    [
+        ({"http.url": "http://shop.test/up?full=1"}, 0),
+        ({"http.url": "http://shop.test/orders/up"}, 1),
+        ({"url.path": "/api/up", "http.route": "/up"}, 0),
+        ({"url.path": "/api/up", "http.route": "/api/up"}, 1),
+    ],
+)
+def test_health_check_is_recognized_by_its_url_or_route(attributes, exported):
+    with (
+        exporting_spans(health_checks=["/up"]) as (telemetry, received),
+        telemetry.span("bakery.serve"),
+    ):
+        get_current_span().set_attributes(attributes)
+    assert len(received) == exported
+
+
 @pytest.mark.parametrize("caused_by_check", [True, False])
 def test_health_check_only_drops_the_requests_that_it_caused(caused_by_check):
     def serve(telemetry, parent_id):
