@@ -192,6 +192,14 @@ def test_span_covers_exactly_its_request(setup, collector):
         shop.wait_until_no_request_is_active()
 
 
+@pytest.mark.slow
+def test_aborted_django_request_records_the_exit(collector):
+    with serving(*SETUPS["django-gunicorn"], collector) as shop, shop.one_request() as spans:
+        shop.connection.request("GET", "/abort")
+
+    assert (spans[0].status, exceptions_of(spans[0])) == ("error", {"SystemExit"})
+
+
 def test_request_does_not_inherit_the_fields_of_one_that_ended_in_another_context():
     with heliograph.bind(region="north"):
         upload = HandledRequest()

@@ -140,6 +140,8 @@ def cover_django_requests() -> None:
             # The instrumentation needs a response to end the span and to update its metrics.
             status = _CLIENT_CLOSED_REQUEST if isinstance(failure, CancelledError) else 500
             with guarded("Ending the spans of aborted Django requests"):
+                if isinstance(failure, SystemExit):  # gunicorn raises it when a worker times out
+                    span.record_exception(failure)
                 end_request(self, request, HttpResponse(status=status))
             raise
         # Wrapping a file would disable sendfile.

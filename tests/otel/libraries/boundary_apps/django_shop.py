@@ -73,6 +73,7 @@ urlpatterns = [
     path("stream/<name>", stream),
     path("file", lambda request: FileResponse(open(__file__, "rb"))),  # noqa: PTH123, SIM115 - Django closes it
     path("wait", wait_forever),
+    path("abort", lambda request: sys.exit(1)),
 ]
 wsgi, asgi = get_wsgi_application, get_asgi_application
 
