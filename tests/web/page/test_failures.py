@@ -70,7 +70,7 @@ def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_pa
     with ReceivedPage(Address("127.0.0.1", 0)) as received, chromium.page(received.url) as page:
         page.wait(text_is_visible("#overview-title", "Waiting for a request"))
         assert "Send data to the address" in page.text("#checklist")
-        assert "0 workers" not in page.text("header")
+        assert "0 processes" not in page.text("header")
         received.history.write([("t1", build_span("a", status="error"))], [], build_worker())
         page.wait("document.querySelector('#trouble-list button')")
         page.do("document.querySelector('#trouble-list button').focus()")

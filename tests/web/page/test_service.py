@@ -64,7 +64,7 @@ def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: 
         page.wait(f"document.querySelectorAll('#trace-list button').length >= {min(count, 150)}")
         senders = "[...document.querySelectorAll('#event-list .who')].map((e) => e.textContent)"
         page.wait(f"new Set({senders}).size >= 2")
-        page.wait("document.querySelector('#kept-said').textContent.startsWith('2 workers')")
+        page.wait("document.querySelector('#kept-said').textContent.startsWith('2 processes')")
 
         # The routes, with how many of their requests failed.
         page.wait("document.querySelector('#route-list b')")

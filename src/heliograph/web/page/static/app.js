@@ -90,7 +90,8 @@ function drawHead() {
   const alive = workers.filter((each) => !each.ended);
   const silent = alive.filter((each) => each.silent);
   // A worker is only known after its first span or log event, so the list may be empty even though one has responded.
-  const parts = alive.length ? [plural(alive.length - silent.length, "worker")] : [];
+  // The count includes any process that records data, such as a server's master that has preloaded the application.
+  const parts = alive.length ? [plural(alive.length - silent.length, "process", "processes")] : [];
   if (host) parts.push(`host ${host}`);
   if (silent.length) parts.push(`unresponsive: ${silent.map((each) => each.name).join(", ")}`);
   if (oldest !== null) parts.push(`since ${clock(oldest).slice(0, 8)}`);
