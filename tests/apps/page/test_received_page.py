@@ -133,3 +133,41 @@ def test_an_address_in_use_is_an_error() -> None:
         taken = ReceivedPage(Address("127.0.0.1", port))
         with pytest.raises(OSError, match="the page cannot be served at"):
             taken.__enter__()
+
+
+def build_request(number, resource, **overrides):
+    """Return a batch with one request from the process that `resource` describes."""
+    source = replace(SOURCE, resource={"service.name": "shop", **resource})
+    return Batch(spans=(build_span("a", trace_id=f"{number:032x}", source=source, **overrides),))
+
+
+def test_dropped_count_accumulates_across_batches():
+    with ReceivedPage(Address("127.0.0.1", 0)) as page:
+        page.take(build_request(1, {}, start=2**63, end=2**63))
+        page.take(build_request(2, {}))
+        page.history.file.write_bytes(b"no database" * 1000)
+        page.take(build_request(3, {}))
+        page.take(build_request(4, {}))
+
+        assert latest(page)["head"][0]["dropped"] == 2
+
+
+def test_new_version_with_the_same_process_id_is_a_deploy():
+    with ReceivedPage(Address("127.0.0.1", 0)) as page:
+        page.take(build_request(1, {"service.version": "1.0"}))
+        page.take(build_request(2, {"service.version": "1.1"}, status="error"))
+
+        (service,) = page.history.changes()
+        assert service["version"] == "1.1"
+        assert [change["kind"] for change in service["changes"]] == ["new"]
+
+
+@pytest.mark.parametrize(
+    "prefix", ["checkout-service-7d9f8b6c5d-worker-", "0192f3a4-5b6c-7d8e-9f01-23456789abc"]
+)
+def test_instance_ids_with_a_common_prefix_are_separate_processes(prefix):
+    with ReceivedPage(Address("127.0.0.1", 0)) as page:
+        for number in (1, 2):
+            page.take(build_request(number, {"service.instance.id": f"{prefix}{number}"}))
+
+        assert len(latest(page)["head"][0]["workers"]) == 2
