@@ -151,3 +151,16 @@ def test_the_page_says_what_is_worse(chromium: Browser) -> None:
             opened.click("#change-list button")
             opened.wait("document.querySelector('#waterfall').innerText.includes('OutOfStock')")
             assert opened.errors == []
+
+
+def test_higher_error_rate_links_to_a_failed_request(history):
+    old = Worker("a", "shop:one", BEGIN, version="1")
+    serve(history, old, "GET /a", 99)
+    serve(history, old, "GET /a", 1, failure="Timeout")
+    new = Worker("b", "shop:two", BEGIN, version="2")
+    serve(history, new, "GET /a", 20)
+    serve(history, new, "GET /a", 10, failure="Timeout")
+
+    (change,) = history.changes()[0]["changes"]
+    assert change["kind"] == "failing"
+    assert history.trace(change["trace"])["failure"] == "Timeout"

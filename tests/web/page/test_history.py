@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import gc
+import hashlib
 import re
 import sqlite3
 import threading
@@ -537,3 +538,120 @@ def test_new_database_waits_for_a_worker_that_is_creating_it(history: History) -
         release_lock.join()
 
     assert names(history) == ["checkout"]
+
+
+def test_exception_logged_after_a_large_failed_request_duplicates_nothing(history):
+    steps = [("large", build_span(f"step{number}", "job")) for number in range(300)]
+    history.write([*steps, ("large", build_span("job", status="error"))], [], build_worker())
+
+    late = build_log(severity=17, trace_id="large", attributes={"exception.type": "KeyError"})
+    history.write([("other", build_span("other"))], [late], build_worker())
+
+    latest = history.latest(0, MOST)
+    assert {trace["id"]: trace["count"] for trace in latest["traces"]} == {"large": 301, "other": 1}
+    assert len(latest["logs"]) == 1
+    assert latest["workers"][0]["dropped"] == 0
+
+
+def test_search_terms_may_be_in_different_batches_and_log_records(history):
+    history.write([("t1", build_span("query", "request", name="SELECT"))], [], build_worker())
+    request = build_span("request", attributes={"tenant": "acme"})
+    logs = [build_log(trace_id="t1", body="declined"), build_log(trace_id="t1", body="retrying")]
+    history.write([("t1", request), ("t2", request)], logs, build_worker())
+
+    for query in ("tenant=acme select", "tenant=acme declined", "retrying declined", "acme retry"):
+        assert found(history, query) == ["t1"]
+        assert history.search(query)["logs"] == []
+    assert found(history, "tenant=acme declined missing") == []
+
+
+@pytest.mark.parametrize(
+    "query", ["order=4711", "page=2", r"file=C:\orders", "ärger", "ÄRGER", "city=århus"]
+)
+def test_search_matches_equals_signs_backslashes_and_non_ascii_letters(history, query):
+    attributes = {"url.query": "sort=name&page=2", "file": r"C:\orders", "city": "Århus"}
+    log = build_log(trace_id="t1", body="Ärger mit order=4711")
+    history.write([("t1", build_span("a", attributes=attributes))], [log], build_worker())
+
+    assert found(history, query) == ["t1"]
+
+
+def test_search_requires_every_term_of_a_long_query(history):
+    history.write([("t1", build_span("a", name="a b c d e f g h"))], [], build_worker())
+
+    assert found(history, "a b c d e f g h missing") == []
+
+
+def test_filtered_out_requests_do_not_count_toward_the_search_limit(history):
+    spans = [
+        (f"t{number}", build_span("order", attributes={"tenant": "other" if number else "acme"}))
+        for number in range(10)
+    ]
+    history.write(spans, [], build_worker())
+
+    assert found(history, "order", most=5, only={"tenant": "acme"}) == ["t0"]
+
+
+def write_requests(history, turn, failure_count, logs=()):
+    """Write 40 requests of about 600 bytes each, of which the first `failure_count` fail."""
+    spans = []
+    for number in range(40):
+        trace_id = f"{turn}-{number}"
+        padding = hashlib.shake_128(trace_id.encode()).hexdigest(200)
+        status = "error" if number < failure_count else "unset"
+        span = build_span("a", status=status, attributes={"url.full": padding})
+        spans.append((trace_id, span))
+    history.write(spans, logs, build_worker())
+    history.prune()
+
+
+@pytest.mark.medium
+def test_full_database_keeps_recent_logs_and_those_of_failures(tmp_path):
+    history = History(tmp_path / "page.sqlite", size=2**20)
+    early = [build_log(body="of a failure", trace_id="0-0"), build_log(body="error", severity=17)]
+    write_requests(history, 0, 1, early)
+    for turn in range(1, 60):
+        write_requests(history, turn, 0, [build_log(body=f"turn {turn}", trace_id=f"{turn}-0")])
+
+    stored_turns = [turn for turn in range(1, 60) if history.trace(f"{turn}-0")]
+    assert 1 < stored_turns[0] < 55
+    assert [log["body"] for _, log in history.latest(0, MOST)["logs"]] == [
+        "of a failure",
+        "error",
+        *(f"turn {turn}" for turn in stored_turns),
+    ]
+
+
+@pytest.mark.medium
+def test_log_flood_does_not_evict_recent_requests(tmp_path):
+    history = History(tmp_path / "page.sqlite", size=2**20)
+    for turn in range(40):
+        logs = [build_log(body="x" * 300)] * 100
+        history.write([(f"t{turn}", build_span("a"))], logs, build_worker())
+        history.prune()
+        assert history.trace(f"t{max(0, turn - 3)}") is not None
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("failure_count", [4, 36])
+def test_eviction_does_not_change_the_error_rate(tmp_path, failure_count):
+    history = History(tmp_path / "page.sqlite", size=2**20)
+    for turn in range(60):
+        write_requests(history, turn, failure_count)
+
+    minutes = history.latest(0, MOST)["overview"]["minutes"]
+    total = sum(count for _, count, _ in minutes)
+    assert 0 < total < 60 * 40
+    assert sum(failed for _, _, failed in minutes) / total == failure_count / 40
+    (route,) = history.routes()
+    assert route["failed"] / route["count"] == failure_count / 40
+
+
+def test_blocking_redis_command_of_an_idle_worker_is_not_slow(history):
+    blocking = {"kind": "client", "attributes": {"db.system": "redis"}, "end": NOW_NS + 5 * 10**9}
+    idle = build_span("BRPOP", **blocking)
+    in_request = build_span("BLPOP", "request", **blocking)
+    history.write([("idle", idle), ("request", in_request)], [], build_worker())
+
+    assert names(history, "kept") == ["BLPOP"]
+    assert [row["name"] for row in history.latest(0, MOST)["overview"]["troubles"]] == ["BLPOP"]

@@ -123,10 +123,11 @@ CREATE TABLE IF NOT EXISTS failure_source (
 CREATE TRIGGER IF NOT EXISTS forget_failure_source AFTER DELETE ON trace
     WHEN old.failure != '' OR old.kept
     BEGIN DELETE FROM failure_source WHERE trace = old.id; END;
+CREATE TABLE IF NOT EXISTS eviction (id INTEGER PRIMARY KEY, until INTEGER NOT NULL);
 """
 _HAS_LATEST_SCHEMA: Final = (
-    "SELECT count(*) = 3 FROM sqlite_master"
-    " WHERE name IN ('verdict', 'logged_exception', 'failure_source')"
+    "SELECT count(*) = 4 FROM sqlite_master"
+    " WHERE name IN ('verdict', 'logged_exception', 'failure_source', 'eviction')"
 )
 
 
@@ -152,6 +153,17 @@ def connected(file: Path, pages: int = 0) -> Iterator[sqlite3.Connection]:
             yield connection
         finally:
             connection.close()
+
+
+@contextmanager
+def write_transaction(connection: sqlite3.Connection) -> Iterator[None]:
+    """Run a block in a transaction that acquires the write lock immediately."""
+    connection.execute("BEGIN IMMEDIATE")
+    try:
+        yield
+        connection.execute("COMMIT")
+    finally:
+        connection.rollback()  # does nothing after a commit, or if SQLite has already rolled back
 
 
 def _set_journal_mode(connection: sqlite3.Connection, mode: str) -> None:

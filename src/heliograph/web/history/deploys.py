@@ -249,7 +249,6 @@ def _find_regressions(current: _Outcomes, before: Sequence[_Outcomes]) -> list[d
         )
         if earlier is None or _request_count(route) < _MIN_REQUESTS:
             continue
-        trace_id = next(iter(route.values()))[1]
         for kind, (baseline, now) in {
             "slower": (_p95_latency(earlier), _p95_latency(route)),
             "failing": (_error_rate(earlier), _error_rate(route)),
@@ -264,6 +263,12 @@ def _find_regressions(current: _Outcomes, before: Sequence[_Outcomes]) -> list[d
                     and now - baseline >= _MIN_ERROR_RATE_INCREASE
                 )
             if has_regressed:
+                examples = [
+                    (latencies.total(), trace_id)
+                    for failure, (latencies, trace_id) in route.items()
+                    if failure or kind == "slower"
+                ]
+                _, trace_id = max(examples, default=(0, ""))
                 found.append(
                     {"kind": kind, "name": name, "trace": trace_id, "before": baseline, "now": now}
                 )

@@ -111,7 +111,7 @@ def requests_with_same_failure(
     ]
 
 
-def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
+def overview(connection: sqlite3.Connection, now: int, complete_since: int) -> dict[str, Any]:
     """Count traces per minute, and group the failed and slow ones.
 
     Each row of `minutes` holds the minute since the Unix epoch, the trace count and the failure
@@ -119,11 +119,14 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
     latest trace and its number of routes. `handled` marks errors that didn't fail a request.
     `logged` marks handled errors that only appear in a log record, which may have no trace.
     `possible_cause` marks a failure whose error wasn't recorded on the request's own span.
+
+    `minutes` starts after the change number `complete_since`. Some earlier requests have been
+    evicted, so the remaining ones would give a wrong error rate.
     """
     minutes = connection.execute(
         f"SELECT changed / {_MS_PER_MINUTE}, count(*), sum({FAILED}) FROM trace"
         f" WHERE changed > ? AND {IS_REQUEST} GROUP BY 1 ORDER BY 1",
-        (now - _MS_PER_HOUR,),
+        (max(now - _MS_PER_HOUR, complete_since),),
     ).fetchall()
     rows = connection.execute(_SELECT_RETAINED, (now - _MS_PER_HOUR,))
     problem_groups: dict[tuple[object, ...], dict[str, Any]] = {}
@@ -211,17 +214,18 @@ def is_unmatched_route(name: str, description: str) -> bool:
     return method.isupper() and (status, route) in {("404", ""), ("404", path), ("307", "")}
 
 
-def routes(connection: sqlite3.Connection, now: int) -> list[dict[str, Any]]:
+def routes(connection: sqlite3.Connection, now: int, complete_since: int) -> list[dict[str, Any]]:
     """Return statistics per route, busiest first, omitting requests that matched no route.
 
-    `under` is the p95 latency in nanoseconds, and `slowest` is a trace ID.
+    `under` is the p95 latency in nanoseconds, and `slowest` is a trace ID. As in `overview`, only
+    the requests after `complete_since` count.
     """
     found: dict[str, list[tuple[int, int, str]]] = {}
     known: set[str] = set()
     for name, description, duration, failed, trace_id in connection.execute(
         f"SELECT name, about, coalesce(took, end - start), {FAILED}, id"
         f" FROM trace LEFT JOIN verdict ON verdict.trace = id WHERE changed > ? AND {IS_REQUEST}",
-        (now - _MS_PER_HOUR,),
+        (max(now - _MS_PER_HOUR, complete_since),),
     ):
         found.setdefault(name, []).append((duration, failed, trace_id))
         if name not in known and not is_unmatched_route(name, description):

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 from heliograph.catalog.redaction import Secrets
 from heliograph.metrics.shared.directory import DirectoryError
 from heliograph.web.history.common_values import in_common
-from heliograph.web.history.database import connected, recover
+from heliograph.web.history.database import connected, recover, write_transaction
 from heliograph.web.history.deploys import changes, count_requests
 from heliograph.web.history.failure_attribution import adopt_logged_exception, attribute_failure
 from heliograph.web.history.failure_overview import (
@@ -51,7 +51,7 @@ from heliograph.web.history.packing import (
     pack_spans,
     unpack_log,
 )
-from heliograph.web.history.pruning import prune
+from heliograph.web.history.pruning import evicted_until, prune
 from heliograph.web.history.request_fields import apply_filter, choices, fields_of, is_request
 from heliograph.web.history.search import search
 from heliograph.web.history.summaries import summarize
@@ -272,7 +272,7 @@ class History:
         ]
         snapshots = [(self._sanitize(each.data), each.value) for each in batch.series]
         now = time.time_ns() // 1_000_000
-        with connected(self.file, self.pages) as connection, _WriteTransaction(connection):
+        with connected(self.file, self.pages) as connection, write_transaction(connection):
             connection.execute("UPDATE state SET number = max(number + 1, ?)", (now,))
             ((changed,),) = connection.execute("SELECT number FROM state")
             common = {"changed": changed, "slow": int(self.slow * 1e9)}
@@ -309,7 +309,8 @@ class History:
                 adopt_logged_exception(connection, trace_id)
             large = connection.execute(_SELECT_LARGE_TRACES, (changed,)).fetchall()
         for trace_id, count in large:
-            if any(map(is_request, by_trace[trace_id])):
+            # A trace may have changed only because of a log record.
+            if any(map(is_request, by_trace.get(trace_id, ()))):
                 self._cache_collapsed_trace(trace_id, count)
 
     def _sanitize(self, item: Mapping[str, Any]) -> dict[str, Any]:
@@ -380,12 +381,15 @@ class History:
                 f"SELECT key, data FROM series WHERE changed > ? {newest}", (since, most["series"])
             )
             workers = connection.execute("SELECT * FROM worker ORDER BY since")
-            ((oldest,),) = connection.execute("SELECT min(changed) FROM trace WHERE NOT kept")
+            complete_since = evicted_until(connection)
+            ((oldest,),) = connection.execute(
+                "SELECT min(changed) FROM trace WHERE NOT kept AND changed > ?", (complete_since,)
+            )
             return {
                 "number": number,
                 "run": run,
                 "oldest": oldest,
-                "overview": overview(connection, number),
+                "overview": overview(connection, number, complete_since),
                 "traces": [_summary_from_row(row) for row in reversed(traces.fetchall())],
                 "kept": [_summary_from_row(row) for row in reversed(kept.fetchall())],
                 "logs": [(each, unpack_log(data)) for each, data in reversed(logs.fetchall())],
@@ -467,7 +471,7 @@ class History:
         """Return each route's request count, error count and latency over the last hour."""
         with connected(self.file) as connection:
             apply_filter(connection, only)
-            return routes(connection, time.time_ns() // 1_000_000)
+            return routes(connection, time.time_ns() // 1_000_000, evicted_until(connection))
 
     def metric(self, name: str) -> list[tuple[str, dict[str, Any]]]:
         """Return a metric's series as (key, data) pairs, with the chart points in `history`."""
@@ -497,7 +501,7 @@ class History:
     ) -> dict[str, Any]:
         """Return the traces and log records that contain every word of a query, newest first.
 
-        A trace also matches by its ID, and by the content of its log records.
+        The words may be in any of a trace's spans and log records. A trace also matches by its ID.
 
         Args:
             text: The query.
@@ -508,33 +512,18 @@ class History:
         """
         with connected(self.file) as connection:
             apply_filter(connection, only)
-            found = search(connection, text, begin=begin, most=most, seconds=seconds)
+            found = search(connection, text, cursor=begin, limit=most, timeout=seconds)
             logs = [
                 (number, unpack_log(data))
                 for number in found.logs
                 for (data,) in connection.execute("SELECT data FROM log WHERE id = ?", (number,))
             ]
-            logged_trace_ids = [each["trace"] for _, each in logs if each["trace"]]
             traces = [
                 _summary_from_row(row)
-                for trace_id in dict.fromkeys((text.strip(), *found.traces, *logged_trace_ids))
+                for trace_id in dict.fromkeys((text.strip(), *found.traces))
                 for row in connection.execute(f"{_SELECT_SUMMARIES} WHERE id = ?", (trace_id,))
             ]
         return {"traces": traces, "logs": logs, "rest": found.rest}
-
-
-class _WriteTransaction:
-    """A transaction that acquires the write lock immediately."""
-
-    def __init__(self, connection: sqlite3.Connection) -> None:
-        self._connection = connection
-
-    def __enter__(self) -> None:
-        self._connection.execute("BEGIN IMMEDIATE")
-
-    def __exit__(self, kind: object, *_: object) -> None:
-        if self._connection.in_transaction:  # SQLite may have rolled back on a full disk
-            self._connection.execute("COMMIT" if kind is None else "ROLLBACK")
 
 
 def _load_for_display(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:

@@ -77,6 +77,11 @@ UPDATE trace SET (name, about, sender) =
 WHERE changed = ? AND errors > 0 AND NOT rooted
     AND EXISTS (SELECT 1 FROM verdict WHERE trace = id AND failed AND weight = {_WEIGHT_NON_ROOT})
 """
+# An idle worker waits for its next job in a blocking Redis command, which is not a slow request.
+_UNMARK_SLOW_POLLS: Final = f"""
+UPDATE trace SET kept = 0 WHERE changed = ? AND kept AND errors = 0 AND rooted
+    AND EXISTS (SELECT 1 FROM verdict WHERE trace = id AND weight = {_WEIGHT_REDIS_COMMAND})
+"""
 
 
 def put_outcomes(
@@ -96,6 +101,7 @@ def put_outcomes(
         ),
     )
     connection.execute(_NAME_BY_FAILED, (changed,))
+    connection.execute(_UNMARK_SLOW_POLLS, (changed,))
 
 
 def _put_background(

@@ -110,7 +110,7 @@ def unpack_log(data: str) -> dict[str, Any]:
     return dict(zip((*_LOG_HEADER, *_LOG_CONTENT), (*header, *content), strict=True))
 
 
-def searchable_text(data: bytes | str, *, ids: bool) -> bytes:
-    """Return the lowercase content of packed spans or a log record. `ids` includes the header."""
+def searchable_text(data: bytes | str, *, with_header: bool) -> bytes:
+    """Return the content of packed spans or a log record as UTF-8."""
     text = data.encode() if isinstance(data, str) else zlib.decompress(data)
-    return text.lower() if ids else text[text.index(b"\n") :].lower()
+    return text if with_header else text[text.index(b"\n") :]

@@ -7,9 +7,12 @@ write in between.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from heliograph.web.history.database import write_transaction
 from heliograph.web.history.deploys import prune_deploys
+from heliograph.web.history.logged_exceptions import ERROR_SEVERITY
 
 if TYPE_CHECKING:
     import sqlite3
@@ -22,63 +25,97 @@ FAILURE_RETENTION_MS: Final = 24 * RETENTION_MS
 _DELETE_BATCH_SIZE: Final = 500
 # Eviction starts when this fraction of the maximum page count is in use.
 _MAX_FILL_RATIO: Final = 0.9
-_ERROR_SEVERITY: Final = 17
+
+
+class _Category(NamedTuple):
+    """The SQL conditions for traces and log records that are evicted together, oldest first."""
+
+    traces: str
+    logs: str
+
+
+_IS_FAILURE_LOG: Final = (
+    f"(severity >= {ERROR_SEVERITY} OR EXISTS (SELECT 1 FROM trace WHERE id = log.trace AND kept))"
+)
+_FAILURES: Final = _Category(traces="kept", logs=_IS_FAILURE_LOG)
+_ORDINARY: Final = _Category(traces="NOT kept", logs=f"NOT {_IS_FAILURE_LOG}")
 
 
 def prune(connection: sqlite3.Connection, now: int, pages: int) -> None:
     """Enforce retention as of `now` (Unix time in milliseconds) and a size limit of `pages`."""
-    while _delete_traces(connection, "NOT kept AND changed < ?", now - RETENTION_MS):
-        pass
-    while _delete_traces(connection, "kept AND changed < ?", now - FAILURE_RETENTION_MS):
-        pass
+    _delete_traces(connection, _ORDINARY, before=now - RETENTION_MS)
+    _delete_traces(connection, _FAILURES, before=now - FAILURE_RETENTION_MS)
     connection.execute(
         "DELETE FROM log WHERE changed < ? OR changed < ? AND severity < ?"
         " AND (trace IS NULL OR trace NOT IN (SELECT id FROM trace))",
-        (now - FAILURE_RETENTION_MS, now - RETENTION_MS, _ERROR_SEVERITY),
+        (now - FAILURE_RETENTION_MS, now - RETENTION_MS, ERROR_SEVERITY),
     )
     connection.execute("DELETE FROM sample WHERE at < ?", (now - RETENTION_MS,))
     connection.execute("DELETE FROM series WHERE id NOT IN (SELECT series FROM sample)")
     connection.execute("DELETE FROM worker WHERE seen < ?", (now - RETENTION_MS,))
     connection.execute("DELETE FROM serving WHERE changed < ?", (now - FAILURE_RETENTION_MS,))
     prune_deploys(connection, now)
-    while _used_pages(connection) > _MAX_FILL_RATIO * pages:
-        ((old, total),) = connection.execute(
-            "SELECT total(count * (kept AND changed < ?)), total(count) FROM trace",
-            (now - RETENTION_MS,),
-        )
-        # Old failures may use half of the file. Beyond that, they are evicted before recent data.
-        condition = "kept" if old > total / 2 else "NOT kept"
-        deleted = _delete_traces(
-            connection, f"{condition} AND changed < ?", now + FAILURE_RETENTION_MS
-        )
-        logs = connection.execute(
-            "DELETE FROM log WHERE id IN (SELECT id FROM log ORDER BY changed LIMIT ?)",
-            (_DELETE_BATCH_SIZE,),
-        )
-        if (
-            not deleted
-            and not logs.rowcount
-            and not _delete_traces(connection, "changed < ?", now + FAILURE_RETENTION_MS)
-        ):
-            return
+    if _is_too_large(connection, pages):
+        # Failures may make up half of the items. Beyond that, they are evicted first.
+        item_count = partial(_count_items, connection)
+        for category in sorted((_ORDINARY, _FAILURES), key=item_count, reverse=True):
+            _evict(connection, category, pages)
 
 
-def _used_pages(connection: sqlite3.Connection) -> int:
+def evicted_until(connection: sqlite3.Connection) -> int:
+    """Return the change number after which no trace has been deleted for lack of space."""
+    ((until,),) = connection.execute("SELECT coalesce(max(until), 0) FROM eviction")
+    return int(until)
+
+
+def _is_too_large(connection: sqlite3.Connection, max_pages: int) -> bool:
     ((pages,),) = connection.execute("PRAGMA page_count")
-    ((free,),) = connection.execute("PRAGMA freelist_count")
-    return int(pages - free)
+    ((free_pages,),) = connection.execute("PRAGMA freelist_count")
+    return bool(pages - free_pages > _MAX_FILL_RATIO * max_pages)
 
 
-def _delete_traces(connection: sqlite3.Connection, condition: str, before: int) -> int:
-    """Delete one batch of the oldest traces that match an SQL condition, and return the count."""
-    connection.execute("BEGIN IMMEDIATE")
-    try:
-        rows = connection.execute(
-            f"SELECT id FROM trace WHERE {condition} ORDER BY changed LIMIT {_DELETE_BATCH_SIZE}",
-            (before,),
-        ).fetchall()
-        connection.executemany("DELETE FROM spans WHERE trace = ?", rows)
-        connection.executemany("DELETE FROM trace WHERE id = ?", rows)
-    finally:
-        connection.execute("COMMIT")
-    return len(rows)
+def _count_items(connection: sqlite3.Connection, category: _Category) -> int:
+    """Return the number of spans and log records in a category."""
+    ((spans,),) = connection.execute(f"SELECT total(count) FROM trace WHERE {category.traces}")
+    ((logs,),) = connection.execute(f"SELECT count(*) FROM log WHERE {category.logs}")
+    return int(spans + logs)
+
+
+def _evict(connection: sqlite3.Connection, category: _Category, pages: int) -> None:
+    """Delete the oldest data of a category until the database fits or the category is empty."""
+    select_batch_end = f"""SELECT max(changed) FROM (
+        SELECT changed FROM trace WHERE {category.traces} AND changed > :after UNION ALL
+        SELECT changed FROM log WHERE {category.logs} AND changed > :after
+        ORDER BY changed LIMIT {_DELETE_BATCH_SIZE})"""
+    after = 0
+    while _is_too_large(connection, pages):
+        ((until,),) = connection.execute(select_batch_end, {"after": after})
+        if until is None:
+            return
+        connection.execute(
+            f"DELETE FROM log WHERE {category.logs} AND changed > ? AND changed <= ?",
+            (after, until),
+        )
+        if _delete_traces(connection, category, before=until + 1):
+            connection.execute(
+                "INSERT OR REPLACE INTO eviction VALUES (1, ?)",
+                (max(until, evicted_until(connection)),),
+            )
+        after = until
+
+
+def _delete_traces(connection: sqlite3.Connection, category: _Category, *, before: int) -> int:
+    """Delete a category's traces whose change number is below `before`, and return the count."""
+    select_batch = (
+        f"SELECT id FROM trace WHERE {category.traces} AND changed < ?"
+        f" ORDER BY changed LIMIT {_DELETE_BATCH_SIZE}"
+    )
+    count = 0
+    while True:
+        with write_transaction(connection):
+            rows = connection.execute(select_batch, (before,)).fetchall()
+            connection.executemany("DELETE FROM spans WHERE trace = ?", rows)
+            connection.executemany("DELETE FROM trace WHERE id = ?", rows)
+        count += len(rows)
+        if len(rows) < _DELETE_BATCH_SIZE:
+            return count

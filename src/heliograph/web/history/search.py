@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from heliograph.web.history.packing import searchable_text
 
@@ -18,13 +18,16 @@ if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Sequence
 
-# Headers, which contain the IDs, are only scanned for terms that are at least this long.
+# Headers, which contain the IDs, are only scanned for words that are at least this long.
 _SPAN_ID_LENGTH: Final = 16
 _ROWS_PER_FETCH: Final = 200
 _MAX_ROW_ID: Final = 2**62
-_MAX_TERMS: Final = 8
-_SELECT_SPANS: Final = "SELECT id, trace, data FROM spans WHERE id < ? ORDER BY id DESC LIMIT ?"
-_SELECT_LOGS: Final = "SELECT id, id, data FROM log WHERE id < ? ORDER BY id DESC LIMIT ?"
+_MAX_CURSOR_DIGITS: Final = 18
+_SELECT_TRACE_CONTENT: Final = """
+SELECT data FROM spans WHERE trace = :id UNION ALL SELECT data FROM log WHERE trace = :id"""
+
+_Term: TypeAlias = tuple[bytes, ...]
+"""The lowercase forms in which a word of the query may be stored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,69 +43,112 @@ class SearchResult:
 
 
 def search(
-    connection: sqlite3.Connection, text: str, *, begin: str = "", most: int, seconds: float
+    connection: sqlite3.Connection, text: str, *, cursor: str = "", limit: int, timeout: float
 ) -> SearchResult:
     """Find traces and log records that contain every word of a query.
 
-    Matching is case-insensitive for ASCII letters, and `order.id=4711` matches an attribute. To
-    continue a previous search, pass its `rest` as `begin`.
+    Matching is case-insensitive, and `order.id=4711` also matches an attribute. A trace's words may
+    be spread over its spans and log records. To continue a previous search, pass its `rest` as
+    `cursor`.
     """
-    terms = words(text)
-    deadline = time.monotonic() + seconds
-    spans, _, logs = begin.partition("-")
-    found_logs, last_log = _scan(
-        connection, _SELECT_LOGS, terms, most, deadline - seconds / 2, _parse_cursor(logs)
-    )
-    found, last = _scan(connection, _SELECT_SPANS, terms, most, deadline, _parse_cursor(spans))
-    return SearchResult(found, found_logs, f"{last}-{last_log}" if last or last_log else None)
+    query = _Query(text)
+    deadline = time.monotonic() + timeout
+    span_cursor, _, log_cursor = cursor.partition("-")
+    logs = _Scan(connection, query, "log", _parse_cursor(log_cursor))
+    logs.run(limit, deadline - timeout / 2)
+    spans = _Scan(connection, query, "spans", _parse_cursor(span_cursor))
+    spans.run(limit, deadline)
+    rest = f"{spans.position}-{logs.position}" if spans.position or logs.position else None
+    return SearchResult(list(dict.fromkeys(spans.trace_ids + logs.trace_ids)), logs.row_ids, rest)
 
 
 def _parse_cursor(digits: str) -> int:
-    return (
-        int(digits) if digits.isascii() and digits.isdigit() and len(digits) < 19 else _MAX_ROW_ID
-    )
+    is_valid = digits.isascii() and digits.isdigit() and len(digits) <= _MAX_CURSOR_DIGITS
+    return int(digits) if is_valid else _MAX_ROW_ID
 
 
-def words(text: str) -> list[tuple[bytes, ...]]:
-    """Parse a query into terms, each a tuple of lowercase byte strings of which one must match."""
-    found: list[tuple[bytes, ...]] = []
-    for word in text.split()[:_MAX_TERMS]:
-        name, _, value = word.partition("=")
-        if name and value:
-            # The value is either a JSON string, or a number followed by a comma or a brace.
-            value_patterns = (f'"{value}"', f"{value},", f"{value}}}")
-            found.append(
-                tuple(f'{_json_escape(name)}":{end}'.encode().lower() for end in value_patterns)
-            )
-        else:
-            found.append((_json_escape(word).encode().lower(),))
-    return found
+class _Query:
+    """A parsed query. Its `terms` start with the longest word, which is probably the rarest."""
+
+    def __init__(self, text: str) -> None:
+        words = sorted(text.lower().split(), key=len, reverse=True)
+        self.terms = [_parse_term(word) for word in words]
+        self._is_ascii = text.isascii()
+        self._may_contain_id = any(len(word) >= _SPAN_ID_LENGTH for word in words)
+
+    def find_missing(self, terms: Sequence[_Term], data: bytes | str) -> list[_Term]:
+        """Return those of `terms` that packed spans or a packed log record don't contain."""
+        text = searchable_text(data, with_header=self._may_contain_id)
+        # `bytes.lower` only converts ASCII letters, but it avoids decoding every row.
+        text = text.lower() if self._is_ascii else text.decode().lower().encode()
+        return [term for term in terms if not any(form in text for form in term)]
 
 
-def _json_escape(text: str) -> str:
-    """Escape text as it would appear inside a JSON string."""
-    return json.dumps(text, ensure_ascii=False)[1:-1]
+def _parse_term(word: str) -> _Term:
+    escaped = json.dumps(word, ensure_ascii=False)[1:-1]
+    forms = [escaped]
+    name, _, value = escaped.partition("=")
+    if name and value:
+        # An attribute's value is either a JSON string, or a number followed by a comma or a brace.
+        forms += [f'{name}":"{value}"', f'{name}":{value},', f'{name}":{value}}}']
+    return tuple(form.encode("utf-8", "backslashreplace") for form in forms)
 
 
-def _scan(
-    connection: sqlite3.Connection,
-    select: str,
-    terms: Sequence[Sequence[bytes]],
-    limit: int,
-    deadline: float,
-    last: int,
-) -> tuple[list[Any], int]:
-    """Return the keys of matching rows, and the last row ID scanned (0 if no rows remain)."""
-    found: dict[Any, None] = {}
-    ids = any(len(part) >= _SPAN_ID_LENGTH for word in terms for part in word)
-    while rows := connection.execute(select, (last, _ROWS_PER_FETCH)).fetchall():
-        for number, key, data in rows:
-            last = number
-            text = searchable_text(data, ids=ids)
-            if all(any(part in text for part in word) for word in terms):
-                found[key] = None
-                if len(found) >= limit:
-                    return list(found), last
-        if time.monotonic() >= deadline:
-            return list(found), last
-    return list(found), 0
+class _Scan:
+    """A scan of the `spans` or the `log` table, from the newest row to the oldest.
+
+    Attributes:
+        position: The ID of the last row scanned, or 0 if no rows remain.
+        trace_ids: The matching traces.
+        row_ids: The log records that contain all terms by themselves.
+    """
+
+    def __init__(
+        self, connection: sqlite3.Connection, query: _Query, table: str, position: int
+    ) -> None:
+        self._connection = connection
+        self._query = query
+        self._select = f"SELECT id, trace, data FROM {table} WHERE id < ? ORDER BY id DESC LIMIT ?"
+        self._returns_rows = table == "log"
+        self._checked_traces: set[str] = set()
+        self.position = position
+        self.trace_ids: list[str] = []
+        self.row_ids: list[int] = []
+
+    def run(self, limit: int, deadline: float) -> None:
+        """Scan until there are `limit` matches, the deadline has passed or no rows remain."""
+        while rows := self._fetch_rows():
+            for row_id, trace_id, data in rows:
+                self.position = row_id
+                self._match_row(row_id, trace_id, data)
+                if max(len(self.trace_ids), len(self.row_ids)) >= limit:
+                    return
+            if time.monotonic() >= deadline:
+                return
+        self.position = 0
+
+    def _fetch_rows(self) -> list[tuple[int, str | None, bytes | str]]:
+        return self._connection.execute(self._select, (self.position, _ROWS_PER_FETCH)).fetchall()
+
+    def _match_row(self, row_id: int, trace_id: str | None, data: bytes | str) -> None:
+        terms = self._query.terms
+        missing = self._query.find_missing(terms, data)
+        # Every match has a row with the first term, so only those rows cause further queries.
+        if missing and missing[0] == terms[0]:
+            return
+        if not missing and self._returns_rows:
+            self.row_ids.append(row_id)
+        if trace_id is not None and trace_id not in self._checked_traces:
+            self._checked_traces.add(trace_id)
+            if self._trace_contains(trace_id, missing):
+                self.trace_ids.append(trace_id)
+
+    def _trace_contains(self, trace_id: str, terms: Sequence[_Term]) -> bool:
+        """Return whether a trace passes the connection's filter and contains all of `terms`."""
+        if not self._connection.execute("SELECT 1 FROM trace WHERE id = ?", (trace_id,)).fetchone():
+            return False
+        for (data,) in self._connection.execute(_SELECT_TRACE_CONTENT, {"id": trace_id}):
+            if not terms:
+                break
+            terms = self._query.find_missing(terms, data)
+        return not terms
