@@ -12,7 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
+from heliograph.cli import ExitCode
 from tests.support.cli import RunCli
 
 COMMON = """
@@ -189,10 +191,9 @@ def test_every_project_is_compared_with_a_branch(
     }
 
 
-def test_a_fault_of_an_earlier_commit_stops_no_comparison(
+def test_invalid_earlier_catalog_is_an_error_but_the_others_are_compared(
     run_cli: RunCli, repository: Path
 ) -> None:
-    """The commit that corrects it has to pass."""
     file = repository / "bills" / "bills.yaml"
     edit(file, "brief: A service", "breif: A service")
     commit(repository)
@@ -201,7 +202,7 @@ def test_a_fault_of_an_earlier_commit_stops_no_comparison(
 
     result = run_cli("catalog", "diff", "--against", "HEAD", "--below", ".")
 
-    assert result.exit_code == 1
+    assert result.exit_code == ExitCode.UNREACHABLE
     assert "not compared: HEAD:bills/bills.yaml:4:1: unknown key 'breif'" in result.stderr
     assert {line.split(":")[0] for line in result.stdout.splitlines()} == {"orders"}
 
@@ -269,6 +270,8 @@ def test_fields_may_come_from_another_repository(
     commit(repository)
 
     assert changes(run_cli, "HEAD") == []
+    notes = run_cli("catalog", "diff", "--below", ".", "--against", "HEAD").stderr
+    assert ("skipped:" in notes) == ("2 catalogs compared" in notes) == (shared != "submodule")
     if shared == "submodule":
         edit(repository / "common" / "common.yaml", "type: string", "type: int")
         edit(repository / "common" / "common.yaml", "[A-17]", "[17]")
@@ -292,6 +295,7 @@ def test_new_words_for_a_shared_field_are_a_change_of_its_own_catalog(
             "no pyproject.toml with [tool.heliograph] found in common",
         ),
         (["scan"], "specify the source directory, such as src"),
+        (["diff", "--against", "HEAD"], "no catalogs to compare"),
         (["diff"], "specify either OLD and NEW, or --against COMMIT"),
         (["diff", "--below", "."], "specify either OLD and NEW, or --against"),
         (["diff", "--against", "origin/nowhere", "--below", "."], "run `git fetch origin nowhere`"),
@@ -370,3 +374,76 @@ def test_stale_files_of_a_removed_project_are_reported(run_cli: RunCli, reposito
     assert result.stderr.splitlines()[:-1] == [
         "all/orders.py is no longer generated from any catalog; delete it"
     ]
+
+
+@pytest.mark.parametrize("other_project", ["", "[[tool.heliograph.catalogs"], ids=["ok", "invalid"])
+def test_output_of_a_nested_project_is_not_stale(
+    run_cli: RunCli, repository: Path, other_project: str
+) -> None:
+    (repository / "pyproject.toml").write_text(
+        '[[tool.heliograph.catalogs]]\ncatalog = "common/common.yaml"\npython = "all/common.py"'
+    )
+    edit(repository / "bills" / "pyproject.toml", '"events.py"', '"../all/bills.py"')
+    run_cli("catalog", "generate", "--below", ".")
+    (repository / "orders" / "pyproject.toml").write_text(other_project)
+
+    result = run_cli("catalog", "generate")
+
+    assert (result.exit_code, result.stderr) == (0, "1 file: 0 written\n")
+
+
+def test_json_catalog_is_compared(run_cli: RunCli, repository: Path) -> None:
+    catalog = repository / "bills" / "bills.json"
+    catalog.write_text(json.dumps(yaml.safe_load(SERVICE.replace("NAME", "bills"))))
+    edit(repository / "bills" / "pyproject.toml", "bills.yaml", "bills.json")
+    commit(repository)
+    edit(catalog, "bills.sent", "bills.paid")
+
+    assert any("breaking: events.bills.sent" in line for line in changes(run_cli, "HEAD"))
+
+
+@pytest.mark.parametrize("options", [[], ["--json"]], ids=["text", "json"])
+def test_uncommitted_catalog_is_an_error(
+    run_cli: RunCli, repository: Path, options: list[str]
+) -> None:
+    git(repository, "rm", "-q", "--cached", "bills/bills.yaml")
+    git(repository, "commit", "-qm", "Untrack the catalog")
+
+    result = run_cli("catalog", "diff", "--against", "HEAD", "--below", ".", *options)
+
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "not compared: HEAD:bills/bills.yaml is listed" in result.stderr
+
+
+def test_catalogs_with_the_same_name_are_an_error(run_cli: RunCli, repository: Path) -> None:
+    shutil.copytree(repository / "bills", repository / "invoices")
+    commit(repository)
+    edit(repository / "bills" / "bills.yaml", "bills.sent", "bills.paid")
+
+    result = run_cli("catalog", "diff", "--against", "HEAD", "--below", ".")
+
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "2 catalogs are named 'bills'" in result.stderr
+
+
+def commit_unfetched_submodule(repository: Path, name: str) -> None:
+    """Commit a submodule whose commit is not available, as in a shallow clone."""
+    git(repository, "rm", "-rq", "--cached", "--ignore-unmatch", name)
+    git(repository, "update-index", "--add", "--cacheinfo", f"160000,{'1' * 40},{name}")
+    git(repository, "commit", "-qm", "Add a submodule")
+
+
+def test_catalog_in_an_unfetched_submodule_is_an_error(run_cli: RunCli, repository: Path) -> None:
+    commit_unfetched_submodule(repository, "common")
+
+    result = run_cli("catalog", "diff", "--against", "HEAD", "--below", ".")
+
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "HEAD:common/common.yaml is in a submodule" in result.stderr
+    assert "If it imports from a submodule" in result.stderr
+
+
+def test_unfetched_submodule_without_catalogs_is_ignored(run_cli: RunCli, repository: Path) -> None:
+    commit_unfetched_submodule(repository, "vendor")
+
+    assert changes(run_cli, "HEAD") == []

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -31,6 +33,18 @@ Examples:
   heliograph catalog diff --against main --below .
   heliograph catalog diff --against main --allow-versioned-breaks
 """
+_FETCH_SUBMODULES: Final = "check out the submodules with their full history"
+
+
+@dataclass(slots=True)
+class _Comparison:
+    """The result of comparing one or more catalogs."""
+
+    results: list[tuple[str, Diff]] = field(default_factory=list)
+    """The name and the diff of each catalog. The name is empty if two files were compared."""
+    notes: list[str] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
+    """The reasons why other catalogs could not be compared."""
 
 
 @click.command(epilog=_EPILOG)
@@ -67,14 +81,14 @@ def diff(
     not. Exits with 1 if a change is breaking, which includes any loss of privacy. An empty file
     represents a catalog that doesn't exist.
     """
-    notes: list[str] = []
     if against is not None and old is None:
-        results, notes = _diff_against(chosen_projects(ctx, below), below, against)
+        comparison = _diff_against(chosen_projects(ctx, below), below, against)
     elif against is None and below is None and old is not None and new is not None:
-        results = [("", _diff_files(ctx, old, new))]
+        comparison = _Comparison([("", _diff_files(ctx, old, new))])
     else:
         msg = "specify either OLD and NEW, or --against COMMIT (optionally with --below)"
         raise click.UsageError(msg, ctx)
+    results = comparison.results
     has_versioned_break = any(
         result.impact == "breaking" and result.version_fits for _, result in results
     )
@@ -88,10 +102,12 @@ def diff(
     else:
         for name, result in results:
             _print(output, name, result)
-        for note in notes:
+        for note in comparison.notes:
             output.note(note)
         if rejects_versioned_break and not has_insufficient_version:
             output.note("To accept the breaking changes, pass --allow-versioned-breaks.")
+    if comparison.errors:
+        output.fail(ctx, ExitCode.UNREACHABLE, *comparison.errors)
     failed = rejects_versioned_break or has_insufficient_version
     ctx.exit(ExitCode.FINDINGS if failed else ExitCode.OK)
 
@@ -171,13 +187,8 @@ def _load_version(location: str, beside: str) -> Document | None:
 # --- an earlier commit ---
 
 
-def _diff_against(
-    projects: Sequence[Project], below: Path | None, commit: str
-) -> tuple[list[tuple[str, Diff]], list[str]]:
-    """Compare the projects' catalogs with their versions at a commit, matching them by name.
-
-    Returns the diff of each catalog, and additional notes for the user.
-    """
+def _diff_against(projects: Sequence[Project], below: Path | None, commit: str) -> _Comparison:
+    """Compare the projects' catalogs with their versions at a commit, matching them by name."""
     from heliograph.catalog import find
     from heliograph.catalog.checks import diff as differ
     from heliograph.catalog.stale_references import reject_stale_references
@@ -189,23 +200,42 @@ def _diff_against(
     }
     now = dict(zip(files, find.load_all(files.values()), strict=True))
     reject_stale_references(now.values())
+    comparison = _Comparison()
     with checkout_catalogs(commit, below or Path.cwd()) as checkout:
-        before, invalid = _load_earlier(
+        earlier, errors = _load_earlier(
             checkout, _earlier_projects(checkout, projects, below), files
         )
-        present = {
-            document.name: document
+        comparable = {
+            file: document
             for file, document in now.items()
-            if checkout.map_path(file) not in invalid
+            if checkout.map_path(file) not in errors
         }
-    notes = [f"not compared: {checkout.with_git_paths(problem)}" for problem in invalid.values()]
-    results = [
-        (name, differ.compare(before.get(name), present.get(name)))
-        for name in dict.fromkeys([*present, *before])
-    ]
+    for error in errors.values():
+        comparison.errors += f"not compared: {checkout.with_git_paths(error)}".splitlines()
+    # A catalog outside the repository is the same file on both sides, so it has no history.
+    for file in sorted(earlier.keys() & comparable.keys()):
+        comparison.notes.append(f"skipped: {file} is not part of this repository")
+        del earlier[file], comparable[file]
+    before = {document.name: document for document in earlier.values()}
+    after = {document.name: document for document in comparable.values()}
+    name_counts = Counter(document.name for document in comparable.values())
+    for name in dict.fromkeys([*after, *before]):
+        if name_counts[name] > 1:
+            comparison.errors.append(
+                f"not compared: {name_counts[name]} catalogs are named {name!r}; rename them, or "
+                "compare each project separately"
+            )
+        else:
+            comparison.results.append((name, differ.compare(before.get(name), after.get(name))))
+    if not comparison.results and not comparison.errors:
+        raise click.UsageError(
+            "no catalogs to compare; list this repository's catalogs in pyproject.toml, or use "
+            "--below DIR for a directory with several projects"
+        )
+    count = plural(len(comparison.results), "catalog")
     merge_base = f" at the merge base {checkout.merge_base}" if checkout.merge_base else ""
-    notes.append(f"{plural(len(results), 'catalog')} compared with {commit}{merge_base}")
-    return results, notes
+    comparison.notes.append(f"{count} compared with {commit}{merge_base}")
+    return comparison
 
 
 def _earlier_projects(
@@ -223,22 +253,27 @@ def _earlier_projects(
 
 def _load_earlier(
     checkout: Checkout, projects: Iterable[Project], files: Iterable[Path]
-) -> tuple[dict[str, Document], dict[Path, str]]:
-    """Return a commit's valid catalogs by name, and the errors of its invalid ones by path."""
+) -> tuple[dict[Path, Document], dict[Path, str]]:
+    """Return the catalogs at a commit, and the errors of those that can't be loaded, by path."""
     from heliograph.catalog.errors import CatalogError
     from heliograph.catalog.loading.loader import load_document
 
     listed_files = {listed.catalog.resolve() for project in projects for listed in project.catalogs}
     documents = {}
-    invalid = {}
+    errors = {}
     for path in sorted({*listed_files, *map(checkout.map_path, files)}):
-        if path.exists():
+        if any(map(path.is_relative_to, checkout.missing_submodules)):
+            errors[path] = f"{path} is in a submodule whose commit is missing; {_FETCH_SUBMODULES}"
+        elif path.exists():
             try:
                 # The change under review may be the one that adapts to a library's rename.
-                document = load_document(path, strict=False)
+                documents[path] = load_document(path, strict=False)
             except CatalogError as error:
-                # Don't fail, or else the commit that fixes the catalog couldn't pass this check.
-                invalid[path] = str(error)
-            else:
-                documents[document.name] = document
-    return documents, invalid
+                errors[path] = str(error)
+                if checkout.missing_submodules:
+                    errors[path] += f"\nIf it imports from a submodule, {_FETCH_SUBMODULES}."
+        elif path in listed_files:
+            errors[path] = (
+                f"{path} is listed in pyproject.toml, but that commit has no such YAML or JSON file"
+            )
+    return documents, errors

@@ -7,6 +7,7 @@ import os
 import subprocess
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Final
@@ -16,7 +17,7 @@ import click
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_SUFFIXES: Final = (".yaml", ".yml", "pyproject.toml")
+_SUFFIXES: Final = (".yaml", ".yml", ".json", "pyproject.toml")
 
 # Git tree entry modes.
 _SYMLINK_MODE: Final = "120000"
@@ -30,11 +31,13 @@ class Checkout:
     root: Path
     """The root of the current working tree."""
     directory: Path
-    """The checkout, which contains the commit's YAML and pyproject.toml files."""
+    """The checkout, which contains the commit's YAML, JSON and pyproject.toml files."""
     commit: str
     """The commit as the user specified it."""
     merge_base: str = ""
     """The abbreviated merge base, if the specified branch has advanced beyond it."""
+    missing_submodules: tuple[Path, ...] = ()
+    """The submodules in `directory` that are absent because their commit hasn't been fetched."""
 
     def map_path(self, path: Path) -> Path:
         """Map a path into the checkout. A path outside the repository maps to itself."""
@@ -73,8 +76,9 @@ def checkout_catalogs(commit: str, directory: Path) -> Iterator[Checkout]:
                 for entry in original.iterdir():
                     if not (mirror / entry.name).exists():
                         (mirror / entry.name).symlink_to(entry)
-        _write(root, base.decode().strip(), checkout)
-        yield Checkout(root, checkout, commit, "" if base == tip else base.decode()[:9])
+        missing_submodules = _extract(root, base.decode().strip(), checkout)
+        merge_base = "" if base == tip else base.decode()[:9]
+        yield Checkout(root, checkout, commit, merge_base, tuple(missing_submodules))
 
 
 def _merge_base(root: Path, commit: str) -> bytes:
@@ -87,37 +91,46 @@ def _merge_base(root: Path, commit: str) -> bytes:
     return subprocess.run(command, capture_output=True, check=False).stdout  # noqa: S603
 
 
-def _write(repository: Path, commit: str, directory: Path) -> None:
-    """Extract a commit's catalogs, project settings and symlinks into a directory."""
+def _extract(repository: Path, commit: str, directory: Path) -> list[Path]:
+    """Extract a commit's catalogs, project settings and symlinks into a directory.
+
+    Returns:
+        The paths in `directory` of the submodules whose commit is not available.
+    """
     files = []
-    for line in _git(repository, "ls-tree", "-r", "-z", "--full-tree", commit).split(b"\0"):
-        about, _, name = os.fsdecode(line).partition("\t")
-        mode, _, type_and_id = about.partition(" ")
+    missing_submodules = []
+    listing = _git(repository, "ls-tree", "-r", "-z", "--full-tree", commit)
+    for line in listing.split(b"\0")[:-1]:
+        metadata, _, name = os.fsdecode(line).partition("\t")
+        mode, _, object_id = metadata.split()
         if mode == _SUBMODULE_MODE:
-            (directory / name).parent.mkdir(parents=True, exist_ok=True)
-            _write_submodule(repository / name, type_and_id.split()[1], directory / name)
+            if _has_commit(repository / name, object_id):
+                missing_submodules += _extract(repository / name, object_id, directory / name)
+            else:
+                missing_submodules.append(directory / name)
         elif mode == _SYMLINK_MODE or name.endswith(_SUFFIXES):
-            files.append((type_and_id.split()[1], mode, name))
-    wanted = "".join(f"{blob_id}\n" for blob_id, _, _ in files)
-    content = _git(repository, "cat-file", "--batch", stdin=wanted)
-    for _, mode, name in files:
-        head, _, content = content.partition(b"\n")
-        size = int(head.split()[2])
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            files.append((object_id, mode, directory / name))
+    object_ids = "".join(f"{object_id}\n" for object_id, _, _ in files)
+    # Each object is a line with its ID, type and size, followed by its content and a newline.
+    objects = BytesIO(_git(repository, "cat-file", "--batch", stdin=object_ids))
+    for _, mode, path in files:
+        _, _, size = objects.readline().split()
+        content = objects.read(int(size))
+        objects.readline()
+        path.parent.mkdir(parents=True, exist_ok=True)
         if mode == _SYMLINK_MODE:
-            (directory / name).symlink_to(os.fsdecode(content[:size]))
+            path.symlink_to(os.fsdecode(content))
         else:
-            (directory / name).write_bytes(content[:size])
-        content = content[size + 1 :]
+            path.write_bytes(content)
+    return missing_submodules
 
 
-def _write_submodule(repository: Path, commit: str, directory: Path) -> None:
+def _has_commit(repository: Path, commit: str) -> bool:
     try:
         _git(repository, "cat-file", "-e", f"{commit}^{{commit}}")
-    except click.UsageError:  # the commit wasn't fetched, so use the working tree
-        directory.symlink_to(repository)
-    else:
-        _write(repository, commit, directory)
+    except click.UsageError:
+        return False
+    return True
 
 
 def _git(directory: Path, *arguments: str, stdin: str = "", problem: str = "") -> bytes:
