@@ -313,6 +313,19 @@ def test_known_findings_do_not_fail(shop: Path) -> None:
 
 
 @pytest.mark.thorough
+def test_failed_command_creates_no_baseline(shop: Path) -> None:
+    crash = "import sender; sender.send(); raise SystemExit(3)"
+    options = ("--catalog", "shop.yaml", "--coverage", "--baseline", "known.txt")
+
+    run = collect(shop, *options, "--", sys.executable, "-c", crash)
+
+    assert run.returncode == ExitCode.FINDINGS
+    assert "1 span" in run.stdout
+    assert "Did not write known.txt" in run.stderr
+    assert not (shop / "known.txt").exists()
+
+
+@pytest.mark.thorough
 def test_reports_of_exceptions_have_to_come_if_they_are_named(shop: Path) -> None:
     options = ("--catalog", "shop.yaml", "--coverage", "--only", "**", "--only", "**.exception")
 

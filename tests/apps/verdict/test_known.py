@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.findings import read_baseline, write_baseline
+from heliograph.apps.verdict.findings import MAX_FINDINGS, read_baseline, write_baseline
 from heliograph.apps.verdict.report import conclude
 from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
@@ -42,3 +42,44 @@ def test_another_file_is_refused(tmp_path: Path, content: bytes, problem: str) -
 
     with pytest.raises(ValueError, match=problem):
         read_baseline(file)
+
+
+def validator_with_spans(*names: str) -> Validator:
+    validator = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]))
+    for name in names:
+        validator.add(span_batch(name, ORDER_ATTRIBUTES))
+    return validator
+
+
+@pytest.mark.parametrize(
+    ("spans", "options"),
+    [
+        ([], {}),
+        (["shop.checkout"], {"run_errors": ["crashed"]}),
+        (["shop.checkout"], {"filtered": True}),
+    ],
+    ids=["nothing arrived", "the command failed", "only some names"],
+)
+def test_partial_run_reports_no_stale_lines(spans, options) -> None:
+    outcome = conclude(validator_with_spans(*spans), known=["missing_span span old"], **options)
+
+    assert outcome.stale_baseline == ()
+
+
+def test_coverage_lines_are_only_stale_if_coverage_is_checked() -> None:
+    validator = validator_with_spans("shop.checkout")
+    line = "never_came span shop.checkout"
+
+    assert conclude(validator, known=[line]).stale_baseline == ()
+    assert conclude(validator, known=[line], coverage=True).stale_baseline == (line,)
+
+
+def test_full_baseline_does_not_hide_findings_beyond_the_limit() -> None:
+    validator = validator_with_spans()
+    for number in range(MAX_FINDINGS + 1):
+        validator.add(span_batch("shop.checkout", ORDER_ATTRIBUTES | {f"shop.extra{number}": "x"}))
+
+    outcome = conclude(validator, known={finding.key for finding in validator.findings.all()})
+
+    assert (outcome.result, outcome.is_complete) == ("failed", False)
+    assert "--only" in outcome.run_errors[0]
