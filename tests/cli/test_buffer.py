@@ -6,15 +6,19 @@ from __future__ import annotations
 import csv
 import io
 import json
+import os
 import re
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 from google.protobuf import json_format
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceResponse
 
 from heliograph import Telemetry
 from heliograph.cli import ExitCode
+from heliograph.cli.buffer import _format_size
 from heliograph.otel import Bridge
 from heliograph.store import DiskBuffer
 from tests.support.cli import RunCli
@@ -26,6 +30,7 @@ from tests.support.plant import (
     emit_numbered,
 )
 from tests.support.ports import free_port
+from tests.support.processes import run_process
 from tests.support.scripted_collector import (
     REQUEST_TYPES,
     Response,
@@ -256,3 +261,106 @@ def test_errors_are_reported(
     monkeypatch.setenv("OTEL_SDK_DISABLED", "true")
     result = run_cli("buffer", "send", "kept", "none")
     assert "OTEL_SDK_DISABLED is true, so nothing is sent; unset it" in result.stderr
+
+
+def segment_file(workdir: Path, signal: str) -> Path:
+    return max((workdir / "kept").glob(f"*/{signal}-*.otlp"), key=lambda path: path.stat().st_size)
+
+
+@pytest.mark.medium
+@pytest.mark.usefixtures("left")
+@pytest.mark.parametrize("options", [[], ["--json"]], ids=["text", "json"])
+@pytest.mark.parametrize("command", ["show", "export", "send"])
+def test_file_of_a_later_release_is_an_error(
+    run_cli: RunCli, workdir: Path, command: str, options: list[str]
+) -> None:
+    with segment_file(workdir, "metrics").open("r+b") as file:
+        file.seek(len(b"heliostr"))
+        file.write((99).to_bytes(4, "little"))
+
+    with serve_otlp_http() as receiver:
+        endpoint = [receiver.endpoint()] if command == "send" else []
+        result = run_cli("buffer", command, "kept", *endpoint, "--journal", "memory", *options)
+
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "can't be read: its version is 99" in result.stderr
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("left")
+@pytest.mark.parametrize(
+    ("command", "pattern"),
+    [
+        *((command, "*/*.otlp") for command in ("show", "export", "send")),
+        *((command, "[0-9]") for command in ("show", "export", "send")),
+        ("send", "*/*lock*"),
+    ],
+)
+def test_missing_permission_is_an_error(workdir: Path, command: str, pattern: str) -> None:
+    modes = {path: path.stat().st_mode for path in (workdir / "kept").glob(pattern)}
+    assert modes
+    # Root ignores file permissions unless it loses these capabilities.
+    drop_capabilities = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"]
+    heliograph = [*(drop_capabilities if os.geteuid() == 0 else ()), sys.executable, "-mheliograph"]
+    for path in modes:
+        path.chmod(0)
+
+    with serve_otlp_http() as receiver:
+        endpoint = [receiver.endpoint()] if command == "send" else []
+        result = run_process(
+            *heliograph, "buffer", command, "kept", *endpoint, "--journal", "memory", cwd=workdir
+        )
+
+    for path, mode in modes.items():
+        if path.exists():
+            path.chmod(mode)
+    assert result.returncode == ExitCode.UNREACHABLE, result.stderr
+    assert "empty" not in result.stderr
+
+
+@pytest.mark.usefixtures("left")
+def test_export_reports_corrupt_records(run_cli: RunCli, workdir: Path) -> None:
+    path = segment_file(workdir, "traces")
+    content = path.read_bytes()
+    path.write_bytes(content[:-10] + b"x" * 10)
+
+    result = run_cli("buffer", "export", "kept", "--journal", "memory", "--signal", "traces")
+
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "corrupt" in result.stderr
+
+
+@pytest.mark.medium
+@pytest.mark.usefixtures("left")
+def test_send_fails_if_the_collector_rejects_items(run_cli: RunCli) -> None:
+    # The responses of all three signals have the same encoding.
+    response = ExportTraceServiceResponse(partial_success={"rejected_spans": 1})
+    receiver = ScriptedCollector()
+    receiver.enqueue(Response(body=response.SerializeToString()))
+
+    with serve_otlp_http(receiver=receiver):
+        result = run_cli("buffer", "send", "kept", receiver.endpoint(), "--journal", "memory")
+
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "dropped: rejected" in result.stderr
+
+
+def test_export_prefixes_an_attribute_named_like_a_column(run_cli: RunCli, workdir: Path) -> None:
+    catalog = PLANT_YAML.replace("brief: Tank", "brief: Tank, attribute: status")
+    disk_buffer = DiskBuffer(workdir / "kept", journal=workdir / "memory")
+    app = configure_app(unreachable_endpoint(), catalog, disk_buffer=disk_buffer)
+    emit_numbered(app.telemetry, 7)
+    app.bridge.shutdown(WAIT_TIMEOUT_S)
+
+    result = run_cli("buffer", "export", "kept", "--journal", "memory", "--signal", "traces")
+
+    (row,) = csv.DictReader(io.StringIO(result.stdout))
+    assert (row["status"], row["attribute.status"]) == ("unset", "7")
+
+
+@pytest.mark.parametrize(
+    ("size", "expected"),
+    [(1000, "1000 B"), (1536, "1.5 KiB"), (1020 * 1024, "1020 KiB"), (2**41, "2048 GiB")],
+)
+def test_size_has_no_exponent(size: int, expected: str) -> None:
+    assert _format_size(size) == expected

@@ -15,7 +15,7 @@ from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.output import json_option, plural
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from heliograph.cli.output import Output
     from heliograph.store.inspection import Contents
@@ -69,77 +69,91 @@ Examples:
 @_directory_argument
 @_journal_option
 @json_option
-def show(directory: str, journal: str | None, output: Output) -> None:
+@click.pass_context
+def show(ctx: click.Context, directory: str, journal: str | None, output: Output) -> None:
     """Show the size and age of the backlog, and how long it will take to drain.
 
     Each process has its own store. The drain rate is measured over two seconds.
     """
     from heliograph.store.inspection import inspect_buffer
 
-    found = inspect_buffer(directory, journal)
-    if any(each.living and _count_pending(each) for each in found):
+    stores = inspect_buffer(directory, journal)
+    earlier: dict[int, Contents] = {}
+    if any(store.living and _count_pending(store) for store in stores):
+        earlier = {store.number: store for store in stores}
         time.sleep(_SAMPLE_INTERVAL_S)
-        before, found = {each.number: each for each in found}, inspect_buffer(directory, journal)
-    else:
-        before = {}
-    stores = [_document(each, before.get(each.number)) for each in found]
+        stores = inspect_buffer(directory, journal)
+    summaries = [_summarize(store, earlier.get(store.number)) for store in stores]
     if output.json:
-        output.document({"folder": directory, "stores": stores})
-        return
+        output.document({"folder": directory, "stores": summaries})
+    else:
+        _print_table(output, summaries)
+        _print_advice(output, directory, stores)
+    if errors := [error for store in stores for error in _describe_unreadable(store.unreadable)]:
+        output.fail(ctx, ExitCode.UNREACHABLE, *errors)
+
+
+def _print_table(output: Output, summaries: Iterable[Mapping[str, Any]]) -> None:
     output.table(
         ("store", "signal", "items", "size", "since", "state"),
         [
             (
-                str(store["store"]),
+                str(summary["store"]),
                 signal,
                 f"{waiting['items']:,}",
                 _format_size(waiting["size"]),
                 waiting["since"],
                 waiting["state"],
             )
-            for store in stores
-            for signal, waiting in store["waiting"].items()
+            for summary in summaries
+            for signal, waiting in summary["waiting"].items()
         ],
     )
-    for each in found:
-        for path, reason in each.unreadable.items():
-            output.note(f"{path} can't be read: {reason}")
-        if each.refused:
+
+
+def _print_advice(output: Output, directory: str, stores: Sequence[Contents]) -> None:
+    for store in stores:
+        if store.refused:
             output.note(
-                f"store {each.number} has {plural(each.refused, 'request')} that the collector "
+                f"store {store.number} has {plural(store.refused, 'request')} that the collector "
                 f"refused; to view them, run: heliograph buffer export --refused {directory}"
             )
-    if not any(_count_pending(each) for each in found):
+    if not any(_count_pending(store) or store.unreadable for store in stores):
         output.note("the buffer is empty")
-    elif any(_count_pending(each) and not each.living for each in found):
+    elif any(_count_pending(store) and not store.living for store in stores):
         output.note(
             "data left by an exited process is sent within a minute by any other process that "
             f"uses this directory; to send it now, run: heliograph buffer send {directory}"
         )
 
 
-def _count_pending(contents: Contents) -> int:
-    return sum(each.items for each in contents.waiting.values())
+def _describe_unreadable(reasons: Mapping[str, str]) -> list[str]:
+    return [f"{path} can't be read: {reason}" for path, reason in reasons.items()]
 
 
-def _document(now: Contents, before: Contents | None) -> dict[str, Any]:
+def _count_pending(store: Contents) -> int:
+    return sum(backlog.items for backlog in store.waiting.values())
+
+
+def _summarize(now: Contents, before: Contents | None) -> dict[str, Any]:
+    """Return a store's entry in the JSON output, with the drain rate since an earlier sample."""
     waiting = {}
-    for signal, found in now.waiting.items():
-        if not found.items:
+    for signal, backlog in now.waiting.items():
+        if not backlog.items:
             continue
         seconds = None
         if not now.living:
             state = "left by a process"
-        elif before is None or before.waiting[signal].items <= found.items:
+        elif before is None or before.waiting[signal].items <= backlog.items:
             state = "waiting for the collector"
         else:
-            speed = (before.waiting[signal].items - found.items) / _SAMPLE_INTERVAL_S
-            seconds = round(found.items / speed, 1)
+            speed = (before.waiting[signal].items - backlog.items) / _SAMPLE_INTERVAL_S
+            seconds = round(backlog.items / speed, 1)
             state = f"empty in {_format_duration(seconds)}, at {speed:,.0f} items/s"
-        oldest = datetime.fromtimestamp(found.since / 1e9, UTC).isoformat(timespec="seconds")
+        oldest = datetime.fromtimestamp(backlog.since / 1e9, UTC).isoformat(timespec="seconds")
         waiting[signal] = {
-            "items": found.items,
-            "size": found.size,
+            "items": backlog.items,
+            "size": backlog.size,
             "since": oldest,
             "seconds_to_drain": seconds,
             "state": state,
@@ -148,11 +162,12 @@ def _document(now: Contents, before: Contents | None) -> dict[str, Any]:
 
 
 def _format_size(size: float) -> str:
-    for unit in ("B", "KiB", "MiB"):
-        if size < 1024:
-            return f"{size:.3g} {unit}"
+    units = ["B", "KiB", "MiB", "GiB"]
+    while size >= 1024 and len(units) > 1:
         size /= 1024
-    return f"{size:.3g} GiB"
+        del units[0]
+    # Three significant digits would print 1,000 and above with an exponent.
+    return f"{size:.3g} {units[0]}" if size < 100 else f"{size:.0f} {units[0]}"
 
 
 def _format_duration(seconds: float) -> str:
@@ -180,8 +195,14 @@ Examples:
 )
 @click.option("--refused", is_flag=True, help="Export the requests that the collector refused.")
 @json_option
+@click.pass_context
 def export(
-    directory: str, journal: str | None, signal: Signal, refused: bool, output: Output
+    ctx: click.Context,
+    directory: str,
+    journal: str | None,
+    signal: Signal,
+    refused: bool,
+    output: Output,
 ) -> None:
     """Print the buffered data as CSV without removing it.
 
@@ -191,11 +212,21 @@ def export(
     from heliograph.apps.buffer_export import json_line
     from heliograph.store.inspection import requests
 
-    if not output.json:
-        _write_csv(signal, lambda: requests(directory, signal, journal, refused=refused))
-        return
-    for request in requests(directory, signal, journal, refused=refused):
-        output.line(json_line(signal, request))
+    unreadable: dict[str, str] = {}
+
+    def read() -> Iterable[bytes]:
+        return requests(directory, signal, journal, refused=refused, on_error=unreadable.setdefault)
+
+    if output.json:
+        for request in read():
+            output.line(json_line(signal, request))
+    else:
+        _write_csv(signal, read)
+    if unreadable:
+        # `output.fail` would append an error object to the OTLP requests on standard output.
+        for error in _describe_unreadable(unreadable):
+            output.note(f"heliograph: {error}")
+        ctx.exit(ExitCode.UNREACHABLE)
 
 
 def _write_csv(signal: Signal, read: Callable[[], Iterable[bytes]]) -> None:
@@ -206,12 +237,23 @@ def _write_csv(signal: Signal, read: Callable[[], Iterable[bytes]]) -> None:
     for request in read():
         for _, attributes in rows(signal, request):
             names.update(dict.fromkeys(attributes))
-    _write_rows([(*COLUMNS[signal], *names)])
+    _write_rows([_column_names(COLUMNS[signal], names)])
     for request in read():
         _write_rows(
             (*values, *(attributes.get(name, "") for name in names))
             for values, attributes in rows(signal, request)
         )
+
+
+def _column_names(fixed: Sequence[str], attributes: Iterable[str]) -> list[str]:
+    """Return unique column names, prefixing an attribute whose name is already taken."""
+    columns = list(fixed)
+    for attribute in attributes:
+        column = attribute
+        while column in columns:
+            column = f"attribute.{column}"
+        columns.append(column)
+    return columns
 
 
 def _write_rows(lines: Iterable[Sequence[object]]) -> None:
@@ -250,7 +292,7 @@ def send(
     from heliograph.otel import ConfigurationError
     from heliograph.store.inspection import inspect_buffer
 
-    pairs = dict(_parse_header(each) for each in headers)
+    pairs = dict(map(_parse_header, headers))
     try:
         ended = export_buffer(
             directory,
@@ -263,22 +305,39 @@ def send(
         raise click.UsageError("; ".join(map(str, error.faults))) from None
     if ended is None:
         raise click.UsageError("OTEL_SDK_DISABLED is true, so nothing is sent; unset it")
-    result, signals = ended[0], ended[1].signals
-    sent = {signal: each.exported for signal, each in signals.items()}
-    remaining = {signal: each.queued for signal, each in signals.items()}
-    dropped = {signal: dict(each.dropped) for signal, each in signals.items() if each.dropped}
+    result, health = ended
+    sent = {signal: state.exported for signal, state in health.signals.items()}
+    remaining = {signal: state.queued for signal, state in health.signals.items()}
+    dropped = {
+        signal: dict(state.dropped) for signal, state in health.signals.items() if state.dropped
+    }
     if output.json:
         output.document({"sent": sent, "left": remaining, "dropped": dropped})
     else:
         output.line(f"{sum(sent.values()):,} items sent, {sum(remaining.values()):,} left")
-    for signal, reasons in dropped.items():
-        for reason, count in reasons.items():
-            output.note(f"{count:,} items of {signal} were dropped: {reason}")
-    if any(each.living and _count_pending(each) for each in inspect_buffer(directory, journal)):
-        output.note("a running process also uses this directory and sends its own data")
+    errors = [
+        f"{plural(count, 'item')} of {signal} dropped: {reason}"
+        for signal, reasons in dropped.items()
+        for reason, count in reasons.items()
+    ]
     if not result:
-        errors = [f"{signal}: {error}" for signal, error in result.errors.items()]
-        output.fail(ctx, ExitCode.UNREACHABLE, *(errors or ["the collector does not respond"]))
+        failures = [f"{signal}: {error}" for signal, error in result.errors.items()]
+        errors += failures or ["the collector does not respond"]
+    stores = inspect_buffer(directory, journal)
+    if any(store.living and _count_pending(store) for store in stores):
+        output.note("a running process also uses this directory and sends its own data")
+    for store in stores:
+        if store.living:
+            continue
+        errors += _describe_unreadable(store.unreadable)
+        # The exporter reports success for an empty queue, even if it couldn't take a store over.
+        if result and (pending := _count_pending(store)):
+            errors.append(
+                f"store {store.number} still has {plural(pending, 'item')}; check that this user "
+                f"can write to its files in {directory}"
+            )
+    if errors:
+        output.fail(ctx, ExitCode.UNREACHABLE, *errors)
 
 
 def _parse_header(text: str) -> tuple[str, str]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import gzip
 import os
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -32,7 +31,7 @@ from heliograph.store.settings import SIGNALS
 from heliograph.store.store import Waiting
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
 
     from heliograph.store.journal import Batch
     from heliograph.store.settings import Signal
@@ -64,12 +63,20 @@ def _list_files(shared: list[Path], number: int, suffix: str) -> list[Path]:
     return sorted(paths, key=position)
 
 
-def _read_journaled(shared: list[Path], number: int) -> Iterator[Batch]:
+def _read_journaled(
+    shared: list[Path], number: int, on_error: Callable[[str, str], object]
+) -> Iterator[Batch]:
     """Yield the readings that a killed process had not batched yet."""
-    if not is_locked(shared, number):
-        for directory in shared:
-            with suppress(OSError):
-                yield from read_journals(directory / str(number), remove=False)
+    if is_locked(shared, number):
+        return
+    for root in shared:
+        subdirectory = root / str(number)
+        try:
+            yield from read_journals(subdirectory, remove=False)
+        except FileNotFoundError:
+            continue  # another process has taken the journal over
+        except OSError as failure:
+            on_error(str(subdirectory), str(failure))
 
 
 def inspect_buffer(
@@ -102,7 +109,7 @@ def _inspect_subdirectory(shared: list[Path], number: int) -> Contents:
         if segment.waiting:
             amount = Waiting(segment.waiting, segment.size, segment.oldest_time())
             pending[signal] = _add(pending[signal], amount)
-    for batch in _read_journaled(shared, number):
+    for batch in _read_journaled(shared, number, unreadable.setdefault):
         amount = Waiting(batch.items, len(batch.request), batch.time)
         pending["metrics"] = _add(pending["metrics"], amount)
     rejected_count = len(_list_files(shared, number, REJECTED_SUFFIX))
@@ -134,25 +141,49 @@ def requests(
     journal: str | os.PathLike[str] | None = None,
     *,
     refused: bool = False,
+    on_error: Callable[[str, str], object] = lambda _path, _reason: None,
 ) -> Iterator[bytes]:
     """Yield a signal's pending requests in order and uncompressed, skipping corrupt ones.
 
     If `refused` is true, yield the requests that the collector rejected instead. `directory` and
-    `journal` have the same meaning as in `DiskBuffer`.
+    `journal` have the same meaning as in `DiskBuffer`. `on_error` is called with the path and the
+    reason if a file or directory is unreadable or corrupt.
     """
     shared = _root_directories(directory, journal)
     for number in subdirectory_numbers(shared):
+        for subdirectory, reason in _find_unlistable_directories(shared, number).items():
+            on_error(subdirectory, reason)
         for path in _list_files(shared, number, REJECTED_SUFFIX if refused else SUFFIX):
             if parse_name(path)[0] != signal:
                 continue
-            with suppress(OSError, UnsupportedVersionError):
-                segment = Segment(DiskFile(path, writable=False), 0)
-                for entry in segment.entries():
-                    with suppress(DamagedError):
-                        request = gzip.decompress(segment.read(entry))
-                        offset_ns = segment.clock_offset()
-                        yield clock.shifted(signal, request, offset_ns) if offset_ns else request
-                segment.storage.release()
+            try:
+                yield from _read_segment(path, signal)
+            except FileNotFoundError:
+                continue  # it has been delivered and removed
+            except (OSError, UnsupportedVersionError, DamagedError) as failure:
+                on_error(str(path), str(failure))
         if signal == "metrics" and not refused:
-            for batch in _read_journaled(shared, number):
+            for batch in _read_journaled(shared, number, on_error):
                 yield batch.request
+
+
+def _read_segment(path: Path, signal: Signal) -> Iterator[bytes]:
+    """Yield a segment's intact requests, and then raise `DamagedError` if it has corrupt ones."""
+    if not path.stat().st_size:
+        return
+    segment = Segment(DiskFile(path, writable=False), 0)
+    try:
+        entries = segment.entries()
+        corrupt_items = segment.damaged
+        for entry in entries:
+            try:
+                request = gzip.decompress(segment.read(entry))
+            except DamagedError:
+                corrupt_items += entry.items
+                continue
+            offset_ns = segment.clock_offset()
+            yield clock.shifted(signal, request, offset_ns) if offset_ns else request
+    finally:
+        segment.storage.release()
+    if corrupt_items:
+        raise DamagedError(f"corrupt records, with {corrupt_items:,} of its items")
