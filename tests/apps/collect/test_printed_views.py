@@ -424,6 +424,20 @@ def test_log_records_for_programs() -> None:
     assert json.dumps(found, allow_nan=False)
 
 
+def test_scope_event_name_and_structured_body_are_redacted() -> None:
+    log = build_log(
+        source=Source({}, "", Scope("auth", "", "", {"api_key": "hunter2"})),
+        event_name="login password=hunter2",
+        body={"password": "hunter2", "users": [{"name": "Ada", "token": "hunter2"}]},
+    )
+
+    (printed,) = json_objects(Batch(logs=(log,)))
+
+    assert "hunter2" not in str(printed)
+    assert "api_key" in str(printed)
+    assert printed["body"] == {"password": "***", "users": [{"name": "Ada", "token": "***"}]}
+
+
 def test_printed_output_is_redacted() -> None:
     attributes = {"http.route": "/join/{token}", "url.path": "/join/hunter2", "cookie": "hunter2"}
     batch = Batch(

@@ -24,14 +24,20 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
     sources: dict[int, Source] = {}
 
     def redact_attributes(attributes: Mapping[str, Value]) -> dict[str, Value]:
-        return dict.fromkeys(attributes, REDACTED) | secrets.without(attributes)
+        return _restore_keys(attributes, secrets.without(attributes))
 
     def redact_items(items: Iterable[Any]) -> tuple[Any, ...]:
         return tuple(replace(item, attributes=redact_attributes(item.attributes)) for item in items)
 
     def source(original: Source) -> Source:
         if id(original) not in sources:
-            sources[id(original)] = replace(original, resource=redact_attributes(original.resource))
+            sources[id(original)] = replace(
+                original,
+                resource=redact_attributes(original.resource),
+                scope=replace(
+                    original.scope, attributes=redact_attributes(original.scope.attributes)
+                ),
+            )
         return sources[id(original)]
 
     # Spans come first, because their routes identify the secrets in the paths that logs mention.
@@ -43,7 +49,7 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
             name=secrets.text(span.name),
             status_message=secrets.text(span.status_message),
             events=redact_items(
-                replace(each, name=secrets.text(each.name)) for each in span.events
+                replace(event, name=secrets.text(event.name)) for event in span.events
             ),
             links=redact_items(span.links),
         )
@@ -58,8 +64,25 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
             log,
             source=source(log.source),
             attributes=redact_attributes(log.attributes),
-            body=secrets.cleaned({"body": log.body})["body"],
+            event_name=secrets.text(log.event_name),
+            body=redact_attributes({"body": log.body})["body"],
         )
         for log in batch.logs
     )
     return Batch(spans, metrics, logs)
+
+
+def _restore_keys(original: Mapping[str, Value], redacted: Mapping[str, Value]) -> dict[str, Value]:
+    """Put back the keys that redaction removed, at any depth, with a placeholder as their value."""
+    return {
+        key: _restore_nested_keys(value, redacted.get(key, REDACTED))
+        for key, value in original.items()
+    }
+
+
+def _restore_nested_keys(original: Value, redacted: Value) -> Value:
+    if isinstance(original, dict) and isinstance(redacted, dict):
+        return _restore_keys(original, redacted)
+    if isinstance(original, list) and isinstance(redacted, list):
+        return list(map(_restore_nested_keys, original, redacted))
+    return redacted
