@@ -34,9 +34,7 @@ if TYPE_CHECKING:
 
 _EARLY_BROADCASTS: Final = 10  # broadcasts after a failure that are reported separately
 _PROGRESS_INTERVAL: Final = 250  # joins between progress reports
-_PLUMTREE_HISTORY_SIZE: Final = (
-    16  # a small Plumtree history is enough, as older messages never matter
-)
+_PLUMTREE_HISTORY_SIZE: Final = 16  # small, because older messages never matter
 _SECOND: Final = 1_000_000_000
 _LINK_SAMPLES: Final = 10  # number of measurements in a `links` scenario
 _SCAMP_INTERVAL_MS: Final = 10_000  # SCAMP's ping interval
@@ -164,11 +162,16 @@ def _build_uncached(scenario: Scenario, progress: Progress) -> _OverlaySnapshot:
     cluster = _build_joined_cluster(scenario, _rng_for(scenario, "build"), None, progress)
     views = []
     for node in cluster.nodes:
-        views_of = node.overlay
-        assert isinstance(views_of, HyParView)
-        active, passive = views_of.neighbors.values(), views_of.passive.values()
-        known = tuple(views_of.acquaintances)
-        views.append(_Views(node.spec, tuple(active), tuple(passive), known))
+        overlay = node.overlay
+        assert isinstance(overlay, HyParView)
+        views.append(
+            _Views(
+                spec=node.spec,
+                active=tuple(overlay.neighbors.values()),
+                passive=tuple(overlay.passive.values()),
+                acquaintances=tuple(overlay.acquaintances),
+            )
+        )
     snapshot = _OverlaySnapshot(tuple(views), cluster.sent(), cluster.events)
     cluster.close()
     return snapshot
@@ -199,7 +202,8 @@ def _overlay_factory(scenario: Scenario, rng: Random) -> Callable[[NodeSpec], Ov
     kind = _SCAMP.get(scenario.overlay.kind)
     if kind is not None:
         return lambda spec: kind(spec, random=rng)
-    config, places = _config(scenario), Places(scenario.seed)
+    config = _config(scenario)
+    places = Places(scenario.seed)
     return lambda spec: HyParView(
         spec, random=rng, config=config, distance=places.distance_from(spec)
     )
@@ -208,16 +212,18 @@ def _overlay_factory(scenario: Scenario, rng: Random) -> Callable[[NodeSpec], Ov
 def _restore_cluster(scenario: Scenario, views: Sequence[_Views], rng: Random) -> Cluster:
     """Return a new cluster initialized from a snapshot of views."""
     cluster = _new_cluster(scenario, rng)
-    config, trees, places = _config(scenario), _tree_config(scenario), Places(scenario.seed)
-    seeds = [each.spec for each in views[: scenario.overlay.contacts]]
-    for spec, active, passive, known in views:
+    config = _config(scenario)
+    trees = _tree_config(scenario)
+    places = Places(scenario.seed)
+    seeds = [view.spec for view in views[: scenario.overlay.contacts]]
+    for spec, active, passive, acquaintances in views:
         overlay = HyParView(
             spec,
             random=rng,
             config=config,
             neighbors=active,
             passive=passive,
-            acquaintances=known,
+            acquaintances=acquaintances,
             seeds=seeds,
             distance=places.distance_from(spec),
         )
@@ -227,13 +233,13 @@ def _restore_cluster(scenario: Scenario, views: Sequence[_Views], rng: Random) -
 
 def _build_graph(nodes: Sequence[Node]) -> list[list[int]]:
     """Return the subgraph of the overlay induced by `nodes`, renumbered from 0."""
-    numbers = {node.name: at for at, node in enumerate(nodes)}
-    return [[numbers[each] for each in node.overlay.neighbors if each in numbers] for node in nodes]
+    indexes = {node.name: index for index, node in enumerate(nodes)}
+    return [[indexes[name] for name in node.overlay.neighbors if name in indexes] for node in nodes]
 
 
 def _graph_of(views: Sequence[_Views]) -> list[list[int]]:
-    numbers = {each.spec.name: at for at, each in enumerate(views)}
-    return [[numbers[each.name] for each in view.active] for view in views]
+    indexes = {view.spec.name: index for index, view in enumerate(views)}
+    return [[indexes[spec.name] for spec in view.active] for view in views]
 
 
 def _run_broadcasts(
@@ -245,6 +251,12 @@ def _run_broadcasts(
         if scenario.senders == "random":
             sender = live_nodes[int(rng.random() * len(live_nodes))]
         yield cluster.broadcast(sender, len(live_nodes), interval)
+
+
+def _warm_up(scenario: Scenario, cluster: Cluster, rng: Random) -> None:
+    """Send unmeasured broadcasts, so that the tree has formed before nodes fail."""
+    for _ in _run_broadcasts(scenario, cluster, rng, scenario.warm_up, None):
+        pass
 
 
 # --- kinds of scenarios ---
@@ -260,11 +272,11 @@ def _measure_broadcasts(scenario: Scenario, progress: Progress) -> Result:
     cluster = _restore_cluster(scenario, snapshot.views, rng)
     rows = []
     total = scenario.warm_up + scenario.broadcasts
-    for at, spread in enumerate(_run_broadcasts(scenario, cluster, rng, total, None)):
-        progress("broadcast", at + 1, total)
+    for index, spread in enumerate(_run_broadcasts(scenario, cluster, rng, total, None)):
+        progress("broadcast", index + 1, total)
         rows.append(
             {
-                "broadcast": at + 1,
+                "broadcast": index + 1,
                 "reliability": _round(spread.reliability),
                 "rmr": _round(spread.redundancy),
                 "last_hop": spread.hops,
@@ -276,21 +288,22 @@ def _measure_broadcasts(scenario: Scenario, progress: Progress) -> Result:
 
 
 def _measure_degrees(scenario: Scenario, progress: Progress) -> Result:
-    rows, events = [], 0
+    rows = []
+    events = 0
     for number in range(scenario.seeds):
         progress("seeds", number, scenario.seeds)
         seed = scenario.seed + number
         snapshot = _build(replace(scenario, seed=seed), _ignore_progress)
         graph = _graph_of(snapshot.views)
         full = sum(len(view) == scenario.overlay.active for view in graph)
-        symmetric = {(at, other) for at, view in enumerate(graph) for other in view}
+        edges = {(node, other) for node, view in enumerate(graph) for other in view}
         rows.append(
             {
                 "seed": seed,
                 "full": _round(full / len(graph)),
                 "least": min(map(len, graph)),
                 "components": len(components(graph)),
-                "asymmetric": sum((other, at) not in symmetric for at, other in symmetric),
+                "asymmetric": sum((other, node) not in edges for node, other in edges),
             }
         )
         events += snapshot.events
@@ -310,13 +323,12 @@ def _measure_failures(scenario: Scenario, progress: Progress) -> Result:
             if scamp
             else _restore_cluster(scenario, views, rng)
         )
-        for _ in _run_broadcasts(scenario, cluster, rng, scenario.warm_up, None):
-            pass
+        _warm_up(scenario, cluster, rng)
         _fail(cluster, level, scenario.overlay.contacts, rng)
         connected_fraction = components(_build_graph(cluster.living))[0] / len(cluster.living)
         cut_off = _count_partitioned(cluster.living)
-        interval, count = scenario.interval, scenario.broadcasts
-        spreads = list(_run_broadcasts(scenario, cluster, rng, count, interval))
+        interval = scenario.interval
+        spreads = list(_run_broadcasts(scenario, cluster, rng, scenario.broadcasts, interval))
         late_spreads = spreads[_EARLY_BROADCASTS:] or spreads
         cluster.settle()
         for number in range(scenario.cycles):
@@ -330,14 +342,14 @@ def _measure_failures(scenario: Scenario, progress: Progress) -> Result:
                 "cut_off": cut_off,
                 "first": _round(spreads[0].reliability),
                 "first_ten": _round(
-                    fmean(each.reliability for each in spreads[:_EARLY_BROADCASTS])
+                    fmean(spread.reliability for spread in spreads[:_EARLY_BROADCASTS])
                 ),
-                "later": _round(fmean(each.reliability for each in late_spreads)),
-                "rmr": _round(fmean(each.redundancy for each in late_spreads)),
-                "last_hop": _round(fmean(each.hops for each in late_spreads), 1),
-                "control": round(fmean(each.control for each in late_spreads)),
-                "control_bytes": round(fmean(each.control_bytes for each in late_spreads)),
-                "after_cycles": _round(fmean(each.reliability for each in healed)),
+                "later": _round(fmean(spread.reliability for spread in late_spreads)),
+                "rmr": _round(fmean(spread.redundancy for spread in late_spreads)),
+                "last_hop": _round(fmean(spread.hops for spread in late_spreads), 1),
+                "control": round(fmean(spread.control for spread in late_spreads)),
+                "control_bytes": round(fmean(spread.control_bytes for spread in late_spreads)),
+                "after_cycles": _round(fmean(spread.reliability for spread in healed)),
             }
         )
         events += cluster.events
@@ -353,8 +365,7 @@ def _measure_healing(scenario: Scenario, progress: Progress) -> Result:
         progress("levels", done, len(scenario.levels))
         rng = _rng_for(scenario, "healing", level)
         cluster = _restore_cluster(scenario, views, rng)
-        for _ in _run_broadcasts(scenario, cluster, rng, scenario.warm_up, None):
-            pass
+        _warm_up(scenario, cluster, rng)
         _fail(cluster, level, scenario.overlay.contacts, rng)
         cut_off = _count_partitioned(cluster.living)
         reached = []
@@ -435,9 +446,11 @@ def _measure_links(scenario: Scenario, progress: Progress) -> Result:
 
 
 def _fail(cluster: Cluster, level: int, spared: int, rng: Random) -> None:
+    """Crash `level` percent of the nodes, but not the first `spared`, and never all of them."""
     count = round(len(cluster.nodes) * level / 100)
-    nodes = cluster.nodes[spared:]
-    cluster.fail(rng.sample(nodes, min(count, len(nodes) - (not spared))))
+    candidates = cluster.nodes[spared:]
+    max_count = len(candidates) if spared else len(candidates) - 1
+    cluster.fail(rng.sample(candidates, min(count, max_count)))
 
 
 def _run_cycle(scenario: Scenario, cluster: Cluster, number: int) -> None:
@@ -457,14 +470,14 @@ def _run_cycle(scenario: Scenario, cluster: Cluster, number: int) -> None:
 
 def _count_partitioned(live_nodes: Sequence[Node]) -> int:
     """Return the number of live nodes outside the largest component, counting both views."""
-    numbers = {node.name: at for at, node in enumerate(live_nodes)}
+    indexes = {node.name: index for index, node in enumerate(live_nodes)}
     graph = []
     for node in live_nodes:
-        views = node.overlay
-        known = [*views.neighbors]
-        if isinstance(views, HyParView):
-            known += views.passive
-        graph.append([numbers[each] for each in known if each in numbers])
+        overlay = node.overlay
+        peers = [*overlay.neighbors]
+        if isinstance(overlay, HyParView):
+            peers += overlay.passive
+        graph.append([indexes[name] for name in peers if name in indexes])
     return len(live_nodes) - components(graph)[0]
 
 

@@ -43,17 +43,17 @@ def figures(graph: Graph, sources: int, random: Random) -> Figures:
         sources: Number of nodes from which path lengths are measured.
         random: Samples those nodes.
     """
-    neighbor_sets = [frozenset(each) for each in graph]
-    in_degree: Counter[int] = Counter([each for view in graph for each in view])
+    neighbor_sets = [frozenset(view) for view in graph]
+    in_degree: Counter[int] = Counter([neighbor for view in graph for neighbor in view])
     lengths: Counter[int] = Counter()
     for source in random.sample(range(len(graph)), min(sources, len(graph))):
         lengths.update(_distances(graph, source))
     paths = sum(lengths.values()) - lengths[0]
     return Figures(
         degrees=_sort_by_key(Counter([len(view) for view in graph])),
-        in_degrees=_sort_by_key(Counter([in_degree[at] for at in range(len(graph))])),
+        in_degrees=_sort_by_key(Counter([in_degree[node] for node in range(len(graph))])),
         asymmetric=sum(
-            at not in neighbor_sets[other] for at, view in enumerate(graph) for other in view
+            node not in neighbor_sets[other] for node, view in enumerate(graph) for other in view
         ),
         components=len(components(graph)),
         clustering=sum(_clustering(neighbor_sets, view) for view in graph) / len(graph),
@@ -65,9 +65,9 @@ def figures(graph: Graph, sources: int, random: Random) -> Figures:
 def components(graph: Graph) -> list[int]:
     """Return the sizes of the weakly connected components, largest first."""
     undirected: list[list[int]] = [[*view] for view in graph]
-    for at, view in enumerate(graph):
+    for node, view in enumerate(graph):
         for other in view:
-            undirected[other].append(at)
+            undirected[other].append(node)
     sizes = []
     seen = bytearray(len(graph))
     for start in range(len(graph)):
@@ -75,8 +75,8 @@ def components(graph: Graph) -> list[int]:
             continue
         seen[start] = 1
         component = [start]
-        for at in component:
-            for other in undirected[at]:
+        for node in component:
+            for other in undirected[node]:
                 if not seen[other]:
                     seen[other] = 1
                     component.append(other)
@@ -88,10 +88,10 @@ def _distances(graph: Graph, source: int) -> list[int]:
     """Return the hop count from `source` to each reachable node."""
     hops = {source: 0}
     reached = [source]
-    for at in reached:
-        for other in graph[at]:
+    for node in reached:
+        for other in graph[node]:
             if other not in hops:
-                hops[other] = hops[at] + 1
+                hops[other] = hops[node] + 1
                 reached.append(other)
     return list(hops.values())
 

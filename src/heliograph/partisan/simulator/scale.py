@@ -59,7 +59,8 @@ def _size(message: Message) -> int:
 
 
 def _tree_sizes() -> dict[type, int]:
-    name, number = Atom("n00000@10.0.0.0"), 1_000
+    name = Atom("n00000@10.0.0.0")
+    number = 1_000
     messages = (
         Broadcast(number, _PAYLOAD, MODULE, 10, name, name),
         Prune(name, name),
@@ -150,7 +151,7 @@ class _Handler(BroadcastHandler):
         self._seen |= 1 << broadcast
         return broadcast, _PAYLOAD
 
-    def merge(self, message_id: Any, payload: Term) -> bool:  # noqa: ARG002 - all are alike
+    def merge(self, message_id: Any, payload: Term) -> bool:  # noqa: ARG002 - fixed payload
         seen = self._seen
         if seen >> message_id & 1:
             return False
@@ -161,12 +162,16 @@ class _Handler(BroadcastHandler):
     def is_stale(self, message_id: Any) -> bool:
         return bool(self._seen >> message_id & 1)
 
-    def graft(self, message_id: Any) -> Term:  # noqa: ARG002 - only what it has is announced
+    def graft(self, message_id: Any) -> Term:  # noqa: ARG002 - fixed payload
         return _PAYLOAD
 
-    def exchange(self, peer: Atom) -> Iterable[Term]:  # noqa: ARG002 - the same for all
+    def exchange(self, peer: Atom) -> Iterable[Term]:  # noqa: ARG002 - same for all peers
         first = max(0, self._cluster.broadcasts - self._cluster.exchanged)
-        return [each for each in range(first, self._cluster.broadcasts) if self._seen >> each & 1]
+        return [
+            message_id
+            for message_id in range(first, self._cluster.broadcasts)
+            if self._seen >> message_id & 1
+        ]
 
 
 class Flood:
@@ -177,20 +182,20 @@ class Flood:
         self.neighbors: tuple[Atom, ...] = ()
         self._handler = handler
 
-    def neighbor_up(self, peer: Atom, now: int) -> list[TreeEffect]:  # noqa: ARG002 - as Plumtree
+    def neighbor_up(self, peer: Atom, now: int) -> list[TreeEffect]:  # noqa: ARG002 - like Plumtree
         """Add a neighbor."""
         self.neighbors = (*self.neighbors, peer)
         return []
 
     def neighbor_down(self, peer: Atom) -> None:
         """Forget a neighbor."""
-        self.neighbors = tuple([each for each in self.neighbors if each != peer])
+        self.neighbors = tuple([name for name in self.neighbors if name != peer])
 
     def broadcast(
         self,
         module: Atom,
         broadcast: Any,
-        now: int,  # noqa: ARG002 - as Plumtree
+        now: int,  # noqa: ARG002 - like Plumtree
     ) -> list[TreeEffect]:
         """Broadcast a value from this node."""
         message_id, payload = self._handler.broadcast_data(broadcast)
@@ -201,12 +206,12 @@ class Flood:
         self,
         peer: Atom | None,
         message: Any,
-        now: int,  # noqa: ARG002 - as Plumtree
+        now: int,  # noqa: ARG002 - like Plumtree
     ) -> list[TreeEffect]:
         """Handle a broadcast message, and forward it if it is new."""
         if not self._handler.merge(message.id, message.payload):
             return []
-        next_hops = tuple([each for each in self.neighbors if each != peer])
+        next_hops = tuple([name for name in self.neighbors if name != peer])
         round_ = message.round + 1
         forwarded = Broadcast(
             message.id, message.payload, message.module, round_, message.root, self.name
@@ -264,6 +269,8 @@ class Cluster:
         self._latency = latency
         self._detection = detection
         self._keep_alive = keep_alive
+        # Events are plain tuples for speed. A delivery is `(recipients, sender, message)`, a
+        # detected failure is `(node, failed peer, None)`, and a lazy tick is `(node, None, None)`.
         self._wheel: list[list[tuple[Any, ...]]] = [[] for _ in range(_WHEEL_SIZE)]
         self._overflow: dict[int, list[tuple[Any, ...]]] = {}  # events beyond the wheel's span
         self._pending = 0
@@ -393,8 +400,9 @@ class Cluster:
     def step(self) -> None:
         """Advance by one tick and process its events."""
         self.now += 1
-        at = self.now & (_WHEEL_SIZE - 1)
-        bucket, self._wheel[at] = self._wheel[at], []
+        slot = self.now & (_WHEEL_SIZE - 1)
+        bucket = self._wheel[slot]
+        self._wheel[slot] = []
         bucket += self._overflow.pop(self.now, ())
         self._pending -= len(bucket)
         now = self.now * MILLISECOND
@@ -462,13 +470,13 @@ class Cluster:
     def _post(self, sender: Atom, to: tuple[Atom, ...], message: Message) -> None:
         min_latency, max_latency = self._latency
         if min_latency == max_latency:
-            self._wheel[self.now + min_latency & (_WHEEL_SIZE - 1)].append((to, sender, message))
+            self._wheel[(self.now + min_latency) & (_WHEEL_SIZE - 1)].append((to, sender, message))
             self._pending += 1
             return
         span = max_latency - min_latency + 1
         for name in to:
-            at = self.now + min_latency + int(self.random.random() * span)
-            self._wheel[at & (_WHEEL_SIZE - 1)].append(((name,), sender, message))
+            arrives_at = self.now + min_latency + int(self.random.random() * span)
+            self._wheel[arrives_at & (_WHEEL_SIZE - 1)].append(((name,), sender, message))
             self._pending += 1
 
     def _check_liveness(self, node: Node, peers: tuple[Atom, ...]) -> None:

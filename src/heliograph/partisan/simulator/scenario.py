@@ -214,7 +214,7 @@ def load(path: Path | str, changes: Sequence[str] = ()) -> Scenario:
         ScenarioError: The scenario is invalid after the overrides are applied.
     """
     try:
-        given = {"name": Path(path).stem, **parse_toml(read_bytes(path))}
+        settings = {"name": Path(path).stem, **parse_toml(read_bytes(path))}
     except ValueError as error:
         raise ScenarioError("", f"not valid TOML: {error}") from error
     for change in changes:
@@ -223,14 +223,14 @@ def load(path: Path | str, changes: Sequence[str] = ()) -> Scenario:
             raise ScenarioError(key, "is not KEY=VALUE")
         table, _, name = key.strip().rpartition(".")
         if table:
-            inner = given.get(table, {})
-            given[table] = {
+            inner = settings.get(table, {})
+            settings[table] = {
                 **(inner if isinstance(inner, dict) else {}),
                 name: _parse_override(text),
             }
         else:
-            given[name] = _parse_override(text)
-    return parse(given)
+            settings[name] = _parse_override(text)
+    return parse(settings)
 
 
 def _parse_override(text: str) -> Any:
@@ -247,12 +247,13 @@ def parse(given: Mapping[str, Any]) -> Scenario:
         ScenarioError: The scenario is invalid.
     """
     problems = FileProblems()
-    found = check_values(dict(given), _SCENARIO, problems).plain()
+    values = check_values(dict(given), _SCENARIO, problems).plain()
     if problems:
         first = problems[0]
         raise ScenarioError(first.path, f"{first.message}; {first.fix}")
-    overlay, tree = Overlay(**found.pop("overlay", {})), Tree(**found.pop("tree", {}))
-    scenario = Scenario(**found, overlay=overlay, tree=tree)
+    overlay = Overlay(**values.pop("overlay", {}))
+    tree = Tree(**values.pop("tree", {}))
+    scenario = Scenario(**values, overlay=overlay, tree=tree)
     if scenario.overlay.kind != "hyparview" and scenario.kind != "failures":
         raise ScenarioError("overlay.kind", f"must be hyparview to simulate {scenario.kind}")
     if scenario.overlay.contacts >= scenario.nodes:

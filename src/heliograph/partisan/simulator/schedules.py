@@ -76,10 +76,9 @@ class _Schedule:
         self.outcome = Outcome(seed)
         self.sent: list[_Message] = []
         self.acknowledged: set[_Message] = set()
-        self.seen: dict[tuple[str, int], set[_Message]] = {}
-        self.together = False
+        self.all_have_rejoined = False
         self.ports = iter(range(10_001, 60_000))
-        names = [Atom(f"n{each}@127.0.0.1") for each in range(1, self.rng.randint(2, 5) + 1)]
+        names = [Atom(f"n{number}@127.0.0.1") for number in range(1, self.rng.randint(2, 5) + 1)]
         self.outcome.nodes = len(names)
         for name in names:
             self.network.start(self._make_spec(name))
@@ -122,7 +121,7 @@ class _Schedule:
             if self.nodes[name].spec not in self._view_of(first):
                 self._join(name, first)
                 self.network.run(_SETTLE_TIME_NS // 4)
-        self.together = True
+        self.all_have_rejoined = True
         self._check_members()
         self._check_messages()
         self.outcome.digest = self.network.digest()
@@ -213,8 +212,8 @@ class _Schedule:
 
     def _pick_contact(self, name: Atom) -> Atom:
         """Return a random contact node, preferring one that is running."""
-        others = [each for each in sorted(self.nodes) if each != name]
-        running = [each for each in others if self.nodes[each].core is not None]
+        others = [other for other in sorted(self.nodes) if other != name]
+        running = [other for other in others if self.nodes[other].core is not None]
         return self.rng.choice(running or others)
 
     def _repair(self) -> None:
@@ -230,15 +229,15 @@ class _Schedule:
         """Check that nodes that know each other's current address agree on the membership."""
         views = {name: self._view_of(name) for name in sorted(self.nodes)}
         for name, view in views.items():
-            known = [each for each in views if self.nodes[each].spec in view]
-            for other in known:
+            visible_peers = [peer for peer in views if self.nodes[peer].spec in view]
+            for other in visible_peers:
                 if views[other] != view:
                     self._add_violation(
                         f"{name} sees {_format_view(view)}, {other} {_format_view(views[other])}"
                     )
-            if self.together and len(known) < len(views):
+            if self.all_have_rejoined and len(visible_peers) < len(views):
                 self._add_violation(f"{name} sees {_format_view(view)} only")
-            if self.together and len(view) > len(views):
+            if self.all_have_rejoined and len(view) > len(views):
                 self._add_violation(f"{name} sees a node twice: {_format_view(view)}")
 
     def _view_of(self, name: Atom) -> list[NodeSpec]:
@@ -251,14 +250,14 @@ class _Schedule:
         node = self.nodes[name]
         assert node.core is not None
         streams = list(node.core.delivery.streams())
-        waiting = {message for stream in streams for _, (_, message) in stream.unacknowledged()}
+        pending = {message for stream in streams for _, (_, message) in stream.unacknowledged()}
         self.outcome.retransmitted += sum(stream.retransmitted for stream in streams)
         self.outcome.duplicates += node.core.delivery.duplicates
         self.acknowledged.update(
             message
             for message in self.sent
             if (message.sender, message.life) == (name, node.life)
-            and message not in waiting
+            and message not in pending
             and message not in node.lost
         )
 

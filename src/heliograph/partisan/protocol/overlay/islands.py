@@ -42,9 +42,7 @@ class Islands:
     )
 
     def __init__(self) -> None:
-        self._initial_neighbors: frozenset[Atom] = (
-            frozenset()
-        )  # the neighbors at the start of the survey
+        self._initial_neighbors: frozenset[Atom] = frozenset()  # at the start of the survey
         self._seen: dict[Atom, NodeSpec] = {}
         self._frontier: deque[NodeSpec] = deque()  # nodes left to visit
         self._visiting: Atom | None = None  # the node being visited
@@ -56,7 +54,8 @@ class Islands:
         self._initial_neighbors = frozenset(views.neighbors)
         self._seen = dict(views.neighbors)
         self._frontier = deque(views.neighbors.values())
-        self._visiting, self._heliograph_count = None, 0
+        self._visiting = None
+        self._heliograph_count = 0
         return self._visit_next() if self._frontier and self._outside_nodes(views) else []
 
     def peeked(self, views: Neighborhood, peer: Atom, state: Term, now: int) -> list[Effect]:
@@ -67,7 +66,8 @@ class Islands:
         peer_view = _parse_active_view(state, views.config.exchange)
         if peer_view is None or self._initial_neighbors != views.neighbors.keys():
             return self._abort()  # the views are changing
-        self._heliograph_count += run_of(state) is not None
+        if run_of(state) is not None:
+            self._heliograph_count += 1
         for spec in peer_view:
             if spec.name != views.name and spec.name not in self._seen:
                 self._seen[spec.name] = spec
@@ -87,22 +87,24 @@ class Islands:
 
     def _finish(self, views: Neighborhood, now: int) -> list[Effect]:
         """Handle a survey that has found a closed set of nodes."""
-        former, self._last_island = self._last_island, frozenset(self._seen)
+        previous_island = self._last_island
+        self._last_island = frozenset(self._seen)
         outside = self._outside_nodes(views)
         if not outside:
             return self._abort()
-        if former != self._last_island:
+        if previous_island != self._last_island:
             return [SetTimer("survey", now + views.config.promotion_interval)]
         views.statistics.islands += 1
+        # Each of the n heliograph members acts with a probability of 1/n.
         if views.random.random() * (self._heliograph_count + 1) >= 1:
             return []
         return [views.request(draw(views.random, outside, 1)[0], now, high=True)]
 
     def _outside_nodes(self, views: Neighborhood) -> list[NodeSpec]:
         """Return known nodes that the survey didn't reach, preferring the passive view."""
-        for known in (views.passive.values(), views.far()):
-            found = {each.name: each for each in known if each.name not in self._seen}
-            outside = [each for each in found.values() if views.may_ask(each.name)]
+        for candidates in (views.passive.values(), views.far()):
+            unreached = {spec.name: spec for spec in candidates if spec.name not in self._seen}
+            outside = [spec for spec in unreached.values() if views.may_ask(spec.name)]
             if outside:
                 return outside
         return []
@@ -113,7 +115,7 @@ def _parse_active_view(state: Term, limit: int) -> list[NodeSpec] | None:
     match state:
         case ("state", dict() | TermMap() as active, int()) if len(active) <= limit:
             try:
-                return [NodeSpec.parse(each) for each in active]
+                return [NodeSpec.parse(term) for term in active]
             except ValueError:
                 return None
         case _:

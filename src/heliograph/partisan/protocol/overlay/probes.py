@@ -66,7 +66,7 @@ class Probes:
     )
 
     def __init__(self, name: Atom, seeds: Iterable[NodeSpec]) -> None:
-        self.seeds: dict[Atom, NodeSpec] = {each.name: each for each in seeds if each.name != name}
+        self.seeds: dict[Atom, NodeSpec] = {spec.name: spec for spec in seeds if spec.name != name}
         self.lost: dict[Atom, NodeSpec] = {}
         self._loss_count = 0  # neighbors lost since `_losses_since`
         self._losses_since: int | None = None
@@ -91,7 +91,7 @@ class Probes:
         self.seeds.pop(name, None)
         self.lost.pop(name, None)
         self._untried_acquaintances = [
-            each for each in self._untried_acquaintances if each.name != name
+            spec for spec in self._untried_acquaintances if spec.name != name
         ]
 
     # --- events ---
@@ -105,7 +105,8 @@ class Probes:
         config = views.config
         keep(self.lost, spec.name, spec, config.remembered)
         if self._losses_since is None or now >= self._losses_since + config.deny_for:
-            self._losses_since, self._loss_count = now, 0
+            self._losses_since = now
+            self._loss_count = 0
         self._loss_count += 1
         threshold = max(_MIN_MASS_FAILURE_LOSSES, (config.active + 1) // 2)
         if not config.look_over or self._loss_count != threshold or self._to_announce:
@@ -159,14 +160,14 @@ class Probes:
                 # Other nodes have responded, so the problem was not this node's connectivity.
                 views.lose_sight(self._pending_acquaintances)
             self._pending_acquaintances.clear()
-            known = list({each.name: each for each in views.acquaintances}.values())
-            self._untried_acquaintances = draw(views.random, known, len(known))
+            distinct = list({node.name: node for node in views.acquaintances}.values())
+            self._untried_acquaintances = draw(views.random, distinct, len(distinct))
         chosen: list[NodeSpec] = []
         while self._untried_acquaintances and len(chosen) < count:
             spec = self._untried_acquaintances.pop()
             if views.may_recall(spec.name, now):
                 chosen.append(spec)
-        self._pending_acquaintances.update([each.name for each in chosen])
+        self._pending_acquaintances.update([node.name for node in chosen])
         views.statistics.recalled += len(chosen)
         return chosen
 
@@ -178,25 +179,23 @@ class Probes:
 
     def _request_one(self, views: Neighborhood, nodes: list[NodeSpec], now: int) -> list[Effect]:
         """Send a high-priority neighbor request to a random one of `nodes`."""
-        free = [each for each in nodes if views.may_ask(each.name)]
-        if not free:
+        candidates = [spec for spec in nodes if views.may_ask(spec.name)]
+        if not candidates:
             return []
         views.statistics.probes += 1
-        return [views.request(draw(views.random, free, 1)[0], now, high=True)]
+        return [views.request(draw(views.random, candidates, 1)[0], now, high=True)]
 
     def _shuffle_with_seed(self, views: Neighborhood) -> list[Effect]:
         """Shuffle with a seed or an acquaintance if the passive view is not full."""
         if not views.neighbors or len(views.passive) >= views.config.passive:
             return []
-        non_neighbor_seeds = [
-            each for name, each in self.seeds.items() if name not in views.neighbors
-        ]
-        known = [each for each in views.acquaintances if not views.knows(each)]
-        non_neighbor_seeds += draw(views.random, known, 1)
-        if not non_neighbor_seeds:
+        candidates = [spec for name, spec in self.seeds.items() if name not in views.neighbors]
+        acquaintances = [spec for spec in views.acquaintances if not views.knows(spec)]
+        candidates += draw(views.random, acquaintances, 1)
+        if not candidates:
             return []
         views.statistics.probes += 1
-        (seed,) = draw(views.random, non_neighbor_seeds, 1)
+        (seed,) = draw(views.random, candidates, 1)
         self._pending_seed = seed.name
         return [_announce(views, seed)]
 

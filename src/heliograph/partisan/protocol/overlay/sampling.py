@@ -25,8 +25,8 @@ def draw(random: Random, items: list[T], count: int) -> list[T]:
     length = len(items)
     count = min(count, length)
     uniform = random.random
-    for at in range(count):
-        other = at + int(uniform() * (length - at))
-        items[at], items[other] = items[other], items[at]
+    for index in range(count):
+        other = index + int(uniform() * (length - index))
+        items[index], items[other] = items[other], items[index]
     del items[count:]
     return items

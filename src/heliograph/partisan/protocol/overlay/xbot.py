@@ -105,13 +105,14 @@ class XBot:
     # --- as the candidate ---
 
     def _on_optimization(self, message: Optimization, now: int) -> list[Effect]:
-        views, initiator = self._views, message.initiator
+        views = self._views
+        initiator = message.initiator
         if not views.is_full:
             reply = OptimizationReply(True, message.old, initiator, views.spec, None)
             return [Send((initiator,), reply), *views.adopt(initiator, now)]
         # Skip the initiator's old neighbor, which would otherwise lose two links.
         replaceable = [
-            each for each in self._replaceable_neighbors() if each.name != message.old.name
+            spec for spec in self._replaceable_neighbors() if spec.name != message.old.name
         ]
         if not replaceable or not self._is_closer(initiator, replaceable[0]):
             reply = OptimizationReply(False, message.old, initiator, views.spec, None)
@@ -120,21 +121,23 @@ class XBot:
         return [Send((replaceable[0],), replace)]
 
     def _on_replace_reply(self, message: ReplaceReply, now: int) -> list[Effect]:
-        views, initiator, disconnected = self._views, message.initiator, message.disconnected
-        done = message.flag is True and disconnected is not None
+        views = self._views
+        initiator = message.initiator
+        disconnected = message.disconnected
+        accepted = message.flag is True and disconnected is not None
         effects: list[Effect] = []
-        if done and disconnected is not None:
+        if accepted and disconnected is not None:
             effects = [*views.release(disconnected, now), *views.adopt(initiator, now)]
-        reply = OptimizationReply(done, message.old, initiator, views.spec, disconnected)
+        reply = OptimizationReply(accepted, message.old, initiator, views.spec, disconnected)
         return [*effects, Send((initiator,), reply)]
 
     # --- as the candidate's neighbor ---
 
     def _on_replace(self, message: Replace, now: int) -> list[Effect]:  # noqa: ARG002
         views = self._views
-        is_other = message.old.name not in {views.spec.name, *views.neighbors}
+        is_new_link = message.old.name not in {views.spec.name, *views.neighbors}
         if (
-            is_other
+            is_new_link
             and message.candidate.name in views.neighbors
             and self._is_closer(message.old, message.candidate)
         ):
@@ -143,7 +146,7 @@ class XBot:
             )
             return [Send((message.old,), switch)]
         reply = ReplaceReply(False, message.old, message.initiator, message.candidate, views.spec)
-        measure = self._measure([message.old]) if is_other else []
+        measure = self._measure([message.old]) if is_new_link else []
         return [Send((message.candidate,), reply), *measure]
 
     def _on_switch_reply(self, message: SwitchReply, now: int) -> list[Effect]:
@@ -159,15 +162,18 @@ class XBot:
     # --- as the initiator's old neighbor ---
 
     def _on_switch(self, message: Switch, now: int) -> list[Effect]:
-        views, other = self._views, message.disconnected
-        if other is None:
+        views = self._views
+        disconnected = message.disconnected
+        if disconnected is None:
             return []
         effects: list[Effect] = []
         accepted = message.initiator.name in views.neighbors
         if accepted:
-            effects = [*views.release(message.initiator, now), *views.adopt(other, now)]
-        reply = SwitchReply(accepted, views.spec, message.initiator, message.candidate, other)
-        return [*effects, Send((other,), reply)]
+            effects = [*views.release(message.initiator, now), *views.adopt(disconnected, now)]
+        reply = SwitchReply(
+            accepted, views.spec, message.initiator, message.candidate, disconnected
+        )
+        return [*effects, Send((disconnected,), reply)]
 
     # --- as the initiator ---
 
@@ -194,14 +200,15 @@ class XBot:
             for spec in views.neighbors.values()
             if (distance := self._distance(spec)) is not None
         ]
-        measured.sort(key=lambda each: each[:2], reverse=True)
+        measured.sort(key=lambda entry: entry[:2], reverse=True)
         return [spec for _, _, spec in measured[self.config.unbiased :]]
 
     def _measure(self, nodes: list[NodeSpec]) -> list[Effect]:
         """Connect to the nodes whose distance is unknown, to measure it for the next attempt."""
-        unmeasured = tuple([each for each in nodes if self._distance(each) is None])
+        unmeasured = tuple([spec for spec in nodes if self._distance(spec) is None])
         return [Connect(unmeasured)] if unmeasured else []
 
     def _is_closer(self, node: NodeSpec, other: NodeSpec) -> bool:
-        a, b = self._distance(node), self._distance(other)
-        return a is not None and b is not None and a < b
+        distance = self._distance(node)
+        other_distance = self._distance(other)
+        return distance is not None and other_distance is not None and distance < other_distance
