@@ -232,26 +232,26 @@ def message(where: Where, tag: str) -> Callable[[type[_MessageT]], type[_Message
     return declare
 
 
-def parsed(where: Where, term: Term, full_term: Term, *envelope_fields: Term) -> Message:
+def parsed(where: Where, term: Term, whole: Term, *envelope_fields: Term) -> Message:
     """Parse an unwrapped term as a message, or return `Unknown`.
 
     Args:
         where: The envelope in which the term was found.
         term: The message's own tuple.
-        full_term: The complete term, including the envelope.
+        whole: The complete term, including the envelope.
         envelope_fields: Leading fields that were taken from the envelope.
     """
     if not isinstance(term, tuple) or not term or not isinstance(term[0], Atom):
-        return Unknown(full_term, "expected a tuple that begins with an atom")
+        return Unknown(whole, "expected a tuple that begins with an atom")
     message_class = _SHAPES.get((where, term[0], len(term)))
     if message_class is None:
-        return Unknown(full_term, f"unknown message {term[0]} with {len(term)} elements")
+        return Unknown(whole, f"unknown message {term[0]} with {len(term)} elements")
     values = [*envelope_fields]
     for (name, codec), value in zip(message_class._shape.fields, term[1:], strict=True):
         try:
             values.append(codec.read(value))
         except (_FieldTypeError, TypeError, ValueError) as error:
-            return Unknown(full_term, f"{message_class.__name__}: {name}: {error}")
+            return Unknown(whole, f"{message_class.__name__}: {name}: {error}")
     return message_class(*values)
 
 
