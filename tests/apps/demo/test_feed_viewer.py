@@ -124,7 +124,7 @@ def test_attributes_are_truncated_and_large_integers_become_strings() -> None:
     assert data["big"] == str(2**62)
     assert data["deep"] == {"list": [str(2**60), 1]}
     assert len(str(data["long"])) < 500
-    assert len(panel_data.attributes({str(n): n for n in range(1000)})) < 30
+    assert len(panel_data.attributes({str(n): n for n in range(1000)})) < 130
 
 
 def test_span_events_are_included() -> None:

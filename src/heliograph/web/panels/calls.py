@@ -25,7 +25,7 @@ _COLUMNS: Final = re.compile(r"(?is)\A(\s*SELECT\s+(?:DISTINCT\s)?+)(?!.{0,40}\s
 _TOKENS: Final = re.compile(
     r"""
       ["`]([^"`]*)["`]                                          # a quoted identifier
-    | (/\*.*?(?:\*/|\Z))                                        # a comment, as sqlcommenter adds
+    | (/\*.*?(?:\*/|\Z) | --\s[^\n]*)                           # a comment, as sqlcommenter adds
     | '(?:[^']|'')*'? | %s | %\(\w+\)s | (?<![\w:])[$:]\w+      # a string or a placeholder
     | \b\d+(?:\.\d+)?\b
     """,

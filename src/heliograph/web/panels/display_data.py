@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.catalog.redaction import redact_text
 from heliograph.plain import Limits, pairs, plain, rendered
@@ -29,8 +29,11 @@ if TYPE_CHECKING:
     from heliograph.plain import Plain
     from heliograph.web.panels.stack_traces import DisplayLine
 
-# These limits are chosen to fit on the page.
-_LIMITS: Final = Limits(depth=3, items=24, text=400, nodes=64)
+    _SpanEvent: TypeAlias = tuple[int, str, Mapping[str, Any]]
+    """The time, name and attributes of a span event."""
+
+# OpenTelemetry's default is 128 attributes too. Fewer would lose a request's status, which is last.
+_LIMITS: Final = Limits(depth=3, items=128, text=400, nodes=256)
 _STATEMENT_LIMITS: Final = Limits(text=MAX_STATEMENT_LENGTH)
 # Long strings are searched for secrets up to this length before they are truncated.
 _MAX_REDACTED_LENGTH: Final = 8192
@@ -56,7 +59,7 @@ def span(
     status: str,
     message: str = "",
     attributes: Mapping[str, Any],
-    events: Iterable[tuple[int, str, Mapping[str, Any]]] = (),
+    events: Iterable[_SpanEvent] = (),
     links: int = 0,
 ) -> dict[str, Any]:
     """Return the display form of a span. Times are Unix timestamps in nanoseconds."""
@@ -76,10 +79,18 @@ def span(
         "attributes": _attributes(attributes),
         "events": [
             {"at": time, "name": event_name[:120], "attributes": _attributes(event_attributes)}
-            for time, event_name, event_attributes in list(events)[:_MAX_SPAN_EVENTS]
+            for time, event_name, event_attributes in _select_events(list(events))
         ],
         "links": links,
     }
+
+
+def _select_events(events: Sequence[_SpanEvent]) -> list[_SpanEvent]:
+    """Select up to `_MAX_SPAN_EVENTS` events: the last exceptions, and then the earliest others."""
+    exceptions = [index for index, (_, name, _) in enumerate(events) if name == "exception"]
+    others = [index for index, (_, name, _) in enumerate(events) if name != "exception"]
+    selected = [*reversed(exceptions), *others][:_MAX_SPAN_EVENTS]
+    return [events[index] for index in sorted(selected)]
 
 
 def trace(
@@ -180,21 +191,33 @@ def _select_spans(
 def failed_code(found: Mapping[str, Any]) -> list[DisplayLine]:
     """Return the stack trace of a trace's failure, with the failed line first.
 
-    If there are several, prefer the innermost that matches the failure's exception type and has
-    application frames. A framework that handles the exception may only report it in a log record.
+    If there are several, prefer the one that matches the failure best, then one with application
+    frames, then the innermost. A framework that handles the exception may only report it in a log
+    record.
     """
     spans = sorted(found["spans"], key=lambda each: each["status"] == "error")
     records = [*found["logs"], *(event for each in spans for event in each["events"])]
     failure = found.get("failure") or found.get("logged") or ""
-    stacks = [
-        (failure.startswith(f"{raised.get('exception.type')}: "), stack)
-        for raised in (each["attributes"] for each in reversed(records))
-        if isinstance(stack := raised.get(_STACKTRACE), str)
+    exceptions = [
+        record["attributes"]
+        for record in reversed(records)
+        if isinstance(record["attributes"].get(_STACKTRACE), str)
     ]
-    candidates = (
-        [stack for matches, stack in stacks if matches] or [stack for _, stack in stacks] or [""]
-    )
-    return failed_line_first(next(filter(has_own_frames, candidates), candidates[0]))
+    if not exceptions:
+        return []
+    best = max(exceptions, key=lambda exception: _rank_exception(exception, failure))
+    return failed_line_first(best[_STACKTRACE])
+
+
+def _rank_exception(exception: Mapping[str, Any], failure: str) -> tuple[bool, bool, bool]:
+    """Return a sort key that is highest for the exception that a "type: message" text describes."""
+    failure_type, _, failure_message = failure.partition(": ")
+    # Spans include the class's module, but log records may not.
+    class_name = str(exception.get("exception.type")).rpartition(".")[2]
+    same_class = class_name == failure_type.rpartition(".")[2]
+    # The failure's message may be truncated.
+    same_message = str(exception.get("exception.message", "")).startswith(failure_message)
+    return same_class, same_class and same_message, has_own_frames(exception[_STACKTRACE])
 
 
 def log(

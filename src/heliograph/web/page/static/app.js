@@ -52,6 +52,7 @@ const changes = changesPanel(ask, { inTrace: showTrace });
 const filters = filtersPanel(ask, () => {
   seen = "";
   pollNow();
+  search.repeat();
   routes.draw(true);
   changes.draw(true);
 });

@@ -10,7 +10,7 @@ const MAX_RESULTS = 200;
 /** `ask(path)` fetches JSON. `changed()` is called when the results in the panel's `found` property change. */
 export function searchPanel(ask, changed) {
   const text = at("search-text");
-  const panel = { found: null };
+  const panel = { found: null, repeat: () => panel.found && search() };
   let timer = 0;
   let running = null;
 

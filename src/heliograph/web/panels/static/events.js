@@ -77,7 +77,7 @@ export function eventsPanel(store, { catalog, inTrace = null, found = () => null
     const from = Number(minSeverity.value);
     // Processes send their events in batches, so they arrive out of order.
     const all = [...(found() ?? store.of("log"))].reverse().sort(([, a], [, b]) => b.at - a.at);
-    const matching = all.filter(([, log]) => log.severity >= from && matches(log.name.toLowerCase(), searchTerms));
+    const matching = all.filter(([, log]) => log.severity >= from && matches((log.name || plain(log.body)).toLowerCase(), searchTerms));
     const isPaused = !forced && isInteracting(list) && list.children.length > 0;
     if (!isPaused) {
       arrange(list, matching.slice(0, MAX_ROWS).map(([key, log]) => rows.get(`${run} ${key}`, log)));

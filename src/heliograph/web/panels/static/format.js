@@ -22,7 +22,7 @@ export function number(value, digits = 4) {
 /** Formats a duration given in nanoseconds. */
 export function duration(nanoseconds) {
   const size = Math.abs(nanoseconds);
-  if (size < 1e3) return `${nanoseconds} ns`;
+  if (size < 1e3) return `${number(nanoseconds, 3)} ns`;
   if (size < 1e6) return `${number(nanoseconds / 1e3, 3)} µs`;
   if (size < 1e9) return `${number(nanoseconds / 1e6, 3)} ms`;
   return `${number(nanoseconds / 1e9, 3)} s`;

@@ -101,17 +101,16 @@ class Metric {
   async unfold() {
     if (!this.element.open) return;
     this.link.hidden = !this.catalog.has(this.name);
-    if (this.load) {
-      const loaded = await this.load(this.name).catch(() => null);
-      if (loaded === null) return;
-      this.series = loaded;
-    }
+    const loaded = await this.load(this.name).catch(() => null);
+    if (loaded === null) return;
+    // The server only sends the histories of a metric's first series, and doesn't apply the panel's filter.
+    const withHistory = new Map(loaded);
     const mixed = new Set(this.series.map(([, each]) => each.scope)).size > 1;
     arrange(
       this.body,
       this.series.slice(0, MAX_SERIES).map(([key, each]) => {
         const row = this.cache.get(key, each);
-        row.draw(each, mixed);
+        row.draw(withHistory.get(key) ?? { ...each, history: [] }, mixed);
         return row.element;
       }),
     );
@@ -121,8 +120,8 @@ class Metric {
   }
 }
 
-/** Shows the `series` topic. If its items have no history, pass `load(name)`, which resolves to a metric's full series. */
-export function metricsPanel(store, { catalog, load = null }) {
+/** Shows the `series` topic. `load(name)` resolves to a metric's series with their histories. */
+export function metricsPanel(store, { catalog, load }) {
   const list = at("metric-list");
   const name = at("metric-name");
   const cache = new ElementCache((key, series) => new Metric(key, series, catalog, load));

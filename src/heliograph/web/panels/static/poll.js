@@ -6,6 +6,8 @@ import { address } from "./dom.js";
 const POLL_INTERVAL_MS = 2000;
 const MAX_BACKOFF_MS = 15000;
 const REQUEST_TIMEOUT_MS = 20000;
+// Without a limit, one slow response would freeze a panel for many minutes while the page says "live".
+const MAX_THROTTLE_MS = 30000;
 
 /**
  * Fetches JSON from a path relative to the page, passing on the filters in the page's query string.
@@ -31,7 +33,7 @@ export function throttle(task) {
     task()
       .catch(() => {}) // the status indicator already reports a lost connection
       .finally(() => {
-        due = performance.now() + Math.max(POLL_INTERVAL_MS, 50 * (performance.now() - begin));
+        due = performance.now() + Math.min(MAX_THROTTLE_MS, Math.max(POLL_INTERVAL_MS, 50 * (performance.now() - begin)));
       });
   };
 }

@@ -3,91 +3,131 @@
 
 import { STACK, withoutFoldedFrames } from "./attributes.js";
 import { h, say } from "./dom.js";
-import { duration, plain, severity } from "./format.js";
+import { duration, plain, plural, severity } from "./format.js";
 
-const PREFIX = "#trace=";
+const TRACE_PREFIX = "#trace=";
 // Links with these host names don't work on other machines.
-const LOCAL = /^(localhost|127\.[\d.]+|\[::1\])$/;
+const LOCAL_HOST = /^(localhost|127\.[\d.]+|\[::1\])$/;
 
 /** Returns the trace ID in the page's URL, or null. */
 export function linked() {
-  return location.hash.startsWith(PREFIX) ? decodeURIComponent(location.hash.slice(PREFIX.length)) : null;
+  return location.hash.startsWith(TRACE_PREFIX) ? new URLSearchParams(location.hash.slice(1)).get("trace") : null;
 }
 
 /** Puts a trace ID in the page's URL. */
 export function link(id) {
-  history.replaceState(null, "", PREFIX + encodeURIComponent(id));
+  history.replaceState(null, "", TRACE_PREFIX + encodeURIComponent(id));
 }
 
+/** Returns a URL without the credentials of HTTP Basic authentication. */
+function withoutCredentials(url) {
+  return url.origin + url.pathname + url.search + url.hash;
+}
+
+/** Copies text to the clipboard, and returns whether the browser allowed it. */
 function copy(text) {
   // `navigator.clipboard` is only available over HTTPS and on localhost.
-  const before = document.activeElement;
+  const focused = document.activeElement;
   const field = h("textarea", { class: "skip" }, text);
   document.body.append(field);
   field.select();
-  document.execCommand("copy");
+  const succeeded = document.execCommand("copy");
   field.remove();
-  before.focus({ preventScroll: true });
+  focused.focus({ preventScroll: true });
+  return succeeded;
+}
+
+function indent(lines, depth) {
+  return lines.map((line) => "  ".repeat(depth) + line);
 }
 
 /** Formats attributes one per line. A stack trace that several spans or log events share is only included once. */
-function attributeLines(attributes, known) {
+function attributeLines(attributes, seenStacks) {
   return Object.entries(attributes).flatMap(([key, value]) => {
     if (key !== STACK) return [`${key}: ${plain(value)}`];
-    const own = withoutFoldedFrames(plain(value), true); // library frames differ between spans
-    if (known.has(own)) return [];
-    known.add(own);
+    const applicationFrames = withoutFoldedFrames(plain(value), true); // library frames differ between spans
+    if (seenStacks.has(applicationFrames)) return [];
+    seenStacks.add(applicationFrames);
     return withoutFoldedFrames(plain(value)).split("\n");
   });
 }
 
-function spanLines({ span, depth }, logs, known) {
-  const failed = span.status === "error" ? `  error ${span.message}` : "";
-  const indented = (lines, by) => lines.map((line) => "  ".repeat(by) + line);
-  const section = (name, attributes) => [name, ...indented(attributeLines(attributes, known), 1)];
-  const said = logs.filter((log) => log.span === span.id);
-  const lines = [
-    ...attributeLines(span.attributes, known),
-    ...span.events.flatMap((each) => section(`${each.name} at ${duration(each.at)}`, each.attributes)),
-    ...said.flatMap((log) => section(`${severity(log.severity)} ${log.name || plain(log.body)}`, log.attributes)),
-  ];
-  return [...indented([`${span.name}  ${duration(span.took)}${failed}`], depth), ...indented(lines, depth + 1)];
+function section(heading, attributes, seenStacks) {
+  return [heading, ...indent(attributeLines(attributes, seenStacks), 1)];
 }
 
-/** Formats a trace as Markdown. Names and messages go in a code block, so that they can't be interpreted as markup. */
-function toMarkdown(trace, groups) {
-  const known = new Set();
-  const lines = groups
-    .flatMap(({ rows: [row], label, count }) =>
-      count > 1 ? [`${"  ".repeat(row.depth)}${count} × ${label}`] : spanLines(row, trace.logs ?? [], known),
-    )
-    .join("\n");
-  const fence = "`".repeat(1 + Math.max(2, ...(lines.match(/`+/g) ?? []).map((run) => run.length)));
-  const address = LOCAL.test(location.hostname) ? [] : [location.href];
-  const about = `${new Date(trace.at).toISOString()}, ${duration(trace.took)}, from ${trace.from}, trace ${trace.id}`;
+function logLines(log, seenStacks) {
+  const heading = [severity(log.severity), log.name, log.body === null ? "" : plain(log.body)].filter(Boolean).join(" ");
+  return section(heading, log.attributes, seenStacks);
+}
+
+function spanLines({ span, depth }, logs, seenStacks) {
+  const error = span.status === "error" ? `  error ${span.message}` : "";
+  const details = [
+    ...attributeLines(span.attributes, seenStacks),
+    ...span.events.flatMap((event) => section(`${event.name} at ${duration(event.at)}`, event.attributes, seenStacks)),
+    ...logs.filter((log) => log.span === span.id).flatMap((log) => logLines(log, seenStacks)),
+  ];
+  return indent([`${span.name}  ${duration(span.took)}${error}`, ...indent(details, 1)], depth);
+}
+
+function traceLines(trace, groups) {
+  const seenStacks = new Set();
+  const lines = [];
+  const detailedSpans = new Set();
+  let omittedSpans = trace.count;
+  for (const { rows, label, count } of groups) {
+    const [row] = rows;
+    omittedSpans -= count;
+    if (count > 1) {
+      lines.push(...indent([`${count} × ${label}`], row.depth));
+    } else {
+      detailedSpans.add(row.span.id);
+      lines.push(...spanLines(row, trace.logs, seenStacks));
+    }
+  }
+  if (omittedSpans > 0) lines.push(`${plural(omittedSpans, "more span")} omitted`);
+  const otherLogs = trace.logs.filter((log) => !detailedSpans.has(log.span));
+  return [...lines, ...otherLogs.flatMap((log) => logLines(log, seenStacks))];
+}
+
+/**
+ * Formats a trace as Markdown, with a link to `pageUrl` unless that is local or contains a token.
+ * Names and messages go in a code block, so that they can't be interpreted as markup.
+ */
+export function toMarkdown(trace, groups, pageUrl) {
   const request = [trace.name, trace.about].filter(Boolean).join(", ").replaceAll("\n", " ");
-  return [about, ...address, "", fence, request, lines, fence, ""].join("\n");
+  const body = [request, ...traceLines(trace, groups)].join("\n");
+  const longestBacktickRun = Math.max(0, ...(body.match(/`+/g) ?? []).map((run) => run.length));
+  const fence = "`".repeat(Math.max(3, longestBacktickRun + 1));
+  const links = trace.url_has_token || LOCAL_HOST.test(pageUrl.hostname) ? [] : [withoutCredentials(pageUrl)];
+  const heading = `${new Date(trace.at).toISOString()}, ${duration(trace.took)}, from ${trace.from}, trace ${trace.id}`;
+  return [heading, ...links, "", fence, body, fence, ""].join("\n");
+}
+
+function linkCopiedMessage(trace) {
+  if (trace.url_has_token) return "Link copied. It contains the page's token, so anyone who has it can read the whole page.";
+  if (LOCAL_HOST.test(location.hostname)) return "Only this machine can open the link. Copy as text works everywhere.";
+  return "Link copied. It works for an hour, and for a day if the request failed or was slow.";
 }
 
 /** Renders the copy buttons. `groups` holds the trace's rows, with runs of similar spans grouped. */
 export function sharing(trace, groups) {
-  const said = h("span", { class: "quiet", role: "status" });
-  const linkMessage = LOCAL.test(location.hostname)
-    ? "Only this machine can open the link. Copy as text works everywhere."
-    : "Link copied. It works for an hour, and for a day if the request failed or was slow.";
-  function button(label, text, words) {
+  const status = h("span", { class: "quiet", role: "status" });
+
+  function copyButton(label, getText, successMessage) {
     const onclick = () => {
       link(trace.id);
-      copy(text());
-      say(said, words);
+      say(status, copy(getText()) ? successMessage : "The browser didn't allow copying.");
     };
     return h("button", { type: "button", onclick }, label);
   }
+
   return h(
     "p",
     { class: "links" },
-    button("Copy link", () => location.href, linkMessage),
-    button("Copy as text", () => toMarkdown(trace, groups), "Copied."),
-    said,
+    copyButton("Copy link", () => withoutCredentials(location), linkCopiedMessage(trace)),
+    copyButton("Copy as text", () => toMarkdown(trace, groups, location), "Copied."),
+    status,
   );
 }

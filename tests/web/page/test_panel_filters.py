@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: Apache-2.0
+"""In a browser, the panels' filters apply to everything that the panels show."""
+
+from __future__ import annotations
+
+import pytest
+
+from heliograph.apps.collect.receiver import Address
+from heliograph.apps.page import ReceivedPage
+from heliograph.web.history import Series
+from tests.support.history_samples import build_log, build_span, build_worker
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def received():
+    with ReceivedPage(Address("127.0.0.1", 0)) as received_page:
+        yield received_page
+
+
+def wait_for_count(page, selector, count):
+    page.wait(f"document.querySelectorAll({selector!r}).length === {count}")
+
+
+def test_log_filter_matches_the_message_of_a_record_without_a_name(chromium, received):
+    logs = [build_log(body="Payment declined"), build_log(body="Health check passed")]
+    received.history.write([], logs, build_worker())
+    with chromium.page(f"{received.url}#events") as page:
+        wait_for_count(page, "#event-list details", 2)
+
+        for text in ("payment", "-health"):
+            page.write("#event-name", text)
+            assert page.count("#event-list details") == 1
+            assert page.text("#event-list .what") == "Payment declined"
+
+
+def test_expanded_metric_counts_and_filters_all_of_its_series(chromium, received):
+    metric = {"name": "stock", "from": "all", "unit": "1", "about": "", "kind": "gauge", "value": 1}
+    series = [Series(metric | {"attributes": {"item": f"a{n:03}"}}, 1.0) for n in range(150)]
+    received.history.write([], [], build_worker(), series)
+    with chromium.page(f"{received.url}#metrics") as page:
+        wait_for_count(page, "#metric-list details", 1)
+        page.click("#metric-list summary")
+        wait_for_count(page, "#metric-list tr", 60)
+        assert "and 90 more series" in page.text("#metric-list")
+
+        page.write("#metric-name", "a149")
+        wait_for_count(page, "#metric-list tr", 1)
+        assert "a149" in page.text("#metric-list tr")
+        assert page.errors == []
+
+
+def test_changing_a_request_filter_repeats_the_search(chromium, received):
+    for service in ("shop", "billing"):
+        request = build_span("a", name="GET /orders", kind="server", sender=f"{service}:1")
+        received.history.write([(service, request)], [], build_worker(f"{service}:1"))
+    with chromium.page(received.url) as page:
+        page.wait("document.querySelector('#filters select')")
+        page.write("#search-text", "orders")
+        page.wait("document.querySelector('#search-said').textContent.startsWith('2 traces')")
+
+        page.choose("#filters select", "shop")
+
+        page.wait("document.querySelector('#search-said').textContent.startsWith('1 trace')")
+
+
+def test_panel_is_refreshed_within_a_minute_of_a_slow_response(chromium, received):
+    script = """import("./poll.js").then(async ({ throttle }) => {
+        let now = 0;
+        let runs = 0;
+        performance.now = () => now;
+        const refresh = throttle(async () => { runs += 1; now += 20000; });
+        refresh();
+        await new Promise((resolve) => setTimeout(resolve));
+        now += 60000;
+        refresh();
+        return runs;
+    })"""
+    with chromium.page(received.url) as page:
+        assert page.do(script) == 2
+
+
+def test_duration_below_a_microsecond_is_rounded(chromium, received):
+    script = """import("./format.js").then(({ measured }) => measured(1.2345678e-7, "s"))"""
+    with chromium.page(received.url) as page:
+        assert page.do(script) == "123 ns"
