@@ -22,4 +22,4 @@ metrics:
   sales.late: {brief: Time items came late, instrument: sum, event: sales.item, measurement: late}
   sales.sizes: {brief: Pieces at once, instrument: histogram, event: sales.item, measurement: pieces, buckets: [5, 10, 100]}
   sales.spread: {brief: Pieces at once, instrument: histogram, event: sales.item, measurement: pieces, buckets: exponential}
-  sales.duration: {brief: Time sales took, instrument: histogram, event: sales.sale.stop, measurement: duration, unit: s, tags: [item, till, error.type], buckets: [0.01, 0.1]}
+  sales.duration: {brief: Time sales took, instrument: histogram, event: sales.sale, measurement: duration, unit: s, tags: [item, till, error.type], buckets: [0.01, 0.1]}

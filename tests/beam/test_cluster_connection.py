@@ -31,7 +31,7 @@ class FakeTap:
         for module, function, call in (
             ("code", "is_loaded", lambda _name: (Atom("file"), [])),
             ("erlang", "convert_time_unit", lambda *_: 1_000_000_000),
-            ("telemetry", "list_handlers", lambda _prefix: []),
+            (compiled_tap()[0], "handled", list),
             (compiled_tap()[0], "start", self.start),
         ):
             member.serve(module, function, call)

@@ -218,3 +218,82 @@ async def test_series_beyond_the_cardinality_limit_merge_into_the_overflow(shop)
 
     assert sorted(values.values()) == [20, 20, 60]
     assert values["True"] == 60
+
+
+async def test_observers_with_different_tags_keep_their_own_start_metadata(shop) -> None:
+    by_item = metrics.counter("sales", event="sales.sale.stop", tags=["item"])
+    by_till = metrics.counter("sales", event="sales.sale.stop", tags=["till"])
+    async with shop.connect() as first, shop.connect() as second:
+        with (
+            metrics.Aggregate([by_item], telemetry=first.telemetry) as items,
+            metrics.Aggregate([by_till], telemetry=second.telemetry) as tills,
+        ):
+            async with first.events(SALES_CATALOG), second.events(SALES_CATALOG):
+                shop.evaluate("""
+                    telemetry:execute([sales, sale, start], #{}, #{item => tea, till => left}),
+                    telemetry:execute([sales, sale, stop], #{duration => 1}, #{})
+                """)
+
+            assert collect_values(items) == {"sales": {"tea": 1}}
+            assert collect_values(tills) == {"sales": {"left": 1}}
+
+
+@pytest.mark.parametrize(
+    ("end", "metadata", "tags"),
+    [
+        ("exception", '#{kind => throw, reason => <<"no class">>}', "tea/_OTHER"),
+        ("exception", "#{}", "tea/_OTHER"),
+        ("stop", "#{result => {error, charge, declined, #{}}}", "tea/charge"),
+        ("stop", "#{item => nil}", "tea"),
+    ],
+)
+async def test_span_is_counted_with_the_tags_of_its_emitted_event(
+    shop, end: str, metadata: str, tags: str
+) -> None:
+    async with shop.connect() as node:
+        aggregate = attach_aggregate(node.telemetry)
+        async with node.events([SALES_CATALOG]):
+            shop.evaluate(f"""
+                telemetry:execute([sales, sale, start], #{{}}, #{{item => tea}}),
+                telemetry:execute([sales, sale, {end}], #{{duration => 1}}, {metadata})
+            """)
+
+    assert list(collect_values(aggregate)["sales.duration"]) == [tags]
+
+
+async def test_fractions_of_a_coarser_unit_are_counted(shop, tmp_path: Path) -> None:
+    catalog = tmp_path / "cache.yaml"
+    catalog.write_text("""
+        catalog: cache
+        version: 1.0.0
+        brief: A cache
+        fields: {latency: {type: int, unit: ns, brief: Lookup time, erlang: {unit: ms}}}
+        events: {cache.hit: {brief: A key was found, measurements: [latency]}}
+        metrics:
+          cache.latency: {brief: Lookup time, instrument: histogram, event: cache.hit, measurement: latency, buckets: [100000, 1000000]}
+    """)
+    async with shop.connect() as node:
+        definitions = metrics.from_catalog(load(catalog))
+        with metrics.Aggregate(definitions, telemetry=node.telemetry) as aggregate:
+            async with node.events(catalog):
+                shop.evaluate(
+                    "[telemetry:execute([cache, hit], #{latency => Ms}, #{}) || Ms <- [0.1, 0.3, 1, 1.4]]"
+                )
+
+            histogram = collect_values(aggregate)["cache.latency"][""]
+
+    assert histogram == (4, 2_800_000, 100_000, 1_400_000, (1, 2, 1))
+
+
+async def test_deltas_that_are_flushed_at_shutdown_are_not_exported_again(shop) -> None:
+    exported = []
+    for _ in range(2):  # simulates two consecutive exporter processes
+        progress = Progress()
+        progress.differences = True
+        async with shop.connect() as node:
+            aggregate = attach_aggregate(node.telemetry)
+            async with node.events([SALES_CATALOG], progress=progress):
+                shop.evaluate("telemetry:execute([sales, item], #{}, #{item => tea})")
+        exported.append(collect_values(aggregate, temporality="delta")["sales.items"])
+
+    assert exported == [{"tea": 1}, {"tea": 1}]

@@ -24,7 +24,9 @@ _CAMEL_CASE_BOUNDARY: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[
 
 def dotted_name(event: Term) -> str:
     """Convert a list of atoms to a dotted event name."""
-    return ".".join(map(str, event)) if isinstance(event, list) else str(event)
+    parts = event if isinstance(event, list) else [event]
+    # The atoms `true` and `false` are decoded as booleans.
+    return ".".join(str(part).lower() if isinstance(part, bool) else str(part) for part in parts)
 
 
 def atoms_of(name: str) -> list[Atom]:

@@ -21,6 +21,7 @@ from heliograph.beam.values import (
     packed,
     samples,
 )
+from heliograph.catalog.model import SpanSpec
 from heliograph.erlang import Atom
 from heliograph.spans import SPAN_CONTEXT
 
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
     from heliograph.beam.values import Convert
     from heliograph.catalog import Catalog
-    from heliograph.catalog.model import EventSpec, SpanSpec, Use
+    from heliograph.catalog.model import EventSpec, Use
 
 __all__ = ["HEADERS", "Plan", "Route"]
 
@@ -121,26 +122,38 @@ class Plan:
         """The metadata keys of each span's exception event."""
         chosen = set(selected)
         renamed = set(names.values())
-        for old, new in catalog.aliases.items():
-            if new in chosen and old not in names:
-                self._add(old, catalog.events[new])
-        for name in catalog.events:
-            if name in chosen and name not in renamed:
-                self._add(name, catalog.events[name])
-        for name in undeclared:
-            self._add_undeclared(name, "samples" if sampled else "keys")
-        for remote_name, catalog_name in names.items():
-            if catalog_name in chosen:
-                self._add(remote_name, catalog.events[catalog_name])
-            elif catalog_name in catalog.spans and f"{catalog_name}.stop" in chosen:
-                self._add(
-                    remote_name, catalog.spans[catalog_name].stop, catalog.spans[catalog_name]
-                )
+        # The node calls a handler once for each time that it lists an event, so each name on the
+        # node gets exactly one route. `names` overrides the catalog, which overrides `undeclared`.
+        events: dict[str, EventSpec | SpanSpec] = {
+            former_name: catalog.events[name]
+            for former_name, name in catalog.aliases.items()
+            if name in chosen and former_name not in names
+        }
+        events |= {
+            name: event
+            for name, event in catalog.events.items()
+            if name in chosen and name not in renamed
+        }
+        for remote_name, name in names.items():
+            if name in chosen:
+                events[remote_name] = catalog.events[name]
+            elif name in catalog.spans and f"{name}.stop" in chosen:
+                events[remote_name] = catalog.spans[name]
+        for remote_name, spec in events.items():
+            if isinstance(spec, SpanSpec):
+                self._add(remote_name, spec.stop, whole_span=spec)
+            else:
+                self._add(remote_name, spec)
+        for remote_name in dict.fromkeys(undeclared):
+            if remote_name not in events:
+                self._add_undeclared(remote_name, "samples" if sampled else "keys")
 
     def _add(self, remote_name: str, event: EventSpec, whole_span: SpanSpec | None = None) -> None:
         measurements: list[Field] = []
         measurement_extractors: list[Extractor] = []
         for use in event.measurements:
+            if use.field.sensitive:
+                continue
             remote_key = _remote_key(use)
             if whole_span is not None and remote_key == "duration":
                 remote_key = "total_time"  # as Ecto names it

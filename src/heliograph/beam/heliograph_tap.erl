@@ -19,7 +19,7 @@
 %%   python -m tests.beam.compile_tap
 %% Don't use binary pattern matching: Erlang/OTP 29 rejects the code that older compilers generate for it.
 -module(heliograph_tap).
--export([event/4, start/6, count/4, counting/1, exporters/0, sweep/0, dead/1, prefixes/0, seen/1]).
+-export([event/4, start/6, count/4, counting/1, exporters/0, sweep/0, dead/1, prefixes/0, handled/0, seen/1]).
 
 %% Size limits in bytes for: all values of an event, one value, one string, one message, data in flight to the
 %% observer, events queued for the relay, and the metrics table. The limit for the relay's heap is in words.
@@ -141,7 +141,7 @@ view(Kind, Value, Room) when Kind =:= system_time; Kind =:= monotonic_time -> vi
 view(headers, Values, Room) -> [view(text, Value, Room) || Value <- Values];
 view(result, ok, _) -> ok;
 view(result, {ok, _}, _) -> ok;
-view(result, {error, Reason}, _) -> {error, class(Reason, 8)};
+view(result, Tuple, _) when element(1, Tuple) =:= error, tuple_size(Tuple) >= 2 -> {error, class(element(2, Tuple), 8)};
 view(result, error, _) -> error;
 view(result, #{'__exception__' := true} = Reason, _) -> {error, class(Reason, 8)};
 view(class, Value, _) -> class(Value, 8);
@@ -163,8 +163,14 @@ sample({How, _}) when How =:= ok; How =:= error -> {How, ''};
 sample(#{'__struct__' := Name}) when is_atom(Name) -> Name;
 sample(Map) when is_map(Map) -> #{};
 sample([First | _]) -> [sample(First)];
-sample(Value) when is_function(Value) -> '';
-sample(Value) -> Value.
+sample(Tuple) when tuple_size(Tuple) =< 8 -> list_to_tuple([scalar(Element) || Element <- tuple_to_list(Tuple)]);
+sample(Tuple) when is_tuple(Tuple) -> {};
+sample([]) -> [];
+sample(Value) -> scalar(Value).
+
+%% Omits any value that could contain a string.
+scalar(Value) when is_number(Value); is_atom(Value); is_pid(Value); is_reference(Value); is_port(Value) -> Value;
+scalar(_) -> ''.
 
 %% Subtracts a term's estimated size from a byte budget. Stops early, with a negative result, if it doesn't fit.
 room(_, Room) when Room < 0 -> Room;
@@ -241,20 +247,21 @@ line(_, _) -> 0.
 count(Event, Measurements, Metadata, {Plan, Table, _}) ->
     #{Event := {Step, Groups}} = persistent_term:get(Plan),
     try
-        Known = known(Step, Metadata),
+        Known = known(Step, Plan, Metadata),
         [group(Group, Measurements, Metadata, Known, Table) || Group <- Groups]
     catch _:_ -> true = is_integer(ets:info(Table, size)) end. % crash, and so detach, if the table is gone
 
 %% An end event may omit metadata of its start event, so the tag values are saved in the process dictionary.
-known({start, Span, Fields}, Metadata) ->
+%% Each entry names its plan, because the handlers of several observers may save different fields of one span.
+known({start, Span, Fields}, Plan, Metadata) ->
     {_, Values} = take(Fields, Metadata, most(event), []),
-    put(heliograph, lists:sublist([{Span, context(Metadata), lists:reverse(Values)} | begun()], 16)),
+    put(heliograph, lists:sublist([{{Plan, Span}, context(Metadata), lists:reverse(Values)} | begun()], 16)),
     [];
-known({stop, Span}, Metadata) ->
-    {Values, Others} = recall(Span, context(Metadata), begun()),
+known({stop, Span}, Plan, Metadata) ->
+    {Values, Others} = recall({Plan, Span}, context(Metadata), begun()),
     put(heliograph, Others),
     Values;
-known('', _) -> [].
+known('', _, _) -> [].
 
 begun() -> case get(heliograph) of undefined -> []; Begun -> Begun end.
 
@@ -283,7 +290,8 @@ tag({text, Key, []}, _, Metadata, _) when is_binary(map_get(Key, Metadata)), byt
     map_get(Key, Metadata); % fast path for short strings
 tag(Field, Place, Metadata, Known) ->
     case take([Field], Metadata, 2 * most(text), []) of
-        {_, ['']} when Place > 0, Known =/= [] -> lists:nth(Place, Known);
+        {_, [Absent]} when Place > 0, Known =/= [], Absent =:= '' orelse Absent =:= nil orelse Absent =:= undefined ->
+            lists:nth(Place, Known);
         {_, [Value]} -> Value
     end.
 
@@ -602,6 +610,12 @@ sweep() ->
 
 %% Returns the processes that have exited. Pids are encoded as binaries, as in events.
 dead(Pids) -> [Pid || Pid <- Pids, not is_process_alive(list_to_pid(binary_to_list(Pid)))].
+
+%% Returns the event of each of the application's handlers. Their configs may contain secrets, so they stay here.
+handled() -> [Event || #{id := Id, event_name := Event} <- telemetry:list_handlers([]), not is_tap_handler(Id)].
+
+is_tap_handler({heliograph, Pid}) -> is_pid(Pid);
+is_tap_handler(_) -> false.
 
 %% Counts the events emitted during `Time` milliseconds, by name. Call tracing also finds events that have no
 %% handler. The tracer's heap is limited, and it doesn't start if another tracer is active.

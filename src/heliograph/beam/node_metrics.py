@@ -30,6 +30,7 @@ _INTERVAL_PER_FETCH_TIME: Final = 10
 # A fetch is also slow if the node was suspended, which doesn't predict the next fetch's duration.
 _MAX_POLL_INTERVAL_S: Final = 10.0
 _FETCH_TIMEOUT_S: Final = 15.0
+_STOP_TIMEOUT_S: Final = 2.0
 # A process can be descheduled between reading the clock and updating a row, so each fetch also
 # includes the rows that changed shortly before the previous fetch.
 _FETCH_OVERLAP_MS: Final = 10_000
@@ -89,9 +90,8 @@ class MetricPoller:
         """
         self._fetched = anyio.Event()
         try:
-            if self._unexported and self._groups.collected > self._fetched_at:
-                await self._send(Atom("exported"), [*self._unexported.values()])
-                self._unexported.clear()
+            if self._groups.collected > self._fetched_at:
+                await self._save_checkpoint()
             await self._send(Atom("counts"), self._connection.address, self._id, self._since)
         except RemoteCallError:  # the aggregating process on the node has exited
             self._since = _EARLIEST_TIME_MS
@@ -105,9 +105,23 @@ class MetricPoller:
 
     async def stop(self) -> None:
         """Fetch one last time, unless the connection was lost."""
-        if self._counter_process is not None:
-            with anyio.move_on_after(2, shield=True), suppress(UnreachableError, RemoteCallError):
-                await self.fetch()
+        if self._counter_process is None:
+            return
+        with (
+            anyio.move_on_after(_STOP_TIMEOUT_S, shield=True),
+            suppress(UnreachableError, RemoteCallError),
+        ):
+            await self.fetch()
+            # This process exports its remaining deltas when it shuts down, so the next exporter
+            # must skip them.
+            await self._save_checkpoint()
+        del self._connection.taps[self._id]
+
+    async def _save_checkpoint(self) -> None:
+        """Mark the rows that have been fetched so far as exported."""
+        if self._unexported:
+            await self._send(Atom("exported"), [*self._unexported.values()])
+            self._unexported.clear()
 
     async def _receive(self, _drops: int, rows: Term) -> None:
         match rows:

@@ -160,7 +160,7 @@ def _to_result(term: Term) -> object:
             return Ok(_to_builtin(value))
         case "error":
             return Error(None)
-        case ("error", reason):
+        case ("error", reason, *_):
             return Error(_to_reason(reason))
         case {"__exception__": True}:
             return Error(_to_exception(term))
