@@ -67,11 +67,11 @@ def start(shop, tmp_path: Path):
                     text=True,
                     env={**os.environ, "ERL_EPMD_PORT": str(shop.epmd_port)},
                 )
-            try:
-                yield RunningCommand(process, stderr_path)
-            finally:
-                process.kill()
-                process.communicate()
+            with process:
+                try:
+                    yield RunningCommand(process, stderr_path)
+                finally:
+                    process.kill()
 
         def start_command(*arguments: str) -> RunningCommand:
             stderr_path = tmp_path / f"{len(list(tmp_path.iterdir()))}.txt"
@@ -540,7 +540,8 @@ def test_invalid_arguments_exit_with_an_error_message(
         ("{catalogs: [vm], events: [vm.memori]}", "no event matches 'vm.memori'; did you mean"),
         ("{catalogs: [vm], names: {my.memory: vm.memori}}", "no event matches 'vm.memori'"),
         ("{catalogs: [ecto], names: {shop.query: ecto.query}}", None),
-        ("{tls: {ca_file: none.pem}}", "No such file"),
+        ("{tls: {ca_file: none.pem}}", "none.pem: No such file"),
+        ("{tls: {ca_file: nodes.yaml}}", "nodes.yaml: "),
     ],
 )
 def test_check_validates_a_file_without_connecting(
@@ -595,3 +596,72 @@ def test_example_prints_slow_checkouts(shop) -> None:
             assert process.wait(WAIT_TIMEOUT_S) == 0
         finally:
             process.kill()
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("options", [[], ["--json"]])
+def test_watch_exits_when_its_output_is_closed(start, shop, options: list[str]) -> None:
+    watcher = start("beam", "watch", shop.name, "--cookie-file", str(shop.cookie_file), *options)
+    watcher.wait_for_stderr("Observing")
+
+    watcher.process.stdout.close()
+
+    assert watcher.process.wait(WAIT_TIMEOUT_S) == 0
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
+
+
+@pytest.mark.thorough
+def test_sighup_keeps_the_endpoint_option(start, shop, collector, tmp_path: Path) -> None:
+    collect_command, url = collector
+    file = tmp_path / "nodes.yaml"
+    common = f"cookie_file: {shop.cookie_file}\nendpoint: http://127.0.0.1:{free_port()}\n"
+    file.write_text(f"{common}nodes: {{shop@127.0.0.1: {{catalogs: [finch]}}}}")
+    exporter = start("beam", "export", "--file", str(file), "--endpoint", url)
+    exporter.wait_for_stderr("is observed: finch")
+
+    file.write_text(f"{common}nodes: {{shop@127.0.0.1: {{catalogs: [phoenix]}}}}")
+    exporter.process.send_signal(signal.SIGHUP)
+    exporter.wait_for_stderr("is observed: phoenix")
+    shop.evaluate('web:request(<<"7">>)')
+
+    assert any("phoenix.endpoint" in line for line in collect_command.process.stdout)
+    assert exporter.terminate() == 0
+
+
+@pytest.mark.thorough
+def test_sighup_rejects_a_file_that_would_be_rejected_at_startup(
+    start, shop, tmp_path: Path
+) -> None:
+    file = tmp_path / "nodes.yaml"
+    valid = f"""
+        cookie_file: {shop.cookie_file}
+        endpoint: http://127.0.0.1:{free_port()}
+        nodes: {{shop@127.0.0.1: {{catalogs: [ecto]}}}}
+    """
+    file.write_text(valid)
+    exporter = start("beam", "export", "--file", str(file))
+    exporter.wait_for_stderr("is observed: ecto")
+
+    mistakes = [("[ecto]", "[ekto]"), ("http:", "ftp:"), ("/cookie", "/none")]
+    for number, mistake in enumerate(mistakes, 1):
+        file.write_text(valid.replace(*mistake))
+        exporter.process.send_signal(signal.SIGHUP)
+        exporter.wait_for_stderr("keeping the previous one", count=number)
+    file.write_text(f"{valid}    health: 127.0.0.1:0")
+    exporter.process.send_signal(signal.SIGHUP)
+
+    assert "is not observed" not in exporter.wait_for_stderr("`health` takes effect")
+
+
+def test_node_options_are_reported_as_ignored_with_a_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HELIOGRAPH_BEAM_COOKIE", COOKIE)
+    path = tmp_path / "nodes.yaml"
+    path.write_text("nodes: {shop@127.0.0.1: {}}")
+    options = ["--check", "--file", str(path), "--standby", "--tls-ca-file", "ca.pem"]
+
+    result = CliRunner().invoke(root, ["beam", "export", *options])
+
+    assert result.exit_code == 0
+    assert "ignoring --standby, --tls-ca-file" in result.stderr

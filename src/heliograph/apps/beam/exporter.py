@@ -7,10 +7,11 @@ import asyncio
 import logging
 import os
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
-from heliograph.apps.beam.config import load
+from heliograph.apps.beam.config import find_errors, load
 from heliograph.apps.health import HealthServer
 from heliograph.catalog.errors import ConfigError
 
@@ -26,9 +27,8 @@ _log: Final = logging.getLogger("heliograph.beam")
 _CUMULATIVE: Final = "cumulative"
 _TEMPORALITY_ENV_VAR: Final = "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"
 _DELAY_ENV_VARS: Final = "OTEL_BSP_SCHEDULE_DELAY", "OTEL_BLRP_SCHEDULE_DELAY"
-_DISK_FLUSH_DELAY_S: Final = (
-    0.5  # a killed process loses at most this many seconds of spans and log records
-)
+# A killed process loses at most this many seconds of spans and log records.
+_DISK_FLUSH_DELAY_S: Final = 0.5
 
 
 class Exporter:
@@ -36,11 +36,15 @@ class Exporter:
 
     Args:
         config: The nodes and the export settings.
+        endpoint: A collector URL that overrides the configuration's, even after `reload`.
     """
 
-    def __init__(self, config: ExportConfig) -> None:
-        self._config = config
+    def __init__(self, config: ExportConfig, *, endpoint: str | None = None) -> None:
+        self._endpoint = endpoint
+        self._config = self._with_overrides(config)
         self._nodes: dict[str, tuple[ObservedNode, asyncio.Task[None]]] = {}
+        # The tasks of nodes that a reload has removed, until they have flushed their telemetry.
+        self._stopping_tasks: set[asyncio.Task[None]] = set()
         self._stopped = asyncio.Event()
         self._changed = asyncio.Event()
 
@@ -59,7 +63,7 @@ class Exporter:
         return {"ready": bool(nodes), "nodes": nodes}
 
     async def run(self) -> None:
-        """Observe the nodes until `stop` is called, then flush the pending telemetry.
+        """Observe the nodes until `stop` is called or the task is canceled, then flush them.
 
         Raises:
             OSError: The health server cannot listen.
@@ -70,27 +74,43 @@ class Exporter:
                 await stack.enter_async_context(health)
                 host = health.listens.rpartition(":")[0]
                 _log.info("Health server listening on http://%s:%s", host, health.port)
+            stack.push_async_callback(self._stop_nodes)
             self.observe(self._config)
             while not self._stopped.is_set():
                 await self._changed.wait()
                 self._changed.clear()
                 if not self._stopped.is_set():
                     self._reload_config()
-            tasks = [task for _, task in self._nodes.values()]
-            for task in tasks:
-                task.cancel()
-            results = await asyncio.gather(*tasks, return_exceptions=True)
-            for result in results:
-                if isinstance(result, Exception):
-                    raise result
+
+    async def _stop_nodes(self) -> None:
+        """Stop observing, and wait until every node has flushed its telemetry."""
+        tasks = [task for _, task in self._nodes.values()]
+        for task in tasks:
+            task.cancel()
+        results = await asyncio.gather(*tasks, *self._stopping_tasks, return_exceptions=True)
+        for result in results:
+            if isinstance(result, Exception):
+                raise result
 
     def _reload_config(self) -> None:
         if self._config.path is None:
             return
         try:
-            self.observe(load(self._config.path))
+            config = self._with_overrides(load(self._config.path))
         except ConfigError as error:
-            _log.error("Cannot reload the configuration; keeping the previous one: %s", error)
+            errors = [str(error)]
+        else:
+            errors = find_errors(config)
+        if errors:
+            text = "\n".join(errors)
+            _log.error("Cannot reload the configuration; keeping the previous one: %s", text)
+            return
+        if config.health != self._config.health:
+            _log.warning("The change to `health` takes effect when the exporter is restarted")
+        self.observe(replace(config, health=self._config.health, otlp=self._config.otlp))
+
+    def _with_overrides(self, config: ExportConfig) -> ExportConfig:
+        return config if self._endpoint is None else replace(config, endpoint=self._endpoint)
 
     def observe(self, config: ExportConfig) -> None:
         """Apply a configuration while running: start, restart and stop nodes as needed."""
@@ -104,6 +124,8 @@ class Exporter:
         for name, (node, task) in [*self._nodes.items()]:
             if not same_export or config.nodes.get(name) != node.config:
                 task.cancel()
+                self._stopping_tasks.add(task)
+                task.add_done_callback(self._stopping_tasks.discard)
                 del self._nodes[name]
         for name, node_config in config.nodes.items():
             if name not in self._nodes:

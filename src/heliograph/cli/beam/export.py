@@ -61,6 +61,7 @@ def export(
     Survives node and collector restarts. SIGHUP reloads the file.
     """
     from heliograph.apps.beam import DEFAULT, ExportConfig, load
+    from heliograph.apps.beam.config import find_errors
 
     if print_default:
         output.line(DEFAULT.rstrip("\n"))
@@ -70,11 +71,12 @@ def export(
     if path is not None:
         if not Path(path).is_file():
             raise FileNotFoundError(2, "no such file", path)
+        _warn_about_node_options(ctx, output)
         config = load(path)
         if endpoint is not None:
             config = replace(config, endpoint=endpoint)
     else:
-        found = {
+        node_configs = {
             name: replace(
                 node_config(name, options),
                 catalogs=catalogs or None,
@@ -83,42 +85,35 @@ def export(
             )
             for name in nodes
         }
-        config = ExportConfig(found, endpoint)
-    _check_export(ctx, output, config, strict=check)
+        config = ExportConfig(node_configs, endpoint)
+    if errors := find_errors(config, strict=check):
+        output.fail(ctx, ExitCode.INVALID, *errors)
     if check:
         output.note(f"{path or 'the command line'}: {len(config.nodes)} nodes; no errors")
         return
     log_to(output, "beam export")
-    asyncio.run(_session(config))
+    asyncio.run(_session(config, endpoint))
 
 
-def _check_export(
-    ctx: click.Context, output: Output, config: ExportConfig, *, strict: bool
-) -> None:
-    """Validate the node and exporter settings, including the OTEL_* environment variables."""
-    from heliograph.beam import BeamError
-    from heliograph.catalog import CatalogError, PatternError
-    from heliograph.otel import ConfigurationError
-    from heliograph.otel.settings.configuration import Options, resolve_settings
-
-    faults = []
-    for node in config.nodes.values():
-        try:
-            node.check()
-        except (BeamError, CatalogError, PatternError, OSError) as error:
-            faults.append(f"{node.name}: {error}")
-    if faults:
-        output.fail(ctx, ExitCode.INVALID, *faults)
-    try:
-        resolve_settings(Options(endpoint=config.endpoint), strict=strict)
-    except ConfigurationError as error:
-        output.fail(ctx, ExitCode.INVALID, *[str(each) for each in error.faults])
+def _warn_about_node_options(ctx: click.Context, output: Output) -> None:
+    """Report the options that have no effect, because a file has its own settings for each node."""
+    file_options = {"--file", "--endpoint", "--check", "--json"}
+    ignored = [
+        parameter.opts[0]
+        for parameter in ctx.command.params
+        if ctx.params.get(str(parameter.name)) and file_options.isdisjoint(parameter.opts)
+    ]
+    if ignored:
+        output.note(
+            f"heliograph: ignoring {', '.join(ignored)}: with --file, "
+            "specify each node's settings in the file"
+        )
 
 
-async def _session(config: ExportConfig) -> None:
+async def _session(config: ExportConfig, endpoint: str | None) -> None:
     from heliograph.apps.beam import Exporter
 
-    exporter = Exporter(config)
+    exporter = Exporter(config, endpoint=endpoint)
     loop = asyncio.get_running_loop()
 
     def on_signal(number: int) -> None:

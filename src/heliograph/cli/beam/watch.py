@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import asyncio
+import select
+import sys
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -29,6 +31,8 @@ Examples:
 
 # The node is polled for new event names in windows of this length.
 _DISCOVERY_WINDOW_S: Final = 1.0
+_OUTPUT_CHECK_INTERVAL_S: Final = 0.5
+_STDOUT_FD: Final = 1
 
 
 @click.command(epilog=_EPILOG)
@@ -55,6 +59,21 @@ def watch(
     run(ctx, output, _watch(node_config(node, options), patterns, catalogs, output))
 
 
+def _cancel_when_output_closes(task: asyncio.Task[Any]) -> None:
+    """Cancel `task` once the pipe or terminal on standard output has been closed.
+
+    The handlers that print events never raise, so the command would otherwise keep tracing the node
+    after `| head` has exited or an SSH session has ended.
+    """
+    if sys.platform != "win32":
+        poller = select.poll()
+        poller.register(_STDOUT_FD, select.POLLERR | select.POLLHUP)
+        if any(flags & (select.POLLERR | select.POLLHUP) for _, flags in poller.poll(0)):
+            task.cancel()
+        else:
+            task.get_loop().call_later(_OUTPUT_CHECK_INTERVAL_S, _cancel_when_output_closes, task)
+
+
 async def _watch(
     config: NodeConfig, patterns: tuple[str, ...], catalogs: tuple[str, ...], output: Output
 ) -> None:
@@ -62,6 +81,9 @@ async def _watch(
     from heliograph.catalog.patterns import compile_pattern, is_glob
     from heliograph.handlers import Console, JsonLines
 
+    task = asyncio.current_task()
+    assert task is not None
+    _cancel_when_output_closes(task)
     matches = [compile_pattern(pattern).fullmatch for pattern in patterns or ["**"]]
 
     def selected(name: str) -> bool:
