@@ -90,29 +90,36 @@ class Cluster:
         """Check the invariants, and return the number of messages that were lost and reported."""
         subscribers = [*self.running.values()]
         # If a sender dies before any surviving node has its message, nobody can know about it.
-        surviving = {number for each in subscribers for number in each.received}
-        surviving |= {number for number, each in enumerate(self.sent) if each[2] in subscribers}
+        surviving = {number for peer in subscribers for number in peer.received}
+        surviving |= {
+            number for number, (_, _, sender) in enumerate(self.sent) if sender in subscribers
+        }
         lost = 0
         for subscriber in subscribers:
             received = Counter(subscriber.received)
             assert set(received.values()) <= {1}, "a message was delivered twice"
             for number in surviving:
-                topic, at, sender = self.sent[number]
+                topic, sent_at, sender = self.sent[number]
                 if sender is subscriber:
                     assert number not in received
-                elif at >= subscriber.started and number not in received:
+                elif sent_at >= subscriber.started and number not in received:
                     lost += 1
-                    assert any(time > at for time, _ in subscriber.gaps[topic]), (number, topic)
+                    assert any(time > sent_at for time, _ in subscriber.gaps[topic]), (
+                        number,
+                        topic,
+                    )
         return lost
 
     def gap_count(self):
-        return sum(len(gaps) for each in self.running.values() for gaps in each.gaps.values())
+        return sum(
+            len(gaps) for subscriber in self.running.values() for gaps in subscriber.gaps.values()
+        )
 
     # --- random steps ---
 
     def publish(self):
         awake = [
-            each for each in self.running if self.network.nodes[each].stalled <= self.network.now
+            name for name in self.running if self.network.nodes[name].stalled <= self.network.now
         ]
         for name in self.random.sample(awake, min(len(awake), 1)):
             self.send(name, BUSY, self.random.choice([0, 1, 30]))
@@ -124,7 +131,7 @@ class Cluster:
             self.kill(self.random.choice([*self.running]))
 
     def restart(self):
-        for name in [each for each in self.specs if each not in self.running][:1]:
+        for name in [candidate for candidate in self.specs if candidate not in self.running][:1]:
             self.start(name)
 
     def freeze(self):
@@ -233,7 +240,7 @@ def test_messages_sent_before_joining_reach_every_node():
     cluster.join(a)
     cluster.run(15)
 
-    assert [set(cluster.running[each].received) for each in others] == [sent, sent]
+    assert [set(cluster.running[name].received) for name in others] == [sent, sent]
     assert cluster.gap_count() == 0
 
 
@@ -262,7 +269,7 @@ def test_old_messages_are_not_passed_on_through_a_chain_of_restarts():
         cluster.start(name)
     cluster.run(6)
 
-    assert [each.received for each in cluster.running.values()] == [[], []]
+    assert [subscriber.received for subscriber in cluster.running.values()] == [[], []]
 
 
 def test_lost_messages_of_an_older_stream_are_requested_back_to_the_start_of_the_node():
@@ -295,8 +302,8 @@ def test_thousand_topics_are_delivered_and_then_release_their_memory_and_traffic
 
     for _ in range(60):
         cluster.network.run(500 * MILLISECOND)
-        assert [cluster.core(each).trees.plumtree.outstanding for each in (a, b)] == [0, 0]
-    assert [cluster.core(each).trees.topics.size for each in (a, b)] == [0, 0]
+        assert [cluster.core(name).trees.plumtree.outstanding for name in (a, b)] == [0, 0]
+    assert [cluster.core(name).trees.topics.size for name in (a, b)] == [0, 0]
 
 
 def test_topics_beyond_the_limit_are_delivered_once():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Failure detection in simulated clusters: the slow are not the dead."""
+"""The failure detector distinguishes slow nodes from crashed ones in a simulated full mesh."""
 
 from __future__ import annotations
 
@@ -13,42 +13,46 @@ from heliograph.partisan.simulator.network import SECOND, Network, NetworkCondit
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
 from heliograph.partisan.wire.messages import UNDEFINED
 
-IDLE, TIMEOUT, SHORTEST = 2 * SECOND, SECOND, 4 * SECOND
-NAMES = [Atom(f"n{each}@127.0.0.1") for each in range(1, 7)]
+IDLE_TIMEOUT_NS = 2 * SECOND
+PING_TIMEOUT_NS = SECOND
+MIN_SUSPICION_NS = 4 * SECOND
+NAMES = [Atom(f"n{number}@127.0.0.1") for number in range(1, 7)]
 SLOW = NAMES[2]
 
 
-def make(seed: int, *, detection: bool = True, names: list[Atom] = NAMES) -> Network:
-    """A cluster that is all connected."""
+def start_cluster(seed: int, *, detection: bool = True, names: list[Atom] = NAMES) -> Network:
+    """Return a fully connected cluster."""
     config = ProtocolConfig(
-        idle_timeout=IDLE,
-        ping_timeout=TIMEOUT,
+        idle_timeout=IDLE_TIMEOUT_NS,
+        ping_timeout=PING_TIMEOUT_NS,
         ping_attempts=2,
         gossip_interval=600 * SECOND,
-        detection=DetectionConfig(suspicion=SHORTEST) if detection else None,
+        detection=DetectionConfig(suspicion=MIN_SUSPICION_NS) if detection else None,
     )
-    it = Network(seed, NetworkConditions(half_open=1.0), config)
+    network = Network(seed, NetworkConditions(half_open=1.0), config)
     for port, name in enumerate(names, 10_001):
         channels = (ChannelSpec(UNDEFINED), ChannelSpec(MEMBERSHIP))
-        it.start(NodeSpec(name, (ListenAddr("127.0.0.1", port),), channels))
+        network.start(NodeSpec(name, (ListenAddr("127.0.0.1", port),), channels))
         if name != names[0]:
-            it.tell(name, inputs.Join(names[0], (ListenAddr("127.0.0.1", 10_001),)))
-    it.run(30 * SECOND)
-    assert all(core(it, name).peers[other].up for name in names for other in names if other != name)
-    return it
+            network.tell(name, inputs.Join(names[0], (ListenAddr("127.0.0.1", 10_001),)))
+    network.run(30 * SECOND)
+    assert all(
+        core(network, name).peers[other].up for name in names for other in names if other != name
+    )
+    return network
 
 
-def core(it: Network, name: Atom) -> NodeCore:
-    found = it.nodes[name].core
-    assert found is not None
-    return found
+def core(network: Network, name: Atom) -> NodeCore:
+    node_core = network.nodes[name].core
+    assert node_core is not None
+    return node_core
 
 
-def down(it: Network) -> list[tuple[Atom, Atom]]:
-    """Who has lost whom."""
+def disconnected_pairs(network: Network) -> list[tuple[Atom, Atom]]:
+    """Return each node with each peer that it is not connected to."""
     return [
         (name, peer.name)
-        for name, node in it.nodes.items()
+        for name, node in network.nodes.items()
         if node.core is not None
         for peer in node.core.peers.values()
         if not peer.connected
@@ -57,118 +61,120 @@ def down(it: Network) -> list[tuple[Atom, Atom]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_a_node_that_is_late_to_read_does_not_declare_the_healthy_down(seed: int) -> None:
-    it = make(seed)
-    it.nodes[SLOW].lag = 3 * SECOND  # each pong three times later than it may be
+def test_slow_node_does_not_declare_healthy_peers_down(seed: int) -> None:
+    network = start_cluster(seed)
+    network.nodes[SLOW].lag = 3 * SECOND  # three times the ping timeout
 
-    detecting = core(it, SLOW).detecting
+    detecting = core(network, SLOW).detecting
     assert detecting is not None
     worst = 0
     for _ in range(60):
-        it.run(SECOND)
+        network.run(SECOND)
         worst = max(worst, detecting.detector.health.score)
-        assert down(it) == []
+        assert disconnected_pairs(network) == []
 
-    slow = it.nodes[SLOW]
+    slow = network.nodes[SLOW]
     assert slow.suspected
     assert {judged.outcome for _, judged in slow.judged} == {"alive"}
     assert worst > 1
-    # Nor is it declared down itself: others wait, and what it sends comes late but comes.
+    # The slow node is not declared down either, because its late responses still arrive.
     assert not any(
-        judged.outcome == "down" for node in it.nodes.values() for _, judged in node.judged
+        judged.outcome == "down" for node in network.nodes.values() for _, judged in node.judged
     )
 
 
 @pytest.mark.thorough
-def test_the_same_node_without_detection_loses_its_peers() -> None:
-    it = make(1, detection=False)
-    it.nodes[SLOW].lag = 3 * SECOND
+def test_slow_node_loses_its_peers_without_the_failure_detector() -> None:
+    network = start_cluster(1, detection=False)
+    network.nodes[SLOW].lag = 3 * SECOND
 
     lost = []
     for _ in range(60):
-        it.run(SECOND)
-        lost += down(it)
+        network.run(SECOND)
+        lost += disconnected_pairs(network)
 
     assert SLOW in {name for name, _ in lost}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_a_node_that_stalls_now_and_then_declares_nobody_down(seed: int) -> None:
-    it = make(seed)
-    chance = random.Random(seed)
+def test_intermittently_stalled_node_declares_no_peer_down(seed: int) -> None:
+    network = start_cluster(seed)
+    rng = random.Random(seed)
 
     for _ in range(20):
-        it.stall(SLOW, chance.randint(1, 4 * SECOND))
-        it.run(chance.randint(1, 6 * SECOND))
+        network.stall(SLOW, rng.randint(1, 4 * SECOND))
+        network.run(rng.randint(1, 6 * SECOND))
 
-    assert [judged for _, judged in it.nodes[SLOW].judged if judged.outcome == "down"] == []
+    assert [judged for _, judged in network.nodes[SLOW].judged if judged.outcome == "down"] == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_the_dead_are_declared_down_by_all_in_bounded_time(seed: int) -> None:
-    it = make(seed)
-    it.crash(SLOW)
-    died = it.now
+def test_all_peers_declare_a_crashed_node_down_in_bounded_time(seed: int) -> None:
+    network = start_cluster(seed)
+    network.crash(SLOW)
+    crashed_at = network.now
 
-    # Silence until the last pings it, a pong in vain; a ping of others' missed makes it wait twice
-    # as long at most. Then the shortest suspicion for twice as long, and the way there and back.
-    bound = IDLE + IDLE // 4 + 2 * TIMEOUT + 2 * SHORTEST + SECOND
-    it.run(bound)
+    # The bound covers the idle timeout with jitter, the ping timeout, the minimum suspicion and a
+    # round trip. A missed ping can double the ping timeout and the suspicion.
+    bound = (
+        IDLE_TIMEOUT_NS + IDLE_TIMEOUT_NS // 4 + 2 * PING_TIMEOUT_NS + 2 * MIN_SUSPICION_NS + SECOND
+    )
+    network.run(bound)
 
     for name in NAMES:
         if name != SLOW:
-            [(at, judged)] = it.nodes[name].judged
+            [(decided_at, judged)] = network.nodes[name].judged
             assert (judged.peer, judged.outcome) == (SLOW, "down")
             assert judged.confirmations == 3
-            assert at - died <= bound
-            assert not core(it, name).peers[SLOW].connected
+            assert decided_at - crashed_at <= bound
+            assert not core(network, name).peers[SLOW].connected
 
 
-def test_of_two_nodes_one_dead_the_other_waits_for_nobody_else() -> None:
-    it = make(1, names=NAMES[:2])
-    it.crash(NAMES[1])
-    it.run(IDLE + IDLE // 4 + 2 * TIMEOUT + 2 * SHORTEST)
+def test_only_survivor_decides_without_confirmations() -> None:
+    network = start_cluster(1, names=NAMES[:2])
+    network.crash(NAMES[1])
+    network.run(IDLE_TIMEOUT_NS + IDLE_TIMEOUT_NS // 4 + 2 * PING_TIMEOUT_NS + 2 * MIN_SUSPICION_NS)
 
-    [(_, judged)] = it.nodes[NAMES[0]].judged
+    [(_, judged)] = network.nodes[NAMES[0]].judged
     assert (judged.outcome, judged.confirmations) == ("down", 0)
 
 
 @pytest.mark.thorough
-def test_a_suspect_that_is_stopped_in_order_is_gone() -> None:
-    it = make(1)
-    it.stall(SLOW, 600 * SECOND)
-    it.run(IDLE + IDLE // 4 + TIMEOUT + TIMEOUT // 2)
-    assert it.nodes[NAMES[0]].suspected
-    it.conditions = NetworkConditions(half_open=0.0)
-    it.crash(SLOW)  # the connections close, as its host says
+def test_suspicion_ends_as_gone_when_the_connections_close() -> None:
+    network = start_cluster(1)
+    network.stall(SLOW, 600 * SECOND)
+    network.run(IDLE_TIMEOUT_NS + IDLE_TIMEOUT_NS // 4 + PING_TIMEOUT_NS + PING_TIMEOUT_NS // 2)
+    assert network.nodes[NAMES[0]].suspected
+    network.conditions = NetworkConditions(half_open=0.0)
+    network.crash(SLOW)  # its host closes the connections
 
-    it.run(60 * SECOND)
+    network.run(60 * SECOND)
 
-    outcomes = {judged.outcome for _, judged in it.nodes[NAMES[0]].judged}
+    outcomes = {judged.outcome for _, judged in network.nodes[NAMES[0]].judged}
     assert outcomes == {"gone"}
 
 
 @pytest.mark.slow
-def test_a_partition_ends_in_down_on_both_sides_and_heals() -> None:
-    it = make(1)
-    it.partition(NAMES[:3], NAMES[3:])
-    it.run(120 * SECOND)
-    assert len(down(it)) == 18
-    it.heal()
-    it.run(60 * SECOND)
+def test_partitioned_peers_are_down_until_the_partition_heals() -> None:
+    network = start_cluster(1)
+    network.partition(NAMES[:3], NAMES[3:])
+    network.run(120 * SECOND)
+    assert len(disconnected_pairs(network)) == 18
+    network.heal()
+    network.run(60 * SECOND)
 
-    assert down(it) == []
+    assert disconnected_pairs(network) == []
 
 
 @pytest.mark.slow
-def test_the_same_seed_gives_the_same_run() -> None:
+def test_same_seed_produces_the_same_run() -> None:
     digests = set()
     for _ in range(2):
-        it = make(7)
-        it.nodes[SLOW].lag = 3 * SECOND
-        it.run(60 * SECOND)
-        digests.add(it.digest())
+        network = start_cluster(7)
+        network.nodes[SLOW].lag = 3 * SECOND
+        network.run(60 * SECOND)
+        digests.add(network.digest())
 
     assert len(digests) == 1

@@ -17,7 +17,7 @@ from tests.support.processes import run_python
 pytestmark = pytest.mark.slow
 
 SMALL = {"nodes": 100, "settle": 5, "warm_up": 2, "broadcasts": 12, "sources": 5}
-FORGETFUL = {"acquaintances": 0}
+NO_ACQUAINTANCES = {"acquaintances": 0}
 
 
 def simulate(kind: str, **changes: Any) -> Result:
@@ -30,14 +30,14 @@ def rows(result: Result) -> list[dict[str, Any]]:
 
 @pytest.fixture(scope="module")
 def sweep() -> Result:
-    """The sweep of `make test`: ten levels at a thousand nodes."""
+    """Simulate ten failure levels with 1,000 nodes."""
     levels = [10, 20, 30, 40, 50, 60, 70, 80, 90, 95]
     return run(
         parse({"kind": "failures", "nodes": 1_000, "settle": 5, "levels": levels, "broadcasts": 14})
     )
 
 
-def test_up_to_80_percent_of_failures_the_living_are_reached(sweep: Result) -> None:
+def test_broadcasts_reach_the_survivors_at_every_failure_level(sweep: Result) -> None:
     by_level = {row["failed_percent"]: row for row in rows(sweep)}
 
     assert [row["living"] for row in rows(sweep)] == [
@@ -62,7 +62,7 @@ def test_up_to_80_percent_of_failures_the_living_are_reached(sweep: Result) -> N
         assert by_level[level]["after_cycles"] == 1.0
 
 
-def test_overlays_are_full_connected_and_symmetric_by_any_seed() -> None:
+def test_overlays_are_full_connected_and_symmetric_for_every_seed() -> None:
     result = simulate("degree", nodes=200, seeds=20, settle=10)
 
     assert [row["seed"] for row in rows(result)] == list(range(1, 21))
@@ -82,46 +82,48 @@ def test_single_sender_tree_sends_one_copy_per_node_and_flooding_four() -> None:
     assert all(2 < row["rmr"] < 3.1 for row in rows(flood))
 
 
-def test_broken_overlays_heal_within_some_cycles() -> None:
+def test_overlays_heal_within_six_cycles() -> None:
     result = simulate("healing", levels=[50, 80], cycles=6, detection="reset")
 
     assert [row["failed_percent"] for row in rows(result)] == [50, 80]
     assert all(row["cycles"] is not None and row["cycles"] <= 6 for row in rows(result))
-    scattered = simulate("healing", levels=[98], cycles=1, nodes=300, overlay=FORGETFUL).rows[0]
+    scattered = simulate(
+        "healing", levels=[98], cycles=1, nodes=300, overlay=NO_ACQUAINTANCES
+    ).rows[0]
     assert len(scattered[4].split()) == 2
 
 
-def test_after_nine_of_ten_failed_all_are_reached_again_within_four_cycles() -> None:
-    """Published are about four. Without acquaintances, a node is left that nobody finds."""
+def test_overlay_heals_within_four_cycles_after_90_percent_fail() -> None:
+    """The paper reports about four cycles. Without acquaintances, a node stays isolated."""
     scenario = {"nodes": 1_000, "settle": 5, "seed": 2, "levels": [90, 95], "cycles": 4}
     scenario["warm_up"] = 5
 
-    remembering = rows(simulate("healing", **scenario))
-    forgetful = rows(simulate("healing", **scenario, overlay=FORGETFUL))
+    with_acquaintances = rows(simulate("healing", **scenario))
+    without_acquaintances = rows(simulate("healing", **scenario, overlay=NO_ACQUAINTANCES))
 
-    assert [row["reliability_by_cycle"].split()[-1] for row in remembering] == ["1.0", "1.0"]
-    assert forgetful[0]["cycles"] is None
+    assert [row["reliability_by_cycle"].split()[-1] for row in with_acquaintances] == ["1.0", "1.0"]
+    assert without_acquaintances[0]["cycles"] is None
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_with_a_contact_that_lives_even_scattered_nodes_come_together(seed: int) -> None:
+def test_live_contact_reconnects_isolated_survivors(seed: int) -> None:
     scenario = {"levels": [95], "cycles": 6, "nodes": 300, "seed": seed}
-    alone = rows(simulate("healing", **scenario, overlay=FORGETFUL))[0]
-    (helped,) = rows(simulate("healing", **scenario, overlay={**FORGETFUL, "contacts": 1}))
+    alone = rows(simulate("healing", **scenario, overlay=NO_ACQUAINTANCES))[0]
+    (helped,) = rows(simulate("healing", **scenario, overlay={**NO_ACQUAINTANCES, "contacts": 1}))
 
     assert helped["cycles"] is not None
     assert helped["reliability_by_cycle"].endswith(" 1.0")
-    # Who is cut off does not come back without one, unless it remembers others.
+    # Without a contact or acquaintances, an isolated node never returns.
     assert not alone["cut_off"] or alone["cycles"] is None
 
 
-def test_links_become_shorter_by_swaps_and_views_stay_what_they_are() -> None:
+def test_xbot_shortens_links_and_keeps_views_full_and_connected() -> None:
     swapped = rows(simulate("links", cycles=60, overlay={"xbot": True}))
     plain = rows(simulate("links", cycles=60))
 
     assert [row["cycle"] for row in swapped] == list(range(0, 61, 6))
     assert swapped[0] == plain[0]
-    assert 0.45 < plain[-1]["link_length"] < 0.6  # 0.52 between any two places
+    assert 0.45 < plain[-1]["link_length"] < 0.6  # two random points are 0.52 apart
     assert swapped[-1]["link_length"] < 0.6 * plain[-1]["link_length"]
     for row in swapped:
         assert row["components"] == 1
@@ -134,17 +136,17 @@ def test_links_scenario_measures_its_last_cycle() -> None:
 
 
 def test_unbiased_neighbor_shortens_paths() -> None:
-    ways = []
+    last_rows = []
     for unbiased in (0, 1):
         overlay = {"xbot": True, "unbiased": unbiased}
-        ways.append(rows(simulate("links", nodes=200, cycles=45, overlay=overlay))[-1])
+        last_rows.append(rows(simulate("links", nodes=200, cycles=45, overlay=overlay))[-1])
 
-    assert ways[1]["average_path"] < ways[0]["average_path"]
-    assert ways[1]["clustering"] < ways[0]["clustering"]
+    assert last_rows[1]["average_path"] < last_rows[0]["average_path"]
+    assert last_rows[1]["clustering"] < last_rows[0]["clustering"]
 
 
 @pytest.mark.parametrize("kind", ["scamp_v1", "scamp_v2"])
-def test_scamp_is_compared_with(kind: str) -> None:
+def test_failures_scenario_supports_scamp(kind: str) -> None:
     result = simulate("failures", overlay={"kind": kind}, levels=[0, 50], settle=2)
 
     none, half = rows(result)
@@ -153,7 +155,7 @@ def test_scamp_is_compared_with(kind: str) -> None:
     assert 0.5 < half["later"] <= 1
 
 
-def test_the_graph_is_measured() -> None:
+def test_graph_scenario_reports_metrics_and_traffic() -> None:
     figures = dict(simulate("graph").rows)
 
     assert figures["components"] == 1
@@ -163,7 +165,7 @@ def test_the_graph_is_measured() -> None:
     assert "sent_Broadcast" not in figures
 
 
-def test_an_overlay_is_built_once_for_all_that_is_measured_on_it() -> None:
+def test_scenarios_with_the_same_overlay_share_a_snapshot() -> None:
     simulate("graph")
     built = dict(experiments._SNAPSHOT_CACHE)
     simulate("healing", levels=[10])
@@ -174,16 +176,16 @@ def test_an_overlay_is_built_once_for_all_that_is_measured_on_it() -> None:
 
 
 def test_progress_is_reported() -> None:
-    told: list[tuple[str, int, int]] = []
+    reports: list[tuple[str, int, int]] = []
 
-    run(parse({"kind": "broadcast", **SMALL, "seed": 3}), lambda *each: told.append(each))
+    run(parse({"kind": "broadcast", **SMALL, "seed": 3}), lambda *report: reports.append(report))
 
-    assert told[0] == ("join", 0, 100)
-    assert ("settle", 5, 5) in told
-    assert told[-1] == ("broadcast", 14, 14)
+    assert reports[0] == ("join", 0, 100)
+    assert ("settle", 5, 5) in reports
+    assert reports[-1] == ("broadcast", 14, 14)
 
 
-def test_the_report_is_the_same_whatever_the_seed_of_hashes() -> None:
+def test_report_does_not_depend_on_the_hash_seed() -> None:
     program = (
         "import json, sys\n"
         "from heliograph.partisan.simulator.experiments import run\n"
@@ -200,8 +202,8 @@ def test_the_report_is_the_same_whatever_the_seed_of_hashes() -> None:
     assert json.loads(reports.pop().splitlines()[0])["rows"][0]["living"] == 30
 
 
-def test_reports_are_for_programs_and_for_people() -> None:
-    result = simulate("healing", levels=[95], cycles=0, nodes=300, overlay=FORGETFUL)
+def test_result_is_formatted_as_json_table_and_markdown() -> None:
+    result = simulate("healing", levels=[95], cycles=0, nodes=300, overlay=NO_ACQUAINTANCES)
 
     assert document(result)["scenario"]["nodes"] == 300
     assert document(result)["rows"][0]["failed_percent"] == 95
@@ -216,9 +218,9 @@ def test_reports_are_for_programs_and_for_people() -> None:
 
 @pytest.mark.parametrize("kind", ["broadcast", "degree", "failures", "healing", "graph", "links"])
 def test_plots_are_svg(kind: str) -> None:
-    drawn = svg(simulate(kind, levels=[10, 50], cycles=3))
+    chart = svg(simulate(kind, levels=[10, 50], cycles=3))
 
-    root = ET.fromstring(drawn)
+    root = ET.fromstring(chart)
     assert root.tag == "{http://www.w3.org/2000/svg}svg"
     assert root.findtext("{http://www.w3.org/2000/svg}title")
     shapes = "rect" if kind == "graph" else "path"
@@ -238,7 +240,7 @@ def test_plot_does_not_depend_on_the_order_of_levels() -> None:
     assert svg(ascending) == svg(unordered)
 
 
-def test_a_plot_without_any_point_is_one_too() -> None:
-    result = simulate("healing", levels=[98], cycles=0, nodes=300, overlay=FORGETFUL)
+def test_plot_without_points_is_rendered() -> None:
+    result = simulate("healing", levels=[98], cycles=0, nodes=300, overlay=NO_ACQUAINTANCES)
 
     assert "Healing" in svg(result)

@@ -8,7 +8,7 @@ import pytest
 from heliograph.partisan.simulator.graphs import components, figures
 
 
-def test_figures_of_a_triangle_with_a_tail() -> None:
+def test_metrics_of_a_triangle_with_a_tail_are_exact() -> None:
     graph = [[1, 2], [0, 2], [0, 1, 3], [2]]
 
     measured = figures(graph, 4, random.Random(1))
@@ -22,7 +22,7 @@ def test_figures_of_a_triangle_with_a_tail() -> None:
     assert measured.diameter == 2
 
 
-def test_views_may_be_one_way_and_fall_apart() -> None:
+def test_asymmetric_edges_and_components_are_counted() -> None:
     graph = [[1], [], [3], [2], []]
 
     measured = figures(graph, 5, random.Random(1))

@@ -13,8 +13,8 @@ from tests.partisan.protocol.support import N1, N2, N3, S1, S2, S3, SECOND_NS, S
 
 def cluster(conditions: NetworkConditions | None = None) -> Network:
     network = Network(1, conditions)
-    for each in (S1, S2, S3):
-        network.start(each)
+    for spec in (S1, S2, S3):
+        network.start(spec)
     for name in (N2, N3):
         network.tell(name, inputs.Join(N1, S1.listen_addrs))
     network.run(5 * SECOND_NS)
@@ -30,7 +30,7 @@ def contents(network: Network, name: Atom) -> list[object]:
 
 
 class TestClusters:
-    def test_nodes_that_join_one_know_each_other(self) -> None:
+    def test_nodes_with_the_same_contact_form_one_cluster(self) -> None:
         network = cluster()
 
         assert [network.nodes[name].members for name in (N1, N2, N3)] == [[N1, N2, N3]] * 3
@@ -42,7 +42,7 @@ class TestClusters:
 
         assert [cluster().nodes[name].members for name in (N1, N2, N3)] == [[N1, N2, N3]] * 3
 
-    def test_messages_wait_for_a_node_that_crashed(self) -> None:
+    def test_messages_are_delivered_after_the_receiver_restarts(self) -> None:
         network = cluster()
         network.crash(N2)
         assert send(network, N1, N2, "early")
@@ -135,7 +135,7 @@ class TestClusters:
 
         assert contents(network, N2) == []
 
-    def test_a_stopped_node_is_a_member_still(self) -> None:
+    def test_stopped_node_remains_a_member(self) -> None:
         network = cluster()
         network.stop(N3)
         network.run(5 * SECOND_NS)
@@ -146,7 +146,7 @@ class TestClusters:
         network.run(30 * SECOND_NS)
         assert network.nodes[N1].members == [N1, N2, N3]
 
-    def test_a_node_without_memory_starts_alone(self) -> None:
+    def test_node_without_persisted_state_starts_alone(self) -> None:
         network = cluster()
         network.crash(N3)
         network.start(node_spec("n3", 10_099), remember=False)
@@ -172,27 +172,29 @@ class TestClusters:
 
         assert network.now == SECOND_NS
 
-    def test_a_node_refuses_what_cannot_be(self) -> None:
+    def test_send_to_an_unknown_node_is_rejected(self) -> None:
         network = Network(1)
         network.start(S1)
 
         assert not send(network, N1, N2, "to a stranger")
 
 
-class TestTheChecks:
-    """A broken protocol is found out."""
+class TestInvariantChecks:
+    """The schedules report a violation when the protocol is deliberately broken."""
 
     def violations(self) -> str:
-        return "\n".join(each for seed in range(15) for each in run_schedule(seed).violations)
+        return "\n".join(
+            violation for seed in range(15) for violation in run_schedule(seed).violations
+        )
 
     @pytest.mark.slow
-    def test_of_duplicates(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_duplicate_delivery_is_detected(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(Delivery, "accept", lambda *_: Verdict.DELIVER)
 
         assert " twice" in self.violations()
 
     @pytest.mark.slow
-    def test_of_order(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_reordering_is_detected(self, monkeypatch: pytest.MonkeyPatch) -> None:
         resend = OutgoingStream.resend
 
         def backwards(stream: OutgoingStream[object], now: int) -> list[tuple[int, object]]:
@@ -204,7 +206,7 @@ class TestTheChecks:
         assert " after number " in self.violations()
 
     @pytest.mark.slow
-    def test_of_losses(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_message_loss_is_detected(self, monkeypatch: pytest.MonkeyPatch) -> None:
         accept = Delivery.accept
 
         def lossy(delivery: Delivery[object], *message: object) -> Verdict:
@@ -216,25 +218,25 @@ class TestTheChecks:
         assert "was acknowledged and never delivered" in self.violations()
 
     @pytest.mark.slow
-    def test_of_messages_that_wait_for_ever(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_missing_acknowledgments_are_detected(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(Delivery, "acknowledgements", lambda _: [])
 
         assert "messages from n" in self.violations()
 
     @pytest.mark.slow
-    def test_of_members(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_divergent_membership_is_detected(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(NodeCore, "_gossip", lambda *_: [])
 
         assert " at 10001, n2@127.0.0.1 " in self.violations()
 
     @pytest.mark.thorough
-    def test_of_joins(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_failed_join_is_detected(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(NodeCore, "_join", lambda *_: [])
 
         assert " at 10001 only" in self.violations()
 
     @pytest.mark.slow
-    def test_of_former_selves(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_duplicate_member_is_detected(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(OrSet, "remove", lambda members, _: members)
 
         assert "sees a node twice" in self.violations()

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 TREE = PlumtreeConfig(shared=True, memory=16)
 
 
-def cluster(
+def build_cluster(
     count: int = 60,
     *,
     seed: int = 1,
@@ -27,28 +27,28 @@ def cluster(
     detection: Detection = "send",
     keep_alive: int = 0,
 ) -> Cluster:
-    made = Cluster(
+    cluster = Cluster(
         random=random.Random(seed), latency=latency, detection=detection, keep_alive=keep_alive
     )
 
     def overlay(spec: NodeSpec) -> HyParView:
-        return HyParView(spec, random=made.random)
+        return HyParView(spec, random=cluster.random)
 
     for number in range(count):
-        node = made.add(overlay, tree)
+        node = cluster.add(overlay, tree)
         if number:
-            made.tell(node, on.Join(made.nodes[0].spec))
-            made.settle()
+            cluster.tell(node, on.Join(cluster.nodes[0].spec))
+            cluster.settle()
     for _ in range(3):
-        made.cycle()
-    return made
+        cluster.cycle()
+    return cluster
 
 
-def test_a_broadcast_reaches_all_and_is_sent_once_to_each_after_the_first() -> None:
-    made = cluster()
+def test_second_broadcast_sends_one_payload_per_node() -> None:
+    cluster = build_cluster()
 
-    first = made.broadcast(made.nodes[3], 60)
-    second = made.broadcast(made.nodes[3], 60)
+    first = cluster.broadcast(cluster.nodes[3], 60)
+    second = cluster.broadcast(cluster.nodes[3], 60)
 
     assert (first.reliability, second.reliability) == (1.0, 1.0)
     assert first.redundancy > 1.5
@@ -60,119 +60,121 @@ def test_a_broadcast_reaches_all_and_is_sent_once_to_each_after_the_first() -> N
 
 
 def test_late_delivery_does_not_count_for_the_next_broadcast() -> None:
-    made = cluster(10)
-    first = made.broadcast(made.nodes[0], 10, 5)
-    made.broadcast(made.nodes[0], 10)
+    cluster = build_cluster(10)
+    first = cluster.broadcast(cluster.nodes[0], 10, 5)
+    cluster.broadcast(cluster.nodes[0], 10)
 
     assert first.reached == 1
-    assert all(made.nodes[at].tree.neighbors for at in range(10))
+    assert all(cluster.nodes[index].tree.neighbors for index in range(10))
 
 
-def test_a_flood_is_sent_to_all_neighbors_each_time() -> None:
-    made = cluster(tree=None)
+def test_flooding_sends_redundant_payloads_and_no_control_messages() -> None:
+    cluster = build_cluster(tree=None)
 
-    spreads = [made.broadcast(node, 60) for node in made.nodes[:2]]
+    spreads = [cluster.broadcast(node, 60) for node in cluster.nodes[:2]]
 
-    assert [each.reliability for each in spreads] == [1.0, 1.0]
-    assert all(2 < each.redundancy < 3.1 for each in spreads)
-    assert all(each.control == 0 for each in spreads)
+    assert [spread.reliability for spread in spreads] == [1.0, 1.0]
+    assert all(2 < spread.redundancy < 3.1 for spread in spreads)
+    assert all(spread.control == 0 for spread in spreads)
 
 
 @pytest.mark.parametrize("detection", ["send", "reset"])
-def test_after_many_failures_the_others_are_reached(detection: Detection) -> None:
-    made = cluster(100, detection=detection, keep_alive=5_000)
-    for node in made.nodes[:3]:
-        made.broadcast(node, 100)
-    made.fail(made.random.sample(made.nodes, 60))
-    living = made.living
+def test_broadcasts_reach_the_survivors_of_a_mass_failure(detection: Detection) -> None:
+    cluster = build_cluster(100, detection=detection, keep_alive=5_000)
+    for node in cluster.nodes[:3]:
+        cluster.broadcast(node, 100)
+    cluster.fail(cluster.random.sample(cluster.nodes, 60))
+    living = cluster.living
 
-    spreads = [made.broadcast(made.random.choice(living), 40, 2_500) for _ in range(8)]
+    spreads = [cluster.broadcast(cluster.random.choice(living), 40, 2_500) for _ in range(8)]
 
     assert spreads[-1].reliability == 1.0
-    assert all(each.reached <= 40 for each in spreads)
-    made.settle()
-    dead = {node.name for node in made.nodes if not node.alive}
+    assert all(spread.reached <= 40 for spread in spreads)
+    cluster.settle()
+    dead = {node.name for node in cluster.nodes if not node.alive}
     assert all(not dead & node.overlay.neighbors.keys() for node in living)
 
 
-def test_a_node_that_never_sends_does_not_notice_without_keep_alives() -> None:
-    made = cluster(10)
-    node = made.nodes[1]
-    made.fail([each for each in made.nodes if each is not node])
+def test_failures_are_only_detected_by_sending_without_keep_alives() -> None:
+    cluster = build_cluster(10)
+    node = cluster.nodes[1]
+    cluster.fail([other for other in cluster.nodes if other is not node])
 
-    made.settle()
+    cluster.settle()
 
     assert node.overlay.neighbors
-    lonely = made.broadcast(node, 1)
-    assert (lonely.reached, lonely.redundancy) == (1, 0.0)
+    spread = cluster.broadcast(node, 1)
+    assert (spread.reached, spread.redundancy) == (1, 0.0)
     assert not node.overlay.neighbors
 
 
-def test_messages_may_take_differently_long() -> None:
-    made = cluster(40, latency=(1, 50))
+def test_broadcasts_are_reliable_with_variable_latency() -> None:
+    cluster = build_cluster(40, latency=(1, 50))
 
-    spreads = [made.broadcast(node, 40) for node in made.nodes[:3]]
+    spreads = [cluster.broadcast(node, 40) for node in cluster.nodes[:3]]
 
-    assert [each.reliability for each in spreads] == [1.0] * 3
+    assert [spread.reliability for spread in spreads] == [1.0] * 3
 
 
 def test_events_beyond_the_timing_wheel_fire() -> None:
-    made = cluster(20, tree=PlumtreeConfig(lazy_tick=5_000_000_000))
-    made.broadcast(made.nodes[0], 20)
-    before = made.now
+    cluster = build_cluster(20, tree=PlumtreeConfig(lazy_tick=5_000_000_000))
+    cluster.broadcast(cluster.nodes[0], 20)
+    before = cluster.now
 
-    made.broadcast(made.nodes[0], 20)
+    cluster.broadcast(cluster.nodes[0], 20)
 
-    assert made.now - before >= 5_000
-    assert all(isinstance(node.tree, Plumtree) and not node.tree.outstanding for node in made.nodes)
+    assert cluster.now - before >= 5_000
+    assert all(
+        isinstance(node.tree, Plumtree) and not node.tree.outstanding for node in cluster.nodes
+    )
 
 
-def test_timers_of_nodes_that_have_failed_do_nothing() -> None:
-    made = cluster(20)
+def test_cluster_settles_when_failed_nodes_have_pending_timers() -> None:
+    cluster = build_cluster(20)
     for _ in range(2):
-        made.broadcast(made.nodes[0], 20)
-    made.broadcast(made.nodes[0], 20, 100)
-    made.fail(made.nodes)
+        cluster.broadcast(cluster.nodes[0], 20)
+    cluster.broadcast(cluster.nodes[0], 20, 100)
+    cluster.fail(cluster.nodes)
 
-    made.settle()
+    cluster.settle()
 
-    assert not made.living
+    assert not cluster.living
 
 
-def test_the_same_seed_is_the_same_run() -> None:
+def test_same_seed_produces_the_same_run() -> None:
     runs = []
     for _ in range(2):
-        made = cluster(30, seed=7, latency=(5, 15))
-        spreads = [made.broadcast(node, 30) for node in made.nodes[:3]]
-        runs.append((spreads, made.events, made.now, made.sent()))
+        cluster = build_cluster(30, seed=7, latency=(5, 15))
+        spreads = [cluster.broadcast(node, 30) for node in cluster.nodes[:3]]
+        runs.append((spreads, cluster.events, cluster.now, cluster.sent()))
 
     assert runs[0] == runs[1]
 
 
 def test_sent_messages_are_counted_with_their_wire_size() -> None:
-    made = cluster(30)
-    made.broadcast(made.nodes[0], 30)
-    made.broadcast(made.nodes[0], 30)
+    cluster = build_cluster(30)
+    cluster.broadcast(cluster.nodes[0], 30)
+    cluster.broadcast(cluster.nodes[0], 30)
 
-    sent = made.sent()
+    sent = cluster.sent()
 
     assert list(sent) == sorted(sent)
     count, size = sent["Neighbor"]
-    message = Neighbor(spec_of(1), made.nodes[0].spec.name, Disconnection(1, 0), spec_of(2))
+    message = Neighbor(spec_of(1), cluster.nodes[0].spec.name, Disconnection(1, 0), spec_of(2))
     assert abs(size / count - len(encode(message.term()))) < 40
     count, size = sent["IHave"]
-    name = made.nodes[0].name
+    name = cluster.nodes[0].name
     lazy = IHave(1_000, name, 1, name, name)
     assert abs(size / count - len(encode(lazy.term()))) < 40
 
 
 @pytest.mark.parametrize("enabled", [True, False])
-def test_the_collector_is_as_it_was_afterwards(enabled: bool) -> None:
-    was = gc.isenabled()
+def test_garbage_collector_state_is_restored(enabled: bool) -> None:
+    was_enabled = gc.isenabled()
     (gc.enable if enabled else gc.disable)()
     try:
         with collector_off():
             assert not gc.isenabled()
         assert gc.isenabled() is enabled
     finally:
-        (gc.enable if was else gc.disable)()
+        (gc.enable if was_enabled else gc.disable)()

@@ -11,7 +11,7 @@ EXAMPLES = Path(__file__).parents[3] / "examples" / "cluster" / "simulations"
 
 
 @pytest.mark.parametrize("path", sorted(EXAMPLES.glob("*.toml")), ids=lambda path: path.stem)
-def test_the_examples_are_scenarios(path: Path) -> None:
+def test_example_scenarios_are_valid(path: Path) -> None:
     assert load(path).name == path.stem
 
 
@@ -23,7 +23,7 @@ def test_only_the_kind_is_required() -> None:
     assert parse({"kind": "graph"}) == Scenario("graph")
 
 
-def test_a_file_may_be_changed_on_reading(tmp_path: Path) -> None:
+def test_overrides_replace_values_from_the_file(tmp_path: Path) -> None:
     path = tmp_path / "mine.toml"
     path.write_text('kind = "graph"\n[tree]\nthreshold = 3\n', encoding="utf-8")
 
@@ -101,7 +101,7 @@ def test_errors_name_the_invalid_key(tmp_path: Path, text: str, message: str) ->
     assert str(raised.value).startswith(message)
 
 
-def test_a_change_that_is_none_is_refused(tmp_path: Path) -> None:
+def test_override_without_a_value_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "good.toml"
     path.write_text('kind = "graph"\ntree = 3', encoding="utf-8")
 
@@ -110,7 +110,7 @@ def test_a_change_that_is_none_is_refused(tmp_path: Path) -> None:
     assert load(path, ["tree.shared=true"]).tree.shared
 
 
-def test_a_file_that_is_no_text_is_no_scenario(tmp_path: Path) -> None:
+def test_binary_or_missing_file_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "bad.toml"
     path.write_bytes(b"\xff")
 

@@ -10,19 +10,19 @@ from tests.support.processes import run_python
 pytestmark = pytest.mark.slow
 
 # To run more: `python -m tests.partisan.simulator.run_schedules --count 5000`.
-SCHEDULES = 200
-BATCH = 50
+SCHEDULE_COUNT = 200
+BATCH_SIZE = 50
 
 
-@pytest.mark.parametrize("start", range(0, SCHEDULES, BATCH))
+@pytest.mark.parametrize("start", range(0, SCHEDULE_COUNT, BATCH_SIZE))
 def test_clusters_converge_and_lose_no_acknowledged_message(start: int) -> None:
-    outcomes = [run_schedule(seed) for seed in range(start, start + BATCH)]
+    outcomes = [run_schedule(seed) for seed in range(start, start + BATCH_SIZE)]
 
-    assert {each.seed: each.violations for each in outcomes if each.violations} == {}
-    assert sum(each.acknowledged for each in outcomes) > 1_000
-    assert sum(each.steps["crash"] for each in outcomes) > 10
-    assert sum(each.retransmitted for each in outcomes) > 100
-    assert sum(each.duplicates for each in outcomes) > 10
+    assert {outcome.seed: outcome.violations for outcome in outcomes if outcome.violations} == {}
+    assert sum(outcome.acknowledged for outcome in outcomes) > 1_000
+    assert sum(outcome.steps["crash"] for outcome in outcomes) > 10
+    assert sum(outcome.retransmitted for outcome in outcomes) > 100
+    assert sum(outcome.duplicates for outcome in outcomes) > 10
 
 
 def test_rejoining_nodes_contact_another_node(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -40,7 +40,7 @@ def test_rejoining_nodes_contact_another_node(monkeypatch: pytest.MonkeyPatch) -
     assert all(joiner != contact for joiner, contact in joins)
 
 
-def test_a_run_depends_on_its_seed_alone() -> None:
+def test_run_depends_only_on_its_seed() -> None:
     program = (
         "from heliograph.partisan.simulator import run_schedule\n"
         "print([run_schedule(seed).digest for seed in (1, 2)])"

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Suspicions in partial views: those who know the suspect are asked, whoever they are.
+"""Failure detection in overlays, where the neighbors of a suspect serve as witnesses.
 
-`python -m tests.partisan.simulator.test_suspicions` prints what it takes with confirmations and
-without, for more seeds.
+`python -m tests.partisan.simulator.test_suspicions` prints the detection times with and
+without witnesses, for more seeds.
 """
 
 from __future__ import annotations
@@ -29,24 +29,26 @@ from heliograph.partisan.wire.messages import UNDEFINED
 
 pytestmark = pytest.mark.slow
 
-IDLE, TIMEOUT, SHORTEST = 2 * SECOND, SECOND, 4 * SECOND
-WITH = DetectionConfig(suspicion=SHORTEST)
-HASTY = DetectionConfig(suspicion=SHORTEST, witnesses=0)
-"""Asks nobody, and waits the shortest time."""
-PATIENT = DetectionConfig(suspicion=6 * SHORTEST, witnesses=0)
-"""Asks nobody, and waits as long as one who asks and gets no answer."""
-NODES = 16
+IDLE_TIMEOUT_NS = 2 * SECOND
+PING_TIMEOUT_NS = SECOND
+MIN_SUSPICION_NS = 4 * SECOND
+WITH_WITNESSES = DetectionConfig(suspicion=MIN_SUSPICION_NS)
+SHORT_TIMEOUT = DetectionConfig(suspicion=MIN_SUSPICION_NS, witnesses=0)
+"""No witnesses, and the minimum suspicion timeout."""
+LONG_TIMEOUT = DetectionConfig(suspicion=6 * MIN_SUSPICION_NS, witnesses=0)
+"""No witnesses, and the timeout of a suspicion that no witness confirms."""
+NODE_COUNT = 16
 SPECS = [
     NodeSpec(
-        Atom(f"n{each}@127.0.0.1"),
-        (ListenAddr("127.0.0.1", 10_000 + each),),
+        Atom(f"n{number}@127.0.0.1"),
+        (ListenAddr("127.0.0.1", 10_000 + number),),
         (ChannelSpec(UNDEFINED), ChannelSpec(MEMBERSHIP)),
     )
-    for each in range(NODES)
+    for number in range(NODE_COUNT)
 ]
 NAMES = [spec.name for spec in SPECS]
-SERVERS = 3
-X = NAMES[7]
+SERVER_COUNT = 3
+SUSPECT = NAMES[7]
 
 
 def hyparview(footing: Footing) -> Overlay:
@@ -59,17 +61,17 @@ def scamp(footing: Footing) -> Overlay:
 
 def star(footing: Footing) -> Overlay:
     return ClientServer(
-        footing.spec, "server" if NAMES.index(footing.spec.name) < SERVERS else "client"
+        footing.spec, "server" if NAMES.index(footing.spec.name) < SERVER_COUNT else "client"
     )
 
 
 def static(footing: Footing) -> Overlay:
-    """A ring in which everybody knows the next two on both sides."""
-    at = NAMES.index(footing.spec.name)
-    return Static(footing.spec, [SPECS[(at + each) % NODES] for each in (-2, -1, 1, 2)])
+    """Return a ring in which each node has two neighbors on either side."""
+    index = NAMES.index(footing.spec.name)
+    return Static(footing.spec, [SPECS[(index + offset) % NODE_COUNT] for offset in (-2, -1, 1, 2)])
 
 
-MAKE: dict[str, Callable[[Footing], Overlay]] = {
+OVERLAYS: dict[str, Callable[[Footing], Overlay]] = {
     "hyparview": hyparview,
     "scamp": scamp,
     "star": star,
@@ -77,183 +79,202 @@ MAKE: dict[str, Callable[[Footing], Overlay]] = {
 }
 
 
-def make(kind: str, seed: int, detection: DetectionConfig = WITH) -> Network:
-    """A cluster that has settled."""
+def start_cluster(kind: str, seed: int, detection: DetectionConfig = WITH_WITNESSES) -> Network:
+    """Return a settled cluster with the given kind of overlay."""
     config = ProtocolConfig(
-        idle_timeout=IDLE, ping_timeout=TIMEOUT, ping_attempts=2, detection=detection
+        idle_timeout=IDLE_TIMEOUT_NS,
+        ping_timeout=PING_TIMEOUT_NS,
+        ping_attempts=2,
+        detection=detection,
     )
-    it = Network(seed, NetworkConditions(half_open=1.0), config, MAKE[kind])
-    for at, spec in enumerate(SPECS):
-        it.start(spec)
-        for contact in SPECS[: min(at, SERVERS if kind == "star" else 1)]:
+    network = Network(seed, NetworkConditions(half_open=1.0), config, OVERLAYS[kind])
+    for index, spec in enumerate(SPECS):
+        network.start(spec)
+        for contact in SPECS[: min(index, SERVER_COUNT if kind == "star" else 1)]:
             if kind != "static":
-                it.tell(spec.name, inputs.Join(contact.name, contact.listen_addrs))
-        it.run(SECOND // 10)
-    if kind == "star":  # servers are told of each other
-        for spec in SPECS[:SERVERS]:
-            for other in SPECS[:SERVERS]:
-                it.tell(spec.name, inputs.Join(other.name, other.listen_addrs))
-    it.run(30 * SECOND)
-    for node in it.nodes.values():
+                network.tell(spec.name, inputs.Join(contact.name, contact.listen_addrs))
+        network.run(SECOND // 10)
+    if kind == "star":  # connect the servers to each other
+        for spec in SPECS[:SERVER_COUNT]:
+            for other in SPECS[:SERVER_COUNT]:
+                network.tell(spec.name, inputs.Join(other.name, other.listen_addrs))
+    network.run(30 * SECOND)
+    for node in network.nodes.values():
         node.suspected.clear()
         node.judged.clear()
-    return it
+    return network
 
 
-def core(it: Network, name: Atom) -> OverlayCore:
-    found = it.nodes[name].core
-    assert isinstance(found, OverlayCore)
-    return found
+def core(network: Network, name: Atom) -> OverlayCore:
+    node_core = network.nodes[name].core
+    assert isinstance(node_core, OverlayCore)
+    return node_core
 
 
-def holders(it: Network, name: Atom) -> list[Atom]:
-    """Who has a node for its neighbor."""
+def holders(network: Network, name: Atom) -> list[Atom]:
+    """Return the live nodes that have `name` as a neighbor."""
     return [
-        each
-        for each, node in it.nodes.items()
-        if each != name and node.core is not None and node.core.is_member(name)
+        holder
+        for holder, node in network.nodes.items()
+        if holder != name and node.core is not None and node.core.is_member(name)
     ]
 
 
 @dataclass
-class Found:
-    """What became of one node that died: seconds until each neighbor let it go."""
+class Detections:
+    """Each neighbor's time to declare a crashed node down, and its number of confirmations."""
 
-    took: list[float] = field(default_factory=list)
+    delays_s: list[float] = field(default_factory=list)
     confirmations: list[int] = field(default_factory=list)
 
 
-def death(kind: str, seed: int, detection: DetectionConfig, *, of: Atom = X) -> Found:
-    """Let a node's host die without a word."""
-    it = make(kind, seed, detection)
-    neighbors = holders(it, of)
+def measure_crash(
+    kind: str, seed: int, detection: DetectionConfig, *, victim: Atom = SUSPECT
+) -> Detections:
+    """Crash a node without closing its connections, and measure the detection."""
+    network = start_cluster(kind, seed, detection)
+    neighbors = holders(network, victim)
     assert neighbors
-    it.crash(of)
-    died = it.now
-    it.run(45 * SECOND)
-    found = Found()
+    network.crash(victim)
+    crashed_at = network.now
+    network.run(45 * SECOND)
+    detections = Detections()
     for name in neighbors:
-        at, judged = next(
-            (at, each)
-            for at, each in it.nodes[name].judged
-            if (each.peer, each.outcome) == (of, "down")
+        decided_at, judged = next(
+            (decided_at, decision)
+            for decided_at, decision in network.nodes[name].judged
+            if (decision.peer, decision.outcome) == (victim, "down")
         )
-        found.took.append((at - died) / SECOND)
-        found.confirmations.append(judged.confirmations)
-        assert not core(it, name).is_member(of)
-    return found
+        detections.delays_s.append((decided_at - crashed_at) / SECOND)
+        detections.confirmations.append(judged.confirmations)
+        assert not core(network, name).is_member(victim)
+    return detections
 
 
-def bad_link(kind: str, seed: int, detection: DetectionConfig) -> tuple[int, int]:
-    """Let nothing that a node sends to one neighbor arrive for 14 s.
+def measure_lossy_link(kind: str, seed: int, detection: DetectionConfig) -> tuple[int, int]:
+    """Drop all frames from a node to one of its neighbors for 14 s.
 
     Returns:
-        How often the neighbor suspected it, and how often it declared it down, though it lives.
+        How often the neighbor suspected the node, and how often it wrongly declared it down.
     """
-    it = make(kind, seed, detection)
-    one = holders(it, X)[0]
-    it.harm(Faults([Fault("drop", end=14.0, between=((X,), (one,)))], seed=seed))
-    it.run(60 * SECOND)
-    node = it.nodes[one]
-    downs = [each for _, each in node.judged if (each.peer, each.outcome) == (X, "down")]
-    return sum(peer == X for _, peer in node.suspected), len(downs)
+    network = start_cluster(kind, seed, detection)
+    observer = holders(network, SUSPECT)[0]
+    network.harm(Faults([Fault("drop", end=14.0, between=((SUSPECT,), (observer,)))], seed=seed))
+    network.run(60 * SECOND)
+    node = network.nodes[observer]
+    downs = [
+        decision
+        for _, decision in node.judged
+        if (decision.peer, decision.outcome) == (SUSPECT, "down")
+    ]
+    return sum(peer == SUSPECT for _, peer in node.suspected), len(downs)
 
 
-# -- The dead --------------------------------------------------------------------------------------
+# -- Crashed nodes ---------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", MAKE)
-def test_the_dead_are_declared_down_sooner_than_without_confirmations(kind: str) -> None:
-    confirmed = death(kind, 1, WITH)
-    alone = death(kind, 1, PATIENT)
+@pytest.mark.parametrize("kind", OVERLAYS)
+def test_confirmations_speed_up_the_detection_of_a_crash(kind: str) -> None:
+    confirmed = measure_crash(kind, 1, WITH_WITNESSES)
+    alone = measure_crash(kind, 1, LONG_TIMEOUT)
 
-    assert max(confirmed.took) < min(alone.took)
+    assert max(confirmed.delays_s) < min(alone.delays_s)
     assert max(confirmed.confirmations) >= 2
     assert set(alone.confirmations) == {0}
 
 
-def test_a_dead_server_is_found_by_its_clients_as_well() -> None:
-    found = death("star", 1, WITH, of=NAMES[0])
+def test_clients_detect_a_crashed_server() -> None:
+    detections = measure_crash("star", 1, WITH_WITNESSES, victim=NAMES[0])
 
-    assert len(found.took) == NODES - 1
-    assert set(found.confirmations) <= {2, 3}  # of other servers, and of other clients
+    assert len(detections.delays_s) == NODE_COUNT - 1
+    assert set(detections.confirmations) <= {2, 3}  # from other servers and clients
 
 
 def test_suspect_without_witnesses_gets_the_minimum_timeout() -> None:
-    it = make("star", 1)
-    for server in NAMES[1:SERVERS]:
-        it.tell(X, inputs.Leave(server))
-        it.tell(server, inputs.Leave(X))
-    it.run(60 * SECOND)
-    assert holders(it, X) == [NAMES[0]]
-    it.crash(X)
-    it.run(30 * SECOND)
+    network = start_cluster("star", 1)
+    for server in NAMES[1:SERVER_COUNT]:
+        network.tell(SUSPECT, inputs.Leave(server))
+        network.tell(server, inputs.Leave(SUSPECT))
+    network.run(60 * SECOND)
+    assert holders(network, SUSPECT) == [NAMES[0]]
+    network.crash(SUSPECT)
+    network.run(30 * SECOND)
 
-    judged = next(each for _, each in it.nodes[NAMES[0]].judged if each.peer == X)
+    judged = next(
+        decision for _, decision in network.nodes[NAMES[0]].judged if decision.peer == SUSPECT
+    )
     assert (judged.outcome, judged.confirmations) == ("down", 0)
-    assert judged.duration <= 2 * SHORTEST
+    assert judged.duration <= 2 * MIN_SUSPICION_NS
 
 
-# -- The slow --------------------------------------------------------------------------------------
+# -- Slow nodes ------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", MAKE)
-def test_a_node_that_is_late_to_read_declares_nobody_down_nor_is_it(kind: str) -> None:
-    it = make(kind, 1)
-    it.nodes[X].lag = 3 * SECOND  # each pong three times later than it may be
-    it.run(60 * SECOND)
+@pytest.mark.parametrize("kind", OVERLAYS)
+def test_slow_node_causes_no_false_positives(kind: str) -> None:
+    network = start_cluster(kind, 1)
+    network.nodes[SUSPECT].lag = 3 * SECOND  # three times the ping timeout
+    network.run(60 * SECOND)
 
-    assert it.nodes[X].suspected
-    outcomes = {judged.outcome for node in it.nodes.values() for _, judged in node.judged}
-    # Who was only dialled for a question is hung up on meanwhile.
+    assert network.nodes[SUSPECT].suspected
+    outcomes = {judged.outcome for node in network.nodes.values() for _, judged in node.judged}
+    # The outcome is "gone" if a temporary connection to a witness closes during a suspicion.
     assert "alive" in outcomes
     assert outcomes <= {"alive", "gone"}
-    assert len(holders(it, X)) >= 2
+    assert len(holders(network, SUSPECT)) >= 2
 
 
 @pytest.mark.parametrize("kind", ["hyparview", "star"])
 def test_witness_that_reaches_the_suspect_delays_the_decision(kind: str) -> None:
-    suspicions, downs = bad_link(kind, 1, WITH)
-    _, hasty = bad_link(kind, 1, HASTY)
+    suspicions, downs = measure_lossy_link(kind, 1, WITH_WITNESSES)
+    _, hasty = measure_lossy_link(kind, 1, SHORT_TIMEOUT)
 
     assert suspicions
     assert downs == 0
     assert hasty
 
 
-def test_a_node_that_stalls_now_and_then_declares_nobody_down() -> None:
-    it = make("hyparview", 2)
-    chance = random.Random(2)
+def test_intermittently_stalled_node_declares_no_peer_down() -> None:
+    network = start_cluster("hyparview", 2)
+    rng = random.Random(2)
     for _ in range(10):
-        it.stall(X, chance.randint(1, 4 * SECOND))
-        it.run(chance.randint(1, 6 * SECOND))
+        network.stall(SUSPECT, rng.randint(1, 4 * SECOND))
+        network.run(rng.randint(1, 6 * SECOND))
 
-    assert [judged for _, judged in it.nodes[X].judged if judged.outcome == "down"] == []
+    assert [judged for _, judged in network.nodes[SUSPECT].judged if judged.outcome == "down"] == []
 
 
-def test_the_same_seed_gives_the_same_run() -> None:
+def test_same_seed_produces_the_same_run() -> None:
     digests = set()
     for _ in range(2):
-        it = make("hyparview", 3)
-        it.crash(X)
-        it.run(30 * SECOND)
-        digests.add(it.digest())
+        network = start_cluster("hyparview", 3)
+        network.crash(SUSPECT)
+        network.run(30 * SECOND)
+        digests.add(network.digest())
 
     assert len(digests) == 1
 
 
 def main(seeds: int) -> None:
-    for kind in MAKE:
-        for text, detection in (("with", WITH), ("hasty", HASTY), ("patient", PATIENT)):
-            found = [death(kind, seed, detection) for seed in range(seeds)]
-            took = [each for one in found for each in one.took]
-            last = fmean(max(each.took) for each in found)
-            confirmations = fmean(each for one in found for each in one.confirmations)
+    for kind in OVERLAYS:
+        for label, detection in (
+            ("with", WITH_WITNESSES),
+            ("hasty", SHORT_TIMEOUT),
+            ("patient", LONG_TIMEOUT),
+        ):
+            detections = [measure_crash(kind, seed, detection) for seed in range(seeds)]
+            delays_s = [delay for run in detections for delay in run.delays_s]
+            last = fmean(max(run.delays_s) for run in detections)
+            confirmations = fmean(count for run in detections for count in run.confirmations)
             suspicions, downs = map(
-                sum, zip(*[bad_link(kind, each, detection) for each in range(seeds)], strict=True)
+                sum,
+                zip(
+                    *[measure_lossy_link(kind, seed, detection) for seed in range(seeds)],
+                    strict=True,
+                ),
             )
             print(
-                f"{kind:10} {text:8} dead after {fmean(took):5.1f} s, the last {last:5.1f} s, "
+                f"{kind:10} {label:8} dead after {fmean(delays_s):5.1f} s, the last {last:5.1f} s, "
                 f"{confirmations:.1f} confirmations; bad link: {suspicions} suspicions, "
                 f"{downs} declared down wrongly",
                 flush=True,

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whom a node remembers that gave way to others in its views, and when it asks them."""
+"""Acquaintances: how nodes evicted from the passive view are recorded and retried."""
 
 from __future__ import annotations
 
@@ -46,9 +46,9 @@ NEVER = Disconnection(1, 0)
 def node(
     *neighbors: int,
     passive: Any = (),
-    known: Any = (),
+    former_peers: Any = (),
     seeds: Any = (),
-    room: int = 4,
+    passive_size: int = 4,
     seed: int = 1,
     **options: Any,
 ) -> HyParView:
@@ -56,51 +56,65 @@ def node(
         ME,
         random=random.Random(seed),
         config=HyParViewConfig(
-            **{"active": 2, "passive": room, "restless": 0, "look_over": False, **options}
+            **{"active": 2, "passive": passive_size, "restless": 0, "look_over": False, **options}
         ),
-        neighbors=[node_spec(each) for each in neighbors],
-        passive=[node_spec(each) for each in passive],
-        acquaintances=[node_spec(each) for each in known],
-        seeds=[node_spec(each) for each in seeds],
+        neighbors=[node_spec(number) for number in neighbors],
+        passive=[node_spec(number) for number in passive],
+        acquaintances=[node_spec(number) for number in former_peers],
+        seeds=[node_spec(number) for number in seeds],
     )
 
 
-def remembered(views: HyParView) -> list[int]:
-    return [int(each.name.partition("@")[0][1:]) for each in views.acquaintances]
+def acquaintance_numbers(overlay: HyParView) -> list[int]:
+    return [int(spec.name.partition("@")[0][1:]) for spec in overlay.acquaintances]
 
 
-def asked(effects: list[on.Effect]) -> list[tuple[int, str]]:
+def sent_requests(effects: list[on.Effect]) -> list[tuple[int, str]]:
     return [
-        (int(each.to[0].name.partition("@")[0][1:]), each.message.priority)
-        for each in effects
-        if isinstance(each, on.Send) and isinstance(each.message, NeighborRequest)
+        (int(effect.to[0].name.partition("@")[0][1:]), effect.message.priority)
+        for effect in effects
+        if isinstance(effect, on.Send) and isinstance(effect.message, NeighborRequest)
     ]
 
 
-def lose(views: HyParView, number: int, now: int = 0) -> list[tuple[int, str]]:
-    return asked(views.handle(on.Lost(node_spec(number).name), now))
+def lose(overlay: HyParView, number: int, now: int = 0) -> list[tuple[int, str]]:
+    return sent_requests(overlay.handle(on.Lost(node_spec(number).name), now))
 
 
-# --- who is remembered ---
+# --- recording acquaintances ---
 
 
 def test_shuffled_out_peer_is_evicted_and_becomes_an_acquaintance() -> None:
-    teller = node(1, passive=range(10, 14))
-    teller.handle(on.Fired("shuffle"), 0)
+    overlay = node(1, passive=range(10, 14))
+    overlay.handle(on.Fired("shuffle"), 0)
 
-    receive(teller, 1, ShuffleReply((node_spec(20), node_spec(21)), node_spec(1)))
+    receive(overlay, 1, ShuffleReply((node_spec(20), node_spec(21)), node_spec(1)))
 
-    assert len(remembered(teller)) == 2
-    assert {*remembered(teller)} | node_numbers(teller.passive) == {10, 11, 12, 13, 20, 21}
+    assert len(acquaintance_numbers(overlay)) == 2
+    assert {*acquaintance_numbers(overlay)} | node_numbers(overlay.passive) == {
+        10,
+        11,
+        12,
+        13,
+        20,
+        21,
+    }
 
 
 def test_randomly_evicted_passive_peer_becomes_an_acquaintance() -> None:
-    swapper = node(1, 2, passive=range(10, 14))
+    overlay = node(1, 2, passive=range(10, 14))
 
-    receive(swapper, 3, Shuffle((node_spec(3), node_spec(20)), 0, node_spec(3)))
+    receive(overlay, 3, Shuffle((node_spec(3), node_spec(20)), 0, node_spec(3)))
 
-    assert len(remembered(swapper)) == 2
-    assert {*remembered(swapper)} | node_numbers(swapper.passive) == {3, 10, 11, 12, 13, 20}
+    assert len(acquaintance_numbers(overlay)) == 2
+    assert {*acquaintance_numbers(overlay)} | node_numbers(overlay.passive) == {
+        3,
+        10,
+        11,
+        12,
+        13,
+        20,
+    }
 
 
 def test_passive_peer_displaced_by_an_evicted_neighbor_becomes_an_acquaintance() -> None:
@@ -108,26 +122,26 @@ def test_passive_peer_displaced_by_an_evicted_neighbor_becomes_an_acquaintance()
 
     receive(contact, 3, Join(node_spec(3), UNDEFINED, 1))
 
-    assert len(remembered(contact)) == 1
-    assert remembered(contact)[0] in range(10, 14)
+    assert len(acquaintance_numbers(contact)) == 1
+    assert acquaintance_numbers(contact)[0] in range(10, 14)
 
 
-def test_so_many_are_remembered_and_no_more() -> None:
-    swapper = node(1, 2, passive=range(10, 14), acquaintances=3)
+def test_acquaintance_list_is_bounded() -> None:
+    overlay = node(1, 2, passive=range(10, 14), acquaintances=3)
 
     for number in range(20, 40, 2):
-        receive(swapper, 3, Shuffle((node_spec(number), node_spec(number + 1)), 0, node_spec(3)))
+        receive(overlay, 3, Shuffle((node_spec(number), node_spec(number + 1)), 0, node_spec(3)))
 
-    assert len(remembered(swapper)) == 3
+    assert len(acquaintance_numbers(overlay)) == 3
 
 
 @pytest.mark.parametrize("options", [{"acquaintances": 0}, {"emulate_erlang": True}])
 def test_acquaintances_can_be_disabled(options: dict[str, Any]) -> None:
-    swapper = node(1, 2, passive=range(10, 14), known=(5,), **options)
+    overlay = node(1, 2, passive=range(10, 14), former_peers=(5,), **options)
 
-    receive(swapper, 3, Shuffle((node_spec(20), node_spec(21)), 0, node_spec(3)))
+    receive(overlay, 3, Shuffle((node_spec(20), node_spec(21)), 0, node_spec(3)))
 
-    assert remembered(swapper) == []
+    assert acquaintance_numbers(overlay) == []
 
 
 def test_negative_acquaintance_limit_is_rejected() -> None:
@@ -135,146 +149,146 @@ def test_negative_acquaintance_limit_is_rejected() -> None:
         HyParViewConfig(acquaintances=-1)
 
 
-# --- when they are asked ---
+# --- retrying acquaintances ---
 
 
 def test_isolated_node_tries_one_acquaintance_per_free_slot() -> None:
-    lonely = node(1, known=range(10, 20))
+    isolated = node(1, former_peers=range(10, 20))
 
-    calls = lose(lonely, 1)
-    assert len(calls) == 2
-    assert {priority for _, priority in calls} == {HIGH}
-    for number, _ in [*calls]:
-        calls += lose(lonely, number)
-    assert len({number for number, _ in calls}) == 4
-    assert {number for number, _ in calls} <= {*range(10, 20)}
+    requests = lose(isolated, 1)
+    assert len(requests) == 2
+    assert {priority for _, priority in requests} == {HIGH}
+    for number, _ in [*requests]:
+        requests += lose(isolated, number)
+    assert len({number for number, _ in requests}) == 4
+    assert {number for number, _ in requests} <= {*range(10, 20)}
 
-    living = calls[2][0]
-    exchange = (node_spec(living), node_spec(30))
+    responder = requests[2][0]
+    exchange = (node_spec(responder), node_spec(30))
     effects = receive(
-        lonely, living, NeighborAccepted(node_spec(living), UNDEFINED, NEVER, exchange)
+        isolated, responder, NeighborAccepted(node_spec(responder), UNDEFINED, NEVER, exchange)
     )
-    assert neighbor_changes(effects) == [(node_spec(living).name, "up")]
-    assert lose(lonely, calls[3][0]) == [(30, LOW)]  # it knows others again
-    assert lonely.statistics.recalled == 4
+    assert neighbor_changes(effects) == [(node_spec(responder).name, "up")]
+    assert lose(isolated, requests[3][0]) == [(30, LOW)]  # the reply refilled the passive view
+    assert isolated.statistics.recalled == 4
 
 
 def test_acquaintances_are_tried_in_random_order() -> None:
     orders = set()
     for seed in range(10):
-        lonely = node(1, known=range(10, 14), seed=seed)
-        orders.add(tuple(number for number, _ in lose(lonely, 1)))
+        isolated = node(1, former_peers=range(10, 14), seed=seed)
+        orders.add(tuple(number for number, _ in lose(isolated, 1)))
 
     assert len(orders) > 3
 
 
-def test_not_while_a_replacement_may_answer() -> None:
-    waiting = node(1, passive=(5,), known=(10, 11))
+def test_acquaintances_are_not_tried_while_a_passive_peer_responds() -> None:
+    overlay = node(1, passive=(5,), former_peers=(10, 11))
 
-    assert lose(waiting, 1) == [(5, HIGH)]
-    receive(waiting, 5, NeighborRejected(node_spec(5), (node_spec(5),)))
+    assert lose(overlay, 1) == [(5, HIGH)]
+    receive(overlay, 5, NeighborRejected(node_spec(5), (node_spec(5),)))
 
-    assert waiting.statistics.recalled == 0  # it has answered, so it lives
-    assert asked(waiting.handle(on.Fired("promotion"), 5 * SECOND_NS)) == [(5, HIGH)]
-    assert {number for number, _ in lose(waiting, 5, 6 * SECOND_NS)} == {10, 11}
+    assert overlay.statistics.recalled == 0  # the passive peer is alive
+    assert sent_requests(overlay.handle(on.Fired("promotion"), 5 * SECOND_NS)) == [(5, HIGH)]
+    assert {number for number, _ in lose(overlay, 5, 6 * SECOND_NS)} == {10, 11}
 
 
 def test_half_full_node_sends_low_priority_requests() -> None:
-    half = node(1, 2, known=(10, 11), active=2)
+    overlay = node(1, 2, former_peers=(10, 11), active=2)
 
-    assert lose(half, 1) in ([(10, LOW)], [(11, LOW)])
+    assert lose(overlay, 1) in ([(10, LOW)], [(11, LOW)])
 
 
 def test_acquaintances_are_tried_once_per_probe_interval() -> None:
-    lonely = node(1, known=(10, 11))
-    lose(lonely, 1)
+    isolated = node(1, former_peers=(10, 11))
+    lose(isolated, 1)
     for number in (10, 11):
-        assert lose(lonely, number) == []
+        assert lose(isolated, number) == []
 
-    assert asked(lonely.handle(on.Fired("promotion"), 29 * SECOND_NS)) == []
-    again = asked(lonely.handle(on.Fired("promotion"), 30 * SECOND_NS))
+    assert sent_requests(isolated.handle(on.Fired("promotion"), 29 * SECOND_NS)) == []
+    again = sent_requests(isolated.handle(on.Fired("promotion"), 30 * SECOND_NS))
     assert {number for number, _ in again} == {10, 11}
 
 
-def test_a_node_that_nobody_answers_forgets_nobody() -> None:
-    lonely = node(1, known=(10, 11))
-    lose(lonely, 1)
+def test_acquaintances_are_retained_if_no_node_responds() -> None:
+    isolated = node(1, former_peers=(10, 11))
+    lose(isolated, 1)
     for rounds in range(1, 4):
         for number in (10, 11):
-            lose(lonely, number, rounds * 30 * SECOND_NS - 15 * SECOND_NS)
-        lonely.handle(on.Fired("promotion"), rounds * 30 * SECOND_NS)
+            lose(isolated, number, rounds * 30 * SECOND_NS - 15 * SECOND_NS)
+        isolated.handle(on.Fired("promotion"), rounds * 30 * SECOND_NS)
 
-    assert {*remembered(lonely)} == {10, 11}
+    assert {*acquaintance_numbers(isolated)} == {10, 11}
 
 
 def test_unresponsive_acquaintance_is_removed_if_others_respond() -> None:
-    few = node(1, 2, known=range(10, 14), active=5)
-    calls = lose(few, 1)
-    (silent, _), (rejecting, _), (accepting, _), *_ = calls
-    lose(few, silent)
-    receive(few, rejecting, NeighborRejected(node_spec(rejecting), ()))
-    receive(few, accepting, NeighborAccepted(node_spec(accepting), UNDEFINED, NEVER, ()))
+    overlay = node(1, 2, former_peers=range(10, 14), active=5)
+    requests = lose(overlay, 1)
+    (silent, _), (rejecting, _), (accepting, _), *_ = requests
+    lose(overlay, silent)
+    receive(overlay, rejecting, NeighborRejected(node_spec(rejecting), ()))
+    receive(overlay, accepting, NeighborAccepted(node_spec(accepting), UNDEFINED, NEVER, ()))
 
-    few.handle(on.Fired("promotion"), 40 * SECOND_NS)
+    overlay.handle(on.Fired("promotion"), 40 * SECOND_NS)
 
-    left = {*remembered(few)}
-    assert silent not in left
-    assert {rejecting, accepting} <= left
+    remaining = {*acquaintance_numbers(overlay)}
+    assert silent not in remaining
+    assert {rejecting, accepting} <= remaining
 
 
 def test_duplicate_acquaintance_is_tried_once() -> None:
-    lonely = node(1, known=(10, 10, 10))
+    isolated = node(1, former_peers=(10, 10, 10))
 
-    assert lose(lonely, 1) == [(10, HIGH)]
+    assert lose(isolated, 1) == [(10, HIGH)]
 
 
-def test_a_late_answer_does_not_revive_who_did_not_answer_in_time() -> None:
-    lonely = node(1, known=(10,))
-    lose(lonely, 1)
-    lose(lonely, 10)
+def test_late_acceptance_from_a_lost_acquaintance_is_rejected() -> None:
+    isolated = node(1, former_peers=(10,))
+    lose(isolated, 1)
+    lose(isolated, 10)
 
-    effects = receive(lonely, 10, NeighborAccepted(node_spec(10), UNDEFINED, NEVER, ()))
+    effects = receive(isolated, 10, NeighborAccepted(node_spec(10), UNDEFINED, NEVER, ()))
 
     assert sent_messages(effects) == [(node_spec(10).name, "Disconnect")]
-    assert not lonely.neighbors
-    assert lonely.statistics.stale == 1
+    assert not isolated.neighbors
+    assert isolated.statistics.stale == 1
 
 
 def test_departed_acquaintance_is_not_tried() -> None:
-    lonely = node(1, known=(10, 11, 12), active=1)
-    calls = lose(lonely, 1)
-    ((first, _),) = calls
-    left = next(each for each in (10, 11, 12) if each != first)
-    farewell = Disconnect(node_spec(left), Disconnection(1, LEAVING))
-    receive(lonely, left, farewell)
+    isolated = node(1, former_peers=(10, 11, 12), active=1)
+    requests = lose(isolated, 1)
+    ((first, _),) = requests
+    departed = next(number for number in (10, 11, 12) if number != first)
+    leave_notice = Disconnect(node_spec(departed), Disconnection(1, LEAVING))
+    receive(isolated, departed, leave_notice)
 
-    calls += lose(lonely, first)
-    calls += lose(lonely, calls[-1][0])
-    calls += asked(lonely.handle(on.Fired("promotion"), 700 * SECOND_NS))
+    requests += lose(isolated, first)
+    requests += lose(isolated, requests[-1][0])
+    requests += sent_requests(isolated.handle(on.Fired("promotion"), 700 * SECOND_NS))
 
-    assert {number for number, _ in calls} == {10, 11, 12} - {left}
-    assert left not in remembered(lonely)
+    assert {number for number, _ in requests} == {10, 11, 12} - {departed}
+    assert departed not in acquaintance_numbers(isolated)
 
 
 def test_leaving_clears_the_acquaintances() -> None:
-    leaver = node(1, known=(10,))
+    leaver = node(1, former_peers=(10,))
 
     leaver.handle(on.Leave(), 0)
 
-    assert remembered(leaver) == []
+    assert acquaintance_numbers(leaver) == []
 
 
-def test_a_seed_is_joined_through_while_acquaintances_do_not_answer() -> None:
-    lonely = node(1, known=(10, 11), seeds=(5,))
-    assert {number for number, _ in lose(lonely, 1)} == {10, 11}
+def test_node_rejoins_via_a_seed_while_acquaintances_are_unresponsive() -> None:
+    isolated = node(1, former_peers=(10, 11), seeds=(5,))
+    assert {number for number, _ in lose(isolated, 1)} == {10, 11}
 
-    effects = lonely.handle(on.Fired("promotion"), SECOND_NS)
+    effects = isolated.handle(on.Fired("promotion"), SECOND_NS)
 
     assert sent_messages(effects) == [(node_spec(5).name, "Join")]
 
 
 def test_shuffle_with_an_acquaintance_discovers_another_component() -> None:
-    islander = node(1, 2, passive=(3,), known=(1, 3, 10))
+    islander = node(1, 2, passive=(3,), former_peers=(1, 3, 10))
 
     (_, effect) = islander.handle(on.Fired("probe"), 0)
     assert isinstance(effect, on.Send)
@@ -282,145 +296,143 @@ def test_shuffle_with_an_acquaintance_discovers_another_component() -> None:
     assert isinstance(effect.message, Shuffle)
 
     reply = ShuffleReply((node_spec(20), node_spec(21)), node_spec(10))
-    assert asked(receive(islander, 10, reply)) == [(10, HIGH)]
+    assert sent_requests(receive(islander, 10, reply)) == [(10, HIGH)]
 
 
 # --- many nodes ---
 
 
-def parted(pool: OverlayNetwork) -> bool:
-    """Whether somebody is alone that remembers one who lives."""
-    living = pool.views().keys()
+def has_isolated_node_with_a_live_acquaintance(network: OverlayNetwork) -> bool:
+    """Return whether a node has no neighbors although one of its acquaintances is alive."""
+    survivors = network.views().keys()
     return any(
-        not overlay.neighbors and any(each.name in living for each in overlay.acquaintances)
-        for name, overlay in pool.nodes.items()
-        if name in living and isinstance(overlay, HyParView)
+        not overlay.neighbors and any(spec.name in survivors for spec in overlay.acquaintances)
+        for name, overlay in network.nodes.items()
+        if name in survivors and isinstance(overlay, HyParView)
     )
 
 
-def scattered(seed: int, acquaintances: int, living: int = 6) -> OverlayNetwork:
-    """A hundred nodes with small views, most of which fail at once."""
+def network_after_mass_failure(seed: int, acquaintances: int, survivors: int = 6) -> OverlayNetwork:
+    """Return a network of 100 nodes with small views, in which most have just failed."""
     config = HyParViewConfig(active=3, passive=6, acquaintances=acquaintances)
-    pool = OverlayNetwork(lambda mine, chance: HyParView(mine, random=chance, config=config), seed)
-    contact = pool.add(0)
+    network = OverlayNetwork(lambda spec, rng: HyParView(spec, random=rng, config=config), seed)
+    contact = network.add(0)
     for number in range(1, 100):
-        pool.handle(pool.add(number).name, on.Join(contact))
-    settle(pool, 12)
-    for overlay in pool.nodes.values():
+        network.handle(network.add(number).name, on.Join(contact))
+    settle(network, 12)
+    for overlay in network.nodes.values():
         assert isinstance(overlay, HyParView)
         overlay._probes.seeds.clear()
-    order = sorted(pool.nodes, key=str)
-    spared = set(pool.random.sample(order, living))
-    pool.dead.update(name for name in order if name not in spared)
+    order = sorted(network.nodes, key=str)
+    spared = set(network.random.sample(order, survivors))
+    network.dead.update(name for name in order if name not in spared)
     for name in order:
         if name in spared:
-            for other in [*pool.nodes[name].neighbors]:
-                if other in pool.dead:
-                    pool.handle(name, on.Lost(other))
-    return pool
+            for other in [*network.nodes[name].neighbors]:
+                if other in network.dead:
+                    network.handle(name, on.Lost(other))
+    return network
 
 
 @pytest.mark.slow
 @given(st.integers(0, 1 << 32))
 @settings(max_examples=10)
 def test_node_with_a_live_acquaintance_does_not_stay_isolated(seed: int) -> None:
-    pool = scattered(seed, 128)
+    network = network_after_mass_failure(seed, 128)
 
-    settle(pool, 4)
+    settle(network, 4)
 
-    assert not parted(pool)
-    assert all(view <= pool.views().keys() for view in pool.views().values())
+    assert not has_isolated_node_with_a_live_acquaintance(network)
+    assert all(view <= network.views().keys() for view in network.views().values())
 
 
 @pytest.mark.slow
-def test_scattered_nodes_come_together_that_do_not_without_a_memory() -> None:
-    together = dict.fromkeys((0, 128), 0)
-    for most in together:
+def test_acquaintances_reconnect_the_survivors_of_a_mass_failure() -> None:
+    connected_runs = dict.fromkeys((0, 128), 0)
+    for limit in connected_runs:
         for seed in range(10):
-            pool = scattered(seed, most)
-            settle(pool, 4)
-            together[most] += is_connected(pool)
+            network = network_after_mass_failure(seed, limit)
+            settle(network, 4)
+            connected_runs[limit] += is_connected(network)
 
-    assert together[128] == 10
-    assert together[0] < 8
+    assert connected_runs[128] == 10
+    assert connected_runs[0] < 8
 
 
-class Lives(RuleBasedStateMachine):
-    """Nodes join, fail, leave and come back, and remember each other."""
+class ChurnMachine(RuleBasedStateMachine):
+    """Nodes join, fail, leave and rejoin in random order."""
 
-    MOST = 5
+    MAX_ACQUAINTANCES = 5
 
     def __init__(self) -> None:
         super().__init__()
-        config = HyParViewConfig(active=2, passive=3, acquaintances=self.MOST)
-        self.pool = OverlayNetwork(
-            lambda mine, chance: HyParView(mine, random=chance, config=config)
-        )
+        config = HyParViewConfig(active=2, passive=3, acquaintances=self.MAX_ACQUAINTANCES)
+        self.network = OverlayNetwork(lambda spec, rng: HyParView(spec, random=rng, config=config))
         self.left: set[Atom] = set()
-        self.pool.add(0)
+        self.network.add(0)
         for number in range(1, 12):
-            self.joins(number, 0)
+            self.join_through(number, 0)
 
     def views(self, name: Atom) -> HyParView:
-        found = self.pool.nodes[name]
-        assert isinstance(found, HyParView)
-        return found
+        overlay = self.network.nodes[name]
+        assert isinstance(overlay, HyParView)
+        return overlay
 
     def living(self) -> list[Atom]:
-        return [name for name in self.pool.nodes if name not in self.pool.dead | self.left]
+        return [name for name in self.network.nodes if name not in self.network.dead | self.left]
 
-    def joins(self, number: int, through: int) -> None:
-        mine, contact = node_spec(number), node_spec(through)
-        if mine.name in self.pool.dead or contact.name not in self.living():
+    def join_through(self, number: int, contact_number: int) -> None:
+        spec, contact = node_spec(number), node_spec(contact_number)
+        if spec.name in self.network.dead or contact.name not in self.living():
             return
-        if mine.name not in self.pool.nodes:
-            self.pool.add(number)
-        self.left.discard(mine.name)
-        self.pool.handle(mine.name, on.Join(contact))
+        if spec.name not in self.network.nodes:
+            self.network.add(number)
+        self.left.discard(spec.name)
+        self.network.handle(spec.name, on.Join(contact))
 
     numbers = st.integers(0, 20)
 
-    @rule(number=numbers, through=numbers)
-    def join(self, number: int, through: int) -> None:
-        self.joins(number, through)
+    @rule(number=numbers, contact_number=numbers)
+    def join(self, number: int, contact_number: int) -> None:
+        self.join_through(number, contact_number)
 
     @rule(number=numbers)
     def fail(self, number: int) -> None:
         if len(self.living()) > 2 and node_spec(number).name in self.living():
-            self.pool.kill(node_spec(number).name)
+            self.network.kill(node_spec(number).name)
 
     @rule(number=numbers)
     def leave(self, number: int) -> None:
         name = node_spec(number).name
         if len(self.living()) > 2 and name in self.living():
             self.left.add(name)
-            self.pool.handle(name, on.Leave())
+            self.network.handle(name, on.Leave())
 
     @rule()
     def time_passes(self) -> None:
-        self.pool.now += 10 * SECOND_NS
-        self.pool.fire("shuffle", "promotion", "probe")
+        self.network.now += 10 * SECOND_NS
+        self.network.fire("shuffle", "promotion", "probe")
 
     @invariant()
-    def memory_is_bounded_and_of_others(self) -> None:
-        for name, overlay in self.pool.nodes.items():
+    def acquaintances_are_bounded_and_exclude_the_node(self) -> None:
+        for name, overlay in self.network.nodes.items():
             assert isinstance(overlay, HyParView)
-            known = [each.name for each in overlay.acquaintances]
-            assert len(known) <= self.MOST
-            assert name not in known
+            names = [spec.name for spec in overlay.acquaintances]
+            assert len(names) <= self.MAX_ACQUAINTANCES
+            assert name not in names
 
     @invariant()
-    def nobody_has_who_is_gone(self) -> None:
-        gone = self.left | self.pool.dead
-        assert all(not view & gone for view in self.pool.views().values())
+    def views_contain_only_live_nodes(self) -> None:
+        gone = self.left | self.network.dead
+        assert all(not view & gone for view in self.network.views().values())
 
     @invariant()
-    def who_has_heard_of_a_departure_does_not_remember_the_node(self) -> None:
+    def departed_nodes_are_not_acquaintances(self) -> None:
         for name in self.living():
-            views = self.views(name)
-            known = {each.name for each in views.acquaintances}
-            assert not known & {each for each in self.left if views._history.avoids(each, 0)}
+            overlay = self.views(name)
+            names = {peer.name for peer in overlay.acquaintances}
+            assert not names & {peer for peer in self.left if overlay._history.avoids(peer, 0)}
 
 
-TestLives = pytest.mark.thorough(Lives.TestCase)
-TestLives.settings = settings(max_examples=20, stateful_step_count=25)
+TestChurn = pytest.mark.thorough(ChurnMachine.TestCase)
+TestChurn.settings = settings(max_examples=20, stateful_step_count=25)

@@ -10,8 +10,8 @@ from heliograph.partisan.wire.messages import FORWARD, MANAGER, Unknown, parse
 from tests.partisan.protocol.overlay.support import node_spec
 
 
-class Hermit(Overlay):
-    """Wants no neighbors, and says what it is told."""
+class RejectingOverlay(Overlay):
+    """Disconnects from every node that sends it a message."""
 
     spec = node_spec(0)
     neighbors: Mapping[Atom, NodeSpec] = {}
@@ -27,15 +27,15 @@ class Hermit(Overlay):
         return Atom("hermit")
 
 
-def test_a_message_given_directly_is_handled_as_any() -> None:
+def test_received_delegates_to_handle() -> None:
     message = Custom(Atom("hello"))
 
-    assert Hermit().received(node_spec(1).name, message, 0) == [
+    assert RejectingOverlay().received(node_spec(1).name, message, 0) == [
         on.Hangup(node_spec(1).name, "refused")
     ]
 
 
-def test_a_custom_message_comes_as_it_was_sent() -> None:
+def test_custom_message_round_trips() -> None:
     message = Custom((Atom("hello"), 1, b"x"))
 
     received = parse(decode(encode(message.term())))

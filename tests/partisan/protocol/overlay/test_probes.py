@@ -42,9 +42,9 @@ def node(*neighbors: int, passive: Any = (), seeds: Any = (), **options: Any) ->
         ME,
         random=random.Random(1),
         config=HyParViewConfig(**{"active": 2, "restless": 0, **options}),
-        neighbors=[node_spec(each) for each in neighbors],
-        passive=[node_spec(each) for each in passive],
-        seeds=[node_spec(each) for each in seeds],
+        neighbors=[node_spec(number) for number in neighbors],
+        passive=[node_spec(number) for number in passive],
+        seeds=[node_spec(number) for number in seeds],
     )
 
 
@@ -52,46 +52,46 @@ def node(*neighbors: int, passive: Any = (), seeds: Any = (), **options: Any) ->
 
 
 @pytest.mark.parametrize("timer", ["promotion", "probe"])
-def test_an_isolated_node_joins_again_through_a_seed(timer: str) -> None:
-    lonely = node(seeds=(1, 0))
+def test_isolated_node_rejoins_through_a_seed(timer: str) -> None:
+    isolated = node(seeds=(1, 0))
 
-    effects = lonely.handle(on.Fired(timer), 0)
+    effects = isolated.handle(on.Fired(timer), 0)
 
     assert sent_messages(effects) == [(node_spec(1).name, "Join")]
-    assert lonely.statistics.probes == 1
+    assert isolated.statistics.probes == 1
 
 
-def test_not_while_it_waits_for_an_answer() -> None:
-    lonely = node(passive=(2,), seeds=(1,))
+def test_isolated_node_does_not_rejoin_while_a_request_is_pending() -> None:
+    isolated = node(passive=(2,), seeds=(1,))
 
-    assert sent_messages(lonely.handle(on.Fired("promotion"), 0)) == [
+    assert sent_messages(isolated.handle(on.Fired("promotion"), 0)) == [
         (node_spec(2).name, "NeighborRequest")
     ]
 
 
-def test_a_lost_neighbor_is_asked_again_now_and_then() -> None:
-    loser = node(1, 2, 3, active=3)
-    loser.handle(on.Lost(node_spec(1).name), 0)
+def test_probe_retries_a_lost_neighbor() -> None:
+    overlay = node(1, 2, 3, active=3)
+    overlay.handle(on.Lost(node_spec(1).name), 0)
 
-    effects = loser.handle(on.Fired("probe"), 30 * SECOND_NS)
-    again = loser.handle(on.Fired("probe"), 31 * SECOND_NS)
+    effects = overlay.handle(on.Fired("probe"), 30 * SECOND_NS)
+    again = overlay.handle(on.Fired("probe"), 31 * SECOND_NS)
 
     assert neighbor_requests(effects) == [(node_spec(1).name, HIGH)]
-    assert neighbor_requests(again) == []  # it has not answered yet
+    assert neighbor_requests(again) == []  # the request is still pending
     assert sent_messages(node(1).handle(on.Fired("probe"), 0)) == []
 
 
 def test_probed_node_becomes_a_neighbor_even_if_the_view_is_full() -> None:
-    loser = node(1, 2)
-    loser.handle(on.Lost(node_spec(1).name), 0)
-    receive(loser, 3, NeighborAccepted(node_spec(3), UNDEFINED, NEVER, ()))
-    loser.handle(on.Fired("probe"), 30 * SECOND_NS)
+    overlay = node(1, 2)
+    overlay.handle(on.Lost(node_spec(1).name), 0)
+    receive(overlay, 3, NeighborAccepted(node_spec(3), UNDEFINED, NEVER, ()))
+    overlay.handle(on.Fired("probe"), 30 * SECOND_NS)
 
-    answer = NeighborAccepted(node_spec(1), UNDEFINED, Disconnection(1, 1), ())
-    effects = receive(loser, 1, answer, 30 * SECOND_NS)
+    reply = NeighborAccepted(node_spec(1), UNDEFINED, Disconnection(1, 1), ())
+    effects = receive(overlay, 1, reply, 30 * SECOND_NS)
 
     assert (node_spec(1).name, "up") in neighbor_changes(effects)
-    assert len(loser.neighbors) == 2
+    assert len(overlay.neighbors) == 2
 
 
 def test_node_with_few_neighbors_sends_a_high_priority_request() -> None:
@@ -104,14 +104,16 @@ def test_node_with_few_neighbors_sends_a_high_priority_request() -> None:
 def test_full_node_rarely_sends_a_high_priority_request() -> None:
     restless = node(1, 3, passive=(2,), restless=20)
 
-    asked = [len(neighbor_requests(restless.handle(on.Fired("probe"), 0))) for _ in range(1)]
+    request_counts = [
+        len(neighbor_requests(restless.handle(on.Fired("probe"), 0))) for _ in range(1)
+    ]
     for number in range(1, 600):
         restless.handle(on.Fired("promotion"), number * 10 * SECOND_NS)
-        asked.append(
+        request_counts.append(
             len(neighbor_requests(restless.handle(on.Fired("probe"), number * 10 * SECOND_NS)))
         )
 
-    assert 10 <= sum(asked) <= 60  # 30 are expected
+    assert 10 <= sum(request_counts) <= 60  # 30 are expected
 
 
 def test_node_with_a_small_passive_view_shuffles_with_a_seed() -> None:
@@ -128,55 +130,57 @@ def test_node_with_a_small_passive_view_shuffles_with_a_seed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("told_of", "asked"),
+    ("exchange", "expects_request"),
     [((5, 6), True), ((5, 1), False), ((5, 3), False), ((0, 5), False), ((), False)],
 )
-def test_a_seed_that_knows_strangers_only_is_of_another_part(
-    told_of: tuple[int, ...], asked: bool
+def test_seed_gets_a_request_if_its_reply_has_only_unknown_nodes(
+    exchange: tuple[int, ...], expects_request: bool
 ) -> None:
     member = node(1, 2, passive=(3,), seeds=(4,))
     member.handle(on.Fired("probe"), 0)
 
-    reply = ShuffleReply(tuple(node_spec(each) for each in told_of), node_spec(4))
+    reply = ShuffleReply(tuple(node_spec(number) for number in exchange), node_spec(4))
     effects = receive(member, 4, reply)
 
-    assert neighbor_requests(effects) == ([(node_spec(4).name, HIGH)] if asked else [])
-    assert receive(member, 4, reply) == []  # it was not asked again
+    assert neighbor_requests(effects) == ([(node_spec(4).name, HIGH)] if expects_request else [])
+    assert receive(member, 4, reply) == []  # no shuffle is pending
 
 
 def test_shuffle_makes_an_isolated_node_send_requests_immediately() -> None:
-    lonely = node()
+    isolated = node()
 
-    effects = receive(lonely, 1, Shuffle((node_spec(1), node_spec(2)), 0, node_spec(1)))
+    effects = receive(isolated, 1, Shuffle((node_spec(1), node_spec(2)), 0, node_spec(1)))
 
     assert {name for name, _ in neighbor_requests(effects)} == {
         node_spec(1).name,
         node_spec(2).name,
     }
-    assert ME.name not in lonely.passive
+    assert ME.name not in isolated.passive
     assert sent_messages(receive(node(3, 4), 1, Shuffle((node_spec(1),), 0, node_spec(1)))) == [
         (node_spec(1).name, "ShuffleReply")
     ]
 
 
-# --- looking over the replacements ---
+# --- sweeps of the passive view ---
 
 
-def shuffled(effects: list[on.Effect]) -> list[str]:
+def shuffle_recipients(effects: list[on.Effect]) -> list[str]:
     return [
-        each.to[0].name
-        for each in effects
-        if isinstance(each, on.Send) and isinstance(each.message, Shuffle)
+        effect.to[0].name
+        for effect in effects
+        if isinstance(effect, on.Send) and isinstance(effect.message, Shuffle)
     ]
 
 
 def after_failures(**options: Any) -> tuple[HyParView, list[str]]:
-    """A node that has lost three of five, and whom it told that it lives."""
-    loser = node(*range(1, 6), passive=range(10, 20), active=5, **options)
-    whom = []
+    """Return a node that has lost three of five neighbors, and the peers it has shuffled with."""
+    overlay = node(*range(1, 6), passive=range(10, 20), active=5, **options)
+    recipients = []
     for number in (1, 2, 3):
-        whom += shuffled(loser.handle(on.Lost(node_spec(number).name), number * SECOND_NS))
-    return loser, whom
+        recipients += shuffle_recipients(
+            overlay.handle(on.Lost(node_spec(number).name), number * SECOND_NS)
+        )
+    return overlay, recipients
 
 
 def number_of(name: str) -> int:
@@ -184,137 +188,140 @@ def number_of(name: str) -> int:
 
 
 def test_mass_failure_triggers_a_sweep_of_the_passive_view() -> None:
-    loser, whom = after_failures()
-    assert len(whom) == 1
-    assert loser.statistics.looked_over == 1
+    overlay, recipients = after_failures()
+    assert len(recipients) == 1
+    assert overlay.statistics.looked_over == 1
 
-    answering = True
+    responds = True
     while True:
-        last = number_of(whom[-1])
+        last = number_of(recipients[-1])
         effects = (
-            receive(loser, last, ShuffleReply((), node_spec(last)), 3 * SECOND_NS)
-            if answering
-            else loser.handle(on.Lost(node_spec(last).name), 3 * SECOND_NS)
+            receive(overlay, last, ShuffleReply((), node_spec(last)), 3 * SECOND_NS)
+            if responds
+            else overlay.handle(on.Lost(node_spec(last).name), 3 * SECOND_NS)
         )
-        answering = not answering
-        more = shuffled(effects)
-        if not more:
+        responds = not responds
+        next_recipients = shuffle_recipients(effects)
+        if not next_recipients:
             break
-        whom += more
+        recipients += next_recipients
 
-    assert len(whom) == len(set(whom)) >= 7  # the others were asked to be neighbors
-    assert {number_of(each) for each in whom} <= {*range(10, 20)}
+    assert len(recipients) == len(set(recipients)) >= 7  # the others got neighbor requests
+    assert {number_of(name) for name in recipients} <= {*range(10, 20)}
 
 
 def test_sweep_waits_for_an_unresponsive_peer_until_the_next_promotion() -> None:
-    loser, whom = after_failures()
+    overlay, recipients = after_failures()
 
-    more = shuffled(loser.handle(on.Fired("promotion"), 8 * SECOND_NS))
+    next_recipients = shuffle_recipients(overlay.handle(on.Fired("promotion"), 8 * SECOND_NS))
 
-    assert len(more) == 1
-    assert more != whom
-    assert receive(loser, 99, ShuffleReply((), node_spec(99)), 8 * SECOND_NS) == []
+    assert len(next_recipients) == 1
+    assert next_recipients != recipients
+    assert receive(overlay, 99, ShuffleReply((), node_spec(99)), 8 * SECOND_NS) == []
 
 
-def test_replacements_are_looked_over_by_option() -> None:
+def test_sweep_can_be_disabled() -> None:
     assert after_failures(look_over=False)[1] == []
 
 
-def test_losses_that_are_far_apart_are_no_mass_failure() -> None:
-    loser = node(*range(1, 6), passive=range(10, 20), active=5)
+def test_infrequent_losses_do_not_trigger_a_sweep() -> None:
+    overlay = node(*range(1, 6), passive=range(10, 20), active=5)
     for number in (1, 2, 3):
         assert (
-            shuffled(loser.handle(on.Lost(node_spec(number).name), number * 20 * SECOND_NS)) == []
+            shuffle_recipients(
+                overlay.handle(on.Lost(node_spec(number).name), number * 20 * SECOND_NS)
+            )
+            == []
         )
 
 
 def test_sweeps_do_not_overlap() -> None:
-    loser, _ = after_failures()
+    overlay, _ = after_failures()
 
     for number in (4, 5):
-        assert shuffled(loser.handle(on.Lost(node_spec(number).name), 4 * SECOND_NS)) == []
+        assert (
+            shuffle_recipients(overlay.handle(on.Lost(node_spec(number).name), 4 * SECOND_NS)) == []
+        )
 
 
 # --- many nodes ---
 
 
-def islands(pool: OverlayNetwork, size: int) -> tuple[set[Atom], set[Atom]]:
-    """Cut some nodes off from the others, and let them notice."""
-    order = sorted(pool.nodes, key=str)
+def partition(network: OverlayNetwork, size: int) -> tuple[set[Atom], set[Atom]]:
+    """Cut off `size` nodes, notify both sides, and return the two groups."""
+    order = sorted(network.nodes, key=str)
     parts = set(order[:size]), set(order[size:])
-    pool.cut_links = {frozenset({one, other}) for one in parts[0] for other in parts[1]}
+    network.cut_links = {frozenset({one, other}) for one in parts[0] for other in parts[1]}
     for name in order:
-        for other in [*pool.nodes[name].neighbors]:
-            if frozenset({name, other}) in pool.cut_links:
-                pool.handle(name, on.Lost(other, "timeout"))
-    settle(pool)
+        for other in [*network.nodes[name].neighbors]:
+            if frozenset({name, other}) in network.cut_links:
+                network.handle(name, on.Lost(other, "timeout"))
+    settle(network)
     return parts
 
 
-def parted(pool: OverlayNetwork, parts: tuple[set[Atom], set[Atom]]) -> bool:
-    return all(not view & parts[name in parts[0]] for name, view in pool.views().items())
+def is_partitioned(network: OverlayNetwork, parts: tuple[set[Atom], set[Atom]]) -> bool:
+    return all(not view & parts[name in parts[0]] for name, view in network.views().items())
 
 
-def heal(pool: OverlayNetwork, probes: int) -> None:
-    pool.cut_links = set()
+def heal(network: OverlayNetwork, probes: int) -> None:
+    network.cut_links = set()
     for _ in range(probes):
-        pool.now += 30 * SECOND_NS
-        pool.fire("probe")
-        settle(pool, 3)
+        network.now += 30 * SECOND_NS
+        network.fire("probe")
+        settle(network, 3)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_the_halves_of_a_partition_find_back_to_each_other(seed: int) -> None:
-    pool = hyparview_network(20, seed)
-    parts = islands(pool, 10)
-    assert parted(pool, parts)
+def test_halves_reconnect_after_a_partition_heals(seed: int) -> None:
+    network = hyparview_network(20, seed)
+    parts = partition(network, 10)
+    assert is_partitioned(network, parts)
 
-    heal(pool, 2)
+    heal(network, 2)
 
-    assert is_connected(pool)
-    assert is_symmetric(pool)
+    assert is_connected(network)
+    assert is_symmetric(network)
 
 
 @pytest.mark.parametrize("size", [1, 2, 5, 12])
 @pytest.mark.parametrize("seed", range(5))
-def test_an_island_of_any_size_that_has_forgotten_all_finds_back_by_a_seed(
-    size: int, seed: int
-) -> None:
-    pool = hyparview_network(60, seed)
-    parts = islands(pool, size)
-    seed_of_all = pool.nodes[next(iter(parts[1]))]
-    for name, overlay in pool.nodes.items():
+def test_island_without_outside_peers_reconnects_through_a_seed(size: int, seed: int) -> None:
+    network = hyparview_network(60, seed)
+    parts = partition(network, size)
+    common_seed = network.nodes[next(iter(parts[1]))]
+    for name, overlay in network.nodes.items():
         assert isinstance(overlay, HyParView)
         overlay._probes.lost.clear()
-        overlay._probes.seeds = {seed_of_all.spec.name: seed_of_all.spec}
+        overlay._probes.seeds = {common_seed.spec.name: common_seed.spec}
         for other in parts[name in parts[0]]:
             overlay.passive.pop(other, None)
-    assert parted(pool, parts)
+    assert is_partitioned(network, parts)
 
     for _ in range(80):
-        heal(pool, 1)
-        if is_connected(pool):
+        heal(network, 1)
+        if is_connected(network):
             break
 
-    assert is_connected(pool)
-    assert is_symmetric(pool)
+    assert is_connected(network)
+    assert is_symmetric(network)
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_after_nine_of_ten_failed_a_seed_that_lives_brings_all_together(seed: int) -> None:
-    pool = hyparview_network(100, seed)
-    order = sorted(pool.nodes, key=str)
-    living = set(pool.random.sample(order, 10))
-    keeper = pool.nodes[next(name for name in order if name in living)].spec
+def test_live_seed_reconnects_the_survivors_after_90_percent_fail(seed: int) -> None:
+    network = hyparview_network(100, seed)
+    order = sorted(network.nodes, key=str)
+    survivors = set(network.random.sample(order, 10))
+    live_seed = network.nodes[next(name for name in order if name in survivors)].spec
     for name in order:
-        overlay = pool.nodes[name]
+        overlay = network.nodes[name]
         assert isinstance(overlay, HyParView)
-        overlay._probes.seeds = {keeper.name: keeper} if keeper.name != name else {}
+        overlay._probes.seeds = {live_seed.name: live_seed} if live_seed.name != name else {}
     for name in order:
-        if name not in living:
-            pool.kill(name)
-    settle(pool, 4)
+        if name not in survivors:
+            network.kill(name)
+    settle(network, 4)
 
-    assert is_connected(pool)
-    assert is_symmetric(pool)
-    assert all(view <= living for view in pool.views().values())
+    assert is_connected(network)
+    assert is_symmetric(network)
+    assert all(view <= survivors for view in network.views().values())

@@ -22,16 +22,16 @@ RING = Path(__file__).parents[4] / "examples" / "cluster" / "ring.py"
 
 @pytest.fixture(scope="module")
 def ring() -> ModuleType:
-    found = importlib.util.spec_from_file_location("ring", RING)
-    assert found is not None
-    assert found.loader is not None
-    module = importlib.util.module_from_spec(found)
-    found.loader.exec_module(module)
+    module_spec = importlib.util.spec_from_file_location("ring", RING)
+    assert module_spec is not None
+    assert module_spec.loader is not None
+    module = importlib.util.module_from_spec(module_spec)
+    module_spec.loader.exec_module(module)
     return module
 
 
 @pytest.mark.thorough
-def test_the_program_prints_a_ring() -> None:
+def test_example_prints_a_closed_ring() -> None:
     output = run_python(RING)
 
     lines = [line.split(" is followed by ") for line in output.splitlines()]
@@ -44,19 +44,19 @@ def test_the_program_prints_a_ring() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_every_node_is_connected_to_the_two_that_follow_it(ring: ModuleType, seed: int) -> None:
-    pool = OverlayNetwork(lambda mine, chance: ring.Ring(mine), seed)
-    specs = [pool.add(number) for number in range(20)]
-    for each in specs[1:]:
-        pool.handle(each.name, on.Join(specs[0]))
-    for each in random.Random(seed).sample(specs, 5):
-        pool.kill(each.name)
-    pool.fire("gossip")
+def test_every_node_is_connected_to_its_two_successors(ring: ModuleType, seed: int) -> None:
+    network = OverlayNetwork(lambda spec, rng: ring.Ring(spec), seed)
+    specs = [network.add(number) for number in range(20)]
+    for peer in specs[1:]:
+        network.handle(peer.name, on.Join(specs[0]))
+    for peer in random.Random(seed).sample(specs, 5):
+        network.kill(peer.name)
+    network.fire("gossip")
 
-    order = sorted(pool.views(), key=ring.position)
-    for at, name in enumerate(order):
-        after = [order[(at + step) % len(order)] for step in (1, 2)]
-        assert list(pool.nodes[name].neighbors) == after
+    order = sorted(network.views(), key=ring.position)
+    for index, name in enumerate(order):
+        after = [order[(index + step) % len(order)] for step in (1, 2)]
+        assert list(network.nodes[name].neighbors) == after
 
 
 def test_ring_messages_round_trip_and_invalid_ones_are_harmless(ring: ModuleType) -> None:
@@ -65,8 +65,8 @@ def test_ring_messages_round_trip_and_invalid_ones_are_harmless(ring: ModuleType
 
     over_the_wire = parse(decode(encode(sent.message.term())))
     assert ring.Ring(node_spec(1)).handle(on.Received(node_spec(0).name, over_the_wire), 0)
-    nonsense: list[Term] = [7, (Atom("known"), [7]), (Atom("known"), [{}] * 1_001)]
-    for content in nonsense:
+    invalid_contents: list[Term] = [7, (Atom("known"), [7]), (Atom("known"), [{}] * 1_001)]
+    for content in invalid_contents:
         assert node.handle(on.Received(node_spec(1).name, Custom(content)), 0) == []
     assert node.state()[0] == "ring"
     assert node.handle(on.Start(), 0)

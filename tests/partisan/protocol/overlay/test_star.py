@@ -21,7 +21,7 @@ def star(tag: Literal["client", "server"], *, introduce: bool = True) -> ClientS
     return ClientServer(ME, tag, introduce=introduce)
 
 
-def test_a_list_is_connected_to_from_the_start_and_tried_again() -> None:
+def test_static_overlay_connects_at_startup_and_retries_missing_nodes() -> None:
     static = Static(ME, [ME, node_spec(1), node_spec(2)])
 
     started = static.handle(on.Start(), 0)
@@ -37,7 +37,7 @@ def test_a_list_is_connected_to_from_the_start_and_tried_again() -> None:
     assert again == [on.SetTimer("retry", 11 * SECOND_NS), on.Connect((node_spec(2),))]
 
 
-def test_a_neighbor_that_is_lost_is_wanted_still() -> None:
+def test_static_overlay_redials_a_lost_neighbor() -> None:
     static = Static(ME, [node_spec(1)])
     static.handle(on.Met(node_spec(1).name), 0)
 
@@ -48,7 +48,7 @@ def test_a_neighbor_that_is_lost_is_wanted_still() -> None:
     assert static.handle(on.Fired("retry"), 0)[1:] == [on.Connect((node_spec(1),))]
 
 
-def test_strangers_are_no_neighbors() -> None:
+def test_static_overlay_ignores_unlisted_nodes() -> None:
     static = Static(ME, [node_spec(1)])
 
     assert static.handle(on.Met(node_spec(9).name), 0) == []
@@ -59,7 +59,7 @@ def test_strangers_are_no_neighbors() -> None:
 @pytest.mark.parametrize(
     "overlay", [Static(ME), ClientServer(ME, "server")], ids=["static", "star"]
 )
-def test_the_list_can_be_changed(overlay: Overlay) -> None:
+def test_join_and_leave_change_the_targets(overlay: Overlay) -> None:
     assert overlay.handle(on.Join(ME), 0) == []
     assert overlay.handle(on.Join(node_spec(1)), 0) == [on.Connect((node_spec(1),))]
     overlay.handle(on.Met(node_spec(1).name, SERVER), 0)
@@ -79,13 +79,13 @@ def test_leaving_node_disconnects_all_peers() -> None:
     effects = static.handle(on.Leave(ME), 0)
 
     assert neighbor_changes(effects) == [(node_spec(1).name, "leave")]
-    assert [e.peer for e in effects if isinstance(e, on.Hangup)] == [
+    assert [effect.peer for effect in effects if isinstance(effect, on.Hangup)] == [
         node_spec(1).name,
         node_spec(2).name,
     ]
 
 
-def test_a_client_has_its_server_for_a_neighbor_and_tells_it_who_it_is() -> None:
+def test_client_adds_its_server_and_introduces_itself() -> None:
     client = star("client")
     client.handle(on.Join(node_spec(1)), 0)
 
@@ -96,14 +96,14 @@ def test_a_client_has_its_server_for_a_neighbor_and_tells_it_who_it_is() -> None
     assert client.handle(on.Met(node_spec(1).name, SERVER), 0) == []
 
 
-def test_a_client_need_not_tell() -> None:
+def test_introductions_can_be_disabled() -> None:
     client = star("client", introduce=False)
     client.handle(on.Join(node_spec(1)), 0)
 
     assert sent_messages(client.handle(on.Met(node_spec(1).name, SERVER), 0)) == []
 
 
-def test_clients_have_nothing_to_say_to_each_other() -> None:
+def test_client_disconnects_from_another_client() -> None:
     client = star("client")
     client.handle(on.Join(node_spec(1)), 0)
 
@@ -113,15 +113,13 @@ def test_clients_have_nothing_to_say_to_each_other() -> None:
     assert client.handle(on.Met(node_spec(1).name, CLIENT), 0) == []
 
 
-def test_a_server_dials_back_the_client_that_told_it_who_it_is() -> None:
+def test_server_connects_back_after_an_introduction() -> None:
     server = star("server")
 
-    dialled = server.handle(
-        on.Received(node_spec(1).name, Custom((CLIENT, node_spec(1).term()))), 0
-    )
+    dialed = server.handle(on.Received(node_spec(1).name, Custom((CLIENT, node_spec(1).term()))), 0)
     met = server.handle(on.Met(node_spec(1).name, CLIENT), 0)
 
-    assert dialled == [on.Connect((node_spec(1),))]
+    assert dialed == [on.Connect((node_spec(1),))]
     assert neighbor_changes(met) == [(node_spec(1).name, "up")]
     assert sent_messages(met) == []
 
@@ -136,9 +134,9 @@ def test_a_server_dials_back_the_client_that_told_it_who_it_is() -> None:
         ("server", 1, Custom(7)),
         ("server", 1, Ping(Atom("n"), 1, 2)),
     ],
-    ids=["to a client", "forged", "unknown", "no spec", "no tuple", "no custom"],
+    ids=["to a client", "forged", "unknown", "invalid spec", "not a tuple", "not custom"],
 )
-def test_other_messages_make_no_neighbor(
+def test_invalid_introduction_is_ignored(
     tag: Literal["client", "server"], sender: int | None, message: Message
 ) -> None:
     peer = None if sender is None else node_spec(sender).name
@@ -146,7 +144,7 @@ def test_other_messages_make_no_neighbor(
     assert star(tag).handle(on.Received(peer, message), 0) == []
 
 
-def test_a_server_that_loses_a_client_or_a_timer_does_as_others() -> None:
+def test_server_redials_a_lost_client() -> None:
     server = star("server")
     server.handle(on.Join(node_spec(1)), 0)
     server.handle(on.Met(node_spec(1).name, CLIENT), 0)
@@ -158,7 +156,7 @@ def test_a_server_that_loses_a_client_or_a_timer_does_as_others() -> None:
     assert server.handle(on.Fired("retry"), 0)[1:] == [on.Connect((node_spec(1),))]
 
 
-def test_the_state_is_what_the_original_tells() -> None:
+def test_state_has_the_erlang_format() -> None:
     client = star("client")
     client.handle(on.Join(node_spec(1)), 0)
     client.handle(on.Met(node_spec(1).name, SERVER), 0)

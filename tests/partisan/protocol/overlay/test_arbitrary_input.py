@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whatever peers say, in any order: nothing is raised, and everything stays within its bounds."""
+"""Arbitrary messages in any order raise no exception and exceed no size limit."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from heliograph.partisan.wire.messages import Disconnection, Message
 from tests.partisan.protocol.overlay.support import node_spec
 
 ME = node_spec(0)
-PEOPLE = [node_spec(number) for number in range(12)]
+PEERS = [node_spec(number) for number in range(12)]
 MODULE = Atom("module")
 
-peers = st.sampled_from(PEOPLE)
+peers = st.sampled_from(PEERS)
 numbers = st.integers(-2, 8) | st.sampled_from([-(1 << 70), 64, 65, 1 << 40, 1 << 70])
 VALUES: dict[str, st.SearchStrategy[Any]] = {
-    "Atom": st.sampled_from([each.name for each in PEOPLE] + [MODULE, Atom("high"), Atom("low")]),
+    "Atom": st.sampled_from([spec.name for spec in PEERS] + [MODULE, Atom("high"), Atom("low")]),
     "int": numbers,
     "NodeSpec": peers,
     "NodeSpec | None": peers | st.none(),
@@ -74,11 +74,11 @@ KINDS = [
 ]
 message: st.SearchStrategy[Message] = st.one_of(
     [
-        st.builds(kind, *[VALUES[str(each.type)] for each in fields(cast("Any", kind))])
+        st.builds(kind, *[VALUES[str(field.type)] for field in fields(cast("Any", kind))])
         for kind in KINDS
     ]
 )
-happened = st.one_of(
+events = st.one_of(
     st.builds(on.Received, st.none() | VALUES["Atom"], message),
     st.builds(on.Received, st.none(), message),
     st.builds(on.Lost, VALUES["Atom"], st.sampled_from(["failure", "closed"])),
@@ -88,24 +88,24 @@ happened = st.one_of(
 )
 
 
-def check(overlay: on.Overlay, inputs: list[on.Input], most: int) -> None:
+def assert_consistent_view(overlay: on.Overlay, inputs: list[on.Input], max_neighbors: int) -> None:
     neighbors: set[Atom] = set()
-    for at, each in enumerate(inputs):
-        for effect in overlay.handle(each, at * 100_000_000):
+    for index, event in enumerate(inputs):
+        for effect in overlay.handle(event, index * 100_000_000):
             if isinstance(effect, on.NeighborUp):
                 assert effect.spec.name not in neighbors
                 neighbors.add(effect.spec.name)
             elif isinstance(effect, on.NeighborDown):
                 neighbors.remove(effect.spec.name)
     assert neighbors == set(overlay.neighbors)
-    assert len(neighbors) <= most
+    assert len(neighbors) <= max_neighbors
     assert ME.name not in neighbors
 
 
 @pytest.mark.thorough
 @settings(max_examples=150, deadline=None)
-@given(st.lists(happened, max_size=40), st.integers(0, 99))
-def test_partial_views_bear_whatever_peers_say(inputs: list[on.Input], seed: int) -> None:
+@given(st.lists(events, max_size=40), st.integers(0, 99))
+def test_hyparview_stays_consistent_on_arbitrary_input(inputs: list[on.Input], seed: int) -> None:
     config = HyParViewConfig(active=3, passive=6, xbot=XBotConfig(), disconnections=8, denied=4)
     overlay = HyParView(
         ME,
@@ -114,7 +114,7 @@ def test_partial_views_bear_whatever_peers_say(inputs: list[on.Input], seed: int
         distance=lambda spec: len(spec.name) % 3,
     )
 
-    check(overlay, inputs, 3)
+    assert_consistent_view(overlay, inputs, 3)
 
     assert len(overlay.passive) <= 6
     assert not overlay.passive.keys() & {*overlay.neighbors, ME.name}
@@ -122,31 +122,35 @@ def test_partial_views_bear_whatever_peers_say(inputs: list[on.Input], seed: int
 
 @pytest.mark.medium
 @settings(max_examples=60, deadline=None)
-@given(st.lists(happened, max_size=40), st.integers(0, 99))
-def test_other_overlays_do_so_too(inputs: list[on.Input], seed: int) -> None:
+@given(st.lists(events, max_size=40), st.integers(0, 99))
+def test_scamp_and_fixed_topologies_stay_consistent_on_arbitrary_input(
+    inputs: list[on.Input], seed: int
+) -> None:
     for kind in (ScampV1, ScampV2):
         scamp = kind(ME, random=random.Random(seed), config=ScampConfig(view=5))
-        check(scamp, inputs, 12)
-    check(Static(ME, PEOPLE), inputs, 12)
-    check(ClientServer(ME, "server"), inputs, 12)
+        assert_consistent_view(scamp, inputs, 12)
+    assert_consistent_view(Static(ME, PEERS), inputs, 12)
+    assert_consistent_view(ClientServer(ME, "server"), inputs, 12)
 
 
 @pytest.mark.thorough
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.tuples(st.none() | VALUES["Atom"], message), max_size=60), st.booleans())
-def test_trees_bear_whatever_peers_say(heard: list[tuple[Atom | None, Message]], new: bool) -> None:
+def test_plumtree_stays_bounded_on_arbitrary_messages(
+    received: list[tuple[Atom | None, Message]], has_few_neighbors: bool
+) -> None:
     delivered: list[object] = []
     ids = iter(range(10_000))
     cache = MessageCache(delivered.append, lambda: next(ids), limit=8)
     config = PlumtreeConfig(trees=3, announcements=4, memory=4)
     tree = Plumtree(ME.name, {MODULE: cache}, random=random.Random(1), config=config)
-    for each in PEOPLE[: 4 if new else 12]:
-        tree.neighbor_up(each.name, 0)
-    for at, (peer, said) in enumerate(heard):
-        tree.received(peer, said, at)
-        tree.lazy_tick(at)
-    for each in PEOPLE:
-        tree.neighbor_down(each.name)
+    for spec in PEERS[: 4 if has_few_neighbors else 12]:
+        tree.neighbor_up(spec.name, 0)
+    for index, (peer, incoming) in enumerate(received):
+        tree.received(peer, incoming, index)
+        tree.lazy_tick(index)
+    for spec in PEERS:
+        tree.neighbor_down(spec.name)
 
     assert len(tree.roots) <= 3
     assert tree.outstanding == 0

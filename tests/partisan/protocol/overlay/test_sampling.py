@@ -11,7 +11,7 @@ from heliograph.partisan.protocol.overlay.sampling import draw
 
 
 @given(st.lists(st.integers(), unique=True, max_size=20), st.integers(0, 25), st.integers(0, 99))
-def test_as_many_are_drawn_as_there_are_and_none_twice(
+def test_sample_has_the_requested_size_and_no_duplicates(
     items: list[int], count: int, seed: int
 ) -> None:
     drawn = draw(random.Random(seed), [*items], count)
@@ -21,8 +21,8 @@ def test_as_many_are_drawn_as_there_are_and_none_twice(
 
 
 def test_sampling_is_uniform() -> None:
-    chance = random.Random(1)
-    pairs = Counter(tuple(draw(chance, [1, 2, 3, 4], 2)) for _ in range(12_000))
+    rng = random.Random(1)
+    pairs = Counter(tuple(draw(rng, [1, 2, 3, 4], 2)) for _ in range(12_000))
 
     assert len(pairs) == 12
     assert all(880 < count < 1_120 for count in pairs.values())  # four standard deviations

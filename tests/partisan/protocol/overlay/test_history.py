@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: Apache-2.0
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from heliograph.partisan.protocol.overlay.history import LEAVING, NEVER, Past
+from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan.wire import Atom
+from heliograph.partisan.wire.messages import Disconnection
+
+A, B = Atom("a"), Atom("b")
+
+
+def test_disconnect_ids_start_at_one_for_each_node_and_epoch() -> None:
+    history = Past(HyParViewConfig())
+
+    numbers = [history.part(name, epoch) for name, epoch in [(A, 1), (A, 1), (B, 1), (A, 2)]]
+
+    assert numbers == [(1, 1), (1, 2), (1, 1), (2, 1)]
+    assert history.knows(A, Disconnection(2, 1))
+    assert not history.knows(A, Disconnection(1, 2))
+
+
+def test_lost_node_must_echo_the_next_disconnect_id() -> None:
+    history = Past(HyParViewConfig())
+    assert history.knows(A, NEVER)
+
+    history.lose(A, 1, 0)
+
+    assert not history.knows(A, NEVER)
+    assert history.remind(A, 1) == history.remind(A, 1) == (1, 1)
+    assert history.part(A, 1) == (1, 2)
+
+
+def test_reminder_allocates_a_disconnect_id_if_none_is_pending() -> None:
+    assert Past(HyParViewConfig()).remind(A, 1) == (1, 1)
+
+
+def test_leave_notice_is_always_new_and_is_not_recorded() -> None:
+    history = Past(HyParViewConfig())
+
+    assert history.hear(A, Disconnection(1, LEAVING))
+    assert history.hear(A, Disconnection(1, LEAVING))
+    assert history.hear(A, Disconnection(1, 1))
+    assert not history.hear(A, Disconnection(1, 1))
+    assert history.heard(A) == (1, 1)
+
+
+def test_departure_expires_after_a_timeout_or_with_a_later_epoch() -> None:
+    config = HyParViewConfig()
+    history = Past(config)
+    history.depart(A, 3, 1, 0)
+
+    assert history.avoids(A, config.deny_for)
+    assert history.avoids(A, 0, epoch=3)
+    assert not history.avoids(A, 0, epoch=4)
+    history.depart(A, 3, 1, 0)
+    assert not history.avoids(A, config.departed_for)
+
+
+@pytest.mark.medium
+@given(st.lists(st.tuples(st.integers(0, 9), st.booleans()), max_size=60))
+def test_disconnect_ids_increase_despite_eviction(
+    steps: list[tuple[int, bool]],
+) -> None:
+    history = Past(HyParViewConfig(disconnections=3, denied=2, departed=2))
+    last: dict[int, Disconnection] = {}
+    for node, lost in steps:
+        name = Atom(f"n{node}")
+        if lost:
+            history.lose(name, 1, 0)
+            history.depart(name, 1, 1, 0)
+        else:
+            number = history.part(name, 1)
+            assert number > last.get(node, NEVER)
+            last[node] = number
+            history.hear(name, number)
+
+    assert max(len(history._sent), len(history._expected_ids), len(history._received)) <= 3
+    assert max(len(history.denied), len(history.departed)) <= 2
