@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Every operation works in both directions after every kind of restart.
 
-Each test runs an operation between a server and a client, restarts the client, and runs the
+Each test runs an operation between a server and a client, restarts one of them, and runs the
 operation again, so that any state that belongs to the previous incarnation would get in the way.
 """
 
@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from heliograph.partisan import Channel
-from heliograph.partisan.managers import ClientServer, HyParView
+from heliograph.partisan.managers import ClientServer, FullMesh, HyParView, ScampV2
 from tests.support.cluster import NO_PINGS, Cluster
 from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
@@ -25,6 +25,13 @@ RESTARTS = {
     "renamed": {"name": "successor"},
     "other channels": {"channels": [Channel("bulk")]},
 }
+
+OVERLAYS = {
+    "client-server": (ClientServer("server"), ClientServer("client")),
+    "hyparview": (HyParView(), HyParView()),
+    "scamp": (ScampV2(), ScampV2()),
+}
+"""The managers of the server and the client."""
 
 
 async def send(source, destination, value):
@@ -88,18 +95,24 @@ def is_up(node, peer):
     return any(member.name == peer.name and member.state == "up" for member in node.members())
 
 
-async def run_across_restart(operation, changes, *, crash, delay_s, server_options, client_options):
+async def run_across_restart(operation, restarted, changes, *, crash, delay_s, managers):
+    server_manager, client_manager = managers
     async with Cluster(causal_labels=["jobs"], protocol=NO_PINGS) as nodes:
-        server = await nodes.start("server", **server_options)
-        client = await nodes.start("client", join=server, **client_options)
+        server = await nodes.start("server", manager=server_manager)
+        client = await nodes.start("client", join=server, manager=client_manager)
         await operation(client, server, 1)
         await async_wait_until(lambda: is_up(server, client))
         await operation(server, client, 2)
         await anyio.sleep(1.5)  # until the read receipts have arrived
 
-        await (nodes.crash(client) if crash else nodes.stop(client))
-        await async_wait_until(lambda: not is_up(server, client))
-        client = await nodes.restart(client, join=server, **changes)
+        stopping, survivor = (client, server) if restarted == "client" else (server, client)
+        await (nodes.crash(stopping) if crash else nodes.stop(stopping))
+        await async_wait_until(lambda: not is_up(survivor, stopping))
+        if restarted == "client":
+            client = await nodes.restart(client, **changes)
+        else:
+            server = await nodes.restart(server, **changes)
+        await client.join(server.name, server.listen_addrs[0])
         if delay_s:
             await anyio.sleep(delay_s)
 
@@ -110,19 +123,20 @@ async def run_across_restart(operation, changes, *, crash, delay_s, server_optio
 @pytest.mark.parametrize("delay_s", [0, 2], ids=["immediately", "later"])
 @pytest.mark.parametrize("crash", [False, True], ids=["stop", "crash"])
 @pytest.mark.parametrize("restart", RESTARTS)
+@pytest.mark.parametrize("restarted", ["client", "server"])
 @pytest.mark.parametrize("operation", OPERATIONS)
 @pytest.mark.medium
 @virtual_time
 async def test_operation_works_after_a_restart_in_a_full_mesh(
-    operation, restart, crash, delay_s, telemetry_events
+    operation, restarted, restart, crash, delay_s, telemetry_events
 ):
     await run_across_restart(
         operation,
+        restarted,
         RESTARTS[restart],
         crash=crash,
         delay_s=delay_s,
-        server_options={},
-        client_options={},
+        managers=(FullMesh(), FullMesh()),
     )
 
     conflicts = telemetry_events.named("partisan.membership.conflict")
@@ -132,22 +146,21 @@ async def test_operation_works_after_a_restart_in_a_full_mesh(
 
 @pytest.mark.parametrize("delay_s", [0, 2], ids=["immediately", "later"])
 @pytest.mark.parametrize("restart", RESTARTS)
+@pytest.mark.parametrize("restarted", ["client", "server"])
 @pytest.mark.parametrize("operation", OPERATIONS)
-@pytest.mark.parametrize(
-    ("server_manager", "client_manager"),
-    [(ClientServer("server"), ClientServer("client")), (HyParView(), HyParView())],
-    ids=["client-server", "hyparview"],
-)
+@pytest.mark.parametrize("overlay", OVERLAYS)
 @pytest.mark.thorough
 @virtual_time
 async def test_operation_works_after_a_restart_in_an_overlay(
-    server_manager, client_manager, operation, restart, delay_s
+    overlay, operation, restarted, restart, delay_s
 ):
+    if overlay == "scamp" and restart == "renamed":
+        delay_s += 1  # SCAMP's links are one way, and a contact doesn't link back immediately
     await run_across_restart(
         operation,
+        restarted,
         RESTARTS[restart],
         crash=True,
         delay_s=delay_s,
-        server_options={"manager": server_manager},
-        client_options={"manager": client_manager},
+        managers=OVERLAYS[overlay],
     )

@@ -93,7 +93,17 @@ def test_client_adds_its_server_and_introduces_itself() -> None:
 
     assert neighbor_changes(effects) == [(node_spec(1).name, "up")]
     assert effects[-1] == on.Send((node_spec(1),), Custom((CLIENT, ME.term())))
-    assert client.handle(on.Met(node_spec(1).name, SERVER), 0) == []
+    assert client.handle(on.Met(node_spec(1).name), 0) == []
+
+
+def test_client_repeats_its_introduction_when_it_reconnects_to_a_neighbor() -> None:
+    client = star("client")
+    client.handle(on.Join(node_spec(1)), 0)
+    client.handle(on.Met(node_spec(1).name, SERVER), 0)
+
+    effects = client.handle(on.Met(node_spec(1).name, SERVER), 0)
+
+    assert effects == [on.Send((node_spec(1),), Custom((CLIENT, ME.term())))]
 
 
 def test_introductions_can_be_disabled() -> None:

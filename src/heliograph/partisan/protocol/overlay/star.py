@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 _SECOND: Final = 1_000_000_000
 _RECONNECT_INTERVAL_NS: Final = 10 * _SECOND
 _CLIENT: Final = Atom("client")
+_SERVER: Final = Atom("server")
 _LEAVE_NOTICE: Final = Custom(Atom("leave"))
 _MAX_CLIENTS: Final = 10_000
 _MAX_RECONNECT_ATTEMPTS: Final = 30  # for a node that is only known from its introduction
@@ -186,9 +187,12 @@ class ClientServer(_FixedTopology):
         if self.tag == _CLIENT == tag:
             return self._drop(peer)  # clients do not connect to each other
         effects = self._on_connected(peer)
+        # A server can restart so quickly that it never stops being a neighbor, so every outbound
+        # handshake with one repeats the introduction. Inbound handshakes have no tag.
+        needs_introduction = tag == _SERVER or (bool(effects) and tag != _CLIENT)
         if peer in self._reconnect_attempts:
             self._reconnect_attempts[peer] = 0
-        elif effects and tag != _CLIENT and self._introduce:
+        elif needs_introduction and self._introduce:
             # Servers also use the label `client`, the only one that version 0.2.0 understands.
             effects.append(Send((spec,), Custom((_CLIENT, self.spec.term()))))
         return effects
