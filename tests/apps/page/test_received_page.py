@@ -171,3 +171,11 @@ def test_instance_ids_with_a_common_prefix_are_separate_processes(prefix):
             page.take(build_request(number, {"service.instance.id": f"{prefix}{number}"}))
 
         assert len(latest(page)["head"][0]["workers"]) == 2
+
+
+def test_second_remote_worker_is_not_a_restart():
+    with ReceivedPage(Address("127.0.0.1", 0)) as page:
+        for pid in (99_000_001, 99_000_002):  # no local process has such an ID
+            page.take(build_request(pid, {"process.pid": pid}))
+
+        assert page.history.changes() == []

@@ -123,7 +123,9 @@ def _deploy_of(connection: sqlite3.Connection, worker: Worker, now: int) -> int:
         " WHERE service = ? AND version = ? AND NOT ended AND seen > ? ORDER BY deploy.id DESC",
         (service, worker.version, now - _WORKER_TIMEOUT_MS),
     )
-    found = next((deploy for deploy, name in others if not has_exited(name)), None)
+    found = next(
+        (deploy for deploy, name in others if not (worker.is_local and has_exited(name))), None
+    )
     if found is None:
         inserted = connection.execute(
             "INSERT INTO deploy (service, version, at) VALUES (?, ?, ?)",

@@ -18,6 +18,7 @@ class Worker:
         dropped: The number of spans and log records dropped.
         ended: Whether the process shut down cleanly.
         version: The service version, or an empty string if unknown.
+        is_local: Whether the process runs on this machine, so that a PID in its name can be probed.
     """
 
     id: str
@@ -27,3 +28,4 @@ class Worker:
     dropped: int = 0
     ended: bool = False
     version: str = ""
+    is_local: bool = True
