@@ -26,56 +26,58 @@ def sender(source: Source) -> str:
     return str(instance or source.service)[:80]
 
 
-def trace(found: Trace) -> dict[str, Any]:
+def trace(received: Trace) -> dict[str, Any]:
     """Return a trace with its spans in start order, timed in nanoseconds from the trace's start."""
-    return shapes.trace(found.trace_id, [span(each) for each in found.spans])
+    return shapes.trace(received.trace_id, [span(member) for member in received.spans])
 
 
-def span(found: Span, name: Callable[[Source], str] = sender) -> dict[str, Any]:
+def span(received: Span, name: Callable[[Source], str] = sender) -> dict[str, Any]:
     """Return the display form of a span. `name` returns the name of its process."""
     return shapes.span(
-        found.span_id,
-        found.parent_id,
-        name=found.name,
-        kind=found.kind,
-        sender=name(found.source),
-        start=found.start,
-        end=found.end,
-        status=found.status,
-        message=found.status_message,
-        attributes=found.attributes,
-        events=[(each.time, each.name, each.attributes) for each in found.events],
-        links=len(found.links),
+        received.span_id,
+        received.parent_id,
+        name=received.name,
+        kind=received.kind,
+        sender=name(received.source),
+        start=received.start,
+        end=received.end,
+        status=received.status,
+        message=received.status_message,
+        attributes=received.attributes,
+        events=[(event.time, event.name, event.attributes) for event in received.events],
+        links=len(received.links),
     )
 
 
-def log(found: Log, name: Callable[[Source], str] = sender) -> dict[str, Any]:
+def log(record: Log, name: Callable[[Source], str] = sender) -> dict[str, Any]:
     """Return the display form of a log record. `name` returns the name of its process."""
     return shapes.log(
-        time=found.time or found.observed,
-        severity=found.severity,
-        name=found.event_name,
-        body=found.body,
-        sender=name(found.source),
-        attributes=found.attributes,
-        trace_id=found.trace_id,
-        span_id=found.span_id,
+        time=record.time or record.observed,
+        severity=record.severity,
+        name=record.event_name,
+        body=record.body,
+        sender=name(record.source),
+        attributes=record.attributes,
+        trace_id=record.trace_id,
+        span_id=record.span_id,
     )
 
 
-def metric(found: Metric, point: Point, name: Callable[[Source], str] = sender) -> dict[str, Plain]:
+def metric(
+    received: Metric, point: Point, name: Callable[[Source], str] = sender
+) -> dict[str, Plain]:
     """Return the display form of a metric's data point. `name` returns the name of its process.
 
     Sums and gauges have a `value`. Histograms and summaries have `count`, `sum` and quantiles.
     """
     return {
-        "name": found.name[:120],
-        "unit": found.unit[:40],
-        "about": found.description[:400],
-        "kind": "counter" if found.monotonic else found.kind,
-        "delta": found.temporality == "delta",
-        "from": name(found.source),
-        "scope": f"{found.source.scope.name} {found.source.scope.version}".strip()[:80],
+        "name": received.name[:120],
+        "unit": received.unit[:40],
+        "about": received.description[:400],
+        "kind": "counter" if received.monotonic else received.kind,
+        "delta": received.temporality == "delta",
+        "from": name(received.source),
+        "scope": f"{received.source.scope.name} {received.source.scope.version}".strip()[:80],
         "attributes": attributes(point.attributes),
         "at": point.time // 1_000_000,
         **_point_values(point),

@@ -39,9 +39,9 @@ def in_common(connection: sqlite3.Connection, trace_id: str) -> list[dict[str, A
         return []
     (name,) = row
     same_failure = [
-        other_id
-        for other_id, other_name, _ in requests_with_same_failure(connection, trace_id)
-        if other_name == name
+        request.trace_id
+        for request in requests_with_same_failure(connection, trace_id)
+        if request.name == name
     ]
     if len(same_failure) < _MIN_SAMPLE_SIZE:
         return []

@@ -32,6 +32,20 @@ _FORK_TIMEOUT_S: Final = 3.0
 _JOURNAL_SIZE_LIMIT_BYTES: Final = 4 * 2**20
 # With less free space than this, an error is reported as a full disk.
 _MIN_FREE_BYTES: Final = 2**20
+# Several releases share these tables, so their names can't change. The less obvious ones are:
+#
+#   state           The database's random ID (`run`) and the latest change `number`.
+#   trace           One summary per trace. `changed` is a change number, `rooted` is whether the
+#                   root span has arrived, and `kept` marks a failed or slow trace. `about` holds
+#                   the request's path and status.
+#   spans           One row of packed spans per trace and batch.
+#   verdict         The request span that determines a trace's outcome; see `outcomes`.
+#   background      The traces that aren't requests. `serving` lists the services with requests.
+#   cause           The fingerprint (`reason`) and source location (`place`) of a trace's failure.
+#   failure_source  The span that a trace's failure is taken from; see `failure_attribution`.
+#   folded          The cached display form of large traces.
+#   member, tally   The deploy of each worker, and the request counts of each deploy.
+#   eviction        The change number up to which traces have been deleted for lack of space.
 _BASE_SCHEMA: Final = """
 CREATE TABLE state (run TEXT NOT NULL, number INTEGER NOT NULL, pruned INTEGER NOT NULL);
 INSERT INTO state VALUES (lower(hex(randomblob(4))), 0, 0);

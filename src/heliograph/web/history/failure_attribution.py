@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.web.history.failure_overview import cause_in, cause_of, class_name, is_bare_status
+from heliograph.web.history.fingerprints import class_name, find_cause, is_bare_status, parse_cause
 from heliograph.web.history.logged_exceptions import ERROR_SEVERITY
 from heliograph.web.history.packing import unpack_log
 from heliograph.web.history.request_fields import is_request
@@ -22,6 +22,8 @@ from heliograph.web.history.summaries import describe_failure, format_exception
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Iterable, Mapping, Sequence
+
+    from heliograph.web.history.fingerprints import Cause
 
 _NS_PER_MS: Final = 1_000_000
 _SELECT_CHOSEN: Final = """
@@ -67,7 +69,7 @@ def attribute_failure(
     chosen = _choose_error(errors, request_times)
     if previous is not None and not chosen.text.startswith(previous.text):
         connection.execute("DELETE FROM cause WHERE trace = ?", (trace_id,))
-    _store_chosen(connection, trace_id, chosen, cause_of(spans, chosen.text))
+    _store_chosen(connection, trace_id, chosen, find_cause(spans, chosen.text))
 
 
 def adopt_logged_exception(connection: sqlite3.Connection, trace_id: str) -> None:
@@ -86,7 +88,7 @@ def adopt_logged_exception(connection: sqlite3.Connection, trace_id: str) -> Non
         if not chosen.on_request and record["at"] < chosen.start // _NS_PER_MS:
             return  # the span's error is the later one
         text = format_exception(record["attributes"])
-        if text and (cause := cause_in(record["attributes"])):
+        if text and (cause := parse_cause(record["attributes"])):
             is_confirmed = chosen.on_request and class_name(text) == class_name(chosen.text)
             logged = chosen._replace(text=text, on_request=is_confirmed)
             _store_chosen(connection, trace_id, logged, cause)
@@ -142,7 +144,7 @@ def _load_chosen(connection: sqlite3.Connection, trace_id: str) -> _SpanError | 
 
 
 def _store_chosen(
-    connection: sqlite3.Connection, trace_id: str, error: _SpanError, cause: tuple[str, str] | None
+    connection: sqlite3.Connection, trace_id: str, error: _SpanError, cause: Cause | None
 ) -> None:
     """Store a trace's failure, and its fingerprint and source location if `cause` has them."""
     connection.execute("UPDATE trace SET failure = ? WHERE id = ?", (error.text, trace_id))

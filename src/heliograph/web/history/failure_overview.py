@@ -1,40 +1,38 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Error grouping and per-route statistics for the overview of the last hour."""
+"""The overview of the last hour: requests per minute, and groups of failed or slow requests."""
 
 from __future__ import annotations
 
-import re
-from itertools import chain
-from typing import TYPE_CHECKING, Any, Final
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from heliograph.web.history.fingerprints import class_name, mask_numbers
 from heliograph.web.history.outcomes import FAILED, IS_POSSIBLE_CAUSE, IS_REQUEST, IS_WEBSOCKET
-from heliograph.web.history.request_fields import is_request
-from heliograph.web.history.summaries import format_exception
-from heliograph.web.panels.stack_traces import failure_location, has_own_frames
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection
 
-_MS_PER_HOUR: Final = 3_600_000
 _MS_PER_MINUTE: Final = 60_000
 # Only the most recent failed or slow traces are grouped. The same limit applies to logged
 # exceptions.
 _MAX_TRACES: Final = 3000
-_MAX_ROWS: Final = 20
-_STACKTRACE: Final = "exception.stacktrace"
-_IDS: Final = re.compile(r"\b[0-9a-f-]*\d[0-9a-f-]*\b", re.IGNORECASE)
-"""Matches numbers and IDs, which vary between occurrences of the same failure."""
-_HTTP_ERROR_STATUS: Final = re.compile(r"[45]\d\d")
+_MAX_GROUPS: Final = 20
+
 # A retained request was slow, succeeded despite an error, or failed. The SQL below computes which.
-_OUTCOME_SLOW, _OUTCOME_HANDLED, _OUTCOME_FAILED = range(3)
-_OUTCOME: Final = f"(errors > 0) + {FAILED}"
+_OUTCOME_SLOW: Final = 0
+_OUTCOME_HANDLED: Final = 1
+_OUTCOME_FAILED: Final = 2
+_RETAINED_COLUMNS: Final = f"""id, name, failure, (errors > 0) + {FAILED}, end - start,
+    start / 1000000, reason, place, {IS_POSSIBLE_CAUSE}"""
 _SELECT_RETAINED: Final = f"""
-SELECT id, name, failure, {_OUTCOME}, end - start, start / 1000000, reason, place,
-    {IS_POSSIBLE_CAUSE}
+SELECT {_RETAINED_COLUMNS}
 FROM (SELECT * FROM trace WHERE kept AND changed > ? AND (errors > 0 OR NOT {IS_WEBSOCKET})
     ORDER BY changed DESC LIMIT {_MAX_TRACES}) AS latest
 LEFT JOIN cause ON cause.trace = id ORDER BY start DESC, changed DESC"""
+_SELECT_ONE: Final = (
+    f"SELECT {_RETAINED_COLUMNS} FROM trace LEFT JOIN cause ON cause.trace = id WHERE id = ?"
+)
 # The join with `log` applies the request filters.
 _SELECT_LOGGED: Final = f"""
 SELECT logged.trace, coalesce(trace.name, ''), coalesce(trace.failure, ''), logged.failure,
@@ -42,202 +40,164 @@ SELECT logged.trace, coalesce(trace.name, ''), coalesce(trace.failure, ''), logg
 FROM logged_exception AS logged CROSS JOIN log ON log.id = logged.log
 LEFT JOIN trace ON trace.id = logged.trace
 WHERE logged.changed > ? ORDER BY logged.changed DESC, logged.log DESC LIMIT {_MAX_TRACES}"""
+_SELECT_MINUTES: Final = f"""
+SELECT changed / {_MS_PER_MINUTE}, count(*), sum({FAILED}) FROM trace
+WHERE changed > ? AND {IS_REQUEST} GROUP BY 1 ORDER BY 1"""
 
 
-def cause_of(spans: Iterable[Mapping[str, Any]], failure: str) -> tuple[str, str] | None:
-    """Return a failure's fingerprint and source location, or None if it has no stack trace.
+class RetainedRequest(NamedTuple):
+    """A request that was slow or had an error. Without a stack trace, it has no fingerprint."""
 
-    The fingerprint consists of the exception type and the innermost application function. It
-    ignores the message.
-    """
-    exceptions = [
-        (event["attributes"], is_request(each))
-        for each in spans
-        for event in each["events"]
-        if (text := format_exception(event["attributes"])) and failure.startswith(text)
-    ]
-    own = (raised for raised, _ in exceptions if has_own_frames(str(raised.get(_STACKTRACE))))
-    # Without application frames, the innermost library frame of the request's exception is used.
-    on_request_span = (raised for raised, of_request in exceptions if of_request)
-    return next(filter(None, map(cause_in, chain(own, on_request_span))), None)
+    trace_id: str
+    name: str
+    failure: str
+    outcome: int
+    duration_ns: int
+    started_at_ms: int
+    fingerprint: str | None
+    location: str | None
+    is_possible_cause: bool
 
-
-def cause_in(raised: Mapping[str, Any]) -> tuple[str, str] | None:
-    """Return the fingerprint and source location from the attributes of one exception."""
-    found = failure_location(str(raised.get(_STACKTRACE, "")))
-    if found is None:
-        return None
-    file, line, function = found
-    directory, slash, name = file.rpartition("/")  # the directory may contain a release number
-    reason = f"{raised['exception.type']} in {function} ({_IDS.sub('#', directory)}{slash}{name})"
-    return reason[:200], f"{file}:{line} in {function}"[:200]
+    def group_key(self) -> tuple[object, ...]:
+        """Return the key to group by: the fingerprint, or else the route and the message."""
+        if self.fingerprint and self.outcome != _OUTCOME_SLOW:
+            return self.fingerprint, self.outcome
+        return self.name, mask_numbers(self.failure), self.outcome
 
 
-def is_bare_status(failure: str) -> bool:
-    """Return whether a failure is just an HTTP status code."""
-    return _HTTP_ERROR_STATUS.fullmatch(failure) is not None
+class _LoggedException(NamedTuple):
+    """An exception in a log record. The request's fields are empty if its trace isn't stored."""
+
+    trace_id: str | None
+    request_name: str
+    request_failure: str
+    failure: str
+    fingerprint: str
+    location: str
+    logged_at_ms: int
 
 
-def without_numbers(failure: str) -> str:
-    """Mask the numbers and IDs in a failure. A bare HTTP status is kept, because 404 is not 503."""
-    return failure if is_bare_status(failure) else _IDS.sub("#", failure)
+@dataclass(slots=True, kw_only=True)
+class _Group:
+    """The occurrences of one problem, described by the latest."""
 
+    trace_id: str | None
+    name: str
+    failure: str
+    location: str
+    outcome: int
+    latest_at_ms: int
+    is_possible_cause: bool = False
+    is_logged: bool = False
+    count: int = 0
+    max_duration_ns: int = 0
+    routes: set[str] = field(default_factory=set)
 
-def _group_key(name: str, failure: str, outcome: int, reason: str | None) -> tuple[object, ...]:
-    """Return the grouping key: the fingerprint if there is one, otherwise route and message."""
-    return (
-        (reason, outcome)
-        if outcome != _OUTCOME_SLOW and reason
-        else (name, without_numbers(failure), outcome)
-    )
+    def sort_key(self) -> tuple[bool, bool, int]:
+        """Return a key that puts failures first, then logged exceptions, each by frequency."""
+        return self.outcome != _OUTCOME_FAILED, not self.is_logged, -self.count
+
+    def as_json(self) -> dict[str, Any]:
+        return {
+            "trace": self.trace_id,
+            "name": self.name,
+            "failure": self.failure,
+            "possible_cause": self.is_possible_cause,
+            "place": self.location,
+            "failed": self.outcome == _OUTCOME_FAILED,
+            "handled": self.outcome == _OUTCOME_HANDLED,
+            "logged": self.is_logged,
+            "count": self.count,
+            "at": self.latest_at_ms,
+            "took": self.max_duration_ns,
+            "routes": len(self.routes),
+        }
 
 
 def requests_with_same_failure(
     connection: sqlite3.Connection, trace_id: str
-) -> list[tuple[str, str, int]]:
-    """Return the ID, name and time of stored requests with the same failure, newest first."""
-    own = connection.execute(
-        f"SELECT name, failure, {_OUTCOME}, reason FROM trace LEFT JOIN cause ON cause.trace = id"
-        " WHERE id = ?",
-        (trace_id,),
-    ).fetchone()
-    key = own and _group_key(*own)
-    return [
-        (other, name, at)
-        for other, name, failure, outcome, _, at, reason, _, _ in connection.execute(
-            _SELECT_RETAINED, (0,)
-        )
-        if _group_key(name, failure, outcome, reason) == key
-    ]
+) -> list[RetainedRequest]:
+    """Return the stored requests in the same group as a trace, newest first."""
+    row = connection.execute(_SELECT_ONE, (trace_id,)).fetchone()
+    if row is None:
+        return []
+    key = RetainedRequest(*row).group_key()
+    return [request for request in _load_retained(connection, 0) if request.group_key() == key]
 
 
-def overview(connection: sqlite3.Connection, now: int, complete_since: int) -> dict[str, Any]:
-    """Count traces per minute, and group the failed and slow ones.
+def overview(connection: sqlite3.Connection, since: int, complete_since: int) -> dict[str, Any]:
+    """Count the requests per minute after a change number, and group the failed and slow ones.
 
-    Each row of `minutes` holds the minute since the Unix epoch, the trace count and the failure
-    count. `troubles` lists the groups, failures first and then logged exceptions, each with its
-    latest trace and its number of routes. `handled` marks errors that didn't fail a request.
-    `logged` marks handled errors that only appear in a log record, which may have no trace.
-    `possible_cause` marks a failure whose error wasn't recorded on the request's own span.
+    Each row of `minutes` holds the minute since the Unix epoch, the request count and the failure
+    count. It omits everything up to the change number `complete_since`, because some of those
+    requests have been evicted, and the remaining ones would give a wrong error rate.
 
-    `minutes` starts after the change number `complete_since`. Some earlier requests have been
-    evicted, so the remaining ones would give a wrong error rate.
+    `troubles` lists the groups, each with its latest trace and its number of routes. `handled`
+    marks errors that didn't fail a request. `logged` marks handled errors that only appear in a log
+    record, which may have no trace. `possible_cause` marks a failure whose error wasn't recorded on
+    the request's own span.
     """
-    minutes = connection.execute(
-        f"SELECT changed / {_MS_PER_MINUTE}, count(*), sum({FAILED}) FROM trace"
-        f" WHERE changed > ? AND {IS_REQUEST} GROUP BY 1 ORDER BY 1",
-        (max(now - _MS_PER_HOUR, complete_since),),
-    ).fetchall()
-    rows = connection.execute(_SELECT_RETAINED, (now - _MS_PER_HOUR,))
-    problem_groups: dict[tuple[object, ...], dict[str, Any]] = {}
-    names: dict[str, set[str]] = {}
-    for trace_id, name, failure, outcome, duration, at, reason, location, is_guess in rows:
-        known = problem_groups.setdefault(
-            _group_key(name, failure, outcome, reason),
-            {
-                "trace": trace_id,
-                "name": name,
-                "failure": failure,
-                "possible_cause": bool(is_guess),
-                "place": location or "",
-                "failed": outcome == _OUTCOME_FAILED,
-                "handled": outcome == _OUTCOME_HANDLED,
-                "logged": False,
-                "count": 0,
-                "at": at,
-                "took": 0,
-            },
-        )
-        names.setdefault(known["trace"], set()).add(name)
-        known["routes"] = len(names[known["trace"]])
-        known["count"] += 1
-        known["took"] = max(known["took"], duration)
-    groups = [*problem_groups.values()]
-    groups += _group_logged_exceptions(connection, now - _MS_PER_HOUR, groups)
-    groups.sort(key=lambda each: (not each["failed"], not each["logged"], -each["count"]))
-    return {"minutes": minutes, "troubles": groups[:_MAX_ROWS]}
+    minutes = connection.execute(_SELECT_MINUTES, (max(since, complete_since),)).fetchall()
+    groups = _group_requests(connection, since)
+    groups += _group_logged_exceptions(connection, since, groups)
+    groups.sort(key=_Group.sort_key)
+    return {"minutes": minutes, "troubles": [group.as_json() for group in groups[:_MAX_GROUPS]]}
 
 
-def _group_logged_exceptions(
-    connection: sqlite3.Connection, since: int, listed: Collection[Mapping[str, Any]]
-) -> list[dict[str, Any]]:
-    """Group recent logged exceptions in the format of the overview's `troubles`.
+def _load_retained(connection: sqlite3.Connection, since: int) -> list[RetainedRequest]:
+    return [RetainedRequest(*row) for row in connection.execute(_SELECT_RETAINED, (since,))]
 
-    Frameworks and servers also log the exception that failed a request. It is recognized by its
-    trace or, if the record has none, by the type and location of a group in `listed`.
-    """
-    known = {(class_name(each["failure"]), each["place"]) for each in listed}
-    groups: dict[str, dict[str, Any]] = {}
-    names: dict[str, set[str]] = {}
-    for trace_id, name, of_trace, failure, reason, place, at in connection.execute(
-        _SELECT_LOGGED, (since,)
-    ):
-        kind = class_name(failure)
-        if kind == class_name(of_trace) or (not name and (kind, place) in known):
-            continue
-        group = groups.setdefault(
-            reason,
-            {
-                "trace": trace_id if name else "",
-                "name": name,
-                "failure": failure,
-                "possible_cause": False,
-                "place": place,
-                "failed": False,
-                "handled": True,
-                "logged": True,
-                "count": 0,
-                "at": at,
-                "took": 0,
-            },
-        )
-        names.setdefault(reason, set()).add(name)
-        group["routes"] = len(names[reason] - {""})
-        group["count"] += 1
+
+def _group_requests(connection: sqlite3.Connection, since: int) -> list[_Group]:
+    groups: dict[tuple[object, ...], _Group] = {}
+    for request in _load_retained(connection, since):
+        key = request.group_key()
+        if key not in groups:
+            groups[key] = _Group(
+                trace_id=request.trace_id,
+                name=request.name,
+                failure=request.failure,
+                location=request.location or "",
+                outcome=request.outcome,
+                latest_at_ms=request.started_at_ms,
+                is_possible_cause=bool(request.is_possible_cause),
+            )
+        group = groups[key]
+        group.count += 1
+        group.routes.add(request.name)
+        group.max_duration_ns = max(group.max_duration_ns, request.duration_ns)
     return list(groups.values())
 
 
-def class_name(failure: str) -> str:
-    """Return an exception's class without its module, which log records may omit."""
-    return failure.partition(":")[0].rpartition(".")[2]
+def _group_logged_exceptions(
+    connection: sqlite3.Connection, since: int, request_groups: Collection[_Group]
+) -> list[_Group]:
+    """Group the logged exceptions that `request_groups` don't already account for.
 
-
-def is_unmatched_route(name: str, description: str) -> bool:
-    """Return whether a request matched no route: a 404 named after just its method or raw path.
-
-    A 307 without a route also counts. Starlette sends it when a URL, such as that of the live
-    page, lacks its trailing slash.
+    Frameworks and servers also log the exception that failed a request. It is recognized by its
+    trace or, if the record has none, by its type and location.
     """
-    target, _, status = description.rpartition(" ")
-    path = target.partition("?")[0]
-    method, _, route = name.partition(" ")
-    return method.isupper() and (status, route) in {("404", ""), ("404", path), ("307", "")}
-
-
-def routes(connection: sqlite3.Connection, now: int, complete_since: int) -> list[dict[str, Any]]:
-    """Return statistics per route, busiest first, omitting requests that matched no route.
-
-    `under` is the p95 latency in nanoseconds, and `slowest` is a trace ID. As in `overview`, only
-    the requests after `complete_since` count.
-    """
-    found: dict[str, list[tuple[int, int, str]]] = {}
-    known: set[str] = set()
-    for name, description, duration, failed, trace_id in connection.execute(
-        f"SELECT name, about, coalesce(took, end - start), {FAILED}, id"
-        f" FROM trace LEFT JOIN verdict ON verdict.trace = id WHERE changed > ? AND {IS_REQUEST}",
-        (max(now - _MS_PER_HOUR, complete_since),),
-    ):
-        found.setdefault(name, []).append((duration, failed, trace_id))
-        if name not in known and not is_unmatched_route(name, description):
-            known.add(name)
-    ordered = sorted(((name, found[name]) for name in known), key=lambda each: -len(each[1]))
-    return [
-        {
-            "name": name,
-            "count": len(requests),
-            "failed": sum(failed for _, failed, _ in requests),
-            "under": sorted(requests)[-(len(requests) // 20) - 1][0],
-            "slowest": max(requests)[2],
-        }
-        for name, requests in ordered[:_MAX_ROWS]
-    ]
+    listed = {(class_name(group.failure), group.location) for group in request_groups}
+    groups: dict[str, _Group] = {}
+    for row in connection.execute(_SELECT_LOGGED, (since,)):
+        logged = _LoggedException(*row)
+        exception_class = class_name(logged.failure)
+        if exception_class == class_name(logged.request_failure):
+            continue
+        if not logged.request_name and (exception_class, logged.location) in listed:
+            continue
+        if logged.fingerprint not in groups:
+            groups[logged.fingerprint] = _Group(
+                trace_id=logged.trace_id if logged.request_name else "",
+                name=logged.request_name,
+                failure=logged.failure,
+                location=logged.location,
+                outcome=_OUTCOME_HANDLED,
+                latest_at_ms=logged.logged_at_ms,
+                is_logged=True,
+            )
+        group = groups[logged.fingerprint]
+        group.count += 1
+        if logged.request_name:
+            group.routes.add(logged.request_name)
+    return list(groups.values())

@@ -12,136 +12,43 @@ import json
 import logging
 import sqlite3
 import time
-from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.catalog.redaction import Secrets
 from heliograph.metrics.shared.directory import DirectoryError
+from heliograph.web.history.batches import Batch, EncodedBatch, Series
 from heliograph.web.history.common_values import in_common
 from heliograph.web.history.database import connected, recover, write_transaction
-from heliograph.web.history.deploys import changes, count_requests
-from heliograph.web.history.failure_attribution import adopt_logged_exception, attribute_failure
-from heliograph.web.history.failure_overview import (
-    overview,
-    requests_with_same_failure,
-    routes,
-)
-from heliograph.web.history.logged_exceptions import (
-    ERROR_SEVERITY,
-    LOGGED_FAILURE,
-    describe_logged_exception,
-    put_logs,
-)
+from heliograph.web.history.failure_overview import overview, requests_with_same_failure
 from heliograph.web.history.mounted_routes import MountedRoutes
-from heliograph.web.history.outcomes import (
-    FAILED,
-    IS_LISTED,
-    IS_POSSIBLE_CAUSE,
-    correct_status,
-    put_outcomes,
-)
-from heliograph.web.history.packing import (
-    as_json,
-    escape_surrogates,
-    expand_outline,
-    outline_spans,
-    pack_log,
-    pack_spans,
-    unpack_log,
-)
-from heliograph.web.history.pruning import evicted_until, prune
-from heliograph.web.history.request_fields import apply_filter, choices, fields_of, is_request
+from heliograph.web.history.outcomes import IS_LISTED, correct_status
+from heliograph.web.history.packing import escape_surrogates, unpack_log
+from heliograph.web.history.pruning import RETENTION_MS, evicted_until, prune
+from heliograph.web.history.regressions import changes
+from heliograph.web.history.request_fields import apply_filter, choices
+from heliograph.web.history.route_statistics import route_statistics
 from heliograph.web.history.search import search
-from heliograph.web.history.summaries import summarize
-from heliograph.web.panels import display_data as shapes
+from heliograph.web.history.stored_traces import (
+    cache_displayed_spans,
+    find_large_failures,
+    has_possible_cause,
+    load_summaries,
+    load_trace,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable
+    from collections.abc import Callable, Collection, Iterable, Mapping
     from pathlib import Path
 
     from heliograph.web.history.worker import Worker
-
 
 _log: Final = logging.getLogger("heliograph.web")
 _NO_FILTER: Final[Mapping[str, str]] = {}
 _PAGE_SIZE_BYTES: Final = 4096
 _MIN_PAGES: Final = 256
-# SQL: whether the new spans include the trace's first span, judging by the spans seen so far.
-_IS_FIRST: Final = "excluded.rooted > rooted OR excluded.rooted = rooted AND excluded.start < start"
-# `attribute_failure` sets the last column.
-_PUT_TRACE: Final = f"""
-INSERT INTO trace VALUES (:id, :changed, :start, :end, :rooted, :name, :sender, :errors, :retries,
-    :count, :errors > 0 OR :end - :start >= :slow, :about, '')
-ON CONFLICT (id) DO UPDATE SET
-    changed = excluded.changed,
-    name = CASE WHEN {_IS_FIRST} THEN excluded.name ELSE name END,
-    sender = CASE WHEN {_IS_FIRST} THEN excluded.sender ELSE sender END,
-    about = CASE WHEN {_IS_FIRST} THEN excluded.about ELSE about END,
-    rooted = max(rooted, excluded.rooted),
-    start = min(start, excluded.start),
-    end = max(end, excluded.end),
-    errors = errors + excluded.errors,
-    retries = retries + excluded.retries,
-    count = count + excluded.count,
-    kept = kept OR excluded.kept OR max(end, excluded.end) - min(start, excluded.start) >= :slow
-"""
-# Failed traces with more spans than the page displays. Traces of more than 50,000 spans are
-# excluded, so that they are only loaded into memory if someone opens them.
-_SELECT_LARGE_TRACES: Final = (
-    "SELECT id, count FROM trace WHERE changed = ? AND errors > 0 AND count BETWEEN 201 AND 50000"
-)
-_PUT_SERIES: Final = """
-INSERT INTO series (key, changed, name, data) VALUES (?, ?, ?, ?)
-ON CONFLICT (key) DO UPDATE SET changed = excluded.changed, data = excluded.data
-    WHERE data != excluded.data
-"""
-_PUT_SAMPLE: Final = "INSERT OR REPLACE INTO sample SELECT id, ?, ? FROM series WHERE key = ?"
+_MAX_SERIES_PER_METRIC: Final = 100
 _WORKER_COLUMNS: Final = ("id", "name", "since", "seen", "ended", "taken", "dropped")
-_SUMMARY_COLUMNS: Final = (
-    "id, changed, start, end, name, sender, errors, retries, count, kept, about, failure, fields, "
-    "logged"
-)
-_SELECT_SUMMARIES: Final = f"""
-SELECT {_SUMMARY_COLUMNS}, errors > 0 AND NOT {FAILED}, {IS_POSSIBLE_CAUSE} FROM (SELECT *, (
-    SELECT group_concat(name || '=' || value, ' ') FROM request_field WHERE trace = trace.id
-) AS fields, {LOGGED_FAILURE} AS logged FROM trace)"""
-
-
-@dataclass(frozen=True, slots=True)
-class Series:
-    """A snapshot of one time series.
-
-    Attributes:
-        data: The values that the metrics panel displays.
-        value: The next point of the series' chart, if any.
-    """
-
-    data: Mapping[str, Any]
-    value: float | None
-
-
-@dataclass(frozen=True, slots=True)
-class _Batch:
-    """The items that one transaction writes."""
-
-    spans: list[tuple[str, dict[str, Any]]]
-    logs: list[dict[str, Any]]
-    series: list[Series]
-
-    def size(self) -> int:
-        return len(self.spans) + len(self.logs) + len(self.series)
-
-    def split(self) -> tuple[_Batch, _Batch]:
-        """Return two halves, taking the spans first, then the log records, then the series."""
-        span_count = self.size() // 2
-        log_count = max(0, span_count - len(self.spans))
-        series_count = max(0, log_count - len(self.logs))
-        return (
-            _Batch(self.spans[:span_count], self.logs[:log_count], self.series[:series_count]),
-            _Batch(self.spans[span_count:], self.logs[log_count:], self.series[series_count:]),
-        )
 
 
 class History:
@@ -177,7 +84,7 @@ class History:
         self._has_reported_invalid_item = False
         self._secrets = secrets or Secrets()
         self.slow = slow
-        self.pages: int = max(_MIN_PAGES, size // _PAGE_SIZE_BYTES)
+        self.pages = max(_MIN_PAGES, size // _PAGE_SIZE_BYTES)
 
     @property
     def file(self) -> Path:
@@ -222,13 +129,13 @@ class History:
         Raises:
             sqlite3.Error: The write failed and was rolled back.
         """
-        batch = _Batch(list(spans), list(logs), list(numbers))
+        batch = Batch(list(spans), list(logs), list(numbers))
         if dropped := self._write_valid_items(batch, worker):
             worker.taken = max(0, worker.taken - dropped)
             worker.dropped += dropped
-            self._write_batch(_Batch([], [], []), worker)
+            self._write_batch(Batch([], [], []), worker)
 
-    def _write_valid_items(self, batch: _Batch, worker: Worker) -> int:
+    def _write_valid_items(self, batch: Batch, worker: Worker) -> int:
         """Write a batch, bisecting it to skip invalid items. Return how many were skipped."""
         try:
             self._write_batch(batch, worker)
@@ -253,80 +160,35 @@ class History:
                 exc_info=True,
             )
 
-    def _write_batch(self, batch: _Batch, worker: Worker) -> None:
+    def _write_batch(self, batch: Batch, worker: Worker) -> None:
         """Write a batch and the worker's state in one transaction."""
-        by_trace: dict[str, list[dict[str, Any]]] = {}
+        encoded = EncodedBatch(self._prepare(batch), self._fields, self.slow)
+        with connected(self.file, self.pages) as connection:
+            with write_transaction(connection):
+                changed = encoded.store(connection, worker, _now_ms())
+                large_failures = find_large_failures(connection, changed)
+            for trace_id, span_count in large_failures:
+                if encoded.has_request(trace_id):
+                    # The cache makes a finished request open quickly, but `trace` works without it.
+                    with suppress(sqlite3.Error):
+                        cache_displayed_spans(connection, trace_id, span_count)
+
+    def _prepare(self, batch: Batch) -> Batch:
+        """Return a redacted copy of a batch, with the names and statuses that the page displays."""
+        spans = []
         for trace_id, span in batch.spans:
-            prepared = correct_status(self._routes.named(self._sanitize(span)), self.slow)
-            by_trace.setdefault(trace_id, []).append(prepared)
-        packed = [(trace_id, pack_spans(found)) for trace_id, found in by_trace.items()]
-        fields = [
-            (trace_id, *field)
-            for trace_id, found in by_trace.items()
-            for field in fields_of(found, self._fields).items()
-        ]
-        summaries = [summarize(*each) for each in by_trace.items()]
-        lines = [
-            (each["severity"], each["trace"], pack_log(each), describe_logged_exception(each))
-            for each in map(self._sanitize, batch.logs)
-        ]
-        snapshots = [(self._sanitize(each.data), each.value) for each in batch.series]
-        now = time.time_ns() // 1_000_000
-        with connected(self.file, self.pages) as connection, write_transaction(connection):
-            connection.execute("UPDATE state SET number = max(number + 1, ?)", (now,))
-            ((changed,),) = connection.execute("SELECT number FROM state")
-            common = {"changed": changed, "slow": int(self.slow * 1e9)}
-            connection.executemany(_PUT_TRACE, [each | common for each in summaries])
-            put_outcomes(connection, by_trace, changed)
-            for trace_id, trace_spans in by_trace.items():
-                attribute_failure(connection, trace_id, trace_spans)
-            connection.executemany("INSERT INTO spans (trace, data) VALUES (?, ?)", packed)
-            connection.executemany("INSERT OR REPLACE INTO request_field VALUES (?, ?, ?)", fields)
-            put_logs(connection, lines, changed)
-            for data, value in snapshots:
-                key = shapes.series_key(data)
-                connection.execute(_PUT_SERIES, (key, changed, data["name"], as_json(data)))
-                connection.execute(_PUT_SAMPLE, (now, value, key))
-            connection.execute(
-                "INSERT OR REPLACE INTO worker VALUES (?, ?, ?, ?, ?, ?, ?)",
-                (
-                    worker.id,
-                    worker.name,
-                    worker.since,
-                    now,
-                    worker.ended,
-                    worker.taken,
-                    worker.dropped,
-                ),
-            )
-            count_requests(connection, worker, by_trace, now)
-            # This comes last so that a deploy's counts don't depend on when a log record arrives.
-            with_errors = {each["id"] for each in summaries if each["errors"]}
-            with_errors.update(
-                trace for severity, trace, _, _ in lines if trace and severity >= ERROR_SEVERITY
-            )
-            for trace_id in with_errors:
-                adopt_logged_exception(connection, trace_id)
-            large = connection.execute(_SELECT_LARGE_TRACES, (changed,)).fetchall()
-        for trace_id, count in large:
-            # A trace may have changed only because of a log record.
-            if any(map(is_request, by_trace.get(trace_id, ()))):
-                self._cache_collapsed_trace(trace_id, count)
+            named = self._routes.named(self._sanitize(span))
+            spans.append((trace_id, correct_status(named, self.slow)))
+        return Batch(
+            spans,
+            [self._sanitize(record) for record in batch.logs],
+            [Series(self._sanitize(series.data), series.value) for series in batch.series],
+        )
 
     def _sanitize(self, item: Mapping[str, Any]) -> dict[str, Any]:
         """Return a copy of an item that is redacted and can be encoded as UTF-8."""
         sanitized: dict[str, Any] = escape_surrogates(self._secrets.cleaned(item))
         return sanitized
-
-    def _cache_collapsed_trace(self, trace_id: str, count: int) -> None:
-        """Cache the collapsed view of a large, finished request so that it opens quickly."""
-        # Without the cache, `trace` falls back to reading all spans.
-        with suppress(sqlite3.Error), connected(self.file, self.pages) as connection:
-            connection.execute(
-                "INSERT OR REPLACE INTO folded SELECT id, count, ? FROM trace"
-                " WHERE id = ? AND count = ?",
-                (as_json(_load_for_display(connection, trace_id)), trace_id, count),
-            )
 
     def prune(self, every: float = 0.0) -> None:
         """Delete data that exceeds the retention time or the size limit.
@@ -337,7 +199,7 @@ class History:
         Raises:
             sqlite3.Error: The database can't be written.
         """
-        now = time.time_ns() // 1_000_000
+        now = _now_ms()
         with connected(self.file, self.pages) as connection:
             claim = connection.execute(
                 "UPDATE state SET pruned = ? WHERE pruned <= ? OR pruned > ?",
@@ -365,21 +227,19 @@ class History:
                 `series`.
             only: Field values that requests must match. `choices` lists the fields.
         """
-        listed = f"{_SELECT_SUMMARIES} WHERE changed > ?"
-        logged = "SELECT id, data FROM log WHERE changed > ?"
-        newest = "ORDER BY changed DESC LIMIT ?"
+        newest = "changed > ? ORDER BY changed DESC LIMIT ?"
         with connected(self.file) as connection:
             apply_filter(connection, only)
             connection.execute("BEGIN")  # read from a consistent snapshot
             ((number, run),) = connection.execute("SELECT number, run FROM state")
-            traces = connection.execute(
-                f"{listed} AND {IS_LISTED} {newest}", (since, most["traces"])
-            )
-            kept = connection.execute(f"{listed} AND kept {newest}", (since, most["kept"]))
-            logs = connection.execute(f"{logged} {newest}", (since, most["logs"]))
+            traces = load_summaries(connection, f"{IS_LISTED} AND {newest}", since, most["traces"])
+            kept = load_summaries(connection, f"kept AND {newest}", since, most["kept"])
+            logs = connection.execute(
+                f"SELECT id, data FROM log WHERE {newest}", (since, most["logs"])
+            ).fetchall()
             series = connection.execute(
-                f"SELECT key, data FROM series WHERE changed > ? {newest}", (since, most["series"])
-            )
+                f"SELECT key, data FROM series WHERE {newest}", (since, most["series"])
+            ).fetchall()
             workers = connection.execute("SELECT * FROM worker ORDER BY since")
             complete_since = evicted_until(connection)
             ((oldest,),) = connection.execute(
@@ -389,39 +249,18 @@ class History:
                 "number": number,
                 "run": run,
                 "oldest": oldest,
-                "overview": overview(connection, number, complete_since),
-                "traces": [_summary_from_row(row) for row in reversed(traces.fetchall())],
-                "kept": [_summary_from_row(row) for row in reversed(kept.fetchall())],
-                "logs": [(each, unpack_log(data)) for each, data in reversed(logs.fetchall())],
-                "series": [(key, json.loads(data)) for key, data in reversed(series.fetchall())],
+                "overview": overview(connection, number - RETENTION_MS, complete_since),
+                "traces": traces[::-1],
+                "kept": kept[::-1],
+                "logs": [(row_id, unpack_log(data)) for row_id, data in reversed(logs)],
+                "series": [(key, json.loads(data)) for key, data in reversed(series)],
                 "workers": [dict(zip(_WORKER_COLUMNS, row, strict=True)) for row in workers],
             }
 
     def trace(self, trace_id: str) -> dict[str, Any] | None:
         """Return a trace with its spans and log records, or None if it is not stored."""
         with connected(self.file) as connection:
-            displayed = _load_for_display(connection, trace_id)
-            logs = connection.execute(
-                "SELECT data FROM log WHERE trace = ? ORDER BY id LIMIT 500", (trace_id,)
-            ).fetchall()
-            listed = connection.execute(
-                f"SELECT name, about, failure, {LOGGED_FAILURE} FROM trace WHERE id = ?",
-                (trace_id,),
-            ).fetchone()
-            possible_cause = _is_possible_cause(connection, trace_id)
-        if displayed is None:
-            return None
-        name, about, failure, logged = listed or (displayed["name"], "", "", None)
-        return {
-            **displayed,
-            "name": name,
-            "about": about,
-            "failure": failure,
-            "possible_cause": possible_cause,
-            "logged": logged,
-            # Log records arrive in batches, one logger at a time, so they may be out of order.
-            "logs": sorted((unpack_log(data) for (data,) in logs), key=lambda each: each["at"]),
-        }
+            return load_trace(connection, trace_id)
 
     def in_common(self, trace_id: str) -> list[dict[str, Any]]:
         """Return attribute values that are typical of requests with the same failure."""
@@ -439,27 +278,27 @@ class History:
         """
         with connected(self.file) as connection:
             apply_filter(connection, only)
-            equal = requests_with_same_failure(connection, trace_id)
-        ids = [None, *(each for each, _, _ in equal), None]
-        if trace_id not in ids:
+            newest_first = requests_with_same_failure(connection, trace_id)
+        trace_ids = [request.trace_id for request in newest_first]
+        if trace_id not in trace_ids:
             return None
-        at = ids.index(trace_id)
+        index = trace_ids.index(trace_id)
         return {
-            "number": len(equal) + 1 - at,
-            "count": len(equal),
-            "since": equal[-1][2],
-            "newer": ids[at - 1],
-            "older": ids[at + 1],
+            "number": len(trace_ids) - index,
+            "count": len(trace_ids),
+            "since": newest_first[-1].started_at_ms,
+            "newer": trace_ids[index - 1] if index > 0 else None,
+            "older": trace_ids[index + 1] if index + 1 < len(trace_ids) else None,
         }
 
     def changes(self) -> list[dict[str, Any]]:
         """Return each service's regressions since its last deploy or restart, or yesterday."""
         with connected(self.file) as connection:
-            services = changes(connection, time.time_ns() // 1_000_000)
+            services = changes(connection, _now_ms())
             for service in services:
                 for change in service["changes"]:
                     if change["kind"] in ("new", "gone"):
-                        change["possible_cause"] = _is_possible_cause(connection, change["trace"])
+                        change["possible_cause"] = has_possible_cause(connection, change["trace"])
         return services
 
     def choices(self) -> list[dict[str, Any]]:
@@ -471,24 +310,20 @@ class History:
         """Return each route's request count, error count and latency over the last hour."""
         with connected(self.file) as connection:
             apply_filter(connection, only)
-            return routes(connection, time.time_ns() // 1_000_000, evicted_until(connection))
+            since = max(_now_ms() - RETENTION_MS, evicted_until(connection))
+            return route_statistics(connection, since)
 
     def metric(self, name: str) -> list[tuple[str, dict[str, Any]]]:
         """Return a metric's series as (key, data) pairs, with the chart points in `history`."""
         with connected(self.file) as connection:
             rows = connection.execute(
-                "SELECT id, key, data FROM series WHERE name = ? ORDER BY key LIMIT 100", (name,)
+                "SELECT id, key, data FROM series WHERE name = ? ORDER BY key LIMIT ?",
+                (name, _MAX_SERIES_PER_METRIC),
             ).fetchall()
             return [
-                (key, {**json.loads(data), "history": self._chart_points(connection, number)})
-                for number, key, data in rows
+                (key, {**json.loads(data), "history": _load_chart_points(connection, series_id)})
+                for series_id, key, data in rows
             ]
-
-    def _chart_points(self, connection: sqlite3.Connection, series: int) -> list[float | None]:
-        samples = connection.execute(
-            "SELECT value FROM sample WHERE series = ? ORDER BY at", (series,)
-        )
-        return [value for (value,) in samples]
 
     def search(
         self,
@@ -512,50 +347,24 @@ class History:
         """
         with connected(self.file) as connection:
             apply_filter(connection, only)
-            found = search(connection, text, cursor=begin, limit=most, timeout=seconds)
+            matches = search(connection, text, cursor=begin, limit=most, timeout=seconds)
             logs = [
-                (number, unpack_log(data))
-                for number in found.logs
-                for (data,) in connection.execute("SELECT data FROM log WHERE id = ?", (number,))
+                (row_id, unpack_log(data))
+                for row_id in matches.logs
+                for (data,) in connection.execute("SELECT data FROM log WHERE id = ?", (row_id,))
             ]
             traces = [
-                _summary_from_row(row)
-                for trace_id in dict.fromkeys((text.strip(), *found.traces))
-                for row in connection.execute(f"{_SELECT_SUMMARIES} WHERE id = ?", (trace_id,))
+                summary
+                for trace_id in dict.fromkeys((text.strip(), *matches.traces))
+                for summary in load_summaries(connection, "id = ?", trace_id)
             ]
-        return {"traces": traces, "logs": logs, "rest": found.rest}
+        return {"traces": traces, "logs": logs, "rest": matches.rest}
 
 
-def _load_for_display(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
-    """Load a trace with the spans that the page displays, or return None if it is not stored."""
-    folded = connection.execute(
-        "SELECT data FROM folded JOIN trace ON id = folded.trace"
-        " WHERE id = ? AND folded.count = trace.count",
-        (trace_id,),
-    ).fetchone()
-    if folded is not None:
-        return dict(json.loads(folded[0]))
-    parts = connection.execute(
-        "SELECT data FROM spans WHERE trace = ? ORDER BY id", (trace_id,)
-    ).fetchall()
-    spans = {span["id"]: span for (data,) in parts for span in outline_spans(data)}
-    return shapes.trace(trace_id, spans.values(), expand_outline) if spans else None
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
 
 
-def _summary_from_row(row: tuple[Any, ...]) -> dict[str, Any]:
-    *columns, handled, possible_cause = row
-    summary = dict(zip(_SUMMARY_COLUMNS.split(", "), columns, strict=True))
-    start, end, sender = (summary.pop(column) for column in ("start", "end", "sender"))
-    return {
-        **summary,
-        "handled": bool(handled),
-        "possible_cause": bool(possible_cause),
-        "from": sender,
-        "at": start // 1_000_000,
-        "took": end - start,
-    }
-
-
-def _is_possible_cause(connection: sqlite3.Connection, trace_id: str) -> bool:
-    query = f"SELECT 1 FROM trace WHERE id = ? AND {IS_POSSIBLE_CAUSE}"
-    return connection.execute(query, (trace_id,)).fetchone() is not None
+def _load_chart_points(connection: sqlite3.Connection, series_id: int) -> list[float | None]:
+    rows = connection.execute("SELECT value FROM sample WHERE series = ? ORDER BY at", (series_id,))
+    return [value for (value,) in rows]

@@ -3,9 +3,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.web.history.failure_overview import cause_in, without_numbers
+from heliograph.web.history.fingerprints import mask_numbers, parse_cause
+from heliograph.web.history.packing import pack_log
 from heliograph.web.history.summaries import format_exception
 
 if TYPE_CHECKING:
@@ -20,32 +21,50 @@ LOGGED_FAILURE: Final = (
 """SQL: the last exception that was logged in the trace of a `trace` row, or NULL."""
 
 
-def describe_logged_exception(record: Mapping[str, Any]) -> tuple[str, str, str, int] | None:
-    """Return the text, fingerprint, source location and time of an error record's exception."""
+class LoggedException(NamedTuple):
+    """The exception in an error record."""
+
+    text: str
+    fingerprint: str
+    location: str
+    logged_at_ms: int
+
+
+class LogRow(NamedTuple):
+    """A log record in the form in which it is stored."""
+
+    severity: int
+    trace_id: str | None
+    packed: str
+    exception: LoggedException | None
+
+    @classmethod
+    def from_record(cls, record: Mapping[str, Any]) -> LogRow:
+        """Encode a log record in the format of `panels.display_data`."""
+        return cls(record["severity"], record["trace"], pack_log(record), _find_exception(record))
+
+
+def _find_exception(record: Mapping[str, Any]) -> LoggedException | None:
     # heliograph exports the exception of a span as an event, which the span already accounts for.
     if record["severity"] < ERROR_SEVERITY or record["name"].endswith(".exception"):
         return None
-    if not (failure := format_exception(record["attributes"])):
+    if not (text := format_exception(record["attributes"])):
         return None
-    reason, place = cause_in(record["attributes"]) or (without_numbers(failure), "")
-    return failure, reason, place, record["at"]
+    fingerprint, location = parse_cause(record["attributes"]) or (mask_numbers(text), "")
+    return LoggedException(text, fingerprint, location, record["at"])
 
 
-def put_logs(
-    connection: sqlite3.Connection,
-    rows: Iterable[tuple[int, str | None, str, tuple[object, ...] | None]],
-    changed: int,
-) -> None:
-    """Store log records, each as its severity, trace ID, packed data and logged exception."""
-    for severity, trace_id, data, exception in rows:
+def put_logs(connection: sqlite3.Connection, rows: Iterable[LogRow], changed: int) -> None:
+    """Store log records and their exceptions under a change number."""
+    for row in rows:
         inserted = connection.execute(
             "INSERT INTO log (changed, severity, trace, data) VALUES (?, ?, ?, ?)",
-            (changed, severity, trace_id, data),
+            (changed, row.severity, row.trace_id, row.packed),
         )
-        if exception is not None:
+        if row.exception is not None:
             connection.execute(
                 "INSERT OR REPLACE INTO logged_exception VALUES (?, ?, ?, ?, ?, ?, ?)",
-                (inserted.lastrowid, changed, trace_id, *exception),
+                (inserted.lastrowid, changed, row.trace_id, *row.exception),
             )
             # An open page may already list the request, and has to fetch it again.
-            connection.execute("UPDATE trace SET changed = ? WHERE id = ?", (changed, trace_id))
+            connection.execute("UPDATE trace SET changed = ? WHERE id = ?", (changed, row.trace_id))

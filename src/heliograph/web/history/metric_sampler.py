@@ -15,7 +15,7 @@ from heliograph.metrics.points import HistogramPoint, NumberPoint
 from heliograph.metrics.quantiles import explicit, exponential, quantile
 from heliograph.otel.libraries.library_points import library_points
 from heliograph.otel.libraries.prometheus_metrics import prometheus_client_points
-from heliograph.web.history.history import Series
+from heliograph.web.history.batches import Series
 from heliograph.web.panels import display_data as shapes
 
 if TYPE_CHECKING:
@@ -62,8 +62,8 @@ class MetricSampler:
             buckets = _extract_buckets(point)
             self._last[key] = (point.time, buckets)
             data |= {"count": point.count, "max": shapes.finite(point.max)}
-            for each, fraction in _QUANTILES.items():
-                data[each] = shapes.finite(quantile(buckets, fraction, point.min, point.max))
+            for label, fraction in _QUANTILES.items():
+                data[label] = shapes.finite(quantile(buckets, fraction, point.min, point.max))
             return Series(data, quantile(_bucket_deltas(buckets, before), 0.95))
         data["value"] = shapes.finite(point.value)
         if instrument_of(metric.definition) != "counter":
@@ -96,7 +96,7 @@ def _extract_buckets(point: HistogramPoint | ExponentialPoint) -> list[Bucket]:
 
 def _bucket_deltas(buckets: Sequence[Bucket], before: Sequence[Bucket] | None) -> Sequence[Bucket]:
     """Return the increase of each bucket, or the full counts if the histogram was reset."""
-    known = {(low, high): count for low, high, count in before or ()}
-    if any(known.get((low, high), 0) > count for low, high, count in buckets):
+    previous = {(low, high): count for low, high, count in before or ()}
+    if any(previous.get((low, high), 0) > count for low, high, count in buckets):
         return buckets
-    return [(low, high, count - known.get((low, high), 0)) for low, high, count in buckets]
+    return [(low, high, count - previous.get((low, high), 0)) for low, high, count in buckets]

@@ -18,8 +18,11 @@ if TYPE_CHECKING:
 
 # If a trace contains several requests, the one with the highest weight determines its outcome. A
 # failed job outweighs the request that enqueued it, because the job is not listed separately.
-_WEIGHT_REDIS_COMMAND, _WEIGHT_STANDALONE_CALL = -2, -1
-_WEIGHT_NON_ROOT, _WEIGHT_ROOT, _WEIGHT_FAILED_JOB = range(3)
+_WEIGHT_REDIS_COMMAND: Final = -2
+_WEIGHT_STANDALONE_CALL: Final = -1
+_WEIGHT_NON_ROOT: Final = 0
+_WEIGHT_ROOT: Final = 1
+_WEIGHT_FAILED_JOB: Final = 2
 
 FAILED: Final = f"""CASE WHEN errors > 0 THEN coalesce((SELECT failed FROM verdict
     WHERE trace = id AND weight >= 0), id NOT IN (SELECT trace FROM verdict
@@ -53,12 +56,12 @@ STATUS: Final = ("http.response.status_code", "http.status_code")
 _DATABASE_ATTRIBUTES: Final = ("db.system.name", "db.system")
 _CLIENT_CALL_ATTRIBUTES: Final = (*_DATABASE_ATTRIBUTES, *METHOD_ATTRIBUTES)
 _MAX_TARGET_LENGTH: Final = 196
-_UNNAMED: Final = (None, None, None)
 # Behind an instrumented caller, all requests have the same weight. A request that starts during a
 # request to another service is a downstream call and is ignored. Among the rest, the first failed
 # request wins, or else the first request.
 _PUT_OUTCOME: Final = """
-INSERT INTO verdict VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)
+INSERT INTO verdict VALUES (:trace, :weight, :failed, :began, :took, :service,
+    :failed_name, :failed_about, :failed_sender)
 ON CONFLICT (trace) DO UPDATE SET
     (weight, failed, began, took, service, failed_name, failed_about, failed_sender) = (
         excluded.weight, excluded.failed, excluded.began, excluded.took, excluded.service,
@@ -92,14 +95,11 @@ def put_outcomes(
     The traces must already be stored under the change number `changed`.
     """
     _put_background(connection, traces, changed)
-    connection.executemany(
-        _PUT_OUTCOME,
-        (
-            (trace_id, *_outcome_row(each))
-            for trace_id, spans in traces.items()
-            for each in [*filter(is_request, spans)] or filter(_is_client_call, spans)
-        ),
-    )
+    rows: list[dict[str, object]] = []
+    for trace_id, spans in traces.items():
+        candidates = list(filter(is_request, spans)) or filter(_is_client_call, spans)
+        rows += [_outcome_row(trace_id, span) for span in candidates]
+    connection.executemany(_PUT_OUTCOME, rows)
     connection.execute(_NAME_BY_FAILED, (changed,))
     connection.execute(_UNMARK_SLOW_POLLS, (changed,))
 
@@ -111,8 +111,8 @@ def _put_background(
     served: list[tuple[str]] = []
     services: set[str] = set()
     for trace_id, spans in traces.items():
-        roots = [*filter(is_request, spans)]
-        if entries := [*filter(_is_entry, roots)]:
+        roots = list(filter(is_request, spans))
+        if entries := list(filter(_is_entry, roots)):
             served.append((trace_id,))
             services.update(map(_service_of, entries))
         elif roots and not _is_client_call(roots[0]):
@@ -127,7 +127,7 @@ def _put_background(
             )
     connection.executemany("DELETE FROM background WHERE trace = ?", served)
     connection.executemany(
-        "INSERT OR REPLACE INTO serving VALUES (?, ?)", [(each, changed) for each in services]
+        "INSERT OR REPLACE INTO serving VALUES (?, ?)", [(service, changed) for service in services]
     )
 
 
@@ -158,13 +158,19 @@ def _is_redis_command(span: Mapping[str, Any]) -> bool:
     return any(span["attributes"].get(key) == "redis" for key in _DATABASE_ATTRIBUTES)
 
 
-def _outcome_row(request: Mapping[str, Any]) -> tuple[object, ...]:
-    failed, sender = request["status"] == "error", request["from"]
-    identity = (
-        (request["name"], describe_request(request["attributes"]), sender) if failed else _UNNAMED
-    )
-    service = _service_of(request)
-    return _get_weight(request), failed, request["start"], request["took"], service, *identity
+def _outcome_row(trace_id: str, request: Mapping[str, Any]) -> dict[str, object]:
+    failed = request["status"] == "error"
+    return {
+        "trace": trace_id,
+        "weight": _get_weight(request),
+        "failed": failed,
+        "began": request["start"],
+        "took": request["took"],
+        "service": _service_of(request),
+        "failed_name": request["name"] if failed else None,
+        "failed_about": describe_request(request["attributes"]) if failed else None,
+        "failed_sender": request["from"] if failed else None,
+    }
 
 
 def describe_request(attributes: Mapping[str, Any]) -> str:
@@ -221,6 +227,6 @@ def _was_cancelled(span: Mapping[str, Any]) -> bool:
     attributes = span["attributes"]
     if any(str(attributes.get(key)).startswith("5") for key in STATUS):
         return False
-    raised = (each["attributes"].get("exception.type") for each in reversed(span["events"]))
+    raised = (event["attributes"].get("exception.type") for event in reversed(span["events"]))
     kind = next(filter(None, raised), None) or attributes.get("error.type")
     return str(kind).rpartition(".")[2] in _CANCELLATIONS

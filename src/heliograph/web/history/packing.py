@@ -42,15 +42,15 @@ def escape_surrogates(data: Any) -> Any:
 def pack_spans(spans: Sequence[Mapping[str, Any]]) -> bytes:
     """Serialize and compress the spans of one trace."""
     header = [
-        [*(each[key] for key in _SPAN_HEADER), [event["at"] for event in each["events"]]]
-        for each in spans
+        [*(span[key] for key in _SPAN_HEADER), [event["at"] for event in span["events"]]]
+        for span in spans
     ]
     content = [
         [
-            *(each[key] for key in _SPAN_CONTENT),
-            [[event["name"], event["attributes"]] for event in each["events"]],
+            *(span[key] for key in _SPAN_CONTENT),
+            [[event["name"], event["attributes"]] for event in span["events"]],
         ]
-        for each in spans
+        for span in spans
     ]
     return zlib.compress(f"{as_json(header)}\n{as_json(content)}".encode(), 1)
 
@@ -63,25 +63,27 @@ def outline_spans(data: bytes) -> Iterator[dict[str, Any]]:
     """
     lines = map(_iter_json_items, zlib.decompress(data).decode().split("\n"))
     for (header, header_text), (content, content_text) in zip(*lines, strict=True):
+        span_id, parent_id, sender, start, duration, is_retry, _links, _event_times = header
+        name, kind, status, _message, attributes, _events = content
         yield {
-            "id": header[0],
-            "parent": header[1],
-            "from": header[2],
-            "start": header[3],
-            "took": header[4],
-            "retry": header[5],
-            "name": content[0],
-            "status": content[2],
-            "about": header_text,
-            "told": content_text,
-            **describe_call(content[1], content[4]),
+            "id": span_id,
+            "parent": parent_id,
+            "from": sender,
+            "start": start,
+            "took": duration,
+            "retry": is_retry,
+            "name": name,
+            "status": status,
+            "packed_header": header_text,
+            "packed_content": content_text,
+            **describe_call(kind, attributes),
         }
 
 
 def _iter_json_items(array: str) -> Iterator[tuple[Any, str]]:
     """Yield each item of a compact JSON array together with its source text."""
-    start, last = 1, len(array) - 1
-    while start < last:
+    start = 1  # after the opening bracket
+    while start < len(array) - 1:
         item, end = _decode(array, start)
         yield item, array[start:end]
         start = end + 1
@@ -89,7 +91,8 @@ def _iter_json_items(array: str) -> Iterator[tuple[Any, str]]:
 
 def expand_outline(outline: Mapping[str, Any]) -> dict[str, Any]:
     """Expand an outline into a complete span with attributes and events."""
-    (*header, times), (*content, events) = json.loads(outline["about"]), json.loads(outline["told"])
+    *header, times = json.loads(outline["packed_header"])
+    *content, events = json.loads(outline["packed_content"])
     span: dict[str, Any] = dict(zip(_SPAN_FIELDS, header + content, strict=True))
     span["events"] = [
         {"at": at, "name": name, "attributes": attributes}

@@ -42,13 +42,13 @@ def fields_of(spans: Sequence[Mapping[str, Any]], named: Collection[str] = ()) -
     """
     custom = {
         name: value
-        for each in spans
-        if is_request(each)
-        for name, value in each["attributes"].items()
+        for span in spans
+        if is_request(span)
+        for name, value in span["attributes"].items()
         if isinstance(value, str | int | float) and _is_application_field(name)
     }
     fields = dict(list(custom.items())[:_MAX_FIELDS_PER_REQUEST])
-    for attributes in (each["attributes"] for each in spans):
+    for attributes in (span["attributes"] for span in spans):
         fields |= {name: attributes[name] for name in named if name in attributes}
     return {name: str(value)[:_MAX_VALUE_LENGTH] for name, value in fields.items()}
 

@@ -3,28 +3,30 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.web.history.outcomes import CANCELLED, STATUS, describe_request
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+MAX_FAILURE_LENGTH: Final = 200
+
 
 def summarize(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """Build a trace's summary row from the spans in one batch, except for its failure."""
-    known = {each["id"] for each in spans}
-    roots = [each for each in spans if each["parent"] not in known] or spans
-    first = min(roots, key=lambda each: (each["parent"] is not None, each["start"]))
+    span_ids = {span["id"] for span in spans}
+    roots = [span for span in spans if span["parent"] not in span_ids] or spans
+    first = min(roots, key=lambda span: (span["parent"] is not None, span["start"]))
     return {
         "id": trace_id,
-        "start": min(each["start"] for each in spans),
-        "end": max(each["start"] + each["took"] for each in spans),
+        "start": min(span["start"] for span in spans),
+        "end": max(span["start"] + span["took"] for span in spans),
         "rooted": first["parent"] is None,
         "name": first["name"],
         "sender": first["from"],
-        "errors": sum(each["status"] == "error" for each in spans),
-        "retries": sum(each["retry"] for each in spans),
+        "errors": sum(span["status"] == "error" for span in spans),
+        "retries": sum(span["retry"] for span in spans),
         "count": len(spans),
         "about": describe_request(first["attributes"]),
     }
@@ -34,13 +36,14 @@ def format_exception(attributes: Mapping[str, Any]) -> str:
     """Return "type: message" from an event's or log record's attributes, or an empty string."""
     if "exception.type" not in attributes:
         return ""
-    return f"{attributes['exception.type']}: {attributes.get('exception.message', '')}"[:200]
+    text = f"{attributes['exception.type']}: {attributes.get('exception.message', '')}"
+    return text[:MAX_FAILURE_LENGTH]
 
 
 def _last_exception(span: Mapping[str, Any]) -> str:
     """Return a span's last exception. Earlier ones may have been recorded and handled."""
-    found = (format_exception(each["attributes"]) for each in reversed(span["events"]))
-    return next(filter(None, found), "")
+    texts = (format_exception(event["attributes"]) for event in reversed(span["events"]))
+    return next(filter(None, texts), "")
 
 
 def describe_failure(span: Mapping[str, Any]) -> str:
@@ -51,4 +54,4 @@ def describe_failure(span: Mapping[str, Any]) -> str:
         return raised
     attributes = span["attributes"]
     reasons = (span["message"], *(attributes.get(key) for key in ("error.type", *STATUS)))
-    return str(next(filter(None, reasons), ""))[:200]
+    return str(next(filter(None, reasons), ""))[:MAX_FAILURE_LENGTH]

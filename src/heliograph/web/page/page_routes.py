@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.metrics.shared.directory import DirectoryError
 from heliograph.web.history.deploys import has_exited
-from heliograph.web.history.failure_overview import is_bare_status
+from heliograph.web.history.fingerprints import is_bare_status
 from heliograph.web.panels import versioned_file_routes
 from heliograph.web.panels.display_data import failed_code
 from heliograph.web.routes import HEADERS, Response
