@@ -157,6 +157,23 @@ def test_json_may_have_keys_and_names_of_its_time() -> None:
     assert (span.kind, span.span_id) == ("client", "0a")
 
 
+def decode_json_spans(*spans):
+    document = {"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}
+    return decode("traces", json.dumps(document).encode(), "json").spans
+
+
+def test_lone_surrogate_in_json_is_replaced():
+    spans = decode_json_spans({"name": "half \ud83d"}, {"name": "whole 😀"})
+
+    assert [span.name for span in spans] == ["half \ufffd", "whole 😀"]
+
+
+def test_parent_id_with_a_snake_case_key_is_hexadecimal():
+    (span,) = decode_json_spans({"parent_span_id": "00f067aa0ba902b7"})
+
+    assert span.parent_id == "00f067aa0ba902b7"
+
+
 @pytest.mark.parametrize("encoding", ["protobuf", "json"])
 def test_empty_request_is_valid(encoding: Encoding) -> None:
     assert decode("traces", b"{}" if encoding == "json" else b"", encoding) == Batch()
@@ -172,7 +189,7 @@ def test_empty_request_is_valid(encoding: Encoding) -> None:
         (b"null", "json"),
         (b'{"resourceSpans": 5}', "json"),
         (b'{"resourceSpans": [{"scopeSpans": [{"spans": [{"traceId": "xyz"}]}]}]}', "json"),
-        (b'{"resourceSpans": [{"scopeSpans": [{"spans": [{"name": "\\ud800"}]}]}]}', "json"),
+        (b'{"resourceSpans": [{"scopeSpans": [{"spans": [{"kind": 1e400}]}]}]}', "json"),
         (b"\xff", "json"),
         (b"[" * 100_000, "json"),
         (b'{"a":' * 100_000, "json"),

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import math
 import time
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -315,6 +316,48 @@ def test_of_a_series_the_latest_is_shown_and_services_are_apart() -> None:
         ("till", ["5"]),
     ]
     assert viewer.rest() == []
+
+
+def printed_values(*metrics):
+    """Receive each metric in a separate batch, and return the values in the table."""
+    viewer = Viewer()
+    for metric in metrics:
+        viewer.add(Batch(metrics=(metric,)), 0)
+    return [row[2] for table in viewer.rest() for row in table.rows]
+
+
+def test_every_delta_of_a_series_is_printed():
+    first = build_metric(replace(build_number_point(5), time=1), temporality="delta")
+    second = build_metric(replace(build_number_point(7), time=2), temporality="delta")
+
+    assert printed_values(first, second) == ["5", "7"]
+
+
+def test_totals_of_workers_with_the_same_resource_are_all_printed():
+    first = build_metric(replace(build_number_point(5), start=1))
+    second = build_metric(replace(build_number_point(7), start=2))
+
+    assert printed_values(first, second) == ["5", "7"]
+
+
+def test_series_that_only_differ_in_a_redacted_value_are_all_printed():
+    metric = build_metric(build_number_point(5, token="a"), build_number_point(7, token="b"))
+
+    assert printed_values(metric) == ["5", "7"]
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [(123456.0, "123456"), (-9999.7, "-10000"), (12.3456, "12.35"), (1e300, "1e+300")],
+)
+def test_float_keeps_all_digits_before_the_decimal_point(value, expected):
+    assert printed_values(build_metric(build_number_point(value))) == [expected]
+
+
+def test_histogram_with_an_invalid_scale_is_printed_without_quantiles():
+    point = replace(build_exponential_point(), scale=-2000)
+
+    assert printed_values(build_metric(point, kind="exponential_histogram")) == ["count 0"]
 
 
 def test_metrics_that_never_stop_are_shown_meanwhile() -> None:

@@ -22,6 +22,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2_grpc import TraceS
 from heliograph.apps.collect import Address, Batch, BusyError, Receiver
 from heliograph.apps.collect.http_server import OtlpHttpServer
 from heliograph.apps.collect.intake import Intake
+from tests.support.http_client import http_request
 from tests.support.otlp_samples import logs_request, metrics_request, traces_request
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
@@ -474,3 +475,19 @@ def test_data_of_a_disconnected_sender_is_processed(receiver: Receiver, taker: T
 
     assert receiver.drain(60)
     assert len(taker.batches) == 5
+
+
+def test_callback_exception_is_counted_for_both_protocols(caplog):
+    def fail(_batch):
+        raise LookupError("broken callback")
+
+    with (
+        Receiver(fail, grpc=LOOPBACK) as receiver,
+        grpc.insecure_channel(str(receiver.grpc)) as channel,
+    ):
+        assert call(channel, BODY) == grpc.StatusCode.INTERNAL
+        url = f"http://{receiver.http}/v1/traces"
+        assert http_request(url, body=BODY, headers=PROTOBUF).status == 500
+
+    assert receiver.intake.refused == {500: 2}
+    assert caplog.text.count("LookupError: broken callback") == 2

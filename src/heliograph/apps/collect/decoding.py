@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from google.protobuf import json_format
@@ -67,7 +68,10 @@ _RESPONSES: Final = {
     "metrics": ExportMetricsServiceResponse,
     "logs": ExportLogsServiceResponse,
 }
-_ID_KEYS: Final = frozenset({"traceId", "spanId", "parentSpanId", "trace_id", "span_id"})
+_ID_KEYS: Final = frozenset(
+    {"traceId", "spanId", "parentSpanId", "trace_id", "span_id", "parent_span_id"}
+)
+_LONE_SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _KINDS: Final = ("unspecified", "internal", "server", "client", "producer", "consumer")
 _STATUSES: Final = ("unset", "ok", "error")
 _TEMPORALITIES: Final[tuple[Temporality, ...]] = ("unspecified", "delta", "cumulative")
@@ -91,10 +95,18 @@ def decode(signal: Signal, body: bytes, encoding: Encoding) -> Batch:
     request: Any = _REQUESTS[signal]()
     try:
         if encoding == "json":
-            json_format.ParseDict(_with_base64_ids(json.loads(body)), request, True)
+            json_format.ParseDict(
+                _to_protobuf_json(json.loads(body)), request, ignore_unknown_fields=True
+            )
         else:
             request.ParseFromString(body)
-    except (DecodeError, json_format.ParseError, ValueError, RecursionError) as error:
+    except (
+        DecodeError,
+        json_format.ParseError,
+        ValueError,
+        OverflowError,
+        RecursionError,
+    ) as error:
         msg = f"the body is not a valid {type(request).__name__} in {encoding}: {error}"
         raise MalformedError(msg) from error
     if signal == "traces":
@@ -115,22 +127,28 @@ def success_response_body(signal: Signal, encoding: Encoding) -> bytes:
     return b"{}" if encoding == "json" else response.SerializeToString()
 
 
-def _with_base64_ids(document: Any) -> dict[str, Any]:
-    """Convert hexadecimal IDs in place to the base64 that protobuf's JSON parser expects."""
+def _to_protobuf_json(document: Any) -> dict[str, Any]:
+    """Adapt an OTLP/JSON document in place to protobuf's JSON parser.
+
+    The parser expects IDs in base64. It would also reject the whole request for one lone
+    surrogate, which JavaScript sends if it truncates a string in the middle of an emoji.
+    """
     if not isinstance(document, dict):
         msg = "expected a JSON object"
         raise MalformedError(msg)
-    rest: list[Any] = [document]
-    while rest:
-        each = rest.pop()
-        if isinstance(each, list):
-            rest.extend(each)
-        elif isinstance(each, dict):
-            for key, value in each.items():
-                if key in _ID_KEYS and isinstance(value, str):
-                    each[key] = base64.b64encode(bytes.fromhex(value)).decode()
-                else:
-                    rest.append(value)
+    pending: list[Any] = [document]
+    while pending:
+        node = pending.pop()
+        if isinstance(node, list):
+            pending.extend(node)
+        elif isinstance(node, dict):
+            for key, value in node.items():
+                if not isinstance(value, str):
+                    pending.append(value)
+                elif key in _ID_KEYS:
+                    node[key] = base64.b64encode(bytes.fromhex(value)).decode()
+                elif not value.isascii():
+                    node[key] = _LONE_SURROGATE.sub("\N{REPLACEMENT CHARACTER}", value)
     return document
 
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
@@ -31,6 +32,8 @@ _WORKER_THREADS: Final = 4
 # gRPC rejects oversized messages without notifying us, so they would not be counted. Its limit is
 # therefore set to a multiple of ours.
 _GRPC_LIMIT_FACTOR: Final = 4
+
+_log: Final = logging.getLogger("heliograph")
 
 
 class OtlpGrpcServer:
@@ -87,6 +90,11 @@ def _export_handler(
         except BusyError:
             intake.refuse(HTTPStatus.SERVICE_UNAVAILABLE, f"gRPC {signal}", "busy")
             context.abort(grpc.StatusCode.UNAVAILABLE, "busy; try again")
+        except Exception:  # noqa: BLE001 - the callback may raise anything
+            _log.exception("Unhandled exception while serving a gRPC request")
+            message = "see the server's log"
+            intake.refuse(HTTPStatus.INTERNAL_SERVER_ERROR, f"gRPC {signal}", message)
+            context.abort(grpc.StatusCode.INTERNAL, message)
         return success_response_body(signal, "protobuf")
 
     return export

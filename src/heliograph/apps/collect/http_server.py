@@ -236,7 +236,10 @@ class OtlpHttpServer:
         regardless of the protocol that each of them uses.
         """
         if self._grpc is None:
-            reason = 'the client uses gRPC, which requires pip install "heliograph[otel-grpc]"'
+            reason = (
+                "the client uses gRPC, which is not enabled on this host; set --grpc, which "
+                'requires pip install "heliograph[otel-grpc]"'
+            )
             self._intake.refuse(HTTPStatus.HTTP_VERSION_NOT_SUPPORTED, "a connection", reason)
             return
         responses, server = await asyncio.open_connection(self._connect_host, self._grpc)

@@ -17,7 +17,7 @@ from heliograph.apps.collect.traces import FlushDelays, Traces
 from heliograph.catalog.redaction import Secrets
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Hashable, Iterator
 
     from heliograph.apps.collect.model import Batch, Metric, Point, Source
     from heliograph.apps.collect.terminal_text import Line
@@ -51,23 +51,24 @@ class Viewer:
         self._delays = delays or FlushDelays()
         self._traces = Traces(self._delays, capacity)
         self._capacity = capacity
-        self._series: dict[tuple[str, ...], tuple[Metric, Point]] = {}
+        self._series: dict[Hashable, tuple[Metric, Point]] = {}
         self._first = self._last = 0.0
 
     def add(self, batch: Batch, now: float) -> list[View]:
         """Add a batch and return the views to print immediately."""
+        # The keys come first, because different series may look the same after redaction.
+        keys = [_row_key(metric, point) for metric, point in _points(batch)]
         batch = redact_batch(batch, _SECRETS)
         for span in batch.spans:
             self._traces.add(span, now)
         views: list[View] = []
-        for metric in batch.metrics:
-            for point in metric.points:
-                if not self._series:
-                    self._first = now
-                self._last = now
-                self._series[_series(metric, point)] = (metric, point)
-                if len(self._series) >= self._capacity:
-                    views.extend(self._rows())
+        for key, (metric, point) in zip(keys, _points(batch), strict=True):
+            if not self._series:
+                self._first = now
+            self._last = now
+            self._series[key] = (metric, point)
+            if len(self._series) >= self._capacity:
+                views.extend(self._rows())
         if batch.logs:
             views.append(LineBlock(tuple(log_line(log) for log in batch.logs)))
         return views
@@ -98,13 +99,21 @@ class Viewer:
             yield MetricsTable(service, tuple(sorted(rows)))
 
 
-def _series(metric: Metric, point: Point) -> tuple[str, ...]:
-    source = metric.source
+def _points(batch: Batch) -> Iterator[tuple[Metric, Point]]:
+    return ((metric, point) for metric in batch.metrics for point in metric.points)
+
+
+def _row_key(metric: Metric, point: Point) -> Hashable:
+    """Return a key that a point only shares with the earlier points that it supersedes."""
     return (
-        repr(sorted(source.resource.items())),
-        source.scope.name,
+        repr(sorted(metric.source.resource.items())),
+        metric.source.scope.name,
         metric.name,
         repr(sorted(point.attributes.items())),
+        # Workers may have identical resources, but their totals start at different times.
+        None if metric.kind == "gauge" else point.start,
+        # A delta adds to the previous one instead of replacing it.
+        point.time if metric.temporality == "delta" else None,
     )
 
 
@@ -113,9 +122,8 @@ def json_objects(batch: Batch) -> Iterator[dict[str, Any]]:
     batch = redact_batch(batch, _SECRETS)
     for span in batch.spans:
         yield {"kind": "span", **_fields(span), **_source(span.source)}
-    for metric in batch.metrics:
-        for point in metric.points:
-            yield {"kind": "point", **_fields(metric), **_point(point), **_source(metric.source)}
+    for metric, point in _points(batch):
+        yield {"kind": "point", **_fields(metric), **_point(point), **_source(metric.source)}
     for log in batch.logs:
         yield {"kind": "log", **_fields(log), **_source(log.source)}
 

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from heliograph.apps.collect.model import HistogramPoint
 from heliograph.metrics import quantiles
@@ -11,11 +11,16 @@ from heliograph.metrics import quantiles
 if TYPE_CHECKING:
     from heliograph.apps.collect.model import ExponentialPoint
 
+_MIN_SCALE: Final = -10
+"""At this scale, one bucket already covers every float above 1."""
+
 
 def quantile(point: HistogramPoint | ExponentialPoint, q: float) -> float | None:
     """Estimate a quantile from 0 to 1, as `heliograph.metrics.quantiles.quantile` does."""
     if isinstance(point, HistogramPoint):
         buckets = quantiles.explicit(point.bounds, point.bucket_counts)
+    elif point.scale < _MIN_SCALE:
+        return None
     else:
         buckets = quantiles.exponential(
             point.scale,
