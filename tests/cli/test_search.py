@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import functools
 import json
+import re
 import tempfile
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -194,3 +196,37 @@ def test_requests_of_a_pytest_run_are_not_found_outside_of_it(run_cli, workdir, 
     monkeypatch.delenv("PYTEST_VERSION")
 
     assert run_cli("search").exit_code == ExitCode.UNREACHABLE
+
+
+def test_log_record_of_an_unsampled_request_is_found(run_cli, workdir):
+    logs = [
+        samples.build_log(body="refund denied", trace_id="unsampled"),
+        samples.build_log(body="refund granted", trace_id="t"),
+    ]
+    History(workdir / FILE_NAME).write(
+        [("t", samples.build_span("a"))], logs, samples.build_worker()
+    )
+
+    result = json.loads(run_cli("search", "refund", "--directory", ".", "--json").stdout)
+
+    assert [log["body"] for log in result["logs"]] == ["refund denied"]
+    assert [log["body"] for log in result["requests"][0]["logs"]] == ["refund granted"]
+
+
+def test_timeout_is_not_reported_as_no_matches(run_cli, workdir, monkeypatch):
+    monkeypatch.setattr("heliograph.cli.search._SEARCH_TIMEOUT_S", 0.0)
+    History(workdir / FILE_NAME).write([("t", samples.build_span("a"))], [], samples.build_worker())
+
+    result = run_cli("search", "--directory", ".")
+
+    assert result.exit_code == ExitCode.TIMEOUT
+    assert "incomplete" in result.stderr
+    assert "No matches" not in result.stderr
+
+
+def test_result_of_an_earlier_day_shows_its_date(run_cli, workdir, monkeypatch):
+    History(workdir / FILE_NAME).write([("t", samples.build_span("a"))], [], samples.build_worker())
+    two_days_later = samples.NOW_NS / 1e9 + 2 * 24 * 3600
+    monkeypatch.setattr(time, "time", lambda: two_days_later)
+
+    assert re.match(r"\d{4}-\d\d-\d\d \d\d:", run_cli("search", "--directory", ".").stdout)
