@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import os
 import queue
 import re
 import signal
@@ -322,3 +323,84 @@ def test_a_port_in_use_is_told(run_cli: RunCli) -> None:
     assert f"heliograph: can't listen for HTTP at {address}: " in result.stderr
     assert result.exit_code == ExitCode.UNREACHABLE
     assert not [each for each in threading.enumerate() if "collect" in each.name]
+
+
+SEND_WITHOUT_WAITING = """
+import os
+import socket
+
+port = int(os.environ["OTEL_EXPORTER_OTLP_ENDPOINT"].rpartition(":")[2])
+body = '{"resourceLogs": [{"scopeLogs": [{"logRecords": [{"eventName": "café 😀"}]}]}]}'.encode()
+head = b"POST /v1/logs HTTP/1.1\\r\\nHost: a\\r\\nContent-Type: application/json\\r\\n"
+for _ in range(30):
+    connection = socket.create_connection(("127.0.0.1", port))
+    connection.sendall(head + b"Content-Length: %d\\r\\n\\r\\n" % len(body) + body)
+os._exit(0)
+"""
+SLEEP = "import time; print('ready', flush=True); time.sleep(600)"
+
+
+@pytest.mark.thorough
+def test_data_sent_just_before_the_command_exits_is_received():
+    with collecting("--", sys.executable, "-c", SEND_WITHOUT_WAITING) as collector:
+        _, stderr = collector.process.communicate(timeout=WAIT_TIMEOUT_S)
+
+    assert "30 log records" in stderr
+
+
+@pytest.mark.thorough
+def test_json_is_valid_if_standard_output_is_not_utf_8():
+    command = ("--", sys.executable, "-c", SEND_WITHOUT_WAITING)
+    with collecting("--json", *command, PYTHONIOENCODING="cp1252") as collector:
+        stdout, _ = collector.process.communicate(timeout=WAIT_TIMEOUT_S)
+
+    assert json.loads(stdout.splitlines()[1])["event_name"] == "café 😀"
+
+
+@pytest.mark.thorough
+def test_command_that_is_stopped_after_the_duration_has_not_failed():
+    with collecting("--duration", "0.1", "--", sys.executable, "-c", SLEEP) as collector:
+        _, stderr = collector.process.communicate(timeout=WAIT_TIMEOUT_S)
+
+    assert "was killed" not in stderr
+    assert collector.process.returncode == ExitCode.OK
+
+
+@pytest.mark.thorough
+def test_command_that_is_stopped_by_a_forwarded_signal_has_not_failed():
+    with collecting("--", sys.executable, "-c", SLEEP) as collector:
+        assert collector.read() == "ready\n"
+        _, stderr = collector.end(signal.SIGTERM)
+
+    assert "was killed" not in stderr
+    assert collector.process.returncode == ExitCode.OK
+
+
+LINUX_ONLY = pytest.mark.skipif(sys.platform != "linux", reason="needs a subreaper")
+START_DAEMON = "sleep 600 >/dev/null 2>&1 & echo $!"
+
+
+@LINUX_ONLY
+@pytest.mark.thorough
+def test_waiting_for_leftover_processes_is_explained():
+    with collecting("--", "sh", "-c", START_DAEMON) as collector:
+        daemon = int(collector.read())
+        try:
+            assert "child processes are still running" in collector.said()
+        finally:
+            os.kill(daemon, signal.SIGKILL)
+
+        assert collector.process.wait(WAIT_TIMEOUT_S) == ExitCode.OK
+
+
+@LINUX_ONLY
+@pytest.mark.slow
+def test_sigterm_stops_collect_even_if_the_command_leaves_processes():
+    with collecting("--", "sh", "-c", f"{START_DAEMON}; wait") as collector:
+        daemon = int(collector.read())
+        try:
+            _, stderr = collector.end(signal.SIGTERM)
+        finally:
+            os.kill(daemon, signal.SIGKILL)
+
+    assert "Received 0 spans" in stderr

@@ -94,3 +94,8 @@ def test_events_are_completed_with_their_briefs(workdir: Path) -> None:
             "A handler raised an exception; the emitter and the other handlers were not affected",
         )
     ]
+
+
+@pytest.mark.parametrize("words", [["unknown", "x"], ["catalog", "unknown", "x"]])
+def test_unknown_command_has_no_completions(workdir, words):
+    assert completed(*words) == []

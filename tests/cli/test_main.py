@@ -72,6 +72,7 @@ def test_version_matches_the_distribution() -> None:
         ("click", ["demo"], "click", "gateway"),
         ("yaml", ["catalog", "list"], "PyYAML", "cli"),
         ("rich", ["catalog", "list"], "rich", "cli"),
+        ("rich", ["modbus", "profiles"], "rich", "cli"),
         ("anyio", ["cluster", "node", "--name", "a@127.0.0.1"], "anyio", "cluster"),
         ("anyio", ["gateway", "--print-default"], "anyio", "gateway"),
         ("google", ["demo"], "opentelemetry-proto", "gateway"),

@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
+import contextlib
+import io
 import json
+import logging
 import re
 
 import pytest
 from rich.text import Text
 
+from heliograph.cli.logs import log_to
 from heliograph.cli.output import Output, plural
 
 
@@ -91,3 +95,26 @@ def test_tables_are_for_terminals(
     monkeypatch.setattr("sys.stdout.isatty", lambda: terminal)
 
     assert Output("x", json=False).rich is rich
+
+
+def test_broken_pipe_under_a_table_reaches_the_root_command(monkeypatch):
+    class ClosedPipe(io.StringIO):
+        def write(self, _text):
+            raise BrokenPipeError
+
+    monkeypatch.setenv("FORCE_COLOR", "1")
+    with contextlib.redirect_stdout(ClosedPipe()), pytest.raises(BrokenPipeError):
+        Output("list", json=False).table(["name"], [["a"]])
+
+
+def test_json_log_includes_the_stack_trace(capsys, monkeypatch):
+    logger = logging.Logger("heliograph")  # noqa: LOG001 - leaves the real logger unchanged
+    with monkeypatch.context() as patch:
+        patch.setattr(logging, "getLogger", lambda _name: logger)
+        log_to(Output("gateway", json=True), "gateway")
+
+    logger.error("Request failed", exc_info=LookupError("no device"))
+
+    assert (
+        json.loads(capsys.readouterr().out)["message"] == "Request failed\nLookupError: no device"
+    )

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import queue
+import threading
 import time
 from collections import Counter
 from contextlib import ExitStack, contextmanager
@@ -48,6 +49,10 @@ _DEFAULT_HTTP_ADDRESS: Final = "127.0.0.1:4318"
 _DEFAULT_GRPC_ADDRESS: Final = "127.0.0.1:4317"
 # When the queue is full, senders are told to retry.
 _MAX_QUEUED_BATCHES: Final = 64
+# How long to wait, after the command has exited, for open connections to close.
+_DRAIN_TIMEOUT_S: Final = 2.0
+# How long to wait, after a signal has stopped the command, for the processes that it has left.
+_DESCENDANTS_TIMEOUT_S: Final = 5.0
 
 # How long after a service's first request to explain why no spans have arrived. SDKs export every
 # 5 seconds by default.
@@ -138,28 +143,10 @@ def collect(
         run_validation(ctx, output, options, command, make, duration, until_idle)
         return
     batches: BatchQueue = queue.SimpleQueue()
-    running: Command | None = None
-    interrupted = False
-
-    def end(number: int) -> None:
-        nonlocal interrupted
-        interrupted = True
-        if running is None or running.status is not None:
-            batches.put(None)
-        else:  # the receiver stops when the command exits
-            running.signal(number)
-
-    def ended(left: bool) -> None:
-        if left:
-            return
-        if web is not None and output.rich and not interrupted:
-            output.note("The command has exited. The page stays up until you press Ctrl-C.")
-        else:
-            batches.put(None)
-
+    shutdown = _Shutdown(batches, output, keeps_page_open=web is not None and output.rich)
     with (
         TemporaryDirectory(prefix="heliograph-") as reasons,
-        stop_on_signals(end),
+        stop_on_signals(shutdown.on_signal),
         _live_page(web, command, output, _enqueuer(batches)) as put,
         Receiver(
             put, http=at_http, grpc=at_grpc, origins=allow_origin, waits=web is not None
@@ -169,19 +156,75 @@ def collect(
         session.begin(grpc, of_command=bool(command))
         try:
             if command:
-                running = start(command, receiver, output, ended, Path(reasons))
+                shutdown.child = start(command, receiver, output, shutdown.on_exit, Path(reasons))
             session.run(batches, duration, until_idle)
         finally:
-            if running is not None:
-                running.end()
+            failure = shutdown.stop_child()
+        if command:
+            # Requests that were sent just before the exit may not have been read yet.
+            receiver.drain(_DRAIN_TIMEOUT_S)
         # This data has been acknowledged to its senders, so print all of it.
         receiver.close()
         silent = session.end(batches)
-    if silent and running is not None and (running.status or 0) <= 0:
-        output.note(_NO_DATA_HINT.format(running))
-    if running is not None and running.failure:
-        output.note(running.failure)
+    if failure:
+        output.note(failure)
         ctx.exit(ExitCode.FINDINGS)
+    if silent and command:
+        output.note(_NO_DATA_HINT.format(shutdown.child))
+
+
+class _Shutdown:
+    """Decides when a run stops, based on signals and on the exit of its child command.
+
+    Attributes:
+        child: The child command, once it has started.
+    """
+
+    def __init__(self, batches: BatchQueue, output: Output, *, keeps_page_open: bool) -> None:
+        self.child: Command | None = None
+        self._batches = batches
+        self._output = output
+        self._keeps_page_open = keeps_page_open
+        self._is_stopping = False
+        self._child_was_stopped = False
+
+    def on_signal(self, signum: int) -> None:
+        """Forward a signal to the child, whose exit then stops the run, or else stop now."""
+        self._is_stopping = True
+        if self.child is None or self.child.status is not None:
+            self._stop()
+        else:
+            self._child_was_stopped = True
+            self.child.signal(signum)
+
+    def on_exit(self, descendants_remain: bool) -> None:
+        """Handle the exit of the child, or of its last descendant. This runs in another thread."""
+        if self._is_stopping and descendants_remain:
+            # They may be flushing their data, but they may also have missed the signal.
+            timer = threading.Timer(_DESCENDANTS_TIMEOUT_S, self._stop)
+            timer.daemon = True
+            timer.start()
+        elif descendants_remain:
+            self._output.note(
+                "The command has exited, but its child processes are still running; "
+                "press Ctrl-C to stop."
+            )
+        elif self._keeps_page_open and not self._is_stopping:
+            self._output.note("The command has exited. The page stays up until you press Ctrl-C.")
+        else:
+            self._stop()
+
+    def stop_child(self) -> str:
+        """Stop the child, and return its failure if it had failed before it was told to stop."""
+        self._is_stopping = True
+        if self.child is None:
+            return ""
+        failure = "" if self._child_was_stopped else self.child.failure
+        self.child.end()
+        return failure
+
+    def _stop(self) -> None:
+        self._batches.put(None)
 
 
 def _addresses(

@@ -63,7 +63,8 @@ class LazyGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Return the invoked command, or raise a usage error that suggests similar names."""
         name = args[0]
-        if name in self._lazy or name.startswith("-"):
+        # Parsing is resilient during shell completion, which must not raise.
+        if name in self._lazy or name.startswith("-") or ctx.resilient_parsing:
             return super().resolve_command(ctx, args)
         close = difflib.get_close_matches(name, self._lazy, n=3)
         fix = (

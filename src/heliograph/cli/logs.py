@@ -9,7 +9,7 @@ import sys
 import time
 from typing import TYPE_CHECKING
 
-from heliograph.cli.output import JSON_VERSION
+from heliograph.cli.output import JSON_VERSION, escape_json
 
 if TYPE_CHECKING:
     from heliograph.cli.output import Output
@@ -53,5 +53,5 @@ class _JsonFormatter(logging.Formatter):
             for key in ("event", "measurements", "metadata"):
                 payload[key] = getattr(record, key)
         else:
-            payload["message"] = record.getMessage()
-        return json.dumps(payload, ensure_ascii=False, default=str)
+            payload["message"] = super().format(record)  # includes the stack trace, if any
+        return escape_json(json.dumps(payload, ensure_ascii=False, default=str))

@@ -15,8 +15,8 @@ _EXTRA_BY_COMMAND: Final = {
     "gateway": "gateway",
     "modbus": "modbus",
 }
-# Packages that only an option needs.
-_EXTRA_BY_PACKAGE: Final = {"grpc": "otel-grpc", "dns": "dns"}
+# Packages that the command's extra may not include.
+_EXTRA_BY_PACKAGE: Final = {"grpc": "otel-grpc", "dns": "dns", "rich": "cli"}
 
 # Maps import names to distribution names.
 _DISTRIBUTIONS: Final = {

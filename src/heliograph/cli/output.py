@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json as _json
 import os
+import re
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
@@ -36,6 +37,8 @@ _CONTROL_PICTURES: Final[dict[int, int]] = {
     0x7F: 0x2421,
     **dict.fromkeys(range(0x80, 0xA0), 0xFFFD),
 }
+
+_NON_ASCII: Final = re.compile(r"[^\x00-\x7f]+")
 
 _OUTPUT_KEY: Final = "heliograph.output"
 """The key of the command's `Output` in `click.Context.meta`."""
@@ -79,6 +82,16 @@ def plural(count: int, one: str, many: str | None = None) -> str:
     return f"{count} {one if count == 1 else many or f'{one}s'}"
 
 
+def escape_json(text: str) -> str:
+    """Escape the non-ASCII characters of JSON text, unless standard output uses UTF-8.
+
+    Readers expect JSON in UTF-8, but on Windows, pipes and files default to a legacy code page.
+    """
+    if (getattr(sys.stdout, "encoding", None) or "utf-8").lower() == "utf-8":
+        return text
+    return _NON_ASCII.sub(lambda match: _json.dumps(match[0]).strip('"'), text)
+
+
 class Output:
     """Prints the output of one command."""
 
@@ -98,11 +111,11 @@ class Output:
 
     def document(self, data: Mapping[str, Any]) -> None:
         payload = {"version": JSON_VERSION, "command": self._command, **data}
-        click.echo(_json.dumps(payload, indent=2, ensure_ascii=False, default=str))
+        click.echo(escape_json(_json.dumps(payload, indent=2, ensure_ascii=False, default=str)))
         self._printed = True
 
     def line(self, text: str = "") -> None:
-        click.echo(text if self.json else text.translate(_CONTROL_PICTURES))
+        click.echo(escape_json(text) if self.json else text.translate(_CONTROL_PICTURES))
 
     def note(self, text: str) -> None:
         """Print a message to standard error."""
@@ -113,7 +126,7 @@ class Output:
         if self.json and not self._printed:
             about = {"version": JSON_VERSION, "command": self._command, "kind": "error"}
             payload = {**about, "exit_code": int(code), "errors": list(messages)}
-            click.echo(_json.dumps(payload, ensure_ascii=False))
+            click.echo(escape_json(_json.dumps(payload, ensure_ascii=False)))
 
     def fail(self, ctx: click.Context, code: ExitCode, *messages: str) -> NoReturn:
         """Print error messages and exit with `code`."""
@@ -165,4 +178,8 @@ class Output:
     def _console(self) -> Console:
         from rich.console import Console
 
-        return Console(file=sys.stdout, highlight=False, emoji=False, markup=False)
+        class RaisingConsole(Console):
+            def on_broken_pipe(self) -> None:
+                raise BrokenPipeError  # rich would exit with 1
+
+        return RaisingConsole(file=sys.stdout, highlight=False, emoji=False, markup=False)
