@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The application over ASGI, mounted as frameworks mount it."""
+"""The ASGI adapter, mounted in the ways that frameworks mount it."""
 
 from __future__ import annotations
 
@@ -21,61 +21,61 @@ from tests.web.asgi_client import call_asgi, http_scope
     ("path", "root"),
     [("/metrics", ""), ("/ops/metrics", "/ops"), ("/metrics", "/ops"), ("/opsmetrics", "/ops")],
 )
-def test_the_path_may_or_may_not_have_that_of_the_mount(path: str, root: str) -> None:
+def test_path_may_include_or_omit_the_mount_path(path: str, root: str) -> None:
     status, headers, _ = call_asgi(web.asgi(), http_scope(path, root))
 
     assert status == (404 if path == "/opsmetrics" else 200)
     assert headers["content-type"].startswith("text/plain")
 
 
-def test_without_its_slash_the_mount_is_redirected_relatively() -> None:
+def test_mount_path_without_a_slash_gets_a_relative_redirect() -> None:
     status, headers, _ = call_asgi(web.asgi(), http_scope("/ops/telemetry", "/ops/telemetry"))
 
     assert (status, headers["location"]) == (307, "telemetry/")
 
 
 @pytest.mark.parametrize("path", ["/telemetry/metrics", "/api/telemetry/metrics"])
-def test_a_proxy_may_have_cut_off_a_prefix(path: str) -> None:
-    """The server then names it all the same, as `root_path`."""
+def test_route_is_found_if_a_proxy_strips_a_prefix(path: str) -> None:
+    """The server still reports the prefix in `root_path`."""
     app = FastAPI()
     app.mount("/telemetry", web.asgi())
     assert call_asgi(app, http_scope(path, "/api"))[0] == 200
 
 
-def test_litestar_gets_the_slash_that_the_address_lacks() -> None:
-    """It hands on `/` for `/ops/telemetry` as well, beside which a browser finds no file."""
-    asked = {
+def test_litestar_mount_without_a_slash_is_redirected() -> None:
+    """Litestar passes `/` even without the slash, where relative URLs would not resolve."""
+    responses = {
         raw: call_asgi(web.asgi(), http_scope("/", raw_path=raw)) for raw in (b"/ops", b"/ops/")
     }
-    assert (asked[b"/ops"][0], asked[b"/ops"][1]["location"]) == (307, "ops/")
-    assert asked[b"/ops/"][0] == 404  # without a page
+    assert (responses[b"/ops"][0], responses[b"/ops"][1]["location"]) == (307, "ops/")
+    assert responses[b"/ops/"][0] == 404  # without a page
 
 
-def test_head_has_no_body_and_post_is_refused() -> None:
-    _, full, body = call_asgi(web.asgi(), http_scope("/metrics"))
-    _, headers, nothing = call_asgi(web.asgi(), http_scope("/metrics", method="HEAD"))
-    refused, allowed, _ = call_asgi(web.asgi(), http_scope("/metrics", method="POST"))
+def test_head_has_no_body_and_post_responds_with_405() -> None:
+    _, get_headers, body = call_asgi(web.asgi(), http_scope("/metrics"))
+    _, headers, head_body = call_asgi(web.asgi(), http_scope("/metrics", method="HEAD"))
+    post_status, post_headers, _ = call_asgi(web.asgi(), http_scope("/metrics", method="POST"))
 
-    assert (headers, nothing) == (full, b"")
-    assert len(body) == int(full["content-length"])
-    assert (refused, allowed["allow"]) == (405, "GET, HEAD")
+    assert (headers, head_body) == (get_headers, b"")
+    assert len(body) == int(get_headers["content-length"])
+    assert (post_status, post_headers["allow"]) == (405, "GET, HEAD")
 
 
-def test_query_and_headers_reach_the_function() -> None:
-    asked: list[WebRequest] = []
+def test_route_receives_the_query_and_headers() -> None:
+    requests: list[WebRequest] = []
 
-    def note(request: WebRequest) -> Response:
-        asked.append(request)
+    def capture(request: WebRequest) -> Response:
+        requests.append(request)
         return Response()
 
-    more = {"query_string": b"since=3&q=a%20b", "headers": [(b"Accept", b"text/html")]}
-    call_asgi(application({"": note}), http_scope("/", **more))
+    overrides = {"query_string": b"since=3&q=a%20b", "headers": [(b"Accept", b"text/html")]}
+    call_asgi(application({"": capture}), http_scope("/", **overrides))
 
-    assert asked[0].query == {"since": "3", "q": "a b"}
-    assert asked[0].headers == {"accept": "text/html"}
+    assert requests[0].query == {"since": "3", "q": "a b"}
+    assert requests[0].headers == {"accept": "text/html"}
 
 
-def test_a_stream_is_sent_until_it_ends() -> None:
+def test_stream_is_sent_completely() -> None:
     async def two() -> AsyncIterator[bytes]:
         yield b"b"
         yield b"c"
@@ -88,7 +88,7 @@ def test_a_stream_is_sent_until_it_ends() -> None:
     assert "content-length" not in headers
 
 
-def test_a_stream_ends_with_its_client() -> None:
+def test_stream_is_closed_when_the_client_disconnects() -> None:
     ended = []
 
     async def endless() -> AsyncIterator[bytes]:
@@ -117,23 +117,24 @@ def test_a_stream_ends_with_its_client() -> None:
 
 
 def test_app_handles_lifespan_and_rejects_websockets() -> None:
-    async def talk(kind: str, *told: str) -> list[str]:
-        said, waiting = [], list(told)
+    async def exchange(kind: str, *incoming: str) -> list[str]:
+        sent = []
+        pending = list(incoming)
 
         async def send(message: Any) -> None:
-            said.append(message["type"])
+            sent.append(message["type"])
 
         async def receive() -> Any:
-            return {"type": waiting.pop(0)}
+            return {"type": pending.pop(0)}
 
         await web.asgi()({"type": kind}, receive, send)
-        return said
+        return sent
 
-    lived = asyncio.run(talk("lifespan", "lifespan.startup", "lifespan.shutdown"))
+    lifespan = asyncio.run(exchange("lifespan", "lifespan.startup", "lifespan.shutdown"))
 
-    assert lived == ["lifespan.startup.complete", "lifespan.shutdown.complete"]
-    assert asyncio.run(talk("websocket", "websocket.connect")) == ["websocket.close"]
-    assert asyncio.run(talk("another")) == []
+    assert lifespan == ["lifespan.startup.complete", "lifespan.shutdown.complete"]
+    assert asyncio.run(exchange("websocket", "websocket.connect")) == ["websocket.close"]
+    assert asyncio.run(exchange("another")) == []
 
 
 @pytest.mark.medium

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Metrics of OpenTelemetry's own instrumentations are one true total over all workers."""
+"""The metrics of OpenTelemetry's instrumentations are aggregated across all workers."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def served(page: str) -> int:
 
 
 def totals(receiver: ScriptedCollector, name: str) -> list[Any]:
-    """What each export said in all series of our route, in the order of the exports."""
+    """Return the total of the order route's series in each export, oldest first."""
     return [
         sum(getattr(point, "count", 0) or point.as_int for point in points)
         for metric in receiver.accepted("metrics")
@@ -51,9 +51,9 @@ def totals(receiver: ScriptedCollector, name: str) -> list[Any]:
                 point
                 for point in (*metric.histogram.data_points, *metric.sum.data_points)
                 if any(
-                    (each.key, each.value.string_value) == ("http.route", "/{order}")
-                    or each.key == "express"
-                    for each in point.attributes
+                    (attribute.key, attribute.value.string_value) == ("http.route", "/{order}")
+                    or attribute.key == "express"
+                    for attribute in point.attributes
                 )
             ]
         )
@@ -88,7 +88,7 @@ def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path
             server.stop()
         durations = totals(receiver, "http.server.request.duration")
         orders = totals(receiver, "shop.orders")
-        traces = {each.trace_id for each in receiver.accepted("traces")}
+        traces = {span.trace_id for span in receiver.accepted("traces")}
         exemplars = {
             exemplar.trace_id
             for metric in receiver.accepted("metrics")
@@ -107,8 +107,8 @@ def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path
     assert exemplars & traces  # those of the killed worker were never sent
 
 
-def test_a_counter_outlives_all_workers_that_made_it(tmp_path: Path) -> None:
-    """A library may make its instruments with the first request of a kind."""
+def test_counter_outlives_the_workers_that_created_it(tmp_path: Path) -> None:
+    """A library may only create an instrument when a request first needs it."""
     port = free_port()
     command = f"gunicorn library_shop:app -k asgi -b 127.0.0.1:{port} -w 2".split()
     ready = "ASGI server listening"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What `/metrics` answers."""
+"""The content and format of `/metrics` responses."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ def test_endpoint_serves_process_metrics_in_both_formats() -> None:
     with metrics.Aggregate([orders]):
         heliograph.execute("page.order", {}, {})
         plain = show_metrics(WebRequest("GET", "/metrics"))
-        wanted = {"accept": "application/openmetrics-text;version=1.0.0,text/plain;q=0.5"}
-        openmetrics = show_metrics(WebRequest("GET", "/metrics", headers=wanted))
+        headers = {"accept": "application/openmetrics-text;version=1.0.0,text/plain;q=0.5"}
+        openmetrics = show_metrics(WebRequest("GET", "/metrics", headers=headers))
 
     series = b'page_orders_total{otel_scope_name="heliograph.metrics"} 1\n'
     assert series in plain.body
@@ -36,16 +36,16 @@ def test_endpoint_serves_process_metrics_in_both_formats() -> None:
 
 
 @pytest.mark.medium
-def test_a_process_without_metrics_says_so() -> None:
+def test_process_without_metrics_responds_with_a_comment() -> None:
     program = (
         "from heliograph.web.metrics_endpoint import show_metrics\n"
         "from heliograph.web.routes import WebRequest\n"
         "print(show_metrics(WebRequest('GET', '/metrics')).body.decode())"
     )
-    # In a process of its own: here, other tests may have left some.
-    said = subprocess.check_output([sys.executable, "-c", program], text=True)
+    # Use a separate process, because other tests may have left metrics in this one.
+    output = subprocess.check_output([sys.executable, "-c", program], text=True)
 
-    assert said.startswith("# This process has no metrics to expose.")
+    assert output.startswith("# This process has no metrics to expose.")
 
 
 PLAIN, OPEN = "text/plain", "application/openmetrics-text"
@@ -57,7 +57,7 @@ PLAIN, OPEN = "text/plain", "application/openmetrics-text"
         ("", PLAIN),
         ("*/*", PLAIN),
         ("text/html,application/xml;q=0.9,*/*;q=0.8", PLAIN),
-        ("application/json", PLAIN),  # the last resort
+        ("application/json", PLAIN),  # the fallback
         (f"{OPEN};version=1.0.0;q=0.6,{PLAIN};version=0.0.4;q=0.5,*/*;q=0.1", OPEN),
         (f"{PLAIN};version=0.0.4;q=0.6, {OPEN};version=1.0.0;q=0.5, */*;q=0.4", PLAIN),
         (f"{PLAIN}, {OPEN}", OPEN),
@@ -69,13 +69,13 @@ PLAIN, OPEN = "text/plain", "application/openmetrics-text"
         (f"{OPEN};q=much,;;=,{PLAIN};q=0.1", PLAIN),
     ],
 )
-def test_the_scraper_gets_the_format_that_it_prefers(accept: str, expected: str) -> None:
-    answer = show_metrics(WebRequest("GET", "/metrics", headers={"accept": accept}))
+def test_format_follows_the_accept_header(accept: str, expected: str) -> None:
+    response = show_metrics(WebRequest("GET", "/metrics", headers={"accept": accept}))
 
-    assert answer.content_type.startswith(f"{expected}; version=")
+    assert response.content_type.startswith(f"{expected}; version=")
 
 
-DESCRIBED = """
+SCRAPE_SCRIPT = """
 import sys
 import heliograph
 from heliograph import otel, web
@@ -95,11 +95,13 @@ with otel.configure("none", service_name="shop", resource_attributes=attributes,
 @pytest.mark.thorough
 @pytest.mark.parametrize(("accept", "parse"), [(PLAIN, plain), (OPEN, openmetrics)])
 @pytest.mark.parametrize("shared", [False, True])
-def test_the_process_is_described_once(
+def test_target_info_has_one_sample_with_the_resource(
     accept: str, parse: object, shared: bool, tmp_path: Path
 ) -> None:
-    folder = str(tmp_path / "workers") if shared else ""
-    completed = run_process(sys.executable, "-c", DESCRIBED, folder, accept, tmp_path / "page")
+    directory = str(tmp_path / "workers") if shared else ""
+    completed = run_process(
+        sys.executable, "-c", SCRAPE_SCRIPT, directory, accept, tmp_path / "page"
+    )
     assert completed.returncode == 0, completed.stderr
     families = list(parse(completed.stdout))
 
@@ -110,7 +112,7 @@ def test_the_process_is_described_once(
     assert not any("scope" in label for label in target.labels)
     assert target.labels["cloud_zones"] == '["a", "b"]'
     assert target.labels["half"] == "\\udcff"
-    if shared:  # whichever worker answers
+    if shared:  # all workers report the same instance
         written = json.loads((tmp_path / "workers" / "service.json").read_text())
         assert target.labels["service_instance_id"] == written["instance"]
 

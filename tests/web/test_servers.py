@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""All workers of real servers count as one, however they come and go."""
+"""Multiprocess metrics stay exact on real servers while workers are recycled or killed."""
 
 from __future__ import annotations
 
@@ -48,14 +48,14 @@ SERVERS = {
 def exported_orders(receiver: ScriptedCollector) -> list[int]:
     return [
         point.as_int
-        for each in receiver.accepted("metrics")
-        if each.name == "shop.orders"
-        for point in each.sum.data_points
+        for metric in receiver.accepted("metrics")
+        if metric.name == "shop.orders"
+        for point in metric.sum.data_points
     ]
 
 
 @pytest.mark.parametrize("kind", SERVERS)
-def test_every_worker_answers_with_the_totals_of_all(kind: str, tmp_path: Path) -> None:
+def test_every_worker_serves_the_totals_of_all_workers(kind: str, tmp_path: Path) -> None:
     port = free_port()
     data_directory = tmp_path / "metrics"
     command = SERVERS[kind].format(port=port).split()
@@ -83,7 +83,7 @@ def test_every_worker_answers_with_the_totals_of_all(kind: str, tmp_path: Path) 
         REQUEST_COUNT
     }
     log = server.read_log()
-    # uWSGI kills a worker that takes a second to end. The service's next start exports the total.
+    # uWSGI kills a worker that takes a second to exit. The service's next start exports the total.
     assert max(exported, default=0) == REQUEST_COUNT or "NO MERCY" in log, log
     assert len(list(data_directory.glob("*.cells"))) <= 6
 
@@ -106,7 +106,7 @@ def test_celery_counts_the_tasks_of_all_its_children(tmp_path: Path) -> None:
     assert len(list(data_directory.glob("*.cells"))) <= 4
 
 
-SCRAPES = """
+PROMETHEUS_CONFIG = """
 global: {{scrape_interval: 1s}}
 scrape_configs:
   - job_name: shop
@@ -115,13 +115,13 @@ scrape_configs:
 """
 
 
-def test_prometheus_sees_what_was_served_by_workers_of_any_age(
+def test_prometheus_sees_no_resets_when_workers_are_recycled(
     tmp_path: Path, foreign_tool: Callable[[str, str], Path]
 ) -> None:
-    """`increase()` of workers that each answer for themselves is many times too high."""
+    """With per-worker metrics, `increase()` would be many times too high."""
     port = free_port()
     prometheus_port = free_port()
-    (tmp_path / "prometheus.yml").write_text(SCRAPES.format(port=port))
+    (tmp_path / "prometheus.yml").write_text(PROMETHEUS_CONFIG.format(port=port))
     serve = f"gunicorn shop:wsgi -b 127.0.0.1:{port} -w 3 --max-requests 50".split()
     scrape = [
         foreign_tool("prometheus", "prometheus"),
@@ -159,7 +159,7 @@ def test_prometheus_sees_what_was_served_by_workers_of_any_age(
     assert increased == REQUEST_COUNT
 
 
-def test_the_program_of_the_guide(tmp_path: Path) -> None:
+def test_multiprocess_guide_example_serves_exact_totals(tmp_path: Path) -> None:
     page = REPOSITORY / "docs" / "opentelemetry" / "multiprocess.md"
     for name, text in re.findall(
         r"(?ms)^```\w+\n# (shop\.\w+)\n(.*?)^```", page.read_text("utf-8")

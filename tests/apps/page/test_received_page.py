@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The live page of what a receiver gets."""
+"""The live page for telemetry that is received over OTLP."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from tests.support.otlp_samples import (
 )
 
 
-class Elsewhere(Address):
-    """Loopback, taken for an address that others can reach."""
+class PublicAddress(Address):
+    """A loopback address that the page treats as reachable from other machines."""
 
     loopback = False
 
 
 def latest(page: ReceivedPage) -> dict[str, list[Any]]:
-    found: dict[str, list[Any]] = {}
-    for topic, _, each in json.loads(http_get(f"{page.url}latest"))["items"]:
-        found.setdefault(topic, []).append(each)
-    return found
+    items: dict[str, list[Any]] = {}
+    for topic, _, item in json.loads(http_get(f"{page.url}latest"))["items"]:
+        items.setdefault(topic, []).append(item)
+    return items
 
 
 def test_received_telemetry_is_shown() -> None:
@@ -44,26 +44,26 @@ def test_received_telemetry_is_shown() -> None:
             Batch(spans=(build_span("a", name="order", status="error", status_message="gone"),))
         )
         page.take(Batch(logs=(build_log(event_name="shop.paid", severity=9),)))
-        spread = build_histogram_point((0, 100), (0.001,), sum=0.4, max=0.004)
+        histogram = build_histogram_point((0, 100), (0.001,), sum=0.4, max=0.004)
         page.take(
             Batch(
                 metrics=(
                     build_metric(build_number_point(3), name="n"),
-                    build_metric(spread, kind="histogram"),
+                    build_metric(histogram, kind="histogram"),
                 )
             )
         )
 
-        found = latest(page)
-        assert [(each["name"], each["failure"]) for each in found["trace"]] == [("order", "gone")]
-        assert [each["name"] for each in found["log"]] == ["shop.paid"]
-        assert len(found["series"]) == 2
-        assert [each["name"] for each in found["head"][0]["workers"]] == ["shop"]
+        items = latest(page)
+        assert [(item["name"], item["failure"]) for item in items["trace"]] == [("order", "gone")]
+        assert [item["name"] for item in items["log"]] == ["shop.paid"]
+        assert len(items["series"]) == 2
+        assert [item["name"] for item in items["head"][0]["workers"]] == ["shop"]
         assert "<title>heliograph" in http_get(page.url)
 
 
-def test_processes_are_told_apart() -> None:
-    """As `heliograph collect -- COMMAND` and a collector in between send them."""
+def test_processes_are_identified_by_instance_id_or_pid() -> None:
+    """A collector may forward the data of several processes in one batch."""
     resources: list[dict[str, Any]] = [
         {"service.instance.id": "0b6d2c9a-5f0e-4c52-8a54-1f4f5c0e7a11", "process.pid": 1},
         {"service.instance.id": "7d1f7a30-93a1-4f0b-b6c0-52a9f1f2c3d4", "process.pid": 1},
@@ -79,17 +79,17 @@ def test_processes_are_told_apart() -> None:
     )
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         page.take(Batch(spans=tuple(spans)))
-        found = latest(page)
+        items = latest(page)
         names = {"shop:0b6d2c9a", "shop:7d1f7a30", "shop:4711"}
-        assert {each["from"] for each in found["trace"]} == names
-        workers = found["head"][0]["workers"]
-        assert {each["name"] for each in workers} == names
-        assert not [each for each in workers if each["ended"] or each["silent"]]
+        assert {item["from"] for item in items["trace"]} == names
+        workers = items["head"][0]["workers"]
+        assert {item["name"] for item in workers} == names
+        assert not [item for item in workers if item["ended"] or item["silent"]]
         choices = json.loads(http_get(f"{page.url}choices"))
-        assert [each["name"] for each in choices] == ["process"]
+        assert [item["name"] for item in choices] == ["process"]
 
 
-def test_the_page_goes_on_after_its_folder_or_its_file_has_failed() -> None:
+def test_page_recovers_from_a_corrupt_file_and_a_deleted_directory() -> None:
     batch = Batch(spans=(build_span("a", name="order"),))
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         file = page.history.file
@@ -99,40 +99,40 @@ def test_the_page_goes_on_after_its_folder_or_its_file_has_failed() -> None:
 
         shutil.rmtree(file.parent)
         page.take(batch)
-        found = latest(page)
-        assert ([each["name"] for each in found["trace"]], found["head"][0]["trouble"]) == (
+        items = latest(page)
+        assert ([item["name"] for item in items["trace"]], items["head"][0]["trouble"]) == (
             ["order"],
             "",
         )
     assert not file.parent.exists()
 
 
-def test_a_foreign_name_gets_no_answer() -> None:
+def test_foreign_host_header_is_rejected() -> None:
     """A site whose name resolves to this machine could read the page otherwise."""
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         assert http_request(page.url, headers={"Host": "shop.example"}).status == 403
         assert http_get(page.url, headers={"Host": "localhost"})
 
 
-def test_others_need_the_token() -> None:
-    with ReceivedPage(Elsewhere("127.0.0.1", 0)) as page:
+def test_non_loopback_address_requires_the_token() -> None:
+    with ReceivedPage(PublicAddress("127.0.0.1", 0)) as page:
         root, token = page.url.rstrip("/").rsplit("/", 1)
         assert len(token) >= 32
         assert "<title>heliograph" in http_get(page.url, headers={"Host": "shop.example"})
         assert "<title>heliograph" in http_get(f"{root}/{token}")
         assert latest(page)["head"]
-        for wrong in ("", "latest", f"{token[:-1]}/", f"{token}x/latest"):
-            response = http_request(f"{root}/{wrong}")
+        for path in ("", "latest", f"{token[:-1]}/", f"{token}x/latest"):
+            response = http_request(f"{root}/{path}")
             assert response.status == 403
             assert b"Missing or invalid token" in response.body
 
 
-def test_an_address_in_use_is_an_error() -> None:
+def test_address_in_use_raises_oserror() -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         port = int(page.url.rstrip("/").rsplit(":", 1)[1])
-        taken = ReceivedPage(Address("127.0.0.1", port))
+        second_page = ReceivedPage(Address("127.0.0.1", port))
         with pytest.raises(OSError, match="the page cannot be served at"):
-            taken.__enter__()
+            second_page.__enter__()
 
 
 def build_request(number, resource, **overrides):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The page of an application that has set OpenTelemetry up by itself."""
+"""The live page of an application that installs its own OpenTelemetry providers."""
 
 from __future__ import annotations
 
@@ -47,6 +47,6 @@ print(json.dumps([found["traces"][0]["name"], found["logs"][0][1]["body"]]))
 def test_provider_data_is_recorded_in_either_setup_order(tmp_path: Path) -> None:
     for when in ("early", "late"):
         command = [sys.executable, "-W", "ignore", "-c", PROGRAM, str(tmp_path / when), when]
-        answer = run_process(*command)
-        assert answer.returncode == 0, answer.stderr
-        assert json.loads(answer.stdout) == ["order", "late"]
+        result = run_process(*command)
+        assert result.returncode == 0, result.stderr
+        assert json.loads(result.stdout) == ["order", "late"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is worse since the last deploy or restart of a service."""
+"""Regressions since the last deploy or restart of a service."""
 
 from __future__ import annotations
 
@@ -16,116 +16,128 @@ from tests.apps.demo.browser import Browser
 from tests.support.history_samples import NOW_NS, build_span
 from tests.web.page.layout_checks import assert_no_overflow, assert_sufficient_contrast
 
-MS = 1_000_000
-HOUR = 3_600_000
-BEGIN = time.time_ns() // MS
+NS_PER_MS = 1_000_000
+MS_PER_HOUR = 3_600_000
+START_MS = time.time_ns() // NS_PER_MS
 
 
 def serve(
-    history: History, worker: Worker, name: str, count: int, took: int = 10, failure: str = ""
+    history: History,
+    worker: Worker,
+    name: str,
+    count: int,
+    duration_ms: int = 10,
+    failure: str = "",
 ) -> None:
-    """Answer so many requests, which take so many milliseconds."""
-    told: dict[str, Any] = {"status": "error", "message": failure} if failure else {}
+    """Record `count` requests for a route, which fail if `failure` is set."""
+    status: dict[str, Any] = {"status": "error", "message": failure} if failure else {}
     spans = [
         (
             f"{worker.id}{name}{failure}{number}",
-            build_span("a", name=name, end=NOW_NS + took * MS, **told),
+            build_span("a", name=name, end=NOW_NS + duration_ms * NS_PER_MS, **status),
         )
         for number in range(count)
     ]
     history.write(spans, [], worker)
 
 
-def seen(history: History) -> list[tuple[str, str]]:
+def list_changes(history: History) -> list[tuple[str, str]]:
     (service,) = history.changes()
-    return [(each["kind"], each["name"]) for each in service["changes"]]
+    return [(change["kind"], change["name"]) for change in service["changes"]]
 
 
-def test_new_failures_and_worse_routes_since_a_deploy(history: History) -> None:
-    old = Worker("a", "shop:one", BEGIN + 1000, version="2.13.0")
+def test_deploy_reports_new_failures_and_regressed_routes(history: History) -> None:
+    old = Worker("a", "shop:one", START_MS + 1000, version="2.13.0")
     for route in ("GET /a", "GET /b", "GET /c"):
         serve(history, old, route, 30)
     serve(history, old, "GET /a", 1, failure="KeyError: 17")
     assert history.changes() == []  # there is nothing to compare with
 
-    new = Worker("b", "shop:two", BEGIN + 2000, version="2.14.0")
+    new = Worker("b", "shop:two", START_MS + 2000, version="2.14.0")
     serve(history, new, "GET /a", 30)
-    serve(history, new, "GET /a", 1, failure="KeyError: 4711")  # the same, but for the number
-    assert seen(history) == []
-    serve(history, new, "GET /b", 30, took=90)
+    serve(history, new, "GET /a", 1, failure="KeyError: 4711")  # only the number differs
+    assert list_changes(history) == []
+    serve(history, new, "GET /b", 30, duration_ms=90)
     serve(history, new, "GET /c", 20)
     serve(history, new, "GET /c", 10, failure="OutOfStock: nothing is left")
     serve(history, old, "GET /c", 1, failure="Late: of a worker that is replaced")
-    (found,) = history.changes()
-    assert (found["service"], found["version"], found["at"]) == ("shop", "2.14.0", BEGIN + 2000)
-    assert seen(history) == [("new", "GET /c"), ("slower", "GET /b"), ("failing", "GET /c")]
-    slower = found["changes"][1]
-    assert slower["before"] == pytest.approx(10 * MS, rel=0.1)
-    assert slower["now"] == pytest.approx(90 * MS, rel=0.1)
+    (service,) = history.changes()
+    assert (service["service"], service["version"], service["at"]) == (
+        "shop",
+        "2.14.0",
+        START_MS + 2000,
+    )
+    assert list_changes(history) == [("new", "GET /c"), ("slower", "GET /b"), ("failing", "GET /c")]
+    slower = service["changes"][1]
+    assert slower["before"] == pytest.approx(10 * NS_PER_MS, rel=0.1)
+    assert slower["now"] == pytest.approx(90 * NS_PER_MS, rel=0.1)
 
 
-def test_a_restart_is_told_from_a_worker_more(history: History) -> None:
-    first, second = Worker("a", "shop:one", BEGIN + 1000), Worker("b", "shop:two", BEGIN + 2000)
+def test_restart_is_a_deploy_but_an_additional_worker_is_not(history: History) -> None:
+    first, second = (
+        Worker("a", "shop:one", START_MS + 1000),
+        Worker("b", "shop:two", START_MS + 2000),
+    )
     serve(history, first, "GET /a", 1)
     serve(history, second, "GET /a", 1)
     assert history.changes() == []
 
-    for each in (first, second):
-        each.ended = True
-        history.write([], [], each)
-    serve(history, Worker("c", "shop:three", BEGIN + 3000), "GET /a", 1, failure="KeyError: 1")
-    (found,) = history.changes()
-    assert (found["version"], found["at"]) == ("", BEGIN + 3000)
-    assert seen(history) == [("new", "GET /a")]
+    for worker in (first, second):
+        worker.ended = True
+        history.write([], [], worker)
+    serve(history, Worker("c", "shop:three", START_MS + 3000), "GET /a", 1, failure="KeyError: 1")
+    (service,) = history.changes()
+    assert (service["version"], service["at"]) == ("", START_MS + 3000)
+    assert list_changes(history) == [("new", "GET /a")]
 
 
-def test_a_failure_is_gone_if_the_requests_since_would_have_had_it(history: History) -> None:
-    old = Worker("a", "shop:one", BEGIN, version="1")
+def test_failure_is_resolved_once_it_should_have_recurred(history: History) -> None:
+    old = Worker("a", "shop:one", START_MS, version="1")
     serve(history, old, "GET /a", 89)
     serve(history, old, "GET /a", 10, failure="Often")
     serve(history, old, "GET /a", 1, failure="Seldom")
-    new = Worker("b", "shop:two", BEGIN, version="2")
+    new = Worker("b", "shop:two", START_MS, version="2")
     serve(history, new, "GET /a", 25)
-    assert seen(history) == []
+    assert list_changes(history) == []
     serve(history, new, "GET /a", 25)
     (gone,) = history.changes()[0]["changes"]
     assert (gone["kind"], gone["text"], gone["before"]) == ("gone", "Often", 10)
 
 
 @pytest.mark.medium
-def test_after_a_day_without_a_restart_it_compares_with_yesterday(
+def test_day_old_deploy_is_compared_with_yesterday(
     history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def after(hours: int) -> None:
-        monkeypatch.setattr(time, "time_ns", lambda: (BEGIN + hours * HOUR) * MS)
+    def set_hour(hours: int) -> None:
+        monkeypatch.setattr(time, "time_ns", lambda: (START_MS + hours * MS_PER_HOUR) * NS_PER_MS)
 
-    worker = Worker("a", "shop:one", BEGIN)
-    after(0)
+    worker = Worker("a", "shop:one", START_MS)
+    set_hour(0)
     serve(history, worker, "GET /a", 1, failure="Known")
-    after(24)
+    set_hour(24)
     serve(history, worker, "GET /a", 30)
-    serve(history, worker, "GET /b", 30, took=90)
-    after(40)  # at night, all is quick
-    serve(history, worker, "GET /b", 3000, took=1)
+    serve(history, worker, "GET /b", 30, duration_ms=90)
+    set_hour(40)  # requests are fast at night
+    serve(history, worker, "GET /b", 3000, duration_ms=1)
     serve(history, worker, "GET /c", 1, failure="At night")
-    after(48)
-    serve(history, worker, "GET /a", 30, took=90)
-    serve(history, worker, "GET /b", 30, took=90)
+    set_hour(48)
+    serve(history, worker, "GET /a", 30, duration_ms=90)
+    serve(history, worker, "GET /b", 30, duration_ms=90)
     serve(history, worker, "GET /c", 1, failure="Known")
     history.prune()
 
-    (found,) = history.changes()
-    assert found["at"] is None
-    assert seen(history) == [("new", "GET /c"), ("slower", "GET /a")]
-    assert found["changes"][0]["text"] == "At night"
+    (service,) = history.changes()
+    assert service["at"] is None
+    assert list_changes(history) == [("new", "GET /c"), ("slower", "GET /a")]
+    assert service["changes"][0]["text"] == "At night"
     with connected(history.file) as connection:
         hours = connection.execute("SELECT DISTINCT hour FROM tally WHERE hour ORDER BY 1")
-        assert [hour - BEGIN // HOUR for (hour,) in hours] == [24, 40, 48]
+        assert [hour - START_MS // MS_PER_HOUR for (hour,) in hours] == [24, 40, 48]
 
 
-def test_the_latest_deploys_are_kept(history: History) -> None:
+def test_only_the_latest_ten_deploys_are_retained(history: History) -> None:
     for number in range(15):
-        worker = Worker(f"{number}", f"shop:{number}th", BEGIN + number, version=f"{number}")
+        worker = Worker(f"{number}", f"shop:{number}th", START_MS + number, version=f"{number}")
         serve(history, worker, "GET /a", 1)
     history.prune()
     with connected(history.file) as connection:
@@ -135,17 +147,19 @@ def test_the_latest_deploys_are_kept(history: History) -> None:
 
 
 @pytest.mark.slow
-def test_the_page_says_what_is_worse(chromium: Browser) -> None:
+def test_page_lists_regressions_and_links_to_a_request(chromium: Browser) -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
-        serve(page.history, Worker("a", "shop:one", BEGIN + 1000, version="2.13.0"), "GET /a", 30)
-        new = Worker("b", "shop:two", BEGIN + 2000, version="2.14.0")
-        serve(page.history, new, "GET /a", 30, took=90)
+        serve(
+            page.history, Worker("a", "shop:one", START_MS + 1000, version="2.13.0"), "GET /a", 30
+        )
+        new = Worker("b", "shop:two", START_MS + 2000, version="2.14.0")
+        serve(page.history, new, "GET /a", 30, duration_ms=90)
         serve(page.history, new, "GET /a", 9, failure="OutOfStock: nothing is left")
         with chromium.page(page.url) as opened:
             opened.wait("document.querySelectorAll('#change-list button').length === 3")
-            said = opened.text("#changes")
-            assert said.startswith("Since 2.14.0 was deployed at ")
-            assert "OutOfStock: nothing is left" in said
+            text = opened.text("#changes")
+            assert text.startswith("Since 2.14.0 was deployed at ")
+            assert "OutOfStock: nothing is left" in text
             assert_no_overflow(opened)
             assert_sufficient_contrast(opened)
             opened.click("#change-list button")
@@ -154,10 +168,10 @@ def test_the_page_says_what_is_worse(chromium: Browser) -> None:
 
 
 def test_higher_error_rate_links_to_a_failed_request(history):
-    old = Worker("a", "shop:one", BEGIN, version="1")
+    old = Worker("a", "shop:one", START_MS, version="1")
     serve(history, old, "GET /a", 99)
     serve(history, old, "GET /a", 1, failure="Timeout")
-    new = Worker("b", "shop:two", BEGIN, version="2")
+    new = Worker("b", "shop:two", START_MS, version="2")
     serve(history, new, "GET /a", 20)
     serve(history, new, "GET /a", 10, failure="Timeout")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Equal failures have one exception and one innermost own function, and lead to each other."""
+"""Grouping failures by exception and innermost application function, and navigating a group."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from tests.apps.demo.browser import Browser
 from tests.support.history_samples import NOW_NS, build_span, build_worker
 from tests.web.page.layout_checks import assert_no_overflow, assert_sufficient_contrast
 
-MOST = {"traces": 0, "kept": 0, "logs": 0, "series": 0}
+LIMITS = {"traces": 0, "kept": 0, "logs": 0, "series": 0}
 
 
 def fail(
     history: History,
     trace_id: str,
     failure: str,
-    place: str = '"/srv/shop/orders.py", line 58, in describe',
+    frame: str = '"/srv/shop/orders.py", line 58, in describe',
     *,
     route: str = "GET /a",
     by: Worker | None = None,
@@ -31,16 +31,16 @@ def fail(
     stack = f"""Traceback (most recent call last):
   File "/srv/shop/main.py", line 3, in read
     return describe(order)
-  File {place}
+  File {frame}
     customer = find(name)
   File "/srv/lib/python3.11/site-packages/sqlalchemy/orm.py", line 301, in one
     raise error
 {failure}
 """
     raised = {"exception.type": kind, "exception.message": message, "exception.stacktrace": stack}
-    made = build_span("a", name=route, status="error", events=[(NOW_NS, "exception", raised)],
+    span = build_span("a", name=route, status="error", events=[(NOW_NS, "exception", raised)],
                 attributes={"tenant": message})  # fmt: skip
-    history.write([(trace_id, made)], [], by or build_worker())
+    history.write([(trace_id, span)], [], by or build_worker())
 
 
 def fill(history: History) -> None:
@@ -55,33 +55,33 @@ def fill(history: History) -> None:
 def test_failures_are_grouped_across_messages_and_routes(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     fill(history)
-    first, *others = history.latest(0, MOST)["overview"]["troubles"]
+    first, *others = history.latest(0, LIMITS)["overview"]["troubles"]
     assert (first["trace"], first["count"], first["routes"]) == ("t3", 3, 2)
     assert first["place"] == "shop/orders.py:60 in describe"
-    assert [each["count"] for each in others] == [1, 1, 1]
+    assert [group["count"] for group in others] == [1, 1, 1]
 
-    def around(trace_id: str, **only: str) -> list[object]:
-        found = history.among_equal(trace_id, only) or {}
-        return [found.get(key) for key in ("older", "number", "count", "newer")]
+    def neighbors(trace_id: str, **only: str) -> list[object]:
+        position = history.among_equal(trace_id, only) or {}
+        return [position.get(key) for key in ("older", "number", "count", "newer")]
 
-    assert around("t1") == [None, 1, 3, "t2"]
-    assert around("t2") == ["t1", 2, 3, "t3"]
-    assert around("t3", tenant="ann") == ["t1", 2, 2, None]
+    assert neighbors("t1") == [None, 1, 3, "t2"]
+    assert neighbors("t2") == ["t1", 2, 3, "t3"]
+    assert neighbors("t3", tenant="ann") == ["t1", 2, 2, None]
     assert history.among_equal("t2", {"tenant": "ann"}) is None
 
 
-def test_a_deploy_that_moves_the_line_makes_no_failure_new(tmp_path: Path) -> None:
+def test_failure_that_moves_to_another_line_is_not_new(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     old, new = (Worker(n, f"shop:{n}", time.time_ns() // 10**6, version=n) for n in "ab")
     fail(history, "t1", "KeyError: ann", '"/releases/41/app.py", line 5, in pay', by=old)
     fail(history, "t2", "KeyError: bob", '"/releases/42/app.py", line 9, in pay', by=new)
     fail(history, "t3", "KeyError: ann", by=new)
-    (found,) = history.changes()[0]["changes"]
-    assert found["text"] == "KeyError in describe (shop/orders.py)"
+    (change,) = history.changes()[0]["changes"]
+    assert change["text"] == "KeyError in describe (shop/orders.py)"
 
 
 @pytest.mark.slow
-def test_older_and_newer_lead_through_them(chromium: Browser) -> None:
+def test_older_and_newer_buttons_navigate_the_group(chromium: Browser) -> None:
     def shows(number: int) -> str:
         return f"document.querySelector('#waterfall').innerText.includes('{number} of 3 since')"
 
@@ -90,9 +90,9 @@ def test_older_and_newer_lead_through_them(chromium: Browser) -> None:
         with chromium.page(f"{received.url}#trace=t3") as page:
             page.wait(shows(3))
             page.wait("document.querySelector('#trouble-list button')")
-            said = page.text("#trouble-list button")
-            assert "shop/orders.py:60 in describe · GET /a and 1 more route" in said
-            # Not by the mouse: the routes and the filters may still come, and move the button.
+            text = page.text("#trouble-list button")
+            assert "shop/orders.py:60 in describe · GET /a and 1 more route" in text
+            # Use the keyboard, because panels that are still loading may move the button.
             page.do("document.querySelector('[name=Older]').focus()")
             page.press("Enter")
             page.wait(shows(2))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What several workers write into the history, and what is read from it."""
+"""Writing to the live page's history, and querying, pruning and searching it."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ from heliograph.web.history.packing import expand_outline, outline_spans, pack_s
 from heliograph.web.history.pruning import FAILURE_RETENTION_MS, RETENTION_MS, prune
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 
-MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 100}
+LIMITS = {"traces": 100, "kept": 100, "logs": 100, "series": 100}
 
 
-def at(monkeypatch: pytest.MonkeyPatch, milliseconds: int) -> None:
+def set_clock(monkeypatch: pytest.MonkeyPatch, milliseconds: int) -> None:
     monkeypatch.setattr(time, "time_ns", lambda: milliseconds * 1_000_000)
 
 
-def names(history: History, which: str = "traces") -> list[str]:
-    return [each["name"] for each in history.latest(0, MOST)[which]]
+def trace_names(history: History, section: str = "traces") -> list[str]:
+    return [summary["name"] for summary in history.latest(0, LIMITS)[section]]
 
 
-def test_a_trace_of_two_workers_is_one(history: History) -> None:
+def test_spans_from_two_workers_form_one_trace(history: History) -> None:
     inner = build_span("b", "a", name="charge", sender="pay:2", start=NOW_NS + 100, status="error")
     history.write(
         [("t1", inner)], [build_log(trace_id="t1", span_id="b", body="no money")], build_worker("2")
@@ -47,22 +47,22 @@ def test_a_trace_of_two_workers_is_one(history: History) -> None:
         [("t1", build_span("a", name="order", end=NOW_NS + 5_000_000))], [], build_worker("1")
     )
 
-    (listed,) = history.latest(0, MOST)["traces"]
+    (listed,) = history.latest(0, LIMITS)["traces"]
     assert (listed["name"], listed["from"], listed["took"]) == ("order", "shop:1", 5_000_000)
     assert (listed["errors"], listed["count"], listed["kept"]) == (1, 2, 1)
-    whole = history.trace("t1")
-    assert whole is not None
-    assert [(each["id"], each["start"]) for each in whole["spans"]] == [("a", 0), ("b", 100)]
-    assert whole["logs"][0]["body"] == "no money"
+    trace = history.trace("t1")
+    assert trace is not None
+    assert [(span["id"], span["start"]) for span in trace["spans"]] == [("a", 0), ("b", 100)]
+    assert trace["logs"][0]["body"] == "no money"
     assert history.trace("t2") is None
 
 
 def test_history_queries_create_no_spans(history: History, monkeypatch: pytest.MonkeyPatch) -> None:
-    """They would be written as well, and make the next ones."""
+    """Such spans would be written too, which would create more of them."""
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     observe = dbapi.get_traced_connection_proxy
-    monkeypatch.setattr(dbapi, "get_traced_connection_proxy", observe)  # is put back at the end
+    monkeypatch.setattr(dbapi, "get_traced_connection_proxy", observe)  # restores it after the test
     trace_sqlite_shortcuts()
     SQLite3Instrumentor().uninstrument()  # another test may have left it on
     SQLite3Instrumentor().instrument(tracer_provider=provider)
@@ -71,34 +71,33 @@ def test_history_queries_create_no_spans(history: History, monkeypatch: pytest.M
             [("t1", build_span("a", name="order"))], [build_log(name="one")], build_worker()
         )
         history.prune()
-        assert names(history) == ["order"]
+        assert trace_names(history) == ["order"]
         assert not exporter.get_finished_spans()
-        with closing(sqlite3.connect(history.file)) as own:  # the program's own
-            own.execute("SELECT 1")
+        with closing(sqlite3.connect(history.file)) as connection:  # as the application would
+            connection.execute("SELECT 1")
         assert len(exporter.get_finished_spans()) == 1
     finally:
         SQLite3Instrumentor().uninstrument()
 
 
-def test_only_what_has_changed_is_read_again(history: History) -> None:
+def test_latest_only_returns_later_changes(history: History) -> None:
     history.write([("t1", build_span("a", name="first"))], [build_log(name="one")], build_worker())
-    seen = history.latest(0, MOST)["number"]
-    assert history.latest(seen, MOST)["traces"] == []
+    seen = history.latest(0, LIMITS)["number"]
+    assert history.latest(seen, LIMITS)["traces"] == []
 
     history.write([("t2", build_span("b", name="second"))], [build_log(name="two")], build_worker())
-    news = history.latest(seen, MOST)
-    assert [each["name"] for each in news["traces"]] == ["second"]
-    assert [each["name"] for _, each in news["logs"]] == ["two"]
+    update = history.latest(seen, LIMITS)
+    assert [item["name"] for item in update["traces"]] == ["second"]
+    assert [item["name"] for _, item in update["logs"]] == ["two"]
 
 
 @pytest.mark.medium
 def test_concurrent_writes_are_all_returned(history: History) -> None:
-    """A page asks for what came after the last number, also while other workers write."""
-    ended = threading.Event()
+    """Polling by change number misses nothing while other workers write."""
 
     def write(number: int) -> None:
-        for each in range(50):
-            history.write([(f"{number}-{each}", build_span("a"))], [], build_worker(str(number)))
+        for item in range(50):
+            history.write([(f"{number}-{item}", build_span("a"))], [], build_worker(str(number)))
 
     threads = [threading.Thread(target=write, args=(number,)) for number in range(4)]
     seen: set[str] = set()
@@ -106,20 +105,19 @@ def test_concurrent_writes_are_all_returned(history: History) -> None:
 
     def read() -> None:
         nonlocal last
-        found = history.latest(last, {**MOST, "traces": 1000})
-        last = found["number"]
-        seen.update(each["id"] for each in found["traces"])
+        update = history.latest(last, {**LIMITS, "traces": 1000})
+        last = update["number"]
+        seen.update(item["id"] for item in update["traces"])
 
     for thread in threads:
         thread.start()
     while any(thread.is_alive() for thread in threads):
         read()
     read()
-    ended.set()
     assert len(seen) == 200
 
 
-def test_the_list_says_which_request_it_was_and_what_went_wrong(history: History) -> None:
+def test_summary_has_the_path_status_and_failure(history: History) -> None:
     attributes = {"url.path": "/orders/7", "http.response.status_code": 500}
     raised = {"exception.type": "KeyError", "exception.message": "'customer'"}
     history.write(
@@ -133,42 +131,42 @@ def test_the_list_says_which_request_it_was_and_what_went_wrong(history: History
         [],
         build_worker(),
     )
-    found = {each["id"]: each for each in history.latest(0, MOST)["traces"]}
-    assert found["t1"]["about"] == "/orders/7 500"
-    assert found["t1"]["failure"] == "KeyError: 'customer'"
-    assert found["t2"]["failure"] == "gone"
-    assert (found["t3"]["about"], found["t3"]["failure"]) == ("", "")
-    assert found["t4"]["about"] == "/orders/8?x=1"
+    summaries = {summary["id"]: summary for summary in history.latest(0, LIMITS)["traces"]}
+    assert summaries["t1"]["about"] == "/orders/7 500"
+    assert summaries["t1"]["failure"] == "KeyError: 'customer'"
+    assert summaries["t2"]["failure"] == "gone"
+    assert (summaries["t3"]["about"], summaries["t3"]["failure"]) == ("", "")
+    assert summaries["t4"]["about"] == "/orders/8?x=1"
 
 
-def test_log_records_of_a_trace_are_in_the_order_of_their_times(history: History) -> None:
-    said = [
-        build_log(trace_id="t1", body=each, time=NOW_NS + at * 10**6)
-        for each, at in (("b", 2), ("a", 1))
+def test_trace_logs_are_sorted_by_time(history: History) -> None:
+    records = [
+        build_log(trace_id="t1", body=entry, time=NOW_NS + offset_ms * 10**6)
+        for entry, offset_ms in (("b", 2), ("a", 1))
     ]
-    history.write([("t1", build_span("a"))], said, build_worker())
-    whole = history.trace("t1")
-    assert whole is not None
-    assert [each["body"] for each in whole["logs"]] == ["a", "b"]
+    history.write([("t1", build_span("a"))], records, build_worker())
+    trace = history.trace("t1")
+    assert trace is not None
+    assert [entry["body"] for entry in trace["logs"]] == ["a", "b"]
 
 
-def test_equal_failures_are_one_line(history: History) -> None:
+def test_failures_that_only_differ_in_numbers_are_grouped(history: History) -> None:
     failed = [
         (f"t{n}", build_span("a", name="order", status="error", message=f"order {n} is gone"))
         for n in range(3)
     ]
     slow = ("t8", build_span("a", name="report", end=NOW_NS + 3 * 10**9))
     history.write([*failed, slow, ("t9", build_span("a", name="usual"))], [], build_worker())
-    found = history.latest(0, MOST)["overview"]
-    ((_, count, bad),) = found["minutes"]
-    assert (count, bad) == (5, 3)
-    first, second = found["troubles"]
+    overview = history.latest(0, LIMITS)["overview"]
+    ((_, count, failed_count),) = overview["minutes"]
+    assert (count, failed_count) == (5, 3)
+    first, second = overview["troubles"]
     assert (first["name"], first["count"], first["failed"]) == ("order", 3, True)
     assert first["failure"].startswith("order ")
     assert (second["name"], second["took"], second["failed"]) == ("report", 3 * 10**9, False)
 
 
-def test_a_failure_keeps_its_text_whichever_span_is_written_first(history: History) -> None:
+def test_failure_text_is_independent_of_span_order(history: History) -> None:
     def raised(**more: str) -> dict[str, Any]:
         about = {"exception.type": "KeyError", **more}
         return {"status": "error", "events": [(NOW_NS, "exception", about)]}
@@ -179,34 +177,34 @@ def test_a_failure_keeps_its_text_whichever_span_is_written_first(history: Histo
     history.write([("t1", inner)], [], build_worker())
     history.write([("t1", outer)], [], build_worker())
     history.write([("t2", outer), ("t2", inner)], [], build_worker())
-    (line,) = history.latest(0, MOST)["overview"]["troubles"]
+    (line,) = history.latest(0, LIMITS)["overview"]["troubles"]
     assert (line["count"], line["failure"]) == (2, "KeyError: 'customer'")
-    # A request has its words also if it is no longer in the list.
-    whole = history.trace("t1")
-    assert whole is not None
-    assert (whole["about"], whole["failure"]) == ("/orders/7", "KeyError: 'customer'")
+    # The details repeat the summary, because the request may no longer be listed.
+    trace = history.trace("t1")
+    assert trace is not None
+    assert (trace["about"], trace["failure"]) == ("/orders/7", "KeyError: 'customer'")
 
 
 def test_common_values_of_old_failures_are_found(history: History) -> None:
     def failed(number: int, tenant: str, message: str) -> tuple[str, dict[str, Any]]:
-        given = {"status": "error", "message": message, "attributes": {"tenant": tenant}}
-        return f"t{number}", build_span("a", name="GET", **given)
+        options = {"status": "error", "message": message, "attributes": {"tenant": tenant}}
+        return f"t{number}", build_span("a", name="GET", **options)
 
     history.write([failed(n, "nordwind", "gone") for n in range(5)], [], build_worker())
     history.write([failed(n, "other", "late") for n in range(5, 200)], [], build_worker())
     history.write(
         [(f"t{n}", build_span("a", name="GET")) for n in range(200, 210)], [], build_worker()
     )
-    (found,) = history.in_common("t3")
-    assert (found["value"], found["failed"], found["all_failed"]) == ("nordwind", 5, 5)
+    (common,) = history.in_common("t3")
+    assert (common["value"], common["failed"], common["all_failed"]) == ("nordwind", 5, 5)
 
 
 def test_routes_report_failures_and_slowest_request(history: History) -> None:
-    usual = [
+    successful = [
         (f"t{n}", build_span("a", name="GET /", end=NOW_NS + n * 10**6)) for n in range(1, 101)
     ]
     failed = ("t0", build_span("a", name="POST /", status="error"))
-    history.write([*usual, failed], [], build_worker())
+    history.write([*successful, failed], [], build_worker())
     first, second = history.routes()
     assert (first["name"], first["count"], first["failed"]) == ("GET /", 100, 0)
     assert (first["under"], first["slowest"]) == (95 * 10**6, "t100")
@@ -214,16 +212,16 @@ def test_routes_report_failures_and_slowest_request(history: History) -> None:
 
 
 def test_common_values_of_failed_requests_are_reported(history: History) -> None:
-    def request(number: int, tenant: str, **given: Any) -> tuple[str, dict[str, Any]]:
+    def request(number: int, tenant: str, **options: Any) -> tuple[str, dict[str, Any]]:
         attributes = {"shop.tenant": tenant, "url.path": f"/orders/{number}", "http.route": "/o"}
-        attributes |= {"http.response.status_code": 500} if given else {}
-        return f"t{number}", build_span("a", name="GET", attributes=attributes, **given)
+        attributes |= {"http.response.status_code": 500} if options else {}
+        return f"t{number}", build_span("a", name="GET", attributes=attributes, **options)
 
-    refused = {"status": "error", "message": "order 7 is gone"}
+    failure = {"status": "error", "message": "order 7 is gone"}
     history.write(
         [
-            *(request(n, "nordwind", **refused) for n in range(9)),
-            request(9, "other", **refused),
+            *(request(n, "nordwind", **failure) for n in range(9)),
+            request(9, "other", **failure),
             *(request(n, "nordwind" if n < 12 else "other") for n in range(10, 30)),
         ],
         [],
@@ -242,14 +240,14 @@ def test_common_values_of_failed_requests_are_reported(history: History) -> None
     assert history.in_common("no such trace") == []
 
 
-# -- What is forgotten -----------------------------------------------------------------------------
+# -- Retention -------------------------------------------------------------------------------------
 
 
-def test_failed_and_slow_traces_are_kept_for_longer(
+def test_failed_and_slow_traces_are_retained_longer(
     history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     begin = NOW_NS // 1_000_000
-    at(monkeypatch, begin)
+    set_clock(monkeypatch, begin)
     history.write(
         [
             ("t1", build_span("a", name="usual")),
@@ -259,34 +257,34 @@ def test_failed_and_slow_traces_are_kept_for_longer(
         [build_log(name="usual", trace_id="t1"), build_log(name="of the failed", trace_id="t2")],
         build_worker(),
     )
-    at(monkeypatch, begin + RETENTION_MS + 1)
+    set_clock(monkeypatch, begin + RETENTION_MS + 1)
     history.prune()
-    assert sorted(names(history)) == ["failed", "slow"]
-    assert [each["name"] for _, each in history.latest(0, MOST)["logs"]] == ["of the failed"]
+    assert sorted(trace_names(history)) == ["failed", "slow"]
+    assert [log["name"] for _, log in history.latest(0, LIMITS)["logs"]] == ["of the failed"]
     assert history.trace("t1") is None
 
-    at(monkeypatch, begin + FAILURE_RETENTION_MS + 1)
+    set_clock(monkeypatch, begin + FAILURE_RETENTION_MS + 1)
     history.prune()
-    assert names(history) == []
-    assert history.latest(0, MOST)["logs"] == []
+    assert trace_names(history) == []
+    assert history.latest(0, LIMITS)["logs"] == []
 
 
 @pytest.mark.thorough
-def test_the_file_stays_within_its_size(tmp_path: Path) -> None:
-    """Whatever comes: the oldest go first, and those that failed last."""
+def test_database_stays_within_its_size_limit(tmp_path: Path) -> None:
+    """The oldest traces are evicted first, and failed ones last."""
     history = History(tmp_path / "page.sqlite", size=2**20)
     noise = {str(number): f"{number * 7919:050}" for number in range(20)}
     history.write([("t", build_span("a", name="failed", status="error"))], [], build_worker())
-    for turn in range(60):
-        spans = [(f"{turn}-{n}", build_span(f"{turn}-{n}", attributes=noise)) for n in range(40)]
+    for batch in range(60):
+        spans = [(f"{batch}-{n}", build_span(f"{batch}-{n}", attributes=noise)) for n in range(40)]
         history.write(spans, [build_log(body="x" * 300) for _ in range(40)], build_worker())
         history.prune()
         assert (tmp_path / "page.sqlite").stat().st_size <= 2**20
 
-    found = names(history)
-    assert "59-39" in found
-    assert "0-0" not in found
-    assert names(history, "kept") == ["failed"]
+    stored = trace_names(history)
+    assert "59-39" in stored
+    assert "0-0" not in stored
+    assert trace_names(history, "kept") == ["failed"]
 
 
 @pytest.mark.medium
@@ -296,29 +294,29 @@ def test_batch_larger_than_the_database_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(sqlite3.OperationalError, match="full"):
         history.write([], logs, build_worker())
     history.write([("t", build_span("a"))], [], build_worker())
-    assert names(history) == ["a"]
+    assert trace_names(history) == ["a"]
 
 
 def test_workers_take_turns_pruning(history: History, monkeypatch: pytest.MonkeyPatch) -> None:
     begin = NOW_NS // 1_000_000
-    at(monkeypatch, begin)
+    set_clock(monkeypatch, begin)
     history.write([("t1", build_span("a"))], [], build_worker())
-    at(monkeypatch, begin + RETENTION_MS - 1000)
+    set_clock(monkeypatch, begin + RETENTION_MS - 1000)
     history.prune(every=10)
-    at(monkeypatch, begin + RETENTION_MS + 1000)
+    set_clock(monkeypatch, begin + RETENTION_MS + 1000)
     history.prune(every=10)
-    assert names(history) == ["a"]
+    assert trace_names(history) == ["a"]
 
-    at(monkeypatch, begin + RETENTION_MS + 9001)
+    set_clock(monkeypatch, begin + RETENTION_MS + 9001)
     history.prune(every=10)
-    assert names(history) == []
+    assert trace_names(history) == []
 
 
 # -- Search ----------------------------------------------------------------------------------------
 
 
-def found(history: History, text: str, **given: Any) -> list[str]:
-    return [each["id"] for each in history.search(text, **given)["traces"]]
+def search_ids(history: History, text: str, **options: Any) -> list[str]:
+    return [summary["id"] for summary in history.search(text, **options)["traces"]]
 
 
 def test_search_finds_all_terms_in_any_field(history: History) -> None:
@@ -334,60 +332,60 @@ def test_search_finds_all_terms_in_any_field(history: History) -> None:
         ],
         build_worker(),
     )
-    assert found(history, "4711") == ["t2", "t1", "t3"]
-    assert found(history, "order.id=4711") == ["t1"]
-    assert found(history, "ORDER.ID 4711 Ångström") == ["t1"]
-    assert found(history, 'said "no"') == ["t2"]
-    assert found(history, "4711 late") == ["t3"]
-    assert found(history, "status") == []
+    assert search_ids(history, "4711") == ["t2", "t1", "t3"]
+    assert search_ids(history, "order.id=4711") == ["t1"]
+    assert search_ids(history, "ORDER.ID 4711 Ångström") == ["t1"]
+    assert search_ids(history, 'said "no"') == ["t2"]
+    assert search_ids(history, "4711 late") == ["t3"]
+    assert search_ids(history, "status") == []
     logs = history.search("4711")["logs"]
-    assert [each["body"] for _, each in logs] == ["4711, without a trace", "order 4711 is late"]
+    assert [log["body"] for _, log in logs] == ["4711, without a trace", "order 4711 is late"]
 
 
-def test_ids_times_and_processes_are_no_orders(history: History) -> None:
-    """Four digits are somewhere in every other trace."""
+def test_short_number_does_not_match_ids_timestamps_or_pids(history: History) -> None:
+    """A four-digit order number would otherwise match many traces by chance."""
     trace_id, span_id = f"{4711:032x}", "4711471147114711"
-    made = build_span(span_id, "4711", sender="shop:4711", start=4711, end=9422, name="GET")
-    said = build_log(time=4711 * 10**6, sender="shop:4711", trace_id=trace_id, span_id=span_id)
-    history.write([(trace_id, made)], [said], build_worker())
+    span = build_span(span_id, "4711", sender="shop:4711", start=4711, end=9422, name="GET")
+    record = build_log(time=4711 * 10**6, sender="shop:4711", trace_id=trace_id, span_id=span_id)
+    history.write([(trace_id, span)], [record], build_worker())
     assert history.search("4711")["traces"] == history.search("4711")["logs"] == []
-    assert found(history, span_id) == [trace_id]
+    assert search_ids(history, span_id) == [trace_id]
     history.write([("ab" * 16, build_span("a"))], [], build_worker())
-    assert found(history, "ab" * 16) == ["ab" * 16]
+    assert search_ids(history, "ab" * 16) == ["ab" * 16]
 
 
-def test_a_search_that_is_out_of_time_goes_on_where_it_was(history: History) -> None:
+def test_timed_out_search_resumes_from_its_cursor(history: History) -> None:
     spans = [(f"t{number}", build_span("a", attributes={"n": number})) for number in range(700)]
     history.write(spans, [build_log(body="nothing") for _ in range(300)], build_worker())
     seen: list[str] = []
     rest: str | None = ""
-    turns = 0
+    call_count = 0
     while rest is not None:
         part = history.search("n=5", begin=rest, seconds=0.0)
-        seen += [each["id"] for each in part["traces"]]
-        rest, turns = part["rest"], turns + 1
+        seen += [summary["id"] for summary in part["traces"]]
+        rest, call_count = part["rest"], call_count + 1
     assert seen == ["t5"]
-    assert turns > 2
+    assert call_count > 2
 
 
-def test_a_search_ends_when_enough_is_found(history: History) -> None:
+def test_search_stops_at_its_limit_and_can_be_resumed(history: History) -> None:
     history.write([(f"t{n}", build_span("word")) for n in range(9)], [], build_worker())
     first = history.search("word", most=5)
-    assert [each["id"] for each in first["traces"]] == ["t8", "t7", "t6", "t5", "t4"]
+    assert [summary["id"] for summary in first["traces"]] == ["t8", "t7", "t6", "t5", "t4"]
     rest = history.search("word", begin=first["rest"], most=5)
-    assert [each["id"] for each in rest["traces"]] == ["t3", "t2", "t1", "t0"]
+    assert [summary["id"] for summary in rest["traces"]] == ["t3", "t2", "t1", "t0"]
     assert rest["rest"] is None
 
 
-NEWER = re.compile(
+NEWER_SYNTAX = re.compile(
     r"\b(iif|concat|format|unixepoch|string_agg|filter)\s*\(|\breturning\b|\bnulls (first|last)\b"
     r"|\bmaterialized\b|\bstrict\b|\bdistinct from\b|\b(right|full) (outer )?join\b|->",
     re.IGNORECASE,
 )
-"""What SQLite has learnt since 3.26, of 2018, which Red Hat Enterprise Linux 8 has."""
+"""Syntax added after SQLite 3.26, the version in Red Hat Enterprise Linux 8."""
 
 
-def test_statements_are_those_of_an_old_sqlite(
+def test_statements_avoid_syntax_newer_than_sqlite_3_26(
     history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     statements: list[str] = []
@@ -407,39 +405,39 @@ def test_statements_are_those_of_an_old_sqlite(
             build_worker(),
             [number],
         )
-    assert len(history.latest(0, MOST)["traces"]) == len(history.metric("shop.load")) == 1
+    assert len(history.latest(0, LIMITS)["traces"]) == len(history.metric("shop.load")) == 1
     assert history.search("late")["logs"]
     assert history.trace("t1") is not None
     history.prune()
     with connected(history.file, 1000) as connection:
-        prune(connection, NOW_NS // 1_000_000, 1)  # far too much for one page
-    assert history.latest(0, MOST)["traces"] == []
+        prune(connection, NOW_NS // 1_000_000, 1)  # a limit of one page evicts everything
+    assert history.latest(0, LIMITS)["traces"] == []
 
     assert len(set(statements)) > 20
-    assert [each for each in statements if NEWER.search(each)] == []
+    assert [statement for statement in statements if NEWER_SYNTAX.search(statement)] == []
 
 
-def test_a_large_trace_shows_its_failed_span_and_the_parents_of_that(history: History) -> None:
+def test_large_trace_shows_its_failed_span_and_ancestors(history: History) -> None:
     steps = [build_span(f"s{number}", "job", start=NOW_NS + number) for number in range(5000)]
     failed = build_span("failed", "s4000", start=NOW_NS + 4001, status="error")
     history.write(
-        [("t1", each) for each in (build_span("job"), *steps, failed)], [], build_worker()
+        [("t1", span) for span in (build_span("job"), *steps, failed)], [], build_worker()
     )
 
-    whole = history.trace("t1")
+    trace = history.trace("t1")
 
-    assert whole is not None
-    shown = [each["id"] for each in whole["spans"]]
-    assert (whole["count"], len(shown)) == (5002, 200)
+    assert trace is not None
+    shown = [span["id"] for span in trace["spans"]]
+    assert (trace["count"], len(shown)) == (5002, 200)
     assert {"job", "s4000", "failed"} <= {*shown}
     assert shown[:3] == ["job", "s0", "s1"]
 
 
-def test_a_large_failed_request_is_folded_when_it_ends(history: History) -> None:
+def test_large_failed_request_is_cached_until_it_changes(history: History) -> None:
     steps = [
         build_span(f"s{number}", "job", name="put", start=NOW_NS + number) for number in range(300)
     ]
-    history.write([("t1", each) for each in steps], [], build_worker())
+    history.write([("t1", span) for span in steps], [], build_worker())
     history.write([("t1", build_span("job", status="error"))], [], build_worker())
     with connected(history.file) as connection:
         assert connection.execute("SELECT trace, count FROM folded").fetchall() == [("t1", 301)]
@@ -454,15 +452,15 @@ def test_a_large_failed_request_is_folded_when_it_ends(history: History) -> None
         assert connection.execute("SELECT * FROM folded").fetchall() == []
 
 
-def test_a_large_trace_is_read_without_work_for_the_garbage_collector() -> None:
-    """Thousands of objects that it tracks start a collection, which stops the whole service."""
+def test_span_outlines_hold_no_gc_tracked_objects() -> None:
+    """Thousands of tracked objects would trigger a collection, which pauses the service."""
     packed = pack_spans([build_span("a", attributes={"n": [1]}, events=[(NOW_NS, "late", {})])])
     (outline,) = outline_spans(packed)
     assert not any(map(gc.is_tracked, outline.values()))
     assert expand_outline(outline)["events"] == [{"at": NOW_NS, "name": "late", "attributes": {}}]
 
 
-def test_equal_neighbours_are_counted_and_leave_room_for_other_spans(history: History) -> None:
+def test_repeated_siblings_are_collapsed_before_other_spans(history: History) -> None:
     spans = [
         build_span(f"s{n}", "job", name="put", start=NOW_NS + n, end=NOW_NS + n + 2)
         for n in range(900)
@@ -471,24 +469,24 @@ def test_equal_neighbours_are_counted_and_leave_room_for_other_spans(history: Hi
         build_span(f"q{n}", f"s{n}", name="query", start=NOW_NS + n + 1) for n in range(500, 900)
     ]
     spans += [build_span("job"), build_span("commit", "job", start=NOW_NS + 1000)]
-    history.write([("t1", each) for each in spans], [], build_worker())
+    history.write([("t1", span) for span in spans], [], build_worker())
 
-    whole = history.trace("t1")
+    trace = history.trace("t1")
 
-    assert whole is not None
-    *_, last, commit = whole["spans"]
+    assert trace is not None
+    *_, last, commit = trace["spans"]
     assert (last["id"], commit["id"]) == ("s197", "commit")
     assert last["more"] == {"count": 702, "took": 1404, "until": 704}
 
 
-def test_an_unknown_address_is_no_route(history: History) -> None:
+def test_unmatched_urls_are_not_listed_as_routes(history: History) -> None:
     """FastAPI's instrumentation names such a request by its method, Flask's by its path."""
-    asked = [
+    requests = [
         ("GET", "/wp-login.php", 404),
         ("GET", "/telemetry", 307),
         ("GET /wp-admin", "/wp-admin", 404),
         ("GET /orders/{id}", "/orders/9", 404),
-        ("POST", "/rpc", 200),  # of a framework without routes
+        ("POST", "/rpc", 200),  # from a framework without routes
         ("POST", "/rpd", 404),
     ]
     spans = [
@@ -496,10 +494,10 @@ def test_an_unknown_address_is_no_route(history: History) -> None:
             f"t{number}",
             build_span("a", name=name, attributes={"url.path": path, "http.status_code": code}),
         )
-        for number, (name, path, code) in enumerate(asked)
+        for number, (name, path, code) in enumerate(requests)
     ]
     history.write(spans, [], build_worker())
-    assert {each["name"]: each["count"] for each in history.routes()} == {
+    assert {route["name"]: route["count"] for route in history.routes()} == {
         "GET /orders/{id}": 1,
         "POST": 2,
     }
@@ -515,15 +513,15 @@ def test_an_unknown_address_is_no_route(history: History) -> None:
         ("/shop/orders", "/orders", "/shop/orders"),
     ],
 )
-def test_a_mounted_application_has_its_own_routes(
-    history: History, outer: str, inner: str, whole: str
+def test_mounted_application_route_is_joined_with_its_mount_path(
+    history: History, outer: str, inner: str, expected: str
 ) -> None:
     history.write(
         [("t1", build_span("b", "a", attributes={"http.route": inner}))], [], build_worker()
     )
     request = build_span("a", name=f"GET {outer}", kind="server", attributes={"http.route": outer})
     history.write([("t1", request)], [], build_worker())
-    assert names(history) == [f"GET {whole}"]
+    assert trace_names(history) == [f"GET {expected}"]
 
 
 def test_new_database_waits_for_a_worker_that_is_creating_it(history: History) -> None:
@@ -537,7 +535,7 @@ def test_new_database_waits_for_a_worker_that_is_creating_it(history: History) -
     finally:
         release_lock.join()
 
-    assert names(history) == ["checkout"]
+    assert trace_names(history) == ["checkout"]
 
 
 def test_exception_logged_after_a_large_failed_request_duplicates_nothing(history):
@@ -547,7 +545,7 @@ def test_exception_logged_after_a_large_failed_request_duplicates_nothing(histor
     late = build_log(severity=17, trace_id="large", attributes={"exception.type": "KeyError"})
     history.write([("other", build_span("other"))], [late], build_worker())
 
-    latest = history.latest(0, MOST)
+    latest = history.latest(0, LIMITS)
     assert {trace["id"]: trace["count"] for trace in latest["traces"]} == {"large": 301, "other": 1}
     assert len(latest["logs"]) == 1
     assert latest["workers"][0]["dropped"] == 0
@@ -560,9 +558,9 @@ def test_search_terms_may_be_in_different_batches_and_log_records(history):
     history.write([("t1", request), ("t2", request)], logs, build_worker())
 
     for query in ("tenant=acme select", "tenant=acme declined", "retrying declined", "acme retry"):
-        assert found(history, query) == ["t1"]
+        assert search_ids(history, query) == ["t1"]
         assert history.search(query)["logs"] == []
-    assert found(history, "tenant=acme declined missing") == []
+    assert search_ids(history, "tenant=acme declined missing") == []
 
 
 @pytest.mark.parametrize(
@@ -573,13 +571,13 @@ def test_search_matches_equals_signs_backslashes_and_non_ascii_letters(history, 
     log = build_log(trace_id="t1", body="Ärger mit order=4711")
     history.write([("t1", build_span("a", attributes=attributes))], [log], build_worker())
 
-    assert found(history, query) == ["t1"]
+    assert search_ids(history, query) == ["t1"]
 
 
 def test_search_requires_every_term_of_a_long_query(history):
     history.write([("t1", build_span("a", name="a b c d e f g h"))], [], build_worker())
 
-    assert found(history, "a b c d e f g h missing") == []
+    assert search_ids(history, "a b c d e f g h missing") == []
 
 
 def test_filtered_out_requests_do_not_count_toward_the_search_limit(history):
@@ -589,14 +587,14 @@ def test_filtered_out_requests_do_not_count_toward_the_search_limit(history):
     ]
     history.write(spans, [], build_worker())
 
-    assert found(history, "order", most=5, only={"tenant": "acme"}) == ["t0"]
+    assert search_ids(history, "order", most=5, only={"tenant": "acme"}) == ["t0"]
 
 
-def write_requests(history, turn, failure_count, logs=()):
+def write_requests(history, batch, failure_count, logs=()):
     """Write 40 requests of about 600 bytes each, of which the first `failure_count` fail."""
     spans = []
     for number in range(40):
-        trace_id = f"{turn}-{number}"
+        trace_id = f"{batch}-{number}"
         padding = hashlib.shake_128(trace_id.encode()).hexdigest(200)
         status = "error" if number < failure_count else "unset"
         span = build_span("a", status=status, attributes={"url.full": padding})
@@ -610,36 +608,36 @@ def test_full_database_keeps_recent_logs_and_those_of_failures(tmp_path):
     history = History(tmp_path / "page.sqlite", size=2**20)
     early = [build_log(body="of a failure", trace_id="0-0"), build_log(body="error", severity=17)]
     write_requests(history, 0, 1, early)
-    for turn in range(1, 60):
-        write_requests(history, turn, 0, [build_log(body=f"turn {turn}", trace_id=f"{turn}-0")])
+    for batch in range(1, 60):
+        write_requests(history, batch, 0, [build_log(body=f"turn {batch}", trace_id=f"{batch}-0")])
 
-    stored_turns = [turn for turn in range(1, 60) if history.trace(f"{turn}-0")]
+    stored_turns = [batch for batch in range(1, 60) if history.trace(f"{batch}-0")]
     assert 1 < stored_turns[0] < 55
-    assert [log["body"] for _, log in history.latest(0, MOST)["logs"]] == [
+    assert [log["body"] for _, log in history.latest(0, LIMITS)["logs"]] == [
         "of a failure",
         "error",
-        *(f"turn {turn}" for turn in stored_turns),
+        *(f"turn {batch}" for batch in stored_turns),
     ]
 
 
 @pytest.mark.medium
 def test_log_flood_does_not_evict_recent_requests(tmp_path):
     history = History(tmp_path / "page.sqlite", size=2**20)
-    for turn in range(40):
+    for batch in range(40):
         logs = [build_log(body="x" * 300)] * 100
-        history.write([(f"t{turn}", build_span("a"))], logs, build_worker())
+        history.write([(f"t{batch}", build_span("a"))], logs, build_worker())
         history.prune()
-        assert history.trace(f"t{max(0, turn - 3)}") is not None
+        assert history.trace(f"t{max(0, batch - 3)}") is not None
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("failure_count", [4, 36])
 def test_eviction_does_not_change_the_error_rate(tmp_path, failure_count):
     history = History(tmp_path / "page.sqlite", size=2**20)
-    for turn in range(60):
-        write_requests(history, turn, failure_count)
+    for batch in range(60):
+        write_requests(history, batch, failure_count)
 
-    minutes = history.latest(0, MOST)["overview"]["minutes"]
+    minutes = history.latest(0, LIMITS)["overview"]["minutes"]
     total = sum(count for _, count, _ in minutes)
     assert 0 < total < 60 * 40
     assert sum(failed for _, _, failed in minutes) / total == failure_count / 40
@@ -653,5 +651,5 @@ def test_blocking_redis_command_of_an_idle_worker_is_not_slow(history):
     in_request = build_span("BLPOP", "request", **blocking)
     history.write([("idle", idle), ("request", in_request)], [], build_worker())
 
-    assert names(history, "kept") == ["BLPOP"]
-    assert [row["name"] for row in history.latest(0, MOST)["overview"]["troubles"]] == ["BLPOP"]
+    assert trace_names(history, "kept") == ["BLPOP"]
+    assert [row["name"] for row in history.latest(0, LIMITS)["overview"]["troubles"]] == ["BLPOP"]

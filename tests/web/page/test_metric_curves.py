@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The metrics of a process, and their curves."""
+"""Metric snapshots, and the chart points that are derived from them."""
 
 from __future__ import annotations
 
@@ -20,24 +20,28 @@ EVENT = "shop.order"
 @pytest.fixture
 def order(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., None]]:
     telemetry = Telemetry()
-    counted = [
+    definitions = [
         metrics.counter("shop.orders", event=EVENT, tags=["country"]),
         metrics.last_value("shop.load", event=EVENT, measurement="m"),
         metrics.histogram("shop.time", event=EVENT, measurement="m", unit="s", buckets=[1, 2, 5]),
         metrics.histogram("shop.size", event=EVENT, measurement="m", buckets="exponential"),
     ]
-    with metrics.Aggregate(counted, telemetry=telemetry) as own:
-        monkeypatch.setattr("heliograph.web.history.metric_sampler.attached", lambda: [own])
+    with metrics.Aggregate(definitions, telemetry=telemetry) as aggregate:
+        monkeypatch.setattr("heliograph.web.history.metric_sampler.attached", lambda: [aggregate])
         yield lambda m, **tags: telemetry.execute(EVENT, {"m": m}, tags)
 
 
 def snapshot(sampler: MetricSampler) -> dict[str, Series]:
     return {
-        name: each for each in sampler.snapshot() if (name := each.data["name"]).startswith("shop.")
+        name: series
+        for series in sampler.snapshot()
+        if (name := series.data["name"]).startswith("shop.")
     }
 
 
-def test_curves_show_what_came_since_the_last_look(order: Callable[..., None]) -> None:
+def test_chart_points_cover_the_interval_since_the_last_snapshot(
+    order: Callable[..., None],
+) -> None:
     sampler = MetricSampler()
     order(0.5, country="no")
     first = snapshot(sampler)
@@ -52,7 +56,7 @@ def test_curves_show_what_came_since_the_last_look(order: Callable[..., None]) -
     rate = second["shop.orders"].value
     assert rate is not None
     assert rate > 0
-    # All that came since lies between 2 and 5.
+    # All new values are in the bucket from 2 to 5.
     assert second["shop.time"].value == pytest.approx(2 + 0.95 * 3)
     assert second["shop.time"].data["count"] == 10
 
@@ -60,12 +64,14 @@ def test_curves_show_what_came_since_the_last_look(order: Callable[..., None]) -
     assert snapshot(sampler)["shop.time"].value is None
 
 
-def test_series_that_look_alike_are_two(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Two libraries may use one name, and long attributes may begin alike."""
+def test_similar_series_are_stored_separately(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Two libraries may use the same name, and long attributes may share a prefix."""
     telemetry = Telemetry()
-    asked = metrics.counter("shop.asked", event=EVENT, tags=["to"])
-    first = replace(asked, scope=metrics.Scope("http", "1"))
-    second = replace(asked, scope=metrics.Scope("http", "2"), tags=())
+    counter = metrics.counter("shop.asked", event=EVENT, tags=["to"])
+    first = replace(counter, scope=metrics.Scope("http", "1"))
+    second = replace(counter, scope=metrics.Scope("http", "2"), tags=())
     with (
         metrics.Aggregate([first], telemetry=telemetry) as one,
         metrics.Aggregate([second], telemetry=telemetry) as two,
@@ -73,29 +79,31 @@ def test_series_that_look_alike_are_two(monkeypatch: pytest.MonkeyPatch, tmp_pat
         monkeypatch.setattr("heliograph.web.history.metric_sampler.attached", lambda: [one, two])
         for end in ("a", "b"):
             telemetry.execute(EVENT, {}, {"to": "/" * 390 + end})
-        found = [each for each in MetricSampler().snapshot() if each.data["name"] == "shop.asked"]
+        snapshots = [
+            series for series in MetricSampler().snapshot() if series.data["name"] == "shop.asked"
+        ]
 
     history = History(tmp_path / "page.sqlite")
-    history.write([], [], build_worker(), found)
-    kept = [(data["scope"], data["value"]) for _, data in history.metric("shop.asked")]
-    assert sorted(kept) == [("http 1", 1), ("http 1", 1), ("http 2", 2)]
+    history.write([], [], build_worker(), snapshots)
+    stored = [(data["scope"], data["value"]) for _, data in history.metric("shop.asked")]
+    assert sorted(stored) == [("http 1", 1), ("http 1", 1), ("http 2", 2)]
 
 
-def test_a_metric_is_read_with_its_curves(tmp_path: Path) -> None:
+def test_metric_is_returned_with_its_chart_points(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
-    most = {"traces": 1, "kept": 1, "logs": 1, "series": 10}
+    limits = {"traces": 1, "kept": 1, "logs": 1, "series": 10}
     for turn, value in enumerate([1.0, None, 3.0]):
         tags = {"host": "a", "token": "abc"}
-        about = {"name": "shop.load", "from": "1", "attributes": tags, "value": turn}
-        number = Series(about, value)
-        history.write([], [], build_worker(), [number])
+        values = {"name": "shop.load", "from": "1", "attributes": tags, "value": turn}
+        point = Series(values, value)
+        history.write([], [], build_worker(), [point])
 
     ((key, data),) = history.metric("shop.load")
     assert (key, data["value"]) == ('1|shop.load|{"host":"a"}', 2)
     assert data["history"][-1] == 3.0
     assert history.metric("shop.other") == []
 
-    news = history.latest(0, most)
-    assert [each["value"] for _, each in news["series"]] == [2]
-    history.write([], [], build_worker(), [number])  # the same again is no news
-    assert history.latest(news["number"], most)["series"] == []
+    update = history.latest(0, limits)
+    assert [series["value"] for _, series in update["series"]] == [2]
+    history.write([], [], build_worker(), [point])  # unchanged values are not an update
+    assert history.latest(update["number"], limits)["series"] == []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The thread that writes: what the service does is never held up by it, whatever the disk does."""
+"""The background writer, which never blocks the application and counts what it drops."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.support.processes import run_in_child
 from tests.support.threads import run_concurrently
 from tests.support.waiting import wait_until
 
-MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
+LIMITS = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
 CATALOG = """
 catalog: shop
 version: 1.0.0
@@ -45,14 +45,14 @@ def short_write_interval(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def recording(history: History) -> Iterator[Recorder]:
-    made = Recorder(history)
-    yield made
-    made.close()
+    instance = Recorder(history)
+    yield instance
+    instance.close()
 
 
 @pytest.fixture
 def buy() -> Iterator[Callable[[int], None]]:
-    """Make a span. Its collector is away."""
+    """Yield a function that emits a span, whose collector is unreachable."""
     telemetry = Telemetry()
     catalog = Catalog([load_text(CATALOG, "shop.yaml")])
     bridge = otel.configure(
@@ -72,18 +72,18 @@ def buy() -> Iterator[Callable[[int], None]]:
 
 
 def traces(history: History) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = history.latest(0, MOST)["traces"]
-    return found
+    summaries: list[dict[str, Any]] = history.latest(0, LIMITS)["traces"]
+    return summaries
 
 
 @pytest.mark.medium
-def test_spans_are_there_though_the_exporters_queue_is_full(
+def test_spans_are_recorded_while_the_export_queue_is_full(
     history: History, recording: Recorder, buy: Callable[[int], None]
 ) -> None:
     for order in range(20):
         buy(order)
     wait_until(lambda: len(traces(history)) == 20)
-    assert {each["name"] for each in traces(history)} == {"shop.buy"}
+    assert {trace["name"] for trace in traces(history)} == {"shop.buy"}
 
 
 @pytest.mark.medium
@@ -99,18 +99,18 @@ def test_locked_database_never_blocks_and_drops_are_counted(
     connection = sqlite3.connect(history.file, isolation_level=None)
     connection.execute("BEGIN IMMEDIATE")
     buy(2)
-    wait_until(lambda: not recording._items)  # the thread has taken it, and waits for the lock
+    wait_until(lambda: not recording._items)  # the writer is now waiting for the lock
     for order in range(30):
-        buy(order)  # returns, though the thread waits
+        buy(order)  # returns even though the writer is blocked
     connection.execute("COMMIT")
     connection.close()
 
     monkeypatch.setattr(recorder, "_MAX_QUEUE_SIZE", 1000)
     buy(3)
-    wait_until(lambda: history.latest(0, MOST)["workers"][0]["dropped"] == 20)
+    wait_until(lambda: history.latest(0, LIMITS)["workers"][0]["dropped"] == 20)
 
 
-def test_a_damaged_file_is_made_anew(
+def test_corrupt_database_is_recreated(
     history: History,
     buy: Callable[[int], None],
     caplog: pytest.LogCaptureFixture,
@@ -121,16 +121,16 @@ def test_a_damaged_file_is_made_anew(
     wait_until(lambda: "The live page is missing data" in caplog.text)
     buy(2)
 
-    def made_anew() -> bool:
-        with suppress(sqlite3.DatabaseError):  # as long as the damaged file is there
+    def is_recreated() -> bool:
+        with suppress(sqlite3.DatabaseError):  # until the corrupt file is deleted
             return history.file.exists() and bool(traces(history))
         return False
 
-    wait_until(made_anew)
+    wait_until(is_recreated)
     recording.close()
 
 
-def test_the_last_batch_is_written_at_the_end(
+def test_close_writes_the_final_batch(
     history: History, buy: Callable[[int], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(recorder, "_WRITE_INTERVAL_S", 3600)
@@ -138,24 +138,24 @@ def test_the_last_batch_is_written_at_the_end(
     buy(1)
     recording.close()
     assert len(traces(history)) == 1
-    assert history.latest(0, MOST)["workers"][0]["ended"] == 1
+    assert history.latest(0, LIMITS)["workers"][0]["ended"] == 1
     buy(2)
     assert not recording._items
 
 
-def test_page_requests_are_not_recorded(
+def test_ignored_traces_stay_bounded_under_concurrency(
     recording: Recorder, frequent_thread_switches: None
 ) -> None:
-    def ask() -> None:
+    def ignore_traces() -> None:
         for _ in range(2_000):
             recording.ignore(uuid.uuid4().int)
 
-    run_concurrently(ask, ask, ask, ask)
+    run_concurrently(ignore_traces, ignore_traces, ignore_traces, ignore_traces)
     assert len(recording._ignored) == recorder._MAX_IGNORED_TRACES
 
 
 @pytest.mark.medium
-def test_a_child_writes_what_it_does(
+def test_forked_child_records_its_own_spans(
     history: History, recording: Recorder, buy: Callable[[int], None]
 ) -> None:
     buy(1)
@@ -168,11 +168,11 @@ def test_a_child_writes_what_it_does(
     assert run_in_child(buy_in_child) == 0
     buy(3)
     wait_until(lambda: len(traces(history)) == 3)
-    assert len({each["from"] for each in traces(history)}) == 2
+    assert len({trace["from"] for trace in traces(history)}) == 2
 
 
 @pytest.mark.medium
-def test_spans_that_no_catalog_declares_are_there(history: History, recording: Recorder) -> None:
+def test_undeclared_spans_are_recorded(history: History, recording: Recorder) -> None:
     telemetry = Telemetry()
     with (
         otel.configure("none", telemetry=telemetry, undeclared="export"),
@@ -184,16 +184,16 @@ def test_spans_that_no_catalog_declares_are_there(history: History, recording: R
 
 
 @pytest.mark.medium
-def test_a_framework_s_redirect_to_the_page_is_no_request(tmp_path: Path) -> None:
+def test_redirect_to_the_page_is_not_recorded(tmp_path: Path) -> None:
     routes = live.live_page(Page(directory=tmp_path, authenticated=True))
     history, recording = live._recorders[tmp_path.resolve()]
     routes["latest"](WebRequest("GET", "/latest", "/telemetry"))
     tracer = TracerProvider(shutdown_on_exit=False).get_tracer("framework")
     for path in ("/telemetry", "/orders"):
-        made = tracer.start_span("GET", attributes={"http.target": path, "http.status_code": 307})
-        made.end()
-        recording.put(made)
-    assert [each["about"] for each in wait_until(lambda: traces(history))] == ["/orders 307"]
+        span = tracer.start_span("GET", attributes={"http.target": path, "http.status_code": 307})
+        span.end()
+        recording.put(span)
+    assert [trace["about"] for trace in wait_until(lambda: traces(history))] == ["/orders 307"]
 
 
 def test_second_page_adds_its_fields_and_warns_about_another_threshold(tmp_path, caplog):
@@ -227,7 +227,7 @@ def test_invalid_span_is_counted_and_the_rest_of_its_batch_is_stored(
     recording.close()
 
     assert [trace["name"] for trace in traces(history)] == ["valid"] * 4
-    (worker,) = history.latest(0, MOST)["workers"]
+    (worker,) = history.latest(0, LIMITS)["workers"]
     assert (worker["taken"], worker["dropped"]) == (4, 2)
     assert caplog.text.count("dropped an item") == 1
 
@@ -240,7 +240,7 @@ def test_invalid_log_record_and_series_only_affect_themselves(history):
     ]
     history.write([("t", build_span("order"))], logs, build_worker(), series)
 
-    latest = history.latest(0, {**MOST, "series": 10})
+    latest = history.latest(0, {**LIMITS, "series": 10})
     assert [trace["count"] for trace in latest["traces"]] == [1]
     assert [log["body"] for _, log in latest["logs"]] == ["a", "b"]
     assert [data["name"] for _, data in latest["series"]] == ["valid"]
@@ -256,4 +256,4 @@ def test_lone_surrogates_are_stored_as_escapes(history):
     trace = history.trace("t")
     assert trace["name"] == trace["spans"][0]["message"] == r"cake \ud83c"
     assert trace["logs"][0]["name"] == r"cake \ud83c"
-    assert history.latest(0, MOST)["workers"][0]["dropped"] == 0
+    assert history.latest(0, LIMITS)["workers"][0]["dropped"] == 0

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests of one service, process, customer or tenant, and no others."""
+"""Filtering requests by service, process or an application-defined field."""
 
 from __future__ import annotations
 
@@ -17,59 +17,64 @@ from heliograph.web.page.live_page import _recorders, live_page
 from tests.apps.demo.browser import Browser
 from tests.support.history_samples import build_log, build_span, build_worker
 
-MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
+LIMITS = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
 
 
 def fill(history: History) -> None:
-    """Four requests of two services, for three tenants, of which one has a query."""
+    """Write four requests from two services for three tenants. The second one fails."""
     for number, (sender, tenant) in enumerate(
         [("shop:1", "nordwind"), ("shop:2", "nordwind"), ("shop:2", "albers"), ("bank:3", "kranz")]
     ):
-        about = {"tenant": tenant, "http.route": "/orders", "url.path": f"/orders/{number}"}
-        failed = "error" if number == 1 else "unset"
+        attributes = {"tenant": tenant, "http.route": "/orders", "url.path": f"/orders/{number}"}
+        status = "error" if number == 1 else "unset"
         request = build_span(
-            "a", name="GET /orders", kind="server", sender=sender, attributes=about, status=failed
+            "a",
+            name="GET /orders",
+            kind="server",
+            sender=sender,
+            attributes=attributes,
+            status=status,
         )
         query = build_span("b", "a", name="SELECT", kind="client", attributes={"row": number})
-        said = build_log(name=f"said.{tenant}", trace_id=f"t{number}", span_id="a")
+        record = build_log(name=f"said.{tenant}", trace_id=f"t{number}", span_id="a")
         history.write(
-            [(f"t{number}", each) for each in (request, query)], [said], build_worker(sender)
+            [(f"t{number}", span) for span in (request, query)], [record], build_worker(sender)
         )
 
 
-def asked(history: History, **only: str) -> list[str]:
-    return sorted(each["id"] for each in history.latest(0, MOST, only)["traces"])
+def filtered_ids(history: History, **only: str) -> list[str]:
+    return sorted(trace["id"] for trace in history.latest(0, LIMITS, only)["traces"])
 
 
-def test_requests_are_chosen_by_what_they_were_for(tmp_path: Path) -> None:
+def test_filters_apply_to_lists_overview_routes_and_search(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     fill(history)
-    assert {each["name"]: dict(each["values"]) for each in history.choices()} == {
+    assert {row["name"]: dict(row["values"]) for row in history.choices()} == {
         "service": {"bank": 1, "shop": 3},
         "process": {"bank:3": 1, "shop:1": 1, "shop:2": 2},
         "tenant": {"albers": 1, "kranz": 1, "nordwind": 2},
     }
-    assert asked(history, service="shop") == ["t0", "t1", "t2"]
-    assert asked(history, process="shop:2") == ["t1", "t2"]
-    assert asked(history, tenant="nordwind") == ["t0", "t1"]
-    assert asked(history, process="shop:2", tenant="nordwind") == ["t1"]
-    assert asked(history, tenant="it's gone") == []
+    assert filtered_ids(history, service="shop") == ["t0", "t1", "t2"]
+    assert filtered_ids(history, process="shop:2") == ["t1", "t2"]
+    assert filtered_ids(history, tenant="nordwind") == ["t0", "t1"]
+    assert filtered_ids(history, process="shop:2", tenant="nordwind") == ["t1"]
+    assert filtered_ids(history, tenant="it's gone") == []
 
-    found = history.latest(0, MOST, {"tenant": "nordwind"})
-    assert [count for _, count, _ in found["overview"]["minutes"]] == [2]
-    assert {each["name"] for _, each in found["logs"]} == {"said.nordwind"}
-    assert [each["count"] for each in history.routes({"tenant": "albers"})] == [1]
-    chosen = history.search("orders", only={"tenant": "albers"})
-    assert [each["id"] for each in chosen["traces"]] == ["t2"]
+    latest = history.latest(0, LIMITS, {"tenant": "nordwind"})
+    assert [count for _, count, _ in latest["overview"]["minutes"]] == [2]
+    assert {row["name"] for _, row in latest["logs"]} == {"said.nordwind"}
+    assert [row["count"] for row in history.routes({"tenant": "albers"})] == [1]
+    results = history.search("orders", only={"tenant": "albers"})
+    assert [row["id"] for row in results["traces"]] == ["t2"]
 
 
-def test_a_field_with_countless_values_is_no_choice(tmp_path: Path) -> None:
+def test_high_cardinality_field_is_not_offered(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     orders = [
         (f"t{n}", build_span("a", attributes={"order": n, "country": "no"})) for n in range(201)
     ]
     history.write(orders, [], build_worker())
-    assert [each["name"] for each in history.choices()] == ["country"]
+    assert [choice["name"] for choice in history.choices()] == ["country"]
 
 
 def test_celery_attributes_are_not_offered_as_filters(tmp_path):
@@ -78,52 +83,52 @@ def test_celery_attributes_are_not_offered_as_filters(tmp_path):
         "a", kind="consumer", attributes={"celery.reply_to": "x", "shop.tenant": "kranz"}
     )
     history.write([("t", job)], [], build_worker())
-    assert [each["name"] for each in history.choices()] == ["shop.tenant"]
+    assert [choice["name"] for choice in history.choices()] == ["shop.tenant"]
 
 
-def test_a_page_names_further_fields(tmp_path: Path) -> None:
+def test_fields_option_adds_filters(tmp_path: Path) -> None:
     live_page(Page(directory=tmp_path, fields=["http.route", "row", "absent"]))
     history, _ = _recorders[tmp_path.resolve()]
     fill(history)
-    names = {each["name"] for each in history.choices()}
+    names = {choice["name"] for choice in history.choices()}
     assert names == {"service", "process", "tenant", "http.route", "row"}
-    assert asked(history, row="2") == ["t2"]
+    assert filtered_ids(history, row="2") == ["t2"]
 
 
 @pytest.mark.parametrize("fields", ["tenant", None, [7]])
-def test_fields_are_a_list_of_names(fields: Any) -> None:
+def test_fields_option_must_be_a_list_of_strings(fields: Any) -> None:
     with pytest.raises(TypeError, match=r'fields must be a list of names, such as \["tenant"\]'):
         Page(fields=fields)
 
 
-def test_a_file_of_an_earlier_release_opens(tmp_path: Path) -> None:
+def test_database_of_an_earlier_release_opens(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     fill(history)
-    with connected(history.file) as connection:  # as 0.1.0 has written it
+    with connected(history.file) as connection:  # restore the schema of 0.1.0
         connection.executescript(
             "DROP TRIGGER forget_fields; DROP TABLE request_field;"
             "DROP TABLE deploy; DROP TABLE member; DROP TABLE tally;"
             "DROP TRIGGER forget_failure; DROP TABLE cause; DROP TABLE folded;"
             "DROP TRIGGER forget_verdict; DROP TABLE verdict"
         )
-    assert asked(history) == ["t0", "t1", "t2", "t3"]
-    assert asked(history, service="bank") == ["t3"]
+    assert filtered_ids(history) == ["t0", "t1", "t2", "t3"]
+    assert filtered_ids(history, service="bank") == ["t3"]
     assert (history.trace("t1") or {})["errors"] == (history.among_equal("t1") or {})["count"] == 1
     assert history.changes() == []
     fill(history)
-    assert asked(history, tenant="kranz") == ["t3"]
+    assert filtered_ids(history, tenant="kranz") == ["t3"]
 
 
-def test_fields_are_forgotten_with_their_requests(tmp_path: Path) -> None:
+def test_fields_are_deleted_with_their_requests(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     fill(history)
     with connected(history.file) as connection:
         connection.execute("DELETE FROM trace WHERE id != 't3'")
-    assert [dict(each["values"]) for each in history.choices()] == [{"kranz": 1}]
+    assert [dict(choice["values"]) for choice in history.choices()] == [{"kranz": 1}]
 
 
 @pytest.mark.thorough
-def test_the_page_shows_one_tenant_and_its_address_keeps_it(chromium: Browser) -> None:
+def test_page_filters_by_tenant_and_stores_the_filter_in_its_url(chromium: Browser) -> None:
     def listed(count: int) -> str:
         return f"document.querySelectorAll('#trace-list button').length === {count}"
 
@@ -139,7 +144,7 @@ def test_the_page_shows_one_tenant_and_its_address_keeps_it(chromium: Browser) -
         fill(received.history)
         with chromium.page(received.url) as page:
             page.wait(listed(4))
-            # All words must be there, in whatever order; a customer's name is one.
+            # All words must match, in any order, and field values count.
             page.write("#trace-name", "nordwind shop:2")
             page.wait(listed(1))
             page.write("#trace-name", "")
@@ -153,11 +158,11 @@ def test_the_page_shows_one_tenant_and_its_address_keeps_it(chromium: Browser) -
             )
             choose(page, "process", "shop:1")
             page.wait(listed(1))
-            address = page.do("location.href")
+            url = page.do("location.href")
             choose(page, "process", "")
             page.wait(listed(2))
             assert page.errors == []
-        with chromium.page(address) as page:
+        with chromium.page(url) as page:
             page.wait(listed(1))
             page.wait(f"{select('tenant')}.value === 'nordwind'")
 
@@ -171,4 +176,4 @@ def test_field_named_like_a_built_in_filter_gets_its_own_filter(history, field):
     assert choices[f"{field} (field)"] == [("shop", 1)]
     for name, values in choices.items():
         for value, count in values:
-            assert len(asked(history, **{name: value})) == count
+            assert len(filtered_ids(history, **{name: value})) == count
