@@ -504,7 +504,7 @@ def test_unmatched_urls_are_not_listed_as_routes(history: History) -> None:
 
 
 @pytest.mark.parametrize(
-    ("outer", "inner", "whole"),
+    ("outer", "inner", "expected"),
     [
         ("", "orders/<id>", "/orders/<id>"),
         ("/shop", "orders/<id>", "/shop/orders/<id>"),
