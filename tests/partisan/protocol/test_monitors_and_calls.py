@@ -22,6 +22,7 @@ from heliograph.partisan.wire.messages import (
     Forward,
     Message,
     Monitor,
+    MonitorEnded,
     Reply,
     RpcCall,
     RpcResponse,
@@ -184,6 +185,13 @@ class TestOwnMonitors:
 
         notice = (Atom("DOWN"), TAG, Atom("process"), THERE.term(), KILLED)
         assert effects == [Deliver(HERE.term(), notice, N2)]
+        assert len(node.core.remote) == 0
+
+    def test_partisan_6_cleanup_releases_the_monitor_without_a_drop(self) -> None:
+        node = play()
+        self.answer(node, self.ask(node), (Atom("ok"), TAG))
+
+        assert node.receive(node.accept(N2), MonitorEnded(TAG)) == []
         assert len(node.core.remote) == 0
 
     def test_monitored_process_may_not_exist(self) -> None:

@@ -43,6 +43,7 @@ from heliograph.partisan.wire.messages import (
     Forward,
     Gossip,
     Hello,
+    MonitorEnded,
     Ping,
     Pong,
     RawRelay,
@@ -70,6 +71,14 @@ CUSTOM = Custom(Atom("hello"))
 class Scamp(ScriptedOverlay):
     def state(self) -> Term:
         return Atom("scamp_v1"), self.footing.actor, {}, UNDEFINED
+
+
+def test_monitor_cleanup_is_not_passed_to_the_overlay() -> None:
+    stage = OverlayCoreDriver()
+    connection = stage.accept(N2)
+
+    assert stage.receive(connection, MonitorEnded(Atom("reference"))) == []
+    assert stage.last_input() == on.Met(N2)
 
 
 class TestSaying:

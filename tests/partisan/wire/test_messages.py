@@ -71,6 +71,7 @@ EXAMPLES: dict[str, str] = {
     "ErpcCast": "{forward_message,partisan_rpc_backend,{'$partisan_erpc_cast',m,f,[1]}}",
     "Monitor": "{forward_message,partisan_monitor,{'$gen_call',{p,t},{monitor,r,[]}}}",
     "Demonitor": "{forward_message,partisan_monitor,{'$gen_call',{p,t},{demonitor,r,[flush]}}}",
+    "MonitorEnded": "{forward_message,partisan_monitor,{'$gen_cast',{gc_proc_mon_out,r}}}",
     "Down": "{forward_message,partisan_monitor,{'$gen_cast',{'DOWN',r,process,p,killed}}}",
     "Broadcast": broadcast("{broadcast,k,v,m,0,a,b}"),
     "Prune": broadcast("{prune,a,b}"),

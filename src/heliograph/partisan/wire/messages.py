@@ -547,6 +547,13 @@ class Down(Message):
     reason: Term
 
 
+@message(Where.MONITOR_CAST, "gc_proc_mon_out")
+class MonitorEnded(Message):
+    """Partisan 6 has sent `'DOWN'` directly to a monitor's holder, so the monitor has ended."""
+
+    reference: Term
+
+
 # -- Broadcast trees (Plumtree) --------------------------------------------------------------------
 
 
