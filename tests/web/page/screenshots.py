@@ -183,7 +183,7 @@ def main(directory: Path) -> None:
         narrow = browser.page(page.url, width=390, height=760)
         narrow.wait("document.querySelector('#waterfall .span')")
         narrow.write("#search-text", "4093")
-        narrow.wait("document.querySelector('#search-said').textContent.includes('found')")
+        narrow.wait("document.querySelector('#search-status').textContent.includes('found')")
         narrow.wait("document.querySelector('#waterfall .whole').innerText.includes('4093')")
         narrow.do("document.querySelector('#traces').scrollIntoView()")
         save_png(narrow.picture(), directory / "live-page-search.png")

@@ -116,7 +116,7 @@ def test_link_logs_in_and_leaves_no_token_behind(service, nginx, chromium, tmp_p
         page.do(f"location.hash = 'token={TOKEN}'")  # the same link, when already logged in
         page.wait("location.hash === ''")
         page.call("Network.clearBrowserCookies")
-        page.wait("document.querySelector('#trouble-said').innerText.includes('Reload the page')")
+        page.wait("document.querySelector('#error-banner').innerText.includes('Reload the page')")
 
     assert "/ops/token/login" in (tmp_path / "access.log").read_text()
     assert "/token/login" in service.read_log()

@@ -74,13 +74,13 @@ def test_page_stays_on_one_of_two_replicas_and_warns(chromium, create_replica):
         assert_no_overflow(page)
 
         balancer.use(second)
-        page.wait(text_is_visible("#kept-said", "host web-2"))
+        page.wait(text_is_visible("#recording-status", "host web-2"))
         page.wait(text_is_visible("#overview-title", "No failures in 1 request on this instance"))
 
 
 def test_single_instance_is_named_without_a_warning(chromium, create_replica):
     with serve(application(create_replica("web-1"))) as url, chromium.page(url) as page:
-        page.wait(text_is_visible("#kept-said", "host web-1"))
+        page.wait(text_is_visible("#recording-status", "host web-1"))
         page.wait(text_is_visible("#waterfall", "GET /web-1"))
         assert page.do("document.querySelector('#instances-warning').hidden")
         assert page.errors == []
@@ -102,7 +102,7 @@ def test_failing_access_check_replaces_the_headline(chromium, create_replica):
         outage.set()
         page.wait(text_is_visible("#stream", "access check failing"))
         assert page.text("#overview-title") == "Current status unknown"
-        assert "The access check failed" in page.text("#trouble-said")
+        assert "The access check failed" in page.text("#error-banner")
 
         outage.clear()
         page.wait(text_is_visible("#overview-title", "No failures"))

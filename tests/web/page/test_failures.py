@@ -76,7 +76,7 @@ def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_pa
         page.do("document.querySelector('#trouble-list button').focus()")
 
         file, received.history._file = received.history._file, tmp_path  # a folder is no database
-        page.wait(text_is_visible("#trouble-said", "The live page is off: "))
+        page.wait(text_is_visible("#error-banner", "The live page is off: "))
         assert page.text("#stream").startswith("off since ")
         assert "nothing dropped" not in page.text("header")
         assert_no_overflow(page)
@@ -84,13 +84,13 @@ def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_pa
         received.history._file = file
         received.history.write([("t2", build_span("a", status="error"))], [], build_worker())
         page.wait("document.querySelector('#trouble-list').innerText.includes('2×')")
-        assert page.do("document.querySelector('#trouble-said').hidden")
+        assert page.do("document.querySelector('#error-banner').hidden")
         assert "nothing dropped" in page.text("header")
         # Though its line is a new one, a user of the keyboard goes on from the same place.
         assert page.do("document.activeElement.closest('#trouble-list') !== null")
 
         received.history.trouble = "the disk is full"  # it can be read, but not written
         page.wait(
-            text_is_visible("#trouble-said", "New requests aren't being recorded: the disk is full")
+            text_is_visible("#error-banner", "New requests aren't being recorded: the disk is full")
         )
         page.wait("!document.querySelector('header').innerText.includes('nothing dropped')")

@@ -58,11 +58,11 @@ def test_changing_a_request_filter_repeats_the_search(chromium, received):
     with chromium.page(received.url) as page:
         page.wait("document.querySelector('#filters select')")
         page.write("#search-text", "orders")
-        page.wait("document.querySelector('#search-said').textContent.startsWith('2 traces')")
+        page.wait("document.querySelector('#search-status').textContent.startsWith('2 traces')")
 
         page.choose("#filters select", "shop")
 
-        page.wait("document.querySelector('#search-said').textContent.startsWith('1 trace')")
+        page.wait("document.querySelector('#search-status').textContent.startsWith('1 trace')")
 
 
 def test_panel_is_refreshed_within_a_minute_of_a_slow_response(chromium, received):

@@ -64,7 +64,9 @@ def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: 
         page.wait(f"document.querySelectorAll('#trace-list button').length >= {min(count, 150)}")
         senders = "[...document.querySelectorAll('#event-list .who')].map((e) => e.textContent)"
         page.wait(f"new Set({senders}).size >= 2")
-        page.wait("document.querySelector('#kept-said').textContent.startsWith('2 processes')")
+        page.wait(
+            "document.querySelector('#recording-status').textContent.startsWith('2 processes')"
+        )
 
         # The routes, with how many of their requests failed.
         page.wait("document.querySelector('#route-list b')")
@@ -72,7 +74,7 @@ def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: 
 
         # An order's id leads to its request, one click to its spans.
         page.write("#search-text", "/orders/13")
-        page.wait("document.querySelector('#search-said').textContent.includes('found')")
+        page.wait("document.querySelector('#search-status').textContent.includes('found')")
         page.click("#trace-list button")
         page.wait("document.querySelector('#waterfall .whole').innerText.includes('/orders/13')")
         page.wait("document.querySelector('#waterfall .event.warn')")
@@ -97,7 +99,7 @@ def test_a_request_can_be_sent_to_a_colleague(service: PageServer, chromium: Bro
     with chromium.page(service.page_url) as page:
         page.wait("document.querySelector('#waterfall .span.failed')")
         page.write("#search-text", "/orders/8")
-        page.wait("document.querySelector('#search-said').textContent.includes('found')")
+        page.wait("document.querySelector('#search-status').textContent.includes('found')")
         page.click("#trace-list button")
         page.wait("document.querySelector('#waterfall .whole').innerText.includes('/orders/8')")
         address = page.do("location.href")

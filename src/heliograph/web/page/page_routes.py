@@ -170,12 +170,12 @@ def _build_update(
     """Build an incremental update in the format of the client-side `Store`."""
     # Change numbers are timestamps, but they stay ahead of a clock that has been set back.
     now = min(result["number"], time.time_ns() // 1_000_000)
-    workers = [_add_worker_state(each, now, received=received) for each in result["workers"]]
+    workers = [_add_worker_state(worker, now, received=received) for worker in result["workers"]]
     head = {
         "oldest": result["oldest"],
         "now": result["number"],
         "workers": workers,
-        "dropped": sum(each["dropped"] for each in workers),
+        "dropped": sum(worker["dropped"] for worker in workers),
         **diagnostics,
     }
     return {
@@ -184,10 +184,10 @@ def _build_update(
         "items": [
             ["head", "", head],
             ["overview", "", result["overview"]],
-            *(["trace", each["id"], each] for each in result["traces"]),
-            *(["failed", each["id"], each] for each in result["kept"]),
-            *(["series", key, each] for key, each in result["series"]),
-            *(["log", str(number), each] for number, each in result["logs"]),
+            *(["trace", trace["id"], trace] for trace in result["traces"]),
+            *(["failed", trace["id"], trace] for trace in result["kept"]),
+            *(["series", key, series] for key, series in result["series"]),
+            *(["log", str(number), log] for number, log in result["logs"]),
         ],
     }
 

@@ -57,15 +57,19 @@ def _with_siblings(names: frozenset[str]) -> frozenset[str]:
 
     Reading all metadata is slow, so it is skipped for an application that runs from a checkout.
     """
-    directories = [Path(each) for each in sys.path if str(each).endswith("-packages")]
-    if not any(os.access(each / name, os.F_OK) for each in directories for name in names):
+    directories = [Path(entry) for entry in sys.path if str(entry).endswith("-packages")]
+    if not any(os.access(path / name, os.F_OK) for path in directories for name in names):
         return names
     from importlib.metadata import packages_distributions  # slow to import
 
     try:
-        owners = {name: set(found) for name, found in packages_distributions().items()}
+        owners = {
+            name: set(distributions) for name, distributions in packages_distributions().items()
+        }
     except Exception:  # noqa: BLE001 - any installed distribution may have invalid metadata
         return names
     # A namespace package belongs to several distributions, which may be libraries.
-    own = [owners[name] for name in names if len(owners.get(name, ())) == 1]
-    return names.union(name for name, found in owners.items() if found in own)
+    application_owners = [owners[name] for name in names if len(owners.get(name, ())) == 1]
+    return names.union(
+        name for name, distributions in owners.items() if distributions in application_owners
+    )

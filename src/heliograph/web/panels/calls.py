@@ -65,15 +65,15 @@ def describe_call(kind: str, attributes: Mapping[str, Any]) -> dict[str, Any]:
 
 def summarize_queries(spans: Iterable[Mapping[str, Any]]) -> dict[str, Any] | None:
     """Return the number and total duration of queries, and the most frequent one with its count."""
-    queries = [each for each in spans if each.get("query")]
+    queries = [span for span in spans if span.get("query")]
     if not queries:
         return None
-    ((pattern, count),) = Counter(each["pattern"] for each in queries).most_common(1)
+    ((pattern, count),) = Counter(span["pattern"] for span in queries).most_common(1)
     return {
         "count": len(queries),
-        "took": sum(each["took"] for each in queries),
+        "took": sum(span["took"] for span in queries),
         "identical": count,
-        "label": next(each["label"] for each in queries if each["pattern"] == pattern),
+        "label": next(span["label"] for span in queries if span["pattern"] == pattern),
     }
 
 
@@ -83,7 +83,7 @@ def _first_string(attributes: Mapping[str, Any], keys: Iterable[str]) -> str:
 
 @lru_cache(512)
 def _describe_statement(statement: str) -> tuple[str, str]:
-    normalized = _TOKENS.sub(lambda found: found[1] or (" " if found[2] else "?"), statement)
+    normalized = _TOKENS.sub(_normalize_token, statement)
     pattern = _VALUE_LISTS.sub("(?)", " ".join(normalized.split()))
     if pattern.startswith(_DJANGO_QUOTING):
         return _DJANGO_QUOTING, _DJANGO_QUOTING
@@ -91,6 +91,11 @@ def _describe_statement(statement: str) -> tuple[str, str]:
     if table := _TABLE.search(label):  # an ORM qualifies every column with its table
         label = re.sub(rf"(?<![\w.]){table[1]}\.", "", label)
     return label, pattern
+
+
+def _normalize_token(token: re.Match[str]) -> str:
+    identifier, comment = token.groups()
+    return " " if comment else identifier or "?"
 
 
 def _omit_columns(statement: str) -> str:

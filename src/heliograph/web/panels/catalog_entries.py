@@ -22,17 +22,17 @@ def declared(catalog: Catalog) -> dict[str, Any]:
         entry
         for document in catalog.documents
         for entry in (
-            *({"type": "event", **entries.event(each)} for each in document.events.values()),
-            *({"type": "span", **entries.span(each)} for each in document.spans.values()),
-            *({"type": "metric", **_serialize_metric(each)} for each in document.metrics.values()),
+            *({"type": "event", **entries.event(spec)} for spec in document.events.values()),
+            *({"type": "span", **entries.span(spec)} for spec in document.spans.values()),
+            *({"type": "metric", **_serialize_metric(spec)} for spec in document.metrics.values()),
         )
     ]
     return {
         "catalogs": [
-            {"name": each.name, "version": each.version, "brief": each.brief}
-            for each in catalog.documents
+            {"name": document.name, "version": document.version, "brief": document.brief}
+            for document in catalog.documents
         ],
-        "entries": [plain(each, _LIMITS) for each in all_entries],
+        "entries": [plain(entry, _LIMITS) for entry in all_entries],
     }
 
 

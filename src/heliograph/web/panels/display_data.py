@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from heliograph.plain import Plain
     from heliograph.web.panels.stack_traces import DisplayLine
 
+    _Span: TypeAlias = Mapping[str, Any]
+    """The result of `span`, or a summary of it."""
     _SpanEvent: TypeAlias = tuple[int, str, Mapping[str, Any]]
     """The time, name and attributes of a span event."""
 
@@ -96,108 +98,131 @@ def _select_events(events: Sequence[_SpanEvent]) -> list[_SpanEvent]:
 def trace(
     trace_id: str,
     spans: Collection[Mapping[str, Any]],
-    whole: Callable[[Mapping[str, Any]], Mapping[str, Any]] = dict,
+    load_full_span: Callable[[Mapping[str, Any]], Mapping[str, Any]] = dict,
 ) -> dict[str, Any]:
     """Return a trace with its spans in start order, timed in nanoseconds from the trace's start.
 
     Args:
         trace_id: The ID of the trace.
         spans: Its spans, which may be summaries that include the result of `describe_call`.
-        whole: Loads the complete span for a summary. Only called for the spans that are displayed.
+        load_full_span: Loads the complete span for a summary. Only called for displayed spans.
     """
-    ordered = sorted(map(_with_call, spans), key=lambda each: (each["start"], -each["took"]))
+    ordered = sorted(map(_with_call, spans), key=lambda span: (span["start"], -span["took"]))
     trace_start = ordered[0]["start"]
-    known = {each["id"] for each in ordered}
-    first = next((each for each in ordered if each["parent"] not in known), ordered[0])
+    span_ids = {span["id"] for span in ordered}
+    root = next((span for span in ordered if span["parent"] not in span_ids), ordered[0])
     return {
         "id": trace_id,
         "at": trace_start // 1_000_000,
-        "took": max(each["start"] + each["took"] for each in ordered) - trace_start,
-        "name": first["name"],
-        "from": first["from"],
-        "errors": sum(each["status"] == "error" for each in ordered),
-        "retries": sum(each["retry"] for each in ordered),
+        "took": max(span["start"] + span["took"] for span in ordered) - trace_start,
+        "name": root["name"],
+        "from": root["from"],
+        "errors": sum(span["status"] == "error" for span in ordered),
+        "retries": sum(span["retry"] for span in ordered),
         "count": len(ordered),
         "queries": summarize_queries(ordered),
         "spans": [
             {
-                **each,
-                "start": each["start"] - trace_start,
-                "events": [{**event, "at": event["at"] - trace_start} for event in each["events"]],
+                **span,
+                "start": span["start"] - trace_start,
+                "events": [{**event, "at": event["at"] - trace_start} for event in span["events"]],
             }
-            for each in _select_spans(ordered, lambda summary: _with_call(whole(summary)))
+            for span in _select_spans(ordered, lambda summary: _with_call(load_full_span(summary)))
         ],
     }
 
 
-def _with_call(found: Mapping[str, Any]) -> Mapping[str, Any]:
-    if "attributes" not in found:
-        return found
-    return {**found, **describe_call(found["kind"], found["attributes"])}
+def _with_call(span: Mapping[str, Any]) -> Mapping[str, Any]:
+    if "attributes" not in span:
+        return span
+    return {**span, **describe_call(span["kind"], span["attributes"])}
 
 
 def _select_spans(
-    ordered: Sequence[Mapping[str, Any]],
-    load_full_span: Callable[[Mapping[str, Any]], Mapping[str, Any]],
-) -> Sequence[Mapping[str, Any]]:
+    ordered: Sequence[_Span], load_full_span: Callable[[_Span], _Span]
+) -> list[_Span]:
     """Select up to `_MAX_SPANS` spans: failed ones and their ancestors, then the earliest.
 
-    Runs of similar siblings are truncated first: calls with the same pattern, or else consecutive
-    spans with the same name. The last selected span of such a run gets a `more` entry with the
-    count and total duration of the omitted ones, and the time from its start until they end.
+    Runs of similar siblings are truncated first. The last selected span of such a run gets a `more`
+    entry that summarizes the omitted ones.
     """
     if len(ordered) <= _MAX_SPANS:
-        return [load_full_span(each) for each in ordered]
-    by_id = {each["id"]: each for each in ordered}
-    chosen: set[str] = set()
-    for failed in (each for each in ordered if each["status"] == "error"):
-        ancestor: Mapping[str, Any] | None = failed
-        while ancestor is not None and ancestor["id"] not in chosen and len(chosen) < _MAX_SPANS:
-            chosen.add(ancestor["id"])
-            ancestor = by_id.get(ancestor["parent"])
-    runs: list[list[Mapping[str, Any]]] = []
-    latest: dict[str | None, list[Mapping[str, Any]]] = {}
-    calls: dict[tuple[str | None, str], list[Mapping[str, Any]]] = {}
-    rank: dict[str, int] = {}
-    for each in ordered:
-        if each["id"] in chosen:
-            latest.pop(each["parent"], None)
+        return [load_full_span(span) for span in ordered]
+    selected_ids = _failed_spans_and_ancestors(ordered)
+    runs = _find_runs(ordered, selected_ids)
+    position_in_run = {span["id"]: index for run in runs for index, span in enumerate(run)}
+    ranks: dict[str, int] = {}
+    for span in ordered:
+        if span["id"] in position_in_run:
+            # A span never ranks ahead of its parent, so it is never selected without it.
+            ranks[span["id"]] = max(position_in_run[span["id"]], ranks.get(span["parent"], 0))
+    selected_ids.update(sorted(ranks, key=ranks.__getitem__)[: _MAX_SPANS - len(selected_ids)])
+
+    selected = {span["id"]: load_full_span(span) for span in ordered if span["id"] in selected_ids}
+    for run in runs:
+        selected_count = sum(span["id"] in selected_ids for span in run)
+        if 0 < selected_count < len(run):
+            last = run[selected_count - 1]
+            more = _summarize_omitted(run[selected_count:], last["start"])
+            selected[last["id"]] = {**selected[last["id"]], "more": more}
+    return list(selected.values())
+
+
+def _failed_spans_and_ancestors(spans: Sequence[_Span]) -> set[str]:
+    """Return the IDs of up to `_MAX_SPANS` spans that have failed or have a failed descendant."""
+    parent_ids = {span["id"]: span["parent"] for span in spans}
+    ids: set[str] = set()
+    for span in spans:
+        if span["status"] != "error":
             continue
-        if "pattern" in each:
-            latest.pop(each["parent"], None)
-            run = calls.setdefault((each["parent"], each["pattern"]), [])
-        elif not (run := latest.get(each["parent"], [])) or run[0]["name"] != each["name"]:
-            run = latest[each["parent"]] = []
+        span_id = span["id"]
+        while span_id in parent_ids and span_id not in ids and len(ids) < _MAX_SPANS:
+            ids.add(span_id)
+            span_id = parent_ids[span_id]
+    return ids
+
+
+def _find_runs(ordered: Sequence[_Span], excluded_ids: Collection[str]) -> list[list[_Span]]:
+    """Group siblings: calls with the same pattern, or else consecutive spans with the same name."""
+    runs: list[list[_Span]] = []
+    runs_by_pattern: dict[tuple[str | None, str], list[_Span]] = {}
+    open_run_by_parent: dict[str | None, list[_Span]] = {}
+    for span in ordered:
+        parent_id = span["parent"]
+        run = open_run_by_parent.pop(parent_id, [])
+        if span["id"] in excluded_ids:
+            continue
+        if "pattern" in span:
+            run = runs_by_pattern.setdefault((parent_id, span["pattern"]), [])
+        else:
+            if run and run[0]["name"] != span["name"]:
+                run = []
+            open_run_by_parent[parent_id] = run
         if not run:
             runs.append(run)
-        # A span never ranks ahead of its parent, so it is never selected without it.
-        rank[each["id"]] = max(len(run), rank.get(each["parent"], 0))
-        run.append(each)
-    chosen.update(sorted(rank, key=rank.__getitem__)[: _MAX_SPANS - len(chosen)])
-    found = {each["id"]: load_full_span(each) for each in ordered if each["id"] in chosen}
-    for run in runs:
-        shown_count = sum(each["id"] in chosen for each in run)
-        if 0 < shown_count < len(run):
-            last, omitted = run[shown_count - 1], run[shown_count:]
-            collapsed = {
-                "count": len(omitted),
-                "took": sum(each["took"] for each in omitted),
-                "until": max(each["start"] + each["took"] for each in omitted) - last["start"],
-            }
-            found[last["id"]] = {**found[last["id"]], "more": collapsed}
-    return list(found.values())
+        run.append(span)
+    return runs
 
 
-def failed_code(found: Mapping[str, Any]) -> list[DisplayLine]:
+def _summarize_omitted(spans: Sequence[_Span], start: int) -> dict[str, int]:
+    """Return the count and total duration of spans, and the time from `start` until they end."""
+    return {
+        "count": len(spans),
+        "took": sum(span["took"] for span in spans),
+        "until": max(span["start"] + span["took"] for span in spans) - start,
+    }
+
+
+def failed_code(trace: Mapping[str, Any]) -> list[DisplayLine]:
     """Return the stack trace of a trace's failure, with the failed line first.
 
     If there are several, prefer the one that matches the failure best, then one with application
     frames, then the innermost. A framework that handles the exception may only report it in a log
     record.
     """
-    spans = sorted(found["spans"], key=lambda each: each["status"] == "error")
-    records = [*found["logs"], *(event for each in spans for event in each["events"])]
-    failure = found.get("failure") or found.get("logged") or ""
+    spans = sorted(trace["spans"], key=lambda span: span["status"] == "error")
+    records = [*trace["logs"], *(event for span in spans for event in span["events"])]
+    failure = trace.get("failure") or trace.get("logged") or ""
     exceptions = [
         record["attributes"]
         for record in reversed(records)
@@ -263,10 +288,10 @@ def finite(value: float | None) -> float | None:
     return value if value is not None and math.isfinite(value) else None
 
 
-def attributes(found: Mapping[str, Any]) -> dict[str, Plain]:
+def attributes(values: Mapping[str, Any]) -> dict[str, Plain]:
     """Convert attributes to plain data, truncating their number and length."""
-    converted = {key: _json_safe(value) for key, value in pairs(found, _LIMITS).items()}
-    for key, value in found.items():
+    converted = {key: _json_safe(value) for key, value in pairs(values, _LIMITS).items()}
+    for key, value in values.items():
         if not isinstance(value, str):
             continue
         if key == _STACKTRACE:
@@ -275,7 +300,7 @@ def attributes(found: Mapping[str, Any]) -> dict[str, Plain]:
             converted[key] = plain(shorten_statement(value), _STATEMENT_LIMITS)
         elif len(value) > _LIMITS.text and key in converted:
             converted[key] = _shorten(value)
-    stack_trace = found.get(_STACKTRACE)
+    stack_trace = values.get(_STACKTRACE)
     if isinstance(stack_trace, str) and (member := sole_group_member(stack_trace)):
         converted["exception.type"], converted["exception.message"] = map(_shorten, member)
     return converted
@@ -305,7 +330,7 @@ def _json_safe(value: Plain) -> Plain:
     if isinstance(value, int) and abs(value) > _MAX_EXACT_JS_INTEGER:
         return str(value)
     if isinstance(value, list):
-        return [_json_safe(each) for each in value]
+        return [_json_safe(item) for item in value]
     if isinstance(value, dict):
-        return {key: _json_safe(each) for key, each in value.items()}
+        return {key: _json_safe(item) for key, item in value.items()}
     return value

@@ -65,7 +65,7 @@ _INTERACTIVE_FILES: Final = ("<stdin", "<console", "<python-input", "<ipython-in
 
 _ELLIPSIS: Final = "…"
 _MAX_LENGTH: Final = 3000
-# These leave room for several frames and causes within `_MAX_LENGTH`.
+# With these, several frames and causes fit within `_MAX_LENGTH`.
 _MAX_MESSAGE_LENGTH: Final = 800
 _MAX_SOURCE_LENGTH: Final = 500
 # The locations of folded frames don't count toward `_MAX_LENGTH`.

@@ -6,16 +6,16 @@ import { throttle } from "./poll.js";
 
 const PREFIX = "only.";
 
-/** `ask(path)` fetches JSON. `changed()` is called when a filter changes. */
-export function filtersPanel(ask, changed) {
-  const chosen = () => new URLSearchParams(location.search);
+/** `ask(path)` fetches JSON. `onChange()` is called when a filter changes. */
+export function filtersPanel(ask, onChange) {
+  const currentParams = () => new URLSearchParams(location.search);
 
   function choose(name, value) {
-    const params = chosen();
+    const params = currentParams();
     if (value) params.set(PREFIX + name, value);
     else params.delete(PREFIX + name);
     history.replaceState(null, "", `?${params}${location.hash}`);
-    changed();
+    onChange();
   }
 
   const selects = new ElementCache((name) => {
@@ -24,20 +24,23 @@ export function filtersPanel(ask, changed) {
   });
 
   function show(choices) {
-    const params = chosen();
-    const names = choices.map((each) => each.name);
+    const params = currentParams();
+    const names = choices.map((choice) => choice.name);
     // Keep showing a filter that is in the URL, even if its requests have expired.
     for (const key of params.keys()) {
-      if (key.startsWith(PREFIX) && !names.includes(key.slice(PREFIX.length))) choices.push({ name: key.slice(PREFIX.length), values: [] });
+      const name = key.slice(PREFIX.length);
+      if (key.startsWith(PREFIX) && !names.includes(name)) choices.push({ name, values: [] });
     }
     const labels = choices.map(({ name, values }) => {
       const label = selects.get(name);
       const select = label.querySelector("select");
       if (select === document.activeElement) return label; // don't modify an open dropdown
-      const value = params.get(PREFIX + name) ?? "";
-      const all = new Map([...values, ...(value && !values.some(([known]) => known === value) ? [[value, 0]] : [])]);
-      select.replaceChildren(h("option", { value: "" }, "all"), ...[...all].map(([each, count]) => h("option", { value: each }, `${each} (${count})`)));
-      select.value = value;
+      const selected = params.get(PREFIX + name) ?? "";
+      const countByValue = new Map(values);
+      if (selected && !countByValue.has(selected)) countByValue.set(selected, 0);
+      const options = [...countByValue].map(([value, count]) => h("option", { value }, `${value} (${count})`));
+      select.replaceChildren(h("option", { value: "" }, "all"), ...options);
+      select.value = selected;
       return label;
     });
     arrange(at("filters"), labels);

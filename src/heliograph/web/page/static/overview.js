@@ -12,31 +12,34 @@ const CHART_HEIGHT = 60;
  * Sets up a list of buttons that open traces, as a single tab stop. Returns a function that renders its rows.
  * Unchanged rows and the focus position are preserved, because a redraw would otherwise swallow clicks and keystrokes.
  */
-function traceLinks(id, inTrace) {
+function traceLinks(id, showTrace) {
   const list = at(id);
-  list.addEventListener("click", ({ target }) => target.closest("button") && inTrace(target.closest("button").value, target.closest("button").dataset));
+  list.addEventListener("click", ({ target }) => {
+    const button = target.closest("button");
+    if (button) showTrace(button.value, button.dataset);
+  });
   walkable(list, "button");
   return (lines) => {
-    const before = [...list.children];
-    const focused = before.indexOf(document.activeElement);
-    arrange(list, lines.map((line, place) => (line.isEqualNode(before[place]) ? before[place] : line)));
+    const previousRows = [...list.children];
+    const focused = previousRows.indexOf(document.activeElement);
+    arrange(list, lines.map((line, index) => (line.isEqualNode(previousRows[index]) ? previousRows[index] : line)));
     list.children[focused]?.focus({ preventScroll: true });
   };
 }
 
-function bar(place, top, height, kind) {
-  return s("rect", { class: kind, x: place + 0.1, width: 0.8, y: top, height });
+function bar(index, top, height, kind) {
+  return s("rect", { class: kind, x: index + 0.1, width: 0.8, y: top, height });
 }
 
 function chart(minutes, now) {
-  const last = Math.floor(now / 60000);
+  const currentMinute = Math.floor(now / 60000);
   const maxCount = Math.max(1, ...minutes.map(([, count]) => count));
   const bars = minutes.flatMap(([minute, count, failed]) => {
-    const place = CHART_MINUTES - 1 - (last - minute);
-    const whole = (count / maxCount) * CHART_HEIGHT;
+    const index = CHART_MINUTES - 1 - (currentMinute - minute);
+    const totalHeight = (count / maxCount) * CHART_HEIGHT;
     // The minimum height keeps one failure among thousands visible.
-    const bad = failed ? Math.max(2, (failed / maxCount) * CHART_HEIGHT) : 0;
-    return [bar(place, CHART_HEIGHT - whole, whole, "all"), bad ? bar(place, CHART_HEIGHT - bad, bad, "bad") : null];
+    const failedHeight = failed ? Math.max(2, (failed / maxCount) * CHART_HEIGHT) : 0;
+    return [bar(index, CHART_HEIGHT - totalHeight, totalHeight, "all"), failedHeight ? bar(index, CHART_HEIGHT - failedHeight, failedHeight, "bad") : null];
   });
   return s(
     "svg",
@@ -59,7 +62,7 @@ function checklist(observed) {
   return [SOURCE_MESSAGES[observed], "✓ This page's own requests are excluded.", `→ Send a request to the service, such as \`curl ${location.origin}/\``];
 }
 
-function describeTrouble({ failure, possible_cause: isPossibleCause, failed, handled, logged, took }) {
+function describeGroup({ failure, possible_cause: isPossibleCause, failed, handled, logged, took }) {
   const error = describeFailure(withoutModule(failure), isPossibleCause);
   if (failed) return h("b", {}, error || "failed");
   if (logged) return `logged ${error}`;
@@ -67,22 +70,22 @@ function describeTrouble({ failure, possible_cause: isPossibleCause, failed, han
 }
 
 /**
- * `inTrace(id)` shows a trace, and `inLogs(text)` searches the logs for an exception that has no trace.
+ * `showTrace(id)` shows a trace, and `searchLogs(text)` searches the logs for an exception that has no trace.
  * `isStale()` returns whether polling fails, and `hasOtherInstances()` whether the data only covers a part of the service.
  */
-export function overviewPanel(store, { inTrace, inLogs, isStale, hasOtherInstances }) {
-  const list = traceLinks("trouble-list", (id, { exception }) => (id ? inTrace(id) : inLogs(`exception.type=${exception}`)));
+export function overviewPanel(store, { showTrace, searchLogs, isStale, hasOtherInstances }) {
+  const renderRows = traceLinks("trouble-list", (id, { exception }) => (id ? showTrace(id) : searchLogs(`exception.type=${exception}`)));
 
-  function line(trouble) {
-    const others = trouble.routes > 1 ? ` and ${plural(trouble.routes - 1, "more route")}` : "";
-    const slow = !trouble.failed && !trouble.handled;
+  function line(group) {
+    const others = group.routes > 1 ? ` and ${plural(group.routes - 1, "more route")}` : "";
+    const slow = !group.failed && !group.handled;
     return h(
       "button",
-      { type: "button", value: trouble.trace, "data-exception": trouble.failure.split(":")[0] },
-      h("span", { class: "count" }, `${number(trouble.count)}×`),
-      h("span", { class: "what" }, describeTrouble(trouble)),
-      h("span", { class: "at" }, clock(trouble.at).slice(0, 8)),
-      h("span", { class: "more" }, [!slow && trouble.place, trouble.name ? trouble.name + others : "outside a request"].filter(Boolean).join(" · ")),
+      { type: "button", value: group.trace, "data-exception": group.failure.split(":")[0] },
+      h("span", { class: "count" }, `${number(group.count)}×`),
+      h("span", { class: "what" }, describeGroup(group)),
+      h("span", { class: "at" }, clock(group.at).slice(0, 8)),
+      h("span", { class: "more" }, [!slow && group.place, group.name ? group.name + others : "outside a request"].filter(Boolean).join(" · ")),
     );
   }
 
@@ -90,39 +93,42 @@ export function overviewPanel(store, { inTrace, inLogs, isStale, hasOtherInstanc
     draw() {
       const { minutes, troubles } = store.one("overview");
       const { now, observed } = store.one("head");
-      const sum = (index) => minutes.reduce((total, minute) => total + minute[index], 0);
-      const all = plural(number(sum(1)), "request");
+      const requestCount = minutes.reduce((total, [, count]) => total + count, 0);
+      const failureCount = minutes.reduce((total, [, , failed]) => total + failed, 0);
+      const requests = plural(number(requestCount), "request");
       const filtered = location.search.includes("only.");
-      const none = filtered ? "No requests match these filters" : "Waiting for a request";
       at("checklist").hidden = filtered || minutes.length + troubles.length > 0;
       // Rendered only once, so that redraws don't clear the user's text selection.
-      if (!at("checklist").children.length) at("checklist").append(...checklist(observed).map((each) => h("li", {}, prose(each))));
-      const hasErrors = sum(2) > 0 || troubles.some((each) => each.failed || each.handled);
-      const summary = hasErrors ? `${number(sum(2))} of ${all} failed` : sum(1) ? `No failures in ${all}` : none;
+      if (!at("checklist").children.length) at("checklist").append(...checklist(observed).map((item) => h("li", {}, prose(item))));
+      const hasErrors = failureCount > 0 || troubles.some((group) => group.failed || group.handled);
+      let summary = filtered ? "No requests match these filters" : "Waiting for a request";
+      if (hasErrors) summary = `${number(failureCount)} of ${requests} failed`;
+      else if (requestCount > 0) summary = `No failures in ${requests}`;
       const scope = hasOtherInstances() ? " on this instance" : "";
       say(at("overview-title"), isStale() ? "Current status unknown" : summary + scope);
       at("minutes").replaceChildren(chart(minutes, now), h("p", {}, "an hour ago"), h("p", {}, "now"));
-      const noTroubles = minutes.length ? "No failed or slow requests." : "Nothing has been recorded yet.";
-      const empty = h("p", { class: "empty" }, isStale() ? "The page isn't receiving updates." : noTroubles);
-      list(troubles.length ? troubles.map(line) : [empty]);
+      const emptyText = minutes.length ? "No failed or slow requests." : "Nothing has been recorded yet.";
+      const empty = h("p", { class: "empty" }, isStale() ? "The page isn't receiving updates." : emptyText);
+      renderRows(troubles.length ? troubles.map(line) : [empty]);
     },
   };
 }
 
-/** Shows changes since the last deploy, or since yesterday. `ask(path)` fetches JSON, and `inTrace(id)` shows a trace. */
-export function changesPanel(ask, { inTrace }) {
-  const list = traceLinks("change-list", inTrace);
-  const share = (value) => `${number(100 * value, 2)} %`;
+/** Shows changes since the last deploy, or since yesterday. `ask(path)` fetches JSON, and `showTrace(id)` shows a trace. */
+export function changesPanel(ask, { showTrace }) {
+  const renderRows = traceLinks("change-list", showTrace);
+  const percent = (value) => `${number(100 * value, 2)} %`;
   const failureOf = (change) => describeFailure(change.text, change.possible_cause);
-  const words = {
+  // Each returns the text of the chip, the description and the amount.
+  const describeByKind = {
     new: (change) => ["new", h("b", {}, failureOf(change)), `${number(change.now)}×`],
     gone: (change) => ["gone", failureOf(change), `${number(change.before)}× before`],
     slower: (change) => ["slower", "p95 latency", `${duration(Math.round(change.before))} → ${duration(Math.round(change.now))}`],
-    failing: (change) => ["fails more", "error rate", `${share(change.before)} → ${share(change.now)}`],
+    failing: (change) => ["fails more", "error rate", `${percent(change.before)} → ${percent(change.now)}`],
   };
 
   function line(change) {
-    const [kind, text, amount] = words[change.kind](change);
+    const [kind, text, amount] = describeByKind[change.kind](change);
     const chip = h("span", { class: `chip ${{ slower: "warn", gone: "quiet" }[change.kind] ?? "bad"}` }, kind);
     const name = routeName(change.name);
     return h("button", { type: "button", value: change.trace }, chip, name, h("span", { class: "number" }, amount), h("span", { class: "more" }, text));
@@ -131,23 +137,23 @@ export function changesPanel(ask, { inTrace }) {
   function show(services) {
     const when = ({ version, at: time }) =>
       time === null ? "yesterday at this time" : `${version ? `${version} was deployed` : "the restart"} at ${clock(time).slice(0, 5)}`;
-    const since = (each) => `${services.length > 1 ? `${each.service}, since` : "Since"} ${when(each)}`;
+    const since = (service) => `${services.length > 1 ? `${service.service}, since` : "Since"} ${when(service)}`;
     at("changes").hidden = !services.length;
-    const parts = services.map((each) => [
+    const parts = services.map((service) => [
       // These statistics are only aggregated per deploy, so filters don't apply.
-      h("h3", {}, since(each), location.search.includes("only.") ? " (unfiltered)" : ""),
-      each.changes.every(({ kind }) => kind === "gone") ? [h("p", { class: "quiet" }, "No new failures or slower routes.")] : [],
-      each.changes.map(line),
+      h("h3", {}, since(service), location.search.includes("only.") ? " (unfiltered)" : ""),
+      service.changes.every(({ kind }) => kind === "gone") ? [h("p", { class: "quiet" }, "No new failures or slower routes.")] : [],
+      service.changes.map(line),
     ]);
-    list(parts.flat(2));
+    renderRows(parts.flat(2));
   }
 
   return { draw: throttle(() => ask("changes").then(show)) };
 }
 
-/** Shows statistics per route. `ask(path)` fetches JSON, and `inTrace(id)` shows a trace. */
-export function routesPanel(ask, { inTrace }) {
-  const list = traceLinks("route-list", inTrace);
+/** Shows statistics per route. `ask(path)` fetches JSON, and `showTrace(id)` shows a trace. */
+export function routesPanel(ask, { showTrace }) {
+  const renderRows = traceLinks("route-list", showTrace);
 
   function line(route) {
     return h(
@@ -160,5 +166,5 @@ export function routesPanel(ask, { inTrace }) {
     );
   }
 
-  return { draw: throttle(() => ask("routes").then((routes) => list(routes.map(line)))) };
+  return { draw: throttle(() => ask("routes").then((routes) => renderRows(routes.map(line)))) };
 }

@@ -4,7 +4,7 @@
 import { at } from "./dom.js";
 
 const SECTIONS_BY_VIEW = {
-  requests: ["filters", "missing-said", "changes", "overview", "routes", "traces"],
+  requests: ["filters", "missing-packages", "changes", "overview", "routes", "traces"],
   events: ["filters", "events"],
   metrics: ["metrics"],
   catalog: ["catalog"],

@@ -7,49 +7,49 @@ import { plural } from "./format.js";
 const DEBOUNCE_MS = 400;
 const MAX_RESULTS = 200;
 
-/** `ask(path)` fetches JSON. `changed()` is called when the results in the panel's `found` property change. */
-export function searchPanel(ask, changed) {
-  const text = at("search-text");
-  const panel = { found: null, repeat: () => panel.found && search() };
+/** `ask(path)` fetches JSON. `onChange()` is called when the results in the panel's `results` property change. */
+export function searchPanel(ask, onChange) {
+  const input = at("search-text");
+  const panel = { results: null, repeat: () => panel.results && search() };
   let timer = 0;
-  let running = null;
+  let activeSearch = null;
 
-  function show(found, status) {
-    panel.found = found;
-    say(at("search-said"), status);
-    changed();
+  function show(results, status) {
+    panel.results = results;
+    say(at("search-status"), status);
+    onChange();
   }
 
   /** Fetches results page by page, because the server only searches for half a second per request. */
   async function search() {
     clearTimeout(timer);
-    running?.abort();
-    const query = text.value.trim();
+    activeSearch?.abort();
+    const query = input.value.trim();
     if (!query) return show(null, "");
-    const controller = (running = new AbortController());
+    const controller = (activeSearch = new AbortController());
     const traces = new Map();
     const logs = new Map();
-    let rest = "";
-    say(at("search-said"), "searching");
+    let cursor = "";
+    say(at("search-status"), "searching");
     try {
       do {
-        const part = await ask(`search?text=${encodeURIComponent(query)}&rest=${rest}`, controller.signal);
-        if (running !== controller) return;
-        for (const trace of part.traces) traces.set(trace.id, trace);
-        for (const [key, log] of part.logs) logs.set(key, log);
-        rest = part.rest;
-        const more = rest === null ? "found" : traces.size + logs.size < MAX_RESULTS ? "so far" : "and more; refine the search";
+        const page = await ask(`search?text=${encodeURIComponent(query)}&rest=${cursor}`, controller.signal);
+        if (activeSearch !== controller) return;
+        for (const trace of page.traces) traces.set(trace.id, trace);
+        for (const [key, log] of page.logs) logs.set(key, log);
+        cursor = page.rest;
+        const more = cursor === null ? "found" : traces.size + logs.size < MAX_RESULTS ? "so far" : "and more; refine the search";
         const status = `${plural(traces.size, "trace")}, ${plural(logs.size, "log event")} ${more}`;
         show({ traces: [...traces.values()], logs: [...logs].reverse() }, status);
-      } while (rest !== null && traces.size + logs.size < MAX_RESULTS);
+      } while (cursor !== null && traces.size + logs.size < MAX_RESULTS);
     } catch (error) {
-      if (running === controller) show(null, `The search failed: ${error.message}`);
+      if (activeSearch === controller) show(null, `The search failed: ${error.message}`);
     }
   }
 
-  text.addEventListener("input", () => {
+  input.addEventListener("input", () => {
     clearTimeout(timer);
-    timer = setTimeout(search, text.value.trim() ? DEBOUNCE_MS : 0);
+    timer = setTimeout(search, input.value.trim() ? DEBOUNCE_MS : 0);
   });
   at("search").addEventListener("submit", (event) => {
     event.preventDefault();

@@ -20,14 +20,20 @@ function foldedFrames(label, frames) {
 
 function stackTrace(stack) {
   // Splitting yields the text before a fold, followed by the fold's two groups.
-  return stack.split(FOLDED_FRAMES).map((part, index, all) => [part, foldedFrames(part, all[index + 1] ?? ""), null][index % 3]);
+  const parts = stack.split(FOLDED_FRAMES);
+  const nodes = [parts[0]];
+  for (let index = 1; index < parts.length; index += 3) {
+    const [summary, locations, followingText] = parts.slice(index, index + 3);
+    nodes.push(foldedFrames(summary, locations), followingText);
+  }
+  return nodes;
 }
 
 export function attributeTable(attributes) {
-  const all = Object.entries(attributes);
-  if (!all.length) return h("p", { class: "quiet" }, "no attributes");
+  const entries = Object.entries(attributes);
+  if (!entries.length) return h("p", { class: "quiet" }, "no attributes");
   const row = ([key, value]) => [h("dt", {}, key), h("dd", {}, key === STACK ? stackTrace(plain(value)) : plain(value))];
-  return h("dl", { class: "attributes" }, all.map(row));
+  return h("dl", { class: "attributes" }, entries.map(row));
 }
 
 /** Renders a stack trace, given as `[kind, text]` pairs with the failing line first. */

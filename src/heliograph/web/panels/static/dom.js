@@ -4,14 +4,14 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 
-function fill(made, attributes, children) {
+function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes ?? {})) {
     if (value === null || value === undefined || value === false) continue;
-    if (name.startsWith("on")) made.addEventListener(name.slice(2), value);
-    else made.setAttribute(name, value === true ? "" : value);
+    if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
+    else element.setAttribute(name, value === true ? "" : value);
   }
-  made.append(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
-  return made;
+  element.append(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
+  return element;
 }
 
 /** Creates an HTML element: `h("p", {class: "note"}, "text", child)`. */
@@ -54,38 +54,38 @@ export function say(element, text) {
 
 /** Makes `children` the container's children, in order, moving only those that are out of place. */
 export function arrange(container, children) {
-  let here = container.firstChild;
+  let current = container.firstChild;
   for (const child of children) {
-    if (child === here) here = here.nextSibling;
-    else container.insertBefore(child, here);
+    if (child === current) current = current.nextSibling;
+    else container.insertBefore(child, current);
   }
-  while (here !== null) {
-    const next = here.nextSibling;
-    here.remove();
-    here = next;
+  while (current !== null) {
+    const next = current.nextSibling;
+    current.remove();
+    current = next;
   }
 }
 
 /** Caches elements by key. `get(key, data)` creates missing ones, and `sweep` evicts those unused since the last sweep. */
 export class ElementCache {
-  constructor(make) {
-    this.make = make;
-    this.made = new Map();
+  constructor(create) {
+    this.create = create;
+    this.elements = new Map();
     this.used = new Set();
   }
 
   get(key, ...rest) {
     this.used.add(key);
-    let found = this.made.get(key);
-    if (found === undefined) {
-      found = this.make(key, ...rest);
-      this.made.set(key, found);
+    let element = this.elements.get(key);
+    if (element === undefined) {
+      element = this.create(key, ...rest);
+      this.elements.set(key, element);
     }
-    return found;
+    return element;
   }
 
   sweep() {
-    for (const key of this.made.keys()) if (!this.used.has(key)) this.made.delete(key);
+    for (const key of this.elements.keys()) if (!this.used.has(key)) this.elements.delete(key);
     this.used.clear();
   }
 }
@@ -93,17 +93,17 @@ export class ElementCache {
 /** Lets the arrow keys, Home and End move the focus in a container. It is a single tab stop unless its items are summaries. */
 export function walkable(container, selector) {
   container.addEventListener("keydown", (event) => {
-    const all = [...container.querySelectorAll(selector)];
-    const here = all.indexOf(document.activeElement);
-    if (here < 0) return;
+    const items = [...container.querySelectorAll(selector)];
+    const focusedIndex = items.indexOf(document.activeElement);
+    if (focusedIndex < 0) return;
     if (event.key === "Tab" && selector !== "summary") {
-      all.at(event.shiftKey ? 0 : -1).focus({ preventScroll: true }); // the browser then tabs out from there
+      items.at(event.shiftKey ? 0 : -1).focus({ preventScroll: true }); // the browser then tabs out from there
       return;
     }
-    const there = { ArrowDown: here + 1, ArrowUp: here - 1, Home: 0, End: all.length - 1 }[event.key];
-    if (there === undefined) return;
+    const targetIndex = { ArrowDown: focusedIndex + 1, ArrowUp: focusedIndex - 1, Home: 0, End: items.length - 1 }[event.key];
+    if (targetIndex === undefined) return;
     event.preventDefault();
-    all[Math.max(0, Math.min(all.length - 1, there))].focus();
+    items[Math.max(0, Math.min(items.length - 1, targetIndex))].focus();
   });
 }
 

@@ -4,38 +4,38 @@
 /**
  * Returns a function to call after each change of the store.
  *
- * Each panel lists the `topics` that it displays and a `pause`, the minimum time between redraws in milliseconds.
- * Lists need a long pause, because they are unreadable if they move constantly.
+ * Each panel lists the `topics` that it displays and an `interval`, the minimum time between redraws in milliseconds.
+ * Lists need a long interval, because they are unreadable if they move constantly.
  */
-export function drawing(store, panels) {
-  const all = panels.map((each) => ({ ...each, drawn: -Infinity, wanted: false }));
-  let planned = false;
+export function createRedrawScheduler(store, panels) {
+  const entries = panels.map((entry) => ({ ...entry, drawnAt: -Infinity, isOutdated: false }));
+  let isScheduled = false;
 
-  function plan() {
-    if (!planned) {
-      planned = true;
+  function schedule() {
+    if (!isScheduled) {
+      isScheduled = true;
       requestAnimationFrame(draw);
     }
   }
 
   function draw(now) {
-    planned = false;
-    let soonest = Infinity;
-    for (const each of all) {
-      each.wanted ||= each.topics.some((topic) => store.dirty.has(topic));
-      if (!each.wanted) continue;
-      const due = each.drawn + each.pause;
+    isScheduled = false;
+    let nextDelay = Infinity;
+    for (const entry of entries) {
+      entry.isOutdated ||= entry.topics.some((topic) => store.dirty.has(topic));
+      if (!entry.isOutdated) continue;
+      const due = entry.drawnAt + entry.interval;
       if (due > now) {
-        soonest = Math.min(soonest, due - now);
+        nextDelay = Math.min(nextDelay, due - now);
         continue;
       }
-      each.wanted = false;
-      each.drawn = now;
-      each.panel.draw();
+      entry.isOutdated = false;
+      entry.drawnAt = now;
+      entry.panel.draw();
     }
     store.dirty.clear();
-    if (soonest < Infinity) setTimeout(plan, soonest);
+    if (nextDelay < Infinity) setTimeout(schedule, nextDelay);
   }
 
-  return plan;
+  return schedule;
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The log panel: log events, newest first, filtered by name and severity.
+// The log panel: log events, newest first, filtered by text and severity.
 
 import { attributeTable, STACK } from "./attributes.js";
 import { arrange, at, h, isInteracting, ElementCache, say, walkable } from "./dom.js";
@@ -7,13 +7,13 @@ import { clock, plain, plural, severity, short } from "./format.js";
 
 const MAX_ROWS = 200;
 
-/** Returns whether a name contains every search term, and none of the terms prefixed with "-". */
-export function matches(name, searchTerms) {
-  return searchTerms.every((part) => (part.startsWith("-") ? !name.includes(part.slice(1)) : name.includes(part)));
+/** Returns whether a row's text contains every search term, and none of the terms prefixed with "-". */
+function matches(text, searchTerms) {
+  return searchTerms.every((term) => (term.startsWith("-") ? !text.includes(term.slice(1)) : text.includes(term)));
 }
 
-export function parts(text) {
-  return text.toLowerCase().split(/\s+/).filter((part) => part && part !== "-");
+function splitTerms(text) {
+  return text.toLowerCase().split(/\s+/).filter((term) => term && term !== "-");
 }
 
 /** Returns the attributes that a row shows: the exception first, and no source location or stack trace. */
@@ -24,68 +24,68 @@ function rowAttributes({ attributes }) {
     .sort((a, b) => isException(b) - isException(a));
 }
 
-function about(log, catalog, inTrace) {
+function logDetails(log, catalog, showTrace) {
   return h(
     "div",
     { class: "about" },
     log.body === null ? null : h("p", {}, plain(log.body)),
     attributeTable(log.attributes),
     h("p", { class: "quiet" }, `from ${log.from}`, log.trace ? `, in trace ${log.trace}` : ""),
-    log.trace && inTrace ? h("button", { type: "button", onclick: () => inTrace(log.trace) }, "Show trace") : null,
+    log.trace ? h("button", { type: "button", onclick: () => showTrace(log.trace) }, "Show trace") : null,
     catalog.has(log.name) ? h("button", { type: "button", onclick: () => catalog.open(log.name) }, "Show in catalog") : null,
   );
 }
 
 /**
- * Shows the log events of the `log` topic, or the `[key, event]` pairs that `found()` returns.
+ * Shows the log events of the `log` topic, or the `[key, event]` pairs that `searchResults()` returns.
  *
- * `catalog` opens an event's catalog entry, and `inTrace(id)` shows its trace.
+ * `catalog` opens an event's catalog entry, and `showTrace(id)` shows its trace.
  */
-export function eventsPanel(store, { catalog, inTrace = null, found = () => null }) {
+export function eventsPanel(store, { catalog, showTrace, searchResults }) {
   const list = at("event-list");
   const minSeverity = at("event-severity");
   const name = at("event-name");
-  let run = "";
+  let databaseId = "";
 
   const rows = new ElementCache((key, log) => {
-    const word = severity(log.severity);
-    const words = rowAttributes(log).map(([field, value]) => [h("i", {}, `${field}=`), `${plain(value)}  `]);
+    const level = severity(log.severity);
+    const attributes = rowAttributes(log).map(([field, value]) => [h("i", {}, `${field}=`), `${plain(value)}  `]);
     const row = h(
       "details",
-      { class: `event ${word}` },
+      { class: `event ${level}` },
       h(
         "summary",
         {},
         h("span", { class: "at" }, clock(log.at)),
-        h("span", { class: "severity" }, word),
+        h("span", { class: "severity" }, level),
         h("span", { class: "who" }, short(log.from)),
         h("span", { class: "what" }, log.name || plain(log.body)),
-        h("span", { class: "words" }, words),
+        h("span", { class: "words" }, attributes),
       ),
     );
     // Details are rendered on first expansion, because there are hundreds of rows.
-    row.addEventListener("toggle", () => row.open && row.children.length === 1 && row.append(about(log, catalog, inTrace)));
+    row.addEventListener("toggle", () => row.open && row.children.length === 1 && row.append(logDetails(log, catalog, showTrace)));
     return row;
   });
 
-  function draw(forced = false) {
-    if (run !== store.run) {
-      run = store.run;
-      forced = true;
+  function draw(force = false) {
+    if (databaseId !== store.run) {
+      databaseId = store.run;
+      force = true;
     }
-    const searchTerms = parts(name.value);
-    const from = Number(minSeverity.value);
+    const searchTerms = splitTerms(name.value);
+    const minLevel = Number(minSeverity.value);
     // Processes send their events in batches, so they arrive out of order.
-    const all = [...(found() ?? store.of("log"))].reverse().sort(([, a], [, b]) => b.at - a.at);
-    const matching = all.filter(([, log]) => log.severity >= from && matches((log.name || plain(log.body)).toLowerCase(), searchTerms));
-    const isPaused = !forced && isInteracting(list) && list.children.length > 0;
+    const logs = [...(searchResults() ?? store.of("log"))].reverse().sort(([, a], [, b]) => b.at - a.at);
+    const matching = logs.filter(([, log]) => log.severity >= minLevel && matches((log.name || plain(log.body)).toLowerCase(), searchTerms));
+    const isPaused = !force && isInteracting(list) && list.children.length > 0;
     if (!isPaused) {
-      arrange(list, matching.slice(0, MAX_ROWS).map(([key, log]) => rows.get(`${run} ${key}`, log)));
+      arrange(list, matching.slice(0, MAX_ROWS).map(([key, log]) => rows.get(`${databaseId} ${key}`, log)));
       rows.sweep();
     }
     say(
-      at("events-said"),
-      `${matching.length} of the latest ${plural(all.length, "event")}${isPaused ? ", paused" : ""}`,
+      at("events-status"),
+      `${matching.length} of the latest ${plural(logs.length, "event")}${isPaused ? ", paused" : ""}`,
     );
   }
 
@@ -94,5 +94,5 @@ export function eventsPanel(store, { catalog, inTrace = null, found = () => null
   list.addEventListener("pointerleave", () => draw());
   list.addEventListener("focusout", () => queueMicrotask(() => draw()));
   walkable(list, "summary");
-  return { draw: (forced = false) => draw(forced) };
+  return { draw };
 }

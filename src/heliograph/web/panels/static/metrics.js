@@ -7,7 +7,7 @@ import { Spark } from "./spark.js";
 
 const MAX_SERIES = 60;
 
-function latest(series) {
+function formatLatest(series) {
   if ("value" in series) return measured(series.value, series.unit);
   const words = [plural(series.count, "time")];
   for (const key of ["p50", "p95", "max"]) {
@@ -17,19 +17,19 @@ function latest(series) {
 }
 
 /** Summarizes all series of a metric. */
-function summarize(all) {
-  if (all.length === 1) return latest(all[0]);
-  const values = all.map((each) => each.value).filter((value) => typeof value === "number");
-  if (all[0].kind === "counter") return measured(values.reduce((sum, value) => sum + value, 0), all[0].unit);
+function summarize(allSeries) {
+  if (allSeries.length === 1) return formatLatest(allSeries[0]);
+  const values = allSeries.map((series) => series.value).filter((value) => typeof value === "number");
+  if (allSeries[0].kind === "counter") return measured(values.reduce((sum, value) => sum + value, 0), allSeries[0].unit);
   if (values.length) {
     const min = Math.min(...values);
     const max = Math.max(...values);
-    if (min === max) return measured(min, all[0].unit);
-    return `${measured(min, all[0].unit)} to ${measured(max, all[0].unit)}`;
+    if (min === max) return measured(min, allSeries[0].unit);
+    return `${measured(min, allSeries[0].unit)} to ${measured(max, allSeries[0].unit)}`;
   }
-  const times = plural(all.reduce((sum, each) => sum + (each.count ?? 0), 0), "time");
-  const p95s = all.map((each) => each.p95).filter((value) => typeof value === "number");
-  return p95s.length ? `${times}  p95 up to ${measured(Math.max(...p95s), all[0].unit)}` : times;
+  const times = plural(allSeries.reduce((sum, series) => sum + (series.count ?? 0), 0), "time");
+  const p95s = allSeries.map((series) => series.p95).filter((value) => typeof value === "number");
+  return p95s.length ? `${times}  p95 up to ${measured(Math.max(...p95s), allSeries[0].unit)}` : times;
 }
 
 class Series {
@@ -50,7 +50,7 @@ class Series {
 
   /** `mixed` is true if several libraries use the metric's name. */
   draw(series, mixed) {
-    say(this.value, latest(series));
+    say(this.value, formatLatest(series));
     say(this.scope, mixed ? `of ${series.scope}` : "");
     this.spark.draw(series.history);
   }
@@ -66,7 +66,7 @@ class Metric {
     this.more = h("p", { class: "quiet" });
     this.catalog = catalog;
     this.link = h("button", { type: "button", onclick: () => catalog.open(name) }, "Show in catalog");
-    this.cache = new ElementCache((key, each) => new Series(key, each));
+    this.cache = new ElementCache((key, data) => new Series(key, data));
     this.series = [];
     this.element = h(
       "details",
@@ -88,29 +88,29 @@ class Metric {
         this.link,
       ),
     );
-    this.element.addEventListener("toggle", () => this.unfold());
+    this.element.addEventListener("toggle", () => this.drawSeriesIfOpen());
   }
 
   draw(series) {
     this.series = series;
-    say(this.value, summarize(series.map(([, each]) => each)));
+    say(this.value, summarize(series.map(([, data]) => data)));
     say(this.count, series.length === 1 ? "" : `${series.length} series`);
-    this.unfold();
+    this.drawSeriesIfOpen();
   }
 
-  async unfold() {
+  async drawSeriesIfOpen() {
     if (!this.element.open) return;
     this.link.hidden = !this.catalog.has(this.name);
     const loaded = await this.load(this.name).catch(() => null);
     if (loaded === null) return;
     // The server only sends the histories of a metric's first series, and doesn't apply the panel's filter.
     const withHistory = new Map(loaded);
-    const mixed = new Set(this.series.map(([, each]) => each.scope)).size > 1;
+    const mixed = new Set(this.series.map(([, data]) => data.scope)).size > 1;
     arrange(
       this.body,
-      this.series.slice(0, MAX_SERIES).map(([key, each]) => {
-        const row = this.cache.get(key, each);
-        row.draw(withHistory.get(key) ?? { ...each, history: [] }, mixed);
+      this.series.slice(0, MAX_SERIES).map(([key, data]) => {
+        const row = this.cache.get(key, data);
+        row.draw(withHistory.get(key) ?? { ...data, history: [] }, mixed);
         return row.element;
       }),
     );
@@ -137,15 +137,15 @@ export function metricsPanel(store, { catalog, load }) {
     const names = [...byName.keys()].sort();
     arrange(
       list,
-      names.map((each) => {
-        const series = byName.get(each).sort(([a], [b]) => (a < b ? -1 : 1));
-        const metric = cache.get(each, series[0][1]);
+      names.map((metricName) => {
+        const series = byName.get(metricName).sort(([a], [b]) => (a < b ? -1 : 1));
+        const metric = cache.get(metricName, series[0][1]);
         metric.draw(series);
         return metric.element;
       }),
     );
     cache.sweep();
-    say(at("metrics-said"), `${plural(names.length, "metric")}, ${store.of("series").size} series`);
+    say(at("metrics-status"), `${plural(names.length, "metric")}, ${store.of("series").size} series`);
   }
 
   name.addEventListener("input", draw);

@@ -27,13 +27,13 @@ export async function ask(name, signal = undefined) {
 export function throttle(task) {
   let due = 0;
   return (now = false) => {
-    const begin = performance.now();
-    if (begin < due && !now) return;
+    const startedAt = performance.now();
+    if (startedAt < due && !now) return;
     due = Infinity;
     task()
       .catch(() => {}) // the status indicator already reports a lost connection
       .finally(() => {
-        due = performance.now() + Math.min(MAX_THROTTLE_MS, Math.max(POLL_INTERVAL_MS, 50 * (performance.now() - begin)));
+        due = performance.now() + Math.min(MAX_THROTTLE_MS, Math.max(POLL_INTERVAL_MS, 50 * (performance.now() - startedAt)));
       });
   };
 }
@@ -47,18 +47,18 @@ export function throttle(task) {
 export function poll(next, report) {
   let delay = POLL_INTERVAL_MS;
   let timer = 0;
-  let round = 0;
+  let latestPoll = 0;
 
   async function pollOnce() {
-    const thisRound = ++round;
+    const thisPoll = ++latestPoll;
     clearTimeout(timer);
     try {
       const update = await next();
-      if (thisRound !== round) return;
+      if (thisPoll !== latestPoll) return;
       delay = POLL_INTERVAL_MS;
       report({ ...update, state: "live" });
     } catch (error) {
-      if (thisRound !== round) return;
+      if (thisPoll !== latestPoll) return;
       delay = Math.min(MAX_BACKOFF_MS, 2 * delay);
       report({ state: "lost", error });
     }

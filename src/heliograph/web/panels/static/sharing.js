@@ -10,12 +10,12 @@ const TRACE_PREFIX = "#trace=";
 const LOCAL_HOST = /^(localhost|127\.[\d.]+|\[::1\])$/;
 
 /** Returns the trace ID in the page's URL, or null. */
-export function linked() {
+export function linkedTraceId() {
   return location.hash.startsWith(TRACE_PREFIX) ? new URLSearchParams(location.hash.slice(1)).get("trace") : null;
 }
 
 /** Puts a trace ID in the page's URL. */
-export function link(id) {
+export function putTraceInUrl(id) {
   history.replaceState(null, "", TRACE_PREFIX + encodeURIComponent(id));
 }
 
@@ -117,7 +117,7 @@ export function sharing(trace, groups) {
 
   function copyButton(label, getText, successMessage) {
     const onclick = () => {
-      link(trace.id);
+      putTraceInUrl(trace.id);
       say(status, copy(getText()) ? successMessage : "The browser didn't allow copying.");
     };
     return h("button", { type: "button", onclick }, label);

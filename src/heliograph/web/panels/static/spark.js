@@ -11,42 +11,24 @@ const MIN_SLOTS = 16;
 
 export class Spark {
   constructor() {
-    this.limit = s("line", { class: "limit", x1: 0, x2: WIDTH });
     this.line = s("path", { class: "line" });
-    this.element = s(
-      "svg",
-      { class: "spark", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true" },
-      this.limit,
-      this.line,
-    );
+    const attributes = { class: "spark", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true" };
+    this.element = s("svg", attributes, this.line);
   }
 
-  /** Draws values with the newest on the right. `steps` draws a step chart, for discrete values such as on and off. */
-  draw(values, { limit = null, steps = false } = {}) {
+  /** Draws values with the newest on the right. A null leaves a gap. */
+  draw(values) {
     const slots = Math.max(MIN_SLOTS, values.length);
-    const known = values.filter((value) => value !== null);
-    const all = limit === null ? known : [...known, limit];
-    const min = Math.min(...all);
-    const span = Math.max(...all) - min;
-    const y = (value) => (span ? HEIGHT - PADDING - ((value - min) / span) * (HEIGHT - 2 * PADDING) : HEIGHT / 2);
+    const numbers = values.filter((value) => value !== null);
+    const min = Math.min(...numbers);
+    const range = Math.max(...numbers) - min;
     const x = (index) => WIDTH - ((values.length - 1 - index) / (slots - 1)) * WIDTH;
-    let path = "";
-    let pen = false;
-    values.forEach((value, index) => {
-      if (value === null) {
-        pen = false;
-        return;
-      }
-      const there = `${x(index).toFixed(1)} ${y(value).toFixed(1)}`;
-      if (!pen) path += `M${there}`;
-      else path += steps ? `H${x(index).toFixed(1)}V${y(value).toFixed(1)}` : `L${there}`;
-      pen = true;
+    const y = (value) => (range ? HEIGHT - PADDING - ((value - min) / range) * (HEIGHT - 2 * PADDING) : HEIGHT / 2);
+    const commands = values.map((value, index) => {
+      if (value === null) return "";
+      const startsSegment = index === 0 || values[index - 1] === null;
+      return `${startsSegment ? "M" : "L"}${x(index).toFixed(1)} ${y(value).toFixed(1)}`;
     });
-    this.line.setAttribute("d", path);
-    this.limit.toggleAttribute("hidden", limit === null);
-    if (limit !== null) {
-      this.limit.setAttribute("y1", y(limit));
-      this.limit.setAttribute("y2", y(limit));
-    }
+    this.line.setAttribute("d", commands.join(""));
   }
 }

@@ -23,20 +23,20 @@ export class Store {
 
   take(items) {
     for (const [topic, key, data] of items) {
-      const found = this.of(topic);
-      found.delete(key);
-      found.set(key, data);
-      const most = this.capacities[topic] ?? DEFAULT_CAPACITY;
-      while (found.size > most) found.delete(found.keys().next().value);
+      const itemsByKey = this.of(topic);
+      itemsByKey.delete(key);
+      itemsByKey.set(key, data);
+      const capacity = this.capacities[topic] ?? DEFAULT_CAPACITY;
+      while (itemsByKey.size > capacity) itemsByKey.delete(itemsByKey.keys().next().value);
       this.dirty.add(topic);
     }
   }
 
   /** Returns the items of a topic. */
   of(topic) {
-    let found = this.topics.get(topic);
-    if (found === undefined) this.topics.set(topic, (found = new Map()));
-    return found;
+    let itemsByKey = this.topics.get(topic);
+    if (itemsByKey === undefined) this.topics.set(topic, (itemsByKey = new Map()));
+    return itemsByKey;
   }
 
   /** Returns the item of a single-item topic, or undefined if it hasn't arrived yet. */
