@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 EMPTY_FRAME: Final = b"\0\0\0\0"
 """The smallest frame that a peer accepts. As the first frame, it means that the dialer gave up."""
+CONNECTION_ERRORS: Final = (anyio.BrokenResourceError, anyio.ClosedResourceError, OSError)
+"""What an anyio stream raises if its connection fails. `ssl.SSLError` is an `OSError`."""
 
 
 async def connected_socket(host: str, port: int) -> socket.socket:
@@ -32,6 +34,8 @@ async def connected_socket(host: str, port: int) -> socket.socket:
     close_in_children(connection, lambda it: [it.fileno()])
     try:
         connection.setblocking(False)
+        # Links batch their own writes. asyncio would set this option, but anyio doesn't.
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with suppress(BlockingIOError):
             connection.connect((host, port))
         await anyio.wait_writable(connection)
@@ -57,6 +61,6 @@ async def close(stream: ByteStream, *, carried: bool) -> None:
     """Close a stream, even in a canceled task. Send an empty frame if it has carried no data."""
     with anyio.CancelScope(shield=True):
         if not carried:
-            with suppress(anyio.BrokenResourceError, anyio.EndOfStream):
+            with suppress(anyio.EndOfStream, *CONNECTION_ERRORS):
                 await stream.send(EMPTY_FRAME)
         await anyio.aclose_forcefully(stream)
