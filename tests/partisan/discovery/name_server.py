@@ -23,12 +23,14 @@ class FakeNameServer:
         zone: The records by name and type, such as `{("orders.test.", "A"): ["127.0.0.1"]}`. A
             name without any records gets an NXDOMAIN response.
         truncate_udp: Whether UDP responses are marked as truncated, so that clients retry over TCP.
+        unanswered: The names and types for which UDP queries get no response.
         queries: The name, record type and transport of each query received.
     """
 
     def __init__(self) -> None:
         self.zone: dict[tuple[str, str], list[str]] = {}
         self.truncate_udp = False
+        self.unanswered: set[tuple[str, str]] = set()
         self.queries: list[tuple[str, str, str]] = []
 
     def __enter__(self) -> Self:
@@ -67,7 +69,10 @@ class FakeNameServer:
             data, peer = self._udp.recvfrom(4096)
             if self._stopping:
                 return
-            self._udp.sendto(self._build_response(data, "udp"), peer)
+            response = self._build_response(data, "udp")
+            name, record_type, _ = self.queries[-1]
+            if (name, record_type) not in self.unanswered:
+                self._udp.sendto(response, peer)
 
     def _serve_tcp(self) -> None:
         while True:

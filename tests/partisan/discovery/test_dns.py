@@ -9,9 +9,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import anyio
 import pytest
 
-from heliograph.partisan.discovery import DnsSource, Found, KubernetesSource, Source, SrvSource
+from heliograph.partisan.discovery import (
+    DiscoveryConfig,
+    DnsSource,
+    Found,
+    KubernetesSource,
+    Source,
+    SrvSource,
+)
 from tests.partisan.discovery.name_server import FakeNameServer
 from tests.partisan.node.support import Run
 from tests.support.processes import run_python
@@ -192,3 +200,38 @@ def test_without_the_extra_it_says_which() -> None:
     output = run_python("-c", code)
 
     assert 'pip install "heliograph[dns]"' in output
+
+
+@pytest.mark.parametrize("nameserver", ["::1", "[::1]"])
+def test_ipv6_name_server_defaults_to_port_53(nameserver: str) -> None:
+    source = DnsSource("orders.test", 7000, nameservers=[nameserver])
+
+    assert source._client._nameservers == [("::1", 53)]
+
+
+def test_kubernetes_port_may_be_a_string_of_digits(server: FakeNameServer) -> None:
+    server.zone = {("orders.shop.svc.cluster.local.", "A"): ["127.0.0.1"]}
+
+    source = KubernetesSource("orders", "7000", namespace="shop", nameservers=[server.address])
+
+    assert find(source) == [Found("127.0.0.1:7000")]
+
+
+@pytest.mark.slow
+def test_unanswered_lookups_do_not_hide_the_other_results(server: FakeNameServer) -> None:
+    server.zone = {
+        ("_p._tcp.test.", "SRV"): ["0 0 7000 stale.test.", "0 0 7001 live.test."],
+        ("live.test.", "A"): ["127.0.0.1"],
+    }
+    server.unanswered = {("stale.test.", "A"), ("stale.test.", "AAAA"), ("live.test.", "AAAA")}
+    source = SrvSource("_p._tcp.test", nameservers=[server.address])
+
+    async def poll() -> list[Found]:
+        with anyio.fail_after(DiscoveryConfig().timeout):
+            return await source.find()
+
+    try:
+        assert asyncio.run(poll()) == [Found("127.0.0.1:7001")]
+    finally:
+        # Respond to the retries of the abandoned queries, so that their threads finish.
+        server.unanswered = set()

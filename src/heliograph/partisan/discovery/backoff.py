@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -44,6 +45,10 @@ class DiscoveryConfig:
             value = getattr(self, name)
             if not value > 0:
                 raise ValueError(f"DiscoveryConfig.{name} is {value}; it must be positive")
+        for name in ("max_addresses", "concurrency"):
+            value = getattr(self, name)
+            if isinstance(value, float) and value != math.inf:  # as from `1e3` or a division
+                object.__setattr__(self, name, math.ceil(value))
         if not 0 <= self.jitter <= 1:
             raise ValueError(f"DiscoveryConfig.jitter is {self.jitter}; it must be from 0 to 1")
 

@@ -4,25 +4,31 @@
 from __future__ import annotations
 
 import socket
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 import anyio
 
+from heliograph._util.hosts import is_host
 from heliograph._util.name_lookup import addresses
 from heliograph.partisan.addresses import parse_address
 from heliograph.partisan.discovery.sources import Found, Source
 from heliograph.partisan.limits import as_tuple
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Awaitable, Callable, Sequence
 
     from dns.resolver import Resolver
 
 Family: TypeAlias = Literal["any", "a", "aaaa"]
 
 _FAMILIES: Final = {"any": socket.AF_UNSPEC, "a": socket.AF_INET, "aaaa": socket.AF_INET6}
+_DNS_PORT: Final = 53
 _QUERY_TIMEOUT_S: Final = 10.0
 _MAX_SRV_TARGETS: Final = 256
+_MAX_CONCURRENT_LOOKUPS: Final = 8
+_LOOKUP_TIME_SHARE: Final = 0.8
+"""The share of a poll's remaining time after which unanswered lookups are abandoned."""
 
 
 class DnsSource(Source):
@@ -100,20 +106,45 @@ class SrvSource(Source):
         ports: dict[str, list[int]] = {}
         for record in records:
             ports.setdefault(str(record.target), []).append(record.port)
-        found: dict[str, None] = {}
-        failure: OSError | None = None
-        for target in [*ports][:_MAX_SRV_TARGETS]:
-            try:
-                hosts = await self._client.hosts(target, "any")
-            except OSError as error:  # a stale target must not hide the others
-                failure = error
-                continue
-            found |= dict.fromkeys(
-                _format_address(host, port) for host in hosts for port in ports[target]
-            )
-        if failure is not None and not found:
-            raise failure
-        return [Found(address) for address in found]
+        targets = list(ports)[:_MAX_SRV_TARGETS]
+        lookups = [partial(self._resolve_target, target, ports[target]) for target in targets]
+        return [Found(address) for address in await _merge_lookups(lookups)]
+
+    async def _resolve_target(self, target: str, ports: list[int]) -> list[str]:
+        hosts = await self._client.hosts(target, "any")
+        return [_format_address(host, port) for host in hosts for port in ports]
+
+
+async def _merge_lookups(lookups: Sequence[Callable[[], Awaitable[list[str]]]]) -> list[str]:
+    """Run lookups concurrently, and return their distinct results in order.
+
+    A lookup that fails or gets no response must not hide the results of the others, so this
+    returns what it has shortly before the caller's deadline.
+
+    Raises:
+        OSError: No lookup returned a result.
+    """
+    results: list[list[str]] = [[] for _ in lookups]
+    failures: dict[int, OSError] = {}
+    limiter = anyio.CapacityLimiter(_MAX_CONCURRENT_LOOKUPS)
+
+    async def run(index: int) -> None:
+        try:
+            async with limiter:
+                results[index] = await lookups[index]()
+        except OSError as error:
+            failures[index] = error
+
+    remaining = anyio.current_effective_deadline() - anyio.current_time()
+    with anyio.move_on_after(max(0.0, remaining * _LOOKUP_TIME_SHARE)):
+        async with anyio.create_task_group() as tasks:
+            for index in range(len(lookups)):
+                tasks.start_soon(run, index)
+    if any(results):
+        return list(dict.fromkeys(address for result in results for address in result))
+    if failures:
+        raise failures[min(failures)]
+    raise TimeoutError("the DNS lookup timed out")
 
 
 def _format_address(host: str, port: int) -> str:
@@ -138,17 +169,11 @@ class _DnsClient:
             # Keep a trailing dot, which marks a fully qualified name and disables search domains.
             found = await addresses(name, None, family=_FAMILIES[family])
             return [*dict.fromkeys(at[0].partition("%")[0] for *_, at in found)]
-        hosts: list[str] = []
-        failure: OSError | None = None
-        for kind in ("A", "AAAA"):
-            if family in {"any", kind.lower()}:
-                try:
-                    hosts += [record.address for record in await self.records(name, kind)]
-                except OSError as error:
-                    failure = failure or error
-        if failure is not None and not hosts:
-            raise failure
-        return hosts
+        kinds = ["A", "AAAA"] if family == "any" else [family.upper()]
+        return await _merge_lookups([partial(self._addresses, name, kind) for kind in kinds])
+
+    async def _addresses(self, name: str, kind: str) -> list[str]:
+        return [record.address for record in await self.records(name, kind)]
 
     async def records(self, name: str, kind: str) -> list[Any]:
         """Return the records of one type.
@@ -197,7 +222,12 @@ def _resolve_nameserver(host: str) -> list[str]:
 
 
 def _parse_nameserver(text: str) -> tuple[str, int]:
-    return parse_address(text if text.rpartition(":")[0] else f"{text}:53", min_port=1)
+    try:
+        return parse_address(text, min_port=1)
+    except ValueError:
+        if is_host(text):
+            return text.strip("[]"), _DNS_PORT
+        raise
 
 
 def _require_dnspython() -> None:

@@ -55,8 +55,8 @@ class KubernetesSource(Source):
         host = f"{service}.{namespace}.svc.{domain}"
         self.text: str = f"k8s:{service}.{namespace}:{port}"
         self._source: Source
-        if isinstance(port, int):
-            self._source = DnsSource(host, port, nameservers=nameservers)
+        if isinstance(port, int) or port.isdecimal():  # a port's name always has a letter
+            self._source = DnsSource(host, int(port), nameservers=nameservers)
         else:
             self._source = SrvSource(f"_{port}._tcp.{host}", nameservers=nameservers)
 

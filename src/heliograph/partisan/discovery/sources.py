@@ -128,10 +128,10 @@ class FileSource(Source):
 
     async def changed(self) -> None:
         # Poll, because not every file system supports change notifications.
-        same = await self._fingerprint() == self._last_fingerprint
-        while same:
+        # Keep a copy, because another node that shares this source may read the file first.
+        last_read = self._last_fingerprint
+        while await self._fingerprint() == last_read:  # noqa: ASYNC110 - there is no event
             await anyio.sleep(self.interval)
-            same = await self._fingerprint() == self._last_fingerprint
 
     async def _fingerprint(self) -> tuple[int, int, int] | None:
         """Return the file's modification time, size and inode, or None if it is missing."""
