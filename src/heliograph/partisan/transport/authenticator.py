@@ -138,14 +138,14 @@ class Authenticator:
 
 
 class FailureLog:
-    """Logs authentication failures, once a minute per peer and reason, because peers retry."""
+    """Logs rejected connections, once a minute per peer and reason, because peers retry."""
 
     def __init__(self, node: str) -> None:
         self._node = node
         self._logged: set[tuple[str, str]] = set()
         self._reset_at = 0.0
 
-    def warn(self, link: Link, error: AuthenticationError) -> None:
+    def warn(self, link: Link, reason: str) -> None:
         """Log a failure, unless it is a duplicate or too many were logged recently."""
         now = time.monotonic()
         if now >= self._reset_at:
@@ -155,10 +155,10 @@ class FailureLog:
             subject = f"cannot connect to {link.peer} at {link.peer_addr}"
         else:
             subject = f"rejected a connection from {peer_host(link)}"
-        key = subject, str(error)
+        key = subject, reason
         if key not in self._logged and len(self._logged) < _MAX_WARNINGS_PER_INTERVAL:
             self._logged.add(key)
-            _log.warning("%s %s: authentication failed: %s", self._node, subject, str(error))
+            _log.warning("%s %s: %s", self._node, subject, reason)
 
 
 def _take_frame(pending: _Pending, data: bytes | memoryview) -> bytes | None:

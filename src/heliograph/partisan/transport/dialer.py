@@ -159,7 +159,7 @@ class Dialer:
         with scope:
             try:
                 if number in driver.live:  # not canceled before this task started
-                    self._admission.check_outgoing(dial.peer)
+                    self._admission.check_listed(dial.peer)
                     self._check_partition(dial.peer)
                     with anyio.fail_after(driver.limits.handshake):
                         await driver.loop.connect(

@@ -9,6 +9,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.partisan.local.event_reporter import frame_tag
+from heliograph.partisan.transport.framing import payload_start
 
 if TYPE_CHECKING:
     import asyncio
@@ -70,7 +71,7 @@ class FaultyTransport:
 
     def _schedule_frame(self, frame: bytes) -> None:
         now = self._now()
-        message = frame_tag(frame[:256], 4) == "forward_message"
+        message = frame_tag(payload_start(frame), 0) == "forward_message"
         delivery = self._faults.way(self._node, self._link.peer or "", now, message=message)
         for delay in delivery.delays:
             at = now + delay
@@ -86,7 +87,9 @@ class FaultyTransport:
         held = self._delayed_frames
         if self._transport.is_closing():
             held.clear()  # frames in flight are lost with the connection
-        partitioned = self._faults.apart(self._node, self._link.peer or "", now)
+        # Until an incoming peer has sent its name, its own side enforces the partition.
+        peer = self._link.peer
+        partitioned = peer is not None and self._faults.apart(self._node, peer, now)
         while held and held[0][0] <= now and not partitioned:
             self._transport.write(heapq.heappop(held)[2])
         if self._timer is not None:

@@ -31,15 +31,24 @@ class AdmissionControl:
         # Whether a peer's name must be known before its messages are delivered.
         self.strict: bool = admission.peers is not None or self._bind_names
 
-    def accepts(self, link: Link) -> bool:
-        """Count an incoming connection, and return whether the limits and networks allow it."""
+    def opened(self, link: Link) -> None:
+        """Count an incoming connection, until `closed` is called.
+
+        Raises:
+            PermissionError: The allowed networks or a connection limit exclude it.
+        """
         host = peer_host(link)
         self._accepted[host] += 1
-        return (
-            self._accepted.total() <= self._limits.connections
-            and self._accepted[host] <= self._limits.connections_per_address
-            and self._admission.admits_address(host)
-        )
+        if not self._admission.admits_address(host):
+            raise PermissionError("its address is not in Admission.networks")
+        limits = self._limits
+        if self._accepted.total() > limits.connections:
+            raise PermissionError(f"the node has {limits.connections} already (Limits.connections)")
+        if self._accepted[host] > limits.connections_per_address:
+            raise PermissionError(
+                f"that address has {limits.connections_per_address} already"
+                " (Limits.connections_per_address)"
+            )
 
     def closed(self, link: Link) -> None:
         """Stop counting an incoming connection."""
@@ -66,11 +75,12 @@ class AdmissionControl:
         for message in messages:
             if type(message) is ClientHello and not self.allows_name(link, message.node):
                 link.peer, link.channel = str(message.node), str(message.channel)
-                raise PermissionError(f"{message.node} is not allowed to connect")
+                self.check_listed(message.node)
+                raise PermissionError(f"its credentials are not for the name {message.node}")
         return messages
 
-    def check_outgoing(self, peer: str) -> None:
-        """Raise `PermissionError` unless this node may connect to the peer."""
+    def check_listed(self, peer: str) -> None:
+        """Raise `PermissionError` unless the allowlist has the peer."""
         if not self._admission.admits_peer(peer):
             raise PermissionError(f"{peer} is not listed in Admission.peers")
 
