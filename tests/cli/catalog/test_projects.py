@@ -447,3 +447,68 @@ def test_unfetched_submodule_without_catalogs_is_ignored(run_cli: RunCli, reposi
     commit_unfetched_submodule(repository, "vendor")
 
     assert changes(run_cli, "HEAD") == []
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("options", [[], ["--json"]], ids=["text", "json"])
+def test_missing_merge_base_is_reported(run_cli, repository, options):
+    git(repository, "branch", "theirs")
+    git(repository, "checkout", "-q", "--orphan", "feature")  # no common history, as if shallow
+    commit(repository)
+    git(repository, "commit", "-q", "--amend", "-m", "Another root")
+
+    result = run_cli("catalog", "diff", "--below", ".", "--against", "theirs", *options)
+
+    assert result.exit_code == ExitCode.OK
+    assert "no merge base" in result.stderr
+
+
+def test_diff_finds_the_repository_root_in_a_git_hook(run_cli, repository, monkeypatch):
+    monkeypatch.setenv("GIT_DIR", str(repository / ".git"))  # as in the hooks of a linked worktree
+
+    result = run_cli("catalog", "diff", "--below", "bills", "--against", "HEAD")
+
+    assert (result.exit_code, result.stdout) == (ExitCode.OK, "")
+
+
+def test_earlier_catalogs_with_the_same_name_are_an_error(run_cli, repository):
+    shutil.copytree(repository / "bills", repository / "accounts")
+    edit(repository / "accounts" / "bills.yaml", "bills.sent", "bills.paid")
+    commit(repository)
+    shutil.rmtree(repository / "accounts")
+
+    result = run_cli("catalog", "diff", "--against", "HEAD", "--below", ".")
+
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "2 catalogs are named 'bills'" in result.stderr
+
+
+def test_invalid_earlier_project_file_is_named_by_its_commit(run_cli, repository):
+    settings = repository / "bills" / "pyproject.toml"
+    edit(settings, "python =", "pyton =")
+    commit(repository)
+    edit(settings, "pyton =", "python =")
+
+    result = run_cli("catalog", "diff", "--against", "HEAD", "--below", ".")
+
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "HEAD:bills/pyproject.toml" in result.stderr
+
+
+def test_scan_fails_without_python_files(run_cli, repository):
+    result = run_cli("catalog", "scan", "common")
+
+    assert result.exit_code == ExitCode.USAGE
+    assert "no Python files" in result.stderr
+
+
+@pytest.mark.parametrize("command", [["generate"], ["weaver", "bills.yaml", "-o", "registry"]])
+def test_leftover_registry_file_is_reported(run_cli, repository, monkeypatch, command):
+    monkeypatch.chdir(repository / "bills")
+    edit(Path("pyproject.toml"), 'python = "events.py"', 'weaver = "registry"')
+    run_cli("catalog", *command)
+    edit(Path("bills.yaml"), "metrics:", "# metrics:")
+
+    result = run_cli("catalog", *command)
+
+    assert result.stderr.count("metrics.yaml is no longer generated") == 1

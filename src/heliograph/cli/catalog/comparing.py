@@ -43,6 +43,8 @@ class _Comparison:
     results: list[tuple[str, Diff]] = field(default_factory=list)
     """The name and the diff of each catalog. The name is empty if two files were compared."""
     notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    """The limits of the comparison, which are also printed with `--json`."""
     errors: list[str] = field(default_factory=list)
     """The reasons why other catalogs could not be compared."""
 
@@ -96,6 +98,8 @@ def diff(
         not result.version_fits and (strict or result.impact == "breaking") for _, result in results
     )
     rejects_versioned_break = has_versioned_break and not allow_versioned_breaks
+    for warning in comparison.warnings:
+        output.note(warning)
     if output.json:
         entries = [{"catalog": name, **_to_json(result)} for name, result in results]
         output.document({"catalogs": entries} if against is not None else _to_json(results[0][1]))
@@ -191,6 +195,7 @@ def _diff_against(projects: Sequence[Project], below: Path | None, commit: str) 
     """Compare the projects' catalogs with their versions at a commit, matching them by name."""
     from heliograph.catalog import find
     from heliograph.catalog.checks import diff as differ
+    from heliograph.catalog.project_settings import ProjectError
     from heliograph.catalog.stale_references import reject_stale_references
 
     files = {
@@ -202,23 +207,31 @@ def _diff_against(projects: Sequence[Project], below: Path | None, commit: str) 
     reject_stale_references(now.values())
     comparison = _Comparison()
     with checkout_catalogs(commit, below or Path.cwd()) as checkout:
-        earlier, errors = _load_earlier(
-            checkout, _earlier_projects(checkout, projects, below), files
-        )
+        try:
+            earlier_projects = _earlier_projects(checkout, projects, below)
+        except ProjectError as error:
+            return _Comparison(errors=[f"not compared: {checkout.with_git_paths(str(error))}"])
+        earlier, errors = _load_earlier(checkout, earlier_projects, files)
         comparable = {
             file: document
             for file, document in now.items()
             if checkout.map_path(file) not in errors
         }
-    for error in errors.values():
-        comparison.errors += f"not compared: {checkout.with_git_paths(error)}".splitlines()
+    if checkout.lacks_merge_base:
+        comparison.warnings.append(
+            f"warning: HEAD and {commit} have no merge base, so later changes to {commit} appear "
+            "in reverse; in a shallow clone, run: git fetch --unshallow"
+        )
+    for reason in errors.values():
+        comparison.errors += f"not compared: {checkout.with_git_paths(reason)}".splitlines()
     # A catalog outside the repository is the same file on both sides, so it has no history.
     for file in sorted(earlier.keys() & comparable.keys()):
-        comparison.notes.append(f"skipped: {file} is not part of this repository")
+        comparison.warnings.append(f"skipped: {file} is not part of this repository")
         del earlier[file], comparable[file]
     before = {document.name: document for document in earlier.values()}
     after = {document.name: document for document in comparable.values()}
     name_counts = Counter(document.name for document in comparable.values())
+    name_counts |= Counter(document.name for document in earlier.values())  # keeps the maximum
     for name in dict.fromkeys([*after, *before]):
         if name_counts[name] > 1:
             comparison.errors.append(

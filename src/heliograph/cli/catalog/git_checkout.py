@@ -36,6 +36,8 @@ class Checkout:
     """The commit as the user specified it."""
     merge_base: str = ""
     """The abbreviated merge base, if the specified branch has advanced beyond it."""
+    lacks_merge_base: bool = False
+    """Whether a branch's tip is used because no merge base was found, as in a shallow clone."""
     missing_submodules: tuple[Path, ...] = ()
     """The submodules in `directory` that are absent because their commit hasn't been fetched."""
 
@@ -65,7 +67,8 @@ def checkout_catalogs(commit: str, directory: Path) -> Iterator[Checkout]:
         problem=f"commit {commit!r} not found in {root}; if it is a remote branch, run "
         f"`git fetch origin {commit.removeprefix('origin/')}` and use FETCH_HEAD",
     )
-    base = _merge_base(root, commit) or tip
+    merge_base = _merge_base(root, commit) if _is_branch(root, commit) else tip
+    base = merge_base or tip
     with TemporaryDirectory(prefix="heliograph-") as temporary:
         # Mirror the repository's parent directories, so that an import such as `../common.yaml`
         # still resolves to the file outside the repository.
@@ -77,18 +80,27 @@ def checkout_catalogs(commit: str, directory: Path) -> Iterator[Checkout]:
                     if not (mirror / entry.name).exists():
                         (mirror / entry.name).symlink_to(entry)
         missing_submodules = _extract(root, base.decode().strip(), checkout)
-        merge_base = "" if base == tip else base.decode()[:9]
-        yield Checkout(root, checkout, commit, merge_base, tuple(missing_submodules))
+        yield Checkout(
+            root,
+            checkout,
+            commit,
+            merge_base="" if base == tip else base.decode()[:9],
+            lacks_merge_base=not merge_base,
+            missing_submodules=tuple(missing_submodules),
+        )
 
 
-def _merge_base(root: Path, commit: str) -> bytes:
-    """Return the merge base of HEAD and a branch, or no bytes if `commit` is not a branch."""
+def _is_branch(root: Path, commit: str) -> bool:
     name = _git(root, "rev-parse", "--symbolic-full-name", commit).decode()
-    if commit != "FETCH_HEAD" and not name.strip().startswith(("refs/heads/", "refs/remotes/")):
+    return commit == "FETCH_HEAD" or name.startswith(("refs/heads/", "refs/remotes/"))
+
+
+def _merge_base(root: Path, branch: str) -> bytes:
+    """Return the merge base of HEAD and a branch, or no bytes if the history doesn't have one."""
+    try:
+        return _git(root, "merge-base", "HEAD", branch)
+    except click.UsageError:
         return b""
-    command = ["git", "-C", str(root), "merge-base", "HEAD", commit]
-    # This can fail in a shallow clone, in which case the output is empty.
-    return subprocess.run(command, capture_output=True, check=False).stdout  # noqa: S603
 
 
 def _extract(repository: Path, commit: str, directory: Path) -> list[Path]:
@@ -135,8 +147,14 @@ def _has_commit(repository: Path, commit: str) -> bool:
 
 def _git(directory: Path, *arguments: str, stdin: str = "", problem: str = "") -> bytes:
     command = ["git", "-C", str(directory), *arguments]
+    environment = dict(os.environ)
+    if "GIT_WORK_TREE" not in environment:
+        # Git sets this for some hooks. It would turn `directory` into the root of the working tree.
+        environment.pop("GIT_DIR", None)
     try:
-        result = subprocess.run(command, input=stdin.encode(), capture_output=True, check=False)  # noqa: S603
+        result = subprocess.run(  # noqa: S603 - no shell is involved
+            command, input=stdin.encode(), capture_output=True, check=False, env=environment
+        )
     except FileNotFoundError as error:
         raise click.ClickException("--against requires git, which is not installed") from error
     if result.returncode:
