@@ -17,6 +17,7 @@ from google.protobuf import json_format
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceResponse
 
 from heliograph import Telemetry
+from heliograph.apps.buffer_export import COLUMNS, rows
 from heliograph.cli import ExitCode
 from heliograph.cli.buffer import _format_size
 from heliograph.otel import Bridge
@@ -254,7 +255,7 @@ def test_errors_are_reported(
     assert "does not exist" in run_cli("buffer", "nowhere").stderr
     (workdir / "kept").mkdir()
     result = run_cli("buffer", "send", "kept", "--header", "abc")
-    assert "expected NAME=VALUE, got 'abc'" in result.stderr
+    assert "expected NAME=VALUE" in result.stderr
     result = run_cli("buffer", "send", "kept", "localhost:4318")
     assert result.exit_code == 2
     assert "use a URL such as http://collector:4318" in result.stderr
@@ -364,3 +365,45 @@ def test_export_prefixes_an_attribute_named_like_a_column(run_cli: RunCli, workd
 )
 def test_size_has_no_exponent(size: int, expected: str) -> None:
     assert _format_size(size) == expected
+
+
+@pytest.mark.parametrize("command", ["show", "export", "send"])
+def test_directory_without_a_store_is_not_called_an_empty_buffer(run_cli, workdir, command):
+    (workdir / "photos" / "2025").mkdir(parents=True)
+    endpoint = [unreachable_endpoint()] if command == "send" else []
+
+    result = run_cli("buffer", command, "photos", *endpoint)
+
+    assert result.exit_code == ExitCode.OK
+    assert "photos has no buffered data" in result.stderr
+    assert "the buffer is empty" not in result.stderr
+
+
+@pytest.mark.usefixtures("left")
+@pytest.mark.parametrize("command", ["show", "export", "send"])
+def test_subdirectory_of_a_buffer_is_a_usage_error(run_cli, command):
+    endpoint = [unreachable_endpoint()] if command == "send" else []
+
+    result = run_cli("buffer", command, "kept/1", *endpoint)
+
+    assert result.exit_code == ExitCode.USAGE
+    assert "parent directory" in result.stderr
+
+
+def test_invalid_header_is_not_echoed(run_cli):
+    result = run_cli("buffer", "send", ".", unreachable_endpoint(), "--header", "Api-Key: s3cret")
+
+    assert result.exit_code == ExitCode.USAGE
+    assert "s3cret" not in result.output
+
+
+def test_nested_attribute_values_are_encoded_once():
+    request = REQUEST_TYPES["logs"]()
+    record = request.resource_logs.add().scope_logs.add().log_records.add(severity_number=9)
+    cities = record.body.kvlist_value.values.add(key="cities")
+    cities.value.array_value.values.add(string_value="Zürich")
+
+    [(values, _)] = rows("logs", request.SerializeToString())
+
+    row = dict(zip(COLUMNS["logs"], values, strict=True))
+    assert (row["severity"], row["body"]) == ("INFO", '{"cities": ["Zürich"]}')

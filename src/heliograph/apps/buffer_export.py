@@ -158,7 +158,7 @@ def _items(signal: Signal, scope: Any) -> Iterator[tuple[tuple[object, ...], Any
                 yield (_format_time(point.time_unix_nano), metric.name, value, metric.unit), point
     elif signal == "logs":
         for record in scope.log_records:
-            severity = record.severity_text or SeverityNumber.Name(record.severity_number)
+            severity = record.severity_text or _severity_name(record.severity_number)
             at = _format_time(record.time_unix_nano or record.observed_time_unix_nano)
             ids = (record.trace_id.hex(), record.span_id.hex())
             yield (at, severity, record.event_name, _value(record.body), *ids), record
@@ -171,6 +171,10 @@ def _items(signal: Signal, scope: Any) -> Iterator[tuple[tuple[object, ...], Any
                 (_format_time(span.start_time_unix_nano), span.name, seconds, status, *ids, parent),
                 span,
             )
+
+
+def _severity_name(number: int) -> str:
+    return SeverityNumber.Name(number).removeprefix("SEVERITY_NUMBER_")
 
 
 def _is_number(kind: str | None) -> bool:
@@ -189,12 +193,20 @@ def _attributes(item: Any) -> dict[str, object]:
 
 
 def _value(value: Any) -> object:
-    kind = value.WhichOneof("value")
-    if kind is None:
-        return ""
-    found = getattr(value, kind)
-    if kind == "array_value":
-        return json.dumps([_value(each) for each in found.values], ensure_ascii=False)
-    if kind == "kvlist_value":
-        return json.dumps({each.key: _value(each.value) for each in found.values})
-    return found.hex() if kind == "bytes_value" else found
+    """Convert an `AnyValue` to the content of a cell. Arrays and maps become JSON."""
+    decoded = _decode(value)
+    return json.dumps(decoded, ensure_ascii=False) if isinstance(decoded, (list, dict)) else decoded
+
+
+def _decode(value: Any) -> object:
+    match value.WhichOneof("value"):
+        case None:
+            return ""
+        case "array_value":
+            return [_decode(item) for item in value.array_value.values]
+        case "kvlist_value":
+            return {pair.key: _decode(pair.value) for pair in value.kvlist_value.values}
+        case "bytes_value":
+            return value.bytes_value.hex()
+        case scalar_field:
+            return getattr(value, scalar_field)

@@ -7,6 +7,7 @@ import csv
 import sys
 import time
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -51,8 +52,20 @@ def buffer() -> None:
     """
 
 
+def _reject_store_directory(_ctx: click.Context, _param: click.Parameter, directory: str) -> str:
+    """Reject the subdirectory of one process, which would look like an empty buffer."""
+    from heliograph.store.segment import SUFFIX, parse_name
+
+    path = Path(directory).resolve()
+    if path.name.isdecimal() and any(parse_name(file)[0] for file in path.glob(f"*{SUFFIX}")):
+        raise click.BadParameter(
+            f"{directory} is the store of one process; specify its parent directory"
+        )
+    return directory
+
+
 _directory_argument: Final = click.argument(
-    "directory", type=click.Path(exists=True, file_okay=False)
+    "directory", type=click.Path(exists=True, file_okay=False), callback=_reject_store_directory
 )
 _journal_option: Final = click.option(
     "--journal", metavar="DIR", help="The in-memory journal directory, if one is configured."
@@ -89,6 +102,7 @@ def show(ctx: click.Context, directory: str, journal: str | None, output: Output
     else:
         _print_table(output, summaries)
         _print_advice(output, directory, stores)
+    _note_if_unused(output, directory, stores)
     if errors := [error for store in stores for error in _describe_unreadable(store.unreadable)]:
         output.fail(ctx, ExitCode.UNREACHABLE, *errors)
 
@@ -118,12 +132,30 @@ def _print_advice(output: Output, directory: str, stores: Sequence[Contents]) ->
                 f"store {store.number} has {plural(store.refused, 'request')} that the collector "
                 f"refused; to view them, run: heliograph buffer export --refused {directory}"
             )
-    if not any(_count_pending(store) or store.unreadable for store in stores):
+    if _is_in_use(stores) and not any(
+        _count_pending(store) or store.unreadable for store in stores
+    ):
         output.note("the buffer is empty")
     elif any(_count_pending(store) and not store.living for store in stores):
         output.note(
             "data left by an exited process is sent within a minute by any other process that "
             f"uses this directory; to send it now, run: heliograph buffer send {directory}"
+        )
+
+
+def _is_in_use(stores: Iterable[Contents]) -> bool:
+    return any(
+        store.living or store.refused or store.unreadable or _count_pending(store)
+        for store in stores
+    )
+
+
+def _note_if_unused(output: Output, directory: str, stores: Iterable[Contents]) -> None:
+    """Point out that a delivered buffer can't be told from a directory that never was one."""
+    if not _is_in_use(stores):
+        output.note(
+            f"{directory} has no buffered data, and no process uses it; either everything was "
+            "delivered, or it is not the buffer's directory"
         )
 
 
@@ -210,8 +242,9 @@ def export(
     file. The latest readings of a running process may still be in memory and are not included.
     """
     from heliograph.apps.buffer_export import json_line
-    from heliograph.store.inspection import requests
+    from heliograph.store.inspection import inspect_buffer, requests
 
+    _note_if_unused(output, directory, inspect_buffer(directory, journal))
     unreadable: dict[str, str] = {}
 
     def read() -> Iterable[bytes]:
@@ -293,6 +326,7 @@ def send(
     from heliograph.store.inspection import inspect_buffer
 
     pairs = dict(map(_parse_header, headers))
+    _note_if_unused(output, directory, inspect_buffer(directory, journal))
     try:
         ended = export_buffer(
             directory,
@@ -343,5 +377,6 @@ def send(
 def _parse_header(text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not equals or not name.strip():
-        raise click.BadParameter(f"expected NAME=VALUE, got {text!r}", param_hint="--header")
+        # Don't repeat the text, because it probably contains a credential.
+        raise click.BadParameter("expected NAME=VALUE", param_hint="--header")
     return name.strip(), value.strip()
