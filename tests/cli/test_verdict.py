@@ -409,3 +409,27 @@ def test_without_a_catalog_a_command_is_shown(shop: Path) -> None:
 
     assert "was killed by SIGTERM" in killed.stderr
     assert killed.returncode == ExitCode.FINDINGS
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(sys.platform != "linux", reason="needs real-time signals")
+def test_command_killed_by_an_unnamed_signal_is_reported(shop):
+    number = signal.SIGRTMIN + 1
+    program = f"import os; os.kill(os.getpid(), {number})"
+
+    run = collect(shop, "--catalog", "shop.yaml", "--", sys.executable, "-c", program)
+
+    assert f"was killed by signal {number}" in run.stdout
+
+
+@pytest.mark.thorough
+def test_baseline_may_be_read_only(shop, run_cli, monkeypatch):
+    baseline = shop / "known.txt"
+    baseline.write_text("")
+    # Root may write to any file, so a file mode wouldn't have an effect.
+    monkeypatch.setattr(os, "access", lambda _path, mode: not mode & os.W_OK)
+    addresses = ("--http", "127.0.0.1:0", "--grpc", "off", "--duration", "0.01")
+
+    result = run_cli("collect", "--catalog", "shop.yaml", "--baseline", str(baseline), *addresses)
+
+    assert result.exit_code == ExitCode.NOTHING, result.stderr

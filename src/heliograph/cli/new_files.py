@@ -14,11 +14,17 @@ class NewFile(click.Path):
     """The path of a file that a command writes when it finishes.
 
     The parent directory is created and checked up front, so that a long run, such as a test suite,
-    does not lose its report at the end.
+    does not lose its report at the end. Without `overwrite`, an existing file may be read-only.
     """
 
-    def __init__(self, path_type: type[Any] | None = None, *, or_directory: bool = False) -> None:
-        super().__init__(dir_okay=or_directory, writable=True, path_type=path_type)
+    def __init__(
+        self,
+        path_type: type[Any] | None = None,
+        *,
+        or_directory: bool = False,
+        overwrite: bool = True,
+    ) -> None:
+        super().__init__(dir_okay=or_directory, writable=overwrite, path_type=path_type)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Return the path, as `path_type`."""

@@ -8,6 +8,8 @@ import pty
 import subprocess
 import sys
 
+import pytest
+
 from heliograph.apps.collect import Address
 from heliograph.apps.verdict.command import environment, suppressing_variables
 
@@ -34,7 +36,7 @@ def test_only_the_receiver_gets_the_data() -> None:
         "OTEL_METRICS_EXPORTER": "none",
         "OTEL_LOGS_EXPORTER": "otlp",
         "no_proxy": "shop.example,127.0.0.1",
-        "NO_PROXY": "127.0.0.1",
+        "NO_PROXY": "shop.example,127.0.0.1",
     }
 
 
@@ -84,3 +86,12 @@ def test_a_terminal_is_known_though_the_input_is_a_file() -> None:
     assert os.read(ours, 100).split() == [b"False", b"True"]
     os.close(ours)
     os.close(theirs)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "expected"), [("shop.example", "shop.example,127.0.0.1"), ("*", "*")]
+)
+def test_proxy_exceptions_are_preserved(hosts, expected):
+    variables = environment({"NO_PROXY": hosts}, HERE, grpc=False)
+
+    assert variables["no_proxy"] == variables["NO_PROXY"] == expected

@@ -486,3 +486,57 @@ def test_a_program_does_not_answer_for_the_old_metrics_of_its_catalog(
 )
 def test_secret_names_come_from_the_shared_list(name, value, reported) -> None:
     assert bool(found(log_batch("", {name: value}))) is reported
+
+
+@pytest.mark.parametrize("first_name", ["till.open", "till.unlock"])
+def test_spans_that_share_a_name_are_told_apart_by_their_attributes(first_name):
+    catalog = PAID.replace(
+        "till.open: {brief: The till is opened}",
+        f"{first_name}: {{brief: A, span_name: till.open, metadata: [desk]}}\n"
+        "  till.reopen: {brief: B, span_name: till.open, metadata: [desk, payment]}",
+    )
+    validator = Validator(of_documents([load_text(catalog, "till.yaml")]))
+
+    validator.add(span_batch("till.open", {"till.desk": "north"}, kind="internal"))
+    validator.add(span_batch("till.open", PAY, kind="internal"))
+
+    assert validator.findings.all() == []
+    assert [span.name for span in validator.expected if span.count] == [first_name, "till.reopen"]
+
+
+def test_exact_span_name_takes_precedence_over_a_template():
+    catalog = PAID.replace("is opened}", "is opened, span_name: pay by hand}")
+    validator = Validator(of_documents([load_text(catalog, "till.yaml")]))
+
+    validator.add(span_batch("pay by hand", kind="internal"))
+
+    assert validator.findings.all() == []
+
+
+@pytest.mark.parametrize(("value", "type_name"), [(["A"], "string[]"), ([], "an empty array")])
+def test_type_mismatch_names_the_array_type(value, type_name):
+    [finding] = found(span_batch("shop.checkout", {"shop.order.id": value}))
+
+    assert f"is {type_name}," in finding.problem
+
+
+def test_sdk_attribute_does_not_stand_in_for_a_required_one():
+    catalog = SHOP_CATALOG.replace("shop.order.id", "shop.thread.id")
+    validator = Validator(of_documents([load_text(catalog, "shop.yaml")]))
+
+    validator.add(span_batch("shop.checkout", {"thread.id": 1}))
+
+    assert [finding.detail for finding in validator.findings.all()] == ["shop.thread.id"]
+
+
+def test_second_instrument_with_the_same_name_is_validated():
+    findings = found(counter_batch("shop.orders", {}), counter_batch("shop.orders", {}, unit="s"))
+
+    assert [finding.rule for finding in findings] == ["unit_mismatch"]
+
+
+@pytest.mark.parametrize(
+    ("value", "reported"), [(["***"], False), (["[REDACTED]", "id=1"], True), ([], False)]
+)
+def test_array_is_redacted_only_if_every_item_is(value, reported):
+    assert bool(found(log_batch("", {"http.request.header.cookie": value}))) is reported

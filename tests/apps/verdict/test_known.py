@@ -83,3 +83,11 @@ def test_full_baseline_does_not_hide_findings_beyond_the_limit() -> None:
 
     assert (outcome.result, outcome.is_complete) == ("failed", False)
     assert "--only" in outcome.run_errors[0]
+
+
+def test_baseline_matches_a_name_with_another_id():
+    [earlier] = validator_with_spans("order 17", "order 18").findings.all()
+
+    outcome = conclude(validator_with_spans("order 18", "order 17"), known=[earlier.key])
+
+    assert (outcome.result, outcome.stale_baseline) == ("passed", ())

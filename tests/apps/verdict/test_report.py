@@ -137,3 +137,23 @@ def test_junit_has_a_case_for_each_signal() -> None:
     failure = cases["shop.checkout"][0]
     assert "did you mean `shop.order.id`?" in (failure.text or "")
     assert "shop.coupon" in (failure.text or "")
+
+
+@pytest.mark.parametrize(("strict", "failures"), [(False, "0"), (True, "1")])
+def test_junit_fails_on_a_warning_only_if_the_run_does(strict, failures):
+    report = junit(outcome(log_batch("shop.order.made", PLACED_ATTRIBUTES), strict=strict))
+
+    assert ElementTree.fromstring(report)[0].get("failures") == failures
+    assert b"is deprecated" in report
+
+
+@pytest.mark.parametrize(
+    ("batches", "result"),
+    [([], "nothing"), ([span_batch("shop.checkout", ORDER_ATTRIBUTES)], "passed")],
+)
+def test_refused_requests_are_reported_without_strict(batches, result):
+    concluded = outcome(*batches, refused={400: 2}, refusal="POST /v1/traces", known=["a b c"])
+
+    assert (concluded.result, concluded.stale_baseline) == (result, ())
+    assert "2 requests were refused" in text(concluded)
+    assert "initialize OpenTelemetry" not in text(concluded)

@@ -271,3 +271,82 @@ def test_a_catalog_is_no_registry(tmp_path: Path) -> None:
     assert not is_registry(str(tmp_path / "shop.yaml"))
     assert not is_registry(str(tmp_path / "nothing.yaml"))
     assert not is_registry("modboss")
+
+
+REFINED_METRIC = """
+file_format: definition/2
+attribute_groups:
+  - {id: loaf, attributes: [{ref: bakery.loaf, requirement_level: required}]}
+  - {id: oven, attributes: [{ref: bakery.oven, requirement_level: required}]}
+metrics:
+  - {name: bakery.loaves, instrument: counter, unit: "{order}", attributes: [{ref_group: loaf}]}
+"""
+
+
+@pytest.mark.parametrize("file_name", ["before.yaml", "the_end.yaml"])
+@pytest.mark.parametrize(
+    "attributes", ["[{ref: bakery.loaf}, {ref: bakery.oven}]", "[{ref_group: oven}]"]
+)
+def test_refinement_only_adds_optional_attributes(tmp_path, file_name, attributes):
+    (tmp_path / "metrics.yaml").write_text(REFINED_METRIC)
+    (tmp_path / file_name).write_text(
+        "file_format: definition/2\n"
+        f"metric_refinements: [{{id: night, ref: bakery.loaves, attributes: {attributes}}}]"
+    )
+
+    metric = read_registry(str(tmp_path)).metrics["bakery.loaves"]
+
+    assert metric.attributes.keys() == {"bakery.loaf", "bakery.oven"}
+    assert metric.required == {"bakery.loaf"}
+
+
+def test_key_of_a_template_attribute_may_contain_dots(tmp_path):
+    (tmp_path / "bakery.yaml").write_text(DEFINITION)
+    attributes = {"bakery.loaf": "rye", "bakery.note.example.org/taste": ["sour"]}
+
+    assert rules(judged(tmp_path, span_batch("rye", attributes, kind="internal"))) == []
+
+
+def test_older_format_supports_prefixes_and_deprecation_notes(tmp_path):
+    (tmp_path / "bakery.yaml").write_text("""
+groups:
+  - id: event.bakery.burnt
+    type: event
+    prefix: bakery
+    attributes: [{id: oven, type: int, deprecated: There is only one.}]
+""")
+
+    validator = judged(tmp_path, log_batch("bakery.burnt", {"bakery.oven": 1}))
+
+    assert rules(validator) == [("deprecated", "bakery.oven")]
+
+
+def test_malformed_group_is_a_catalog_error(tmp_path):
+    (tmp_path / "bakery.yaml").write_text("groups: [{id: a, type: span, attributes: [loaf]}]")
+
+    with pytest.raises(CatalogError, match="registry format"):
+        read_registry(str(tmp_path))
+
+
+def test_directory_does_not_hide_an_installed_catalog(tmp_path, monkeypatch):
+    (tmp_path / "modboss").mkdir()
+    (tmp_path / "model").mkdir()
+    monkeypatch.chdir(tmp_path)
+
+    assert not is_registry("modboss")
+    assert is_registry("./modboss")
+    assert is_registry("model")
+
+
+def test_refinement_of_a_packaged_registry_adds_optional_attributes(tmp_path):
+    refinement = (
+        "{id: a, name: bakery.loaves, attributes: [{base: 0, requirement_level: required}]}"
+    )
+    (tmp_path / "resolved.yaml").write_text(
+        RESOLVED.replace("metrics: [],", f"metrics: [{refinement}],")
+    )
+
+    metric = read_registry(str(tmp_path)).metrics["bakery.loaves"]
+
+    assert metric.attributes.keys() == {"bakery.loaf", "bakery.oven"}
+    assert metric.required == {"bakery.loaf"}

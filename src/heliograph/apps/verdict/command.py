@@ -64,9 +64,11 @@ def environment(base_env: Mapping[str, str], address: Address, *, grpc: bool) ->
     variables.setdefault(f"{prefix}PROTOCOL", "grpc" if grpc else "http/protobuf")
     for kind in _SIGNAL_NAMES:
         variables.setdefault(f"OTEL_{kind}_EXPORTER", "otlp")
-    # Don't send requests for the local receiver through an HTTP proxy.
+    # Don't send requests for the local receiver through an HTTP proxy. Clients prefer different
+    # spellings of the variable, so one that wasn't set must not hide the other.
     for name in ("no_proxy", "NO_PROXY"):
-        variables[name] = ",".join(filter(None, [base_env.get(name), host]))
+        hosts = base_env.get(name) or base_env.get(name.swapcase())
+        variables[name] = "*" if hosts == "*" else ",".join(filter(None, [hosts, host]))
     return variables
 
 
@@ -156,7 +158,10 @@ class Command:
             return ""
         if self.status > 0:
             return f"`{self}` exited with status {self.status}"
-        return f"`{self}` was killed by {signal.Signals(-self.status).name}"
+        try:
+            return f"`{self}` was killed by {signal.Signals(-self.status).name}"
+        except ValueError:  # most real-time signals have no name
+            return f"`{self}` was killed by signal {-self.status}"
 
     def signal(self, number: int) -> None:
         """Forward a signal, unless the terminal has already sent it to the command."""

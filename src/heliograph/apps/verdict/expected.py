@@ -7,7 +7,8 @@ for lookup during validation.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from collections import Counter
+from dataclasses import dataclass, field, replace
 from difflib import SequenceMatcher, get_close_matches
 from itertools import islice
 from types import MappingProxyType
@@ -29,7 +30,7 @@ from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.span_names import template_of_attributes
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
     from heliograph._util.files.problems import Where
     from heliograph.catalog.exported import Attribute
@@ -96,7 +97,7 @@ class Expected:
     high_cardinality: frozenset[str] = frozenset()
     """Declared attributes whose cardinality is too high for a metric."""
     templates: Mapping[str, KnownAttribute] = field(default_factory=dict)
-    """Template attributes, whose last segment is chosen by the application, by prefix."""
+    """Template attributes, whose suffix is chosen by the application, by prefix."""
     where: Where | None = None
     deprecated: str | None = None
     rare: bool = False
@@ -119,6 +120,14 @@ class Expected:
 
     def __post_init__(self) -> None:
         self.required = frozenset(each.name for each in self.attributes.values() if each.required)
+
+    def find_template(self, name: str) -> KnownAttribute | None:
+        """Return the template that covers an attribute. The key after its prefix may have dots."""
+        prefix = name
+        while self.templates and (prefix := prefix.rpartition(".")[0]):
+            if prefix in self.templates:
+                return self.templates[prefix]
+        return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,6 +169,7 @@ def of_documents(documents: Iterable[Document]) -> Expectations:
     documents = tuple(documents)
     for document in documents:
         _add_document(document, found)
+    found = replace(found, spans=index_spans(found.spans.values()))
     # Fields bound to a context appear on the spans and log events of every catalog.
     for document in documents:
         bound = _known_attributes(tuple(context_attributes(document.fields.values())), found.fixes)
@@ -167,6 +177,20 @@ def of_documents(documents: Iterable[Document]) -> Expectations:
             for name, known in bound.items():
                 expected.attributes.setdefault(name, known)
     return found
+
+
+def index_spans(spans: Collection[Expected]) -> dict[str, Expected]:
+    """Return spans by their exported name.
+
+    If several spans have the same fixed name, it becomes their pattern, so that the validator tells
+    them apart by their kind and attributes.
+    """
+    name_counts = Counter(span.received_as for span in spans)
+    for span in spans:
+        if span.pattern is None and name_counts[span.received_as] > 1:
+            span.pattern = pattern(span.received_as, {})
+            span.received_as = span.name
+    return {span.received_as: span for span in spans}
 
 
 def scoped(metric: str, scope: str) -> str:
@@ -182,7 +206,7 @@ def _add_document(document: Document, found: Expectations) -> None:
     for span in document.spans.values():
         expected = _span(span, fixes)
         expected.scope = document.name, document.version
-        found.spans.setdefault(expected.received_as, expected)
+        found.spans.setdefault(span.name, expected)
     for event in log_events(document):
         found.events[event.name] = _event(event, event, fixes)
     for old in document.events.values():

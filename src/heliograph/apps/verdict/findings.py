@@ -6,6 +6,7 @@ A violation that occurs 100,000 times is a single finding with a count.
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
@@ -24,6 +25,22 @@ MAX_FINDINGS: Final = 500
 """The maximum number of distinct findings, which keeps a report below 1 MB."""
 _MAX_SERVICES: Final = 5
 _MAX_NAME_CHARS: Final = 200
+_NUMBER_OR_ID: Final = re.compile(r"[0-9a-f]{8}[0-9a-f-]*|[0-9]+")
+_UNDECLARED_RULES: Final = ("missing_span ", "missing_metric ", "missing_event ")
+
+
+def mask_numbers(name: str) -> str:
+    """Replace the numbers and hexadecimal IDs in a name with `*`."""
+    return _NUMBER_OR_ID.sub("*", name)
+
+
+def normalize_key(key: str) -> str:
+    """Return the form in which a finding's key and a line of a baseline are compared.
+
+    Undeclared names such as `order 17` and `order 18` are one finding. It is named after the first
+    to arrive, which may be another one in the next run.
+    """
+    return mask_numbers(key) if key.startswith(_UNDECLARED_RULES) else key
 
 
 @dataclass(slots=True)

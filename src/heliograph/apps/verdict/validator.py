@@ -10,7 +10,6 @@ counted. Series are tracked per process, because cardinality limits apply per pr
 
 from __future__ import annotations
 
-import re
 import threading
 from collections import Counter
 from functools import lru_cache, partial
@@ -19,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 from heliograph._util.files.problems import listing
 from heliograph.apps.collect.model import NumberPoint
 from heliograph.apps.verdict.expected import TYPES, nearest, scoped
-from heliograph.apps.verdict.findings import MAX_FINDINGS, Findings
+from heliograph.apps.verdict.findings import MAX_FINDINGS, Findings, mask_numbers
 from heliograph.catalog import semconv
 from heliograph.catalog.exported import ORPHAN, TRUNCATED
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
@@ -53,7 +52,6 @@ _OVERFLOW: Final = "otel.metric.overflow"
 _MAX_SERIES: Final = 500_000
 _MAX_CHECKED_ITEMS: Final = 100
 _MAX_TYPO_LOOKUPS: Final = 1000
-_NUMBER: Final = re.compile(r"[0-9a-f]{8}[0-9a-f-]*|[0-9]+")
 
 
 class Validator:
@@ -96,7 +94,7 @@ class Validator:
             lambda name, intended: nearest(name, [intended]) is not None
         )
         self._shapes: dict[tuple[SignalKind, str], str] = {}
-        self._series: dict[tuple[str, str], set[int]] = {}
+        self._series: dict[tuple[object, ...], set[int]] = {}
         self._series_count = 0
         # Names repeat, so cache the result. The size limit guards against generated names.
         self._is_secret_cached = lru_cache(10_000)(self._is_secret)
@@ -141,8 +139,8 @@ class Validator:
         if span.source is not self._source:
             self._set_source(span.source)
         expected = self.expected.spans.get(span.name)
-        if expected is None and self._templated:
-            expected = self._match_template(span)
+        if expected is None or expected.pattern is not None:
+            expected = self._match_template(span) or expected
         if expected is None and self._prose_spans and not self._is_own(span.name):
             candidates = self._candidates_cached(span.kind, frozenset(span.attributes))
             if len(candidates) == 1:
@@ -181,7 +179,8 @@ class Validator:
 
     def _match_template(self, span: Span) -> Expected | None:
         """Return the declared span whose name template best matches this span."""
-        best, best_rank = None, (False, False, 0)
+        best: Expected | None = None
+        best_rank: tuple[int, ...] = ()
         scope = span.source.scope
         for each, pattern in self._templated:
             exact = pattern.renders_to(span.name, span.attributes)
@@ -192,8 +191,11 @@ class Validator:
                 continue
             if self._library and not complete:
                 continue  # many libraries name spans `GET /`
-            rank = (exact, each.kind == span.kind, pattern.length)
-            if best is None or rank > best_rank:
+            mismatch_count = len(span.attributes.keys() - each.attributes.keys()) + len(
+                each.required - span.attributes.keys()
+            )
+            rank = (exact, each.kind == span.kind, pattern.length, -mismatch_count)
+            if rank > best_rank:
                 best, best_rank = each, rank
         return best
 
@@ -245,7 +247,9 @@ class Validator:
             key = metric.name
         expected = self.expected.metrics.get(key)
         limit = expected.limit if expected is not None else CARDINALITY_LIMIT
-        seen = self._series.setdefault((key, self._process), set())
+        # A process may create several instruments with one name, and each has to be validated.
+        stream = (self._process, key, metric.unit, metric.kind, metric.monotonic)
+        seen = self._series.setdefault(stream, set())
         for point in metric.points:
             if expected is not None and expected.is_integer:
                 self._check_integer(expected, point)
@@ -348,7 +352,11 @@ class Validator:
             ):
                 self._check_attribute(expected, declared, name, value, trace)
         if not expected.required <= attributes.keys():
-            unknown = attributes.keys() - known.keys()
+            unknown = [
+                name
+                for name in attributes.keys() - known.keys()
+                if not _is_added_by_sdk(name) and expected.find_template(name) is None
+            ]
             for name in sorted(expected.required - attributes.keys()):
                 if any(self._is_misspelling(each, name) for each in unknown):
                     continue  # already reported as a misspelling
@@ -368,11 +376,11 @@ class Validator:
         if name in expected.withheld or (declared is None and self._is_secret_cached(name)):
             self._check_secrets(expected, {name: value}, trace)
             return
-        declared = declared or expected.templates.get(name.rpartition(".")[0])
+        declared = declared or expected.find_template(name)
         if declared is None:
             if name in self.expected.fixes:
                 self._report_deprecated(expected, name, self.expected.fixes[name], trace)
-            elif name not in _IMPLICIT_ATTRIBUTES and not name.startswith(_SDK_ATTRIBUTE_PREFIXES):
+            elif not _is_added_by_sdk(name):
                 self._report_unknown_attribute(expected, name, trace)
         elif not _has_declared_type(declared, value):
             problem = f"attribute `{name}` is {_type_name(value)}, not {declared.type}"
@@ -422,7 +430,7 @@ class Validator:
         self.validated_count += 1
 
         # Names that differ only in embedded numbers or IDs are reported as one finding.
-        shape = _NUMBER.sub("*", name)
+        shape = mask_numbers(name)
         first = self._shapes.get((signal, shape), name)
         if len(self._shapes) < MAX_FINDINGS:
             self._shapes[signal, shape] = first
@@ -479,7 +487,13 @@ class Validator:
         return is_secret(name) and name not in semconv.load().attributes
 
 
+def _is_added_by_sdk(attribute: str) -> bool:
+    return attribute in _IMPLICIT_ATTRIBUTES or attribute.startswith(_SDK_ATTRIBUTE_PREFIXES)
+
+
 def _is_redacted(value: Value) -> bool:
+    if isinstance(value, list):
+        return all(map(_is_redacted, value))
     return value == REDACTED or "REDACTED" in str(value)
 
 

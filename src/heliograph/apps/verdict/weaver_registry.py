@@ -12,15 +12,24 @@ that is a literal, or by its kind and required attributes.
 from __future__ import annotations
 
 import re
+from collections import defaultdict
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._util.files.problems import FileProblem, FileProblems, Where
 from heliograph._util.files.yaml_tree import Items, Table, plain, read
-from heliograph.apps.verdict.expected import Expectations, Expected, KnownAttribute, pattern
+from heliograph.apps.verdict.expected import (
+    Expectations,
+    Expected,
+    KnownAttribute,
+    index_spans,
+    pattern,
+)
 from heliograph.catalog import semconv
 from heliograph.catalog.errors import CatalogError
-from heliograph.catalog.find import is_path
+from heliograph.catalog.find import installed, is_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -28,219 +37,236 @@ if TYPE_CHECKING:
     from heliograph.apps.verdict.expected import SignalKind
 
 _FORMATS: Final = ("definition/2", "resolved/2.0")
-_SIGNALS: Final[tuple[tuple[str, SignalKind, str], ...]] = (
-    ("spans", "span", "type"),
-    ("metrics", "metric", "name"),
-    ("events", "event", "name"),
-)
+# The key of an entry that holds the signal's name.
+_NAME_KEYS: Final[Mapping[SignalKind, str]] = {"span": "type", "metric": "name", "event": "name"}
 _REGISTRY_MARKER: Final = re.compile(rb"^(file_format|groups)\s*:", re.MULTILINE)
 _PACKAGE_HINT: Final = "run `weaver registry package` and pass the file that it writes"
 # Matches a literal span name. Anything else is a prose description.
 _LITERAL: Final = re.compile(r"[\w.:/-]+")
+_TEMPLATE_TYPE: Final = re.compile(r"template\[(.+)\]")
 _SNIFF_BYTES: Final = 2**16
 
 
 def is_registry(location: str) -> bool:
     """Return whether a path refers to a Weaver registry rather than a heliograph catalog."""
     path = Path(location)
-    if path.is_dir():
-        return True
-    if not is_path(location) or not path.is_file():
+    if not path.is_dir():
+        return is_path(location) and _has_registry_marker(path)
+    if not is_path(location) and location in installed():
+        # A project's package directory often has the same name as its installed catalog.
+        return any(map(_has_registry_marker, _yaml_files(path)))
+    return True
+
+
+def _has_registry_marker(path: Path) -> bool:
+    if not path.is_file():
         return False
     with path.open("rb") as file:
         return _REGISTRY_MARKER.search(file.read(_SNIFF_BYTES)) is not None
 
 
+def _yaml_files(directory: Path) -> list[Path]:
+    return sorted(directory.rglob("*.y*ml"))
+
+
 def read_registry(location: str) -> Expectations:
     """Load a registry from a directory or a single file."""
     path = Path(location)
-    files = sorted(path.rglob("*.y*ml")) if path.is_dir() else [path]
     problems = FileProblems()
     registry = _Registry(problems)
-    for file in files:
+    for file in _yaml_files(path) if path.is_dir() else [path]:
         tree = read(file, problems)
         if tree is not None:
-            registry.add(str(file), tree)
+            registry.add_file(str(file), tree)
         if problems:  # the other files probably have the same problems
-            break
-    if not registry.files and not problems:
+            raise CatalogError(problems)
+    if not registry.file_count:
         fix = f"specify a directory with a file whose file_format is {' or '.join(_FORMATS)}"
         problems.append(FileProblem("is not a Weaver registry", Where(location, 0, 0, ""), fix))
+    expectations = registry.build_expectations()
     if problems:
         raise CatalogError(problems)
-    found = registry.expectations()
-    if problems:
-        raise CatalogError(problems)
-    return found
+    return expectations
+
+
+@dataclass(frozen=True, slots=True)
+class _Declaration:
+    """The entry of a span, metric or event, in the format `definition/2`."""
+
+    signal: SignalKind
+    name: str
+    entry: Mapping[str, Any]
+    where: Where
 
 
 class _Registry:
+    """Collects the entries of all files, because an entry may refer to one in any other file."""
+
     def __init__(self, problems: FileProblems) -> None:
-        self.files = 0
+        self.file_count = 0
         self._problems = problems
         self._attributes: dict[str, Mapping[str, Any]] = {}
         self._groups: dict[str, list[Any]] = {}
-        self._catalog: list[dict[str, Any]] = []  # `resolved/2.0` refers to these by index
-        self._entries: dict[SignalKind, dict[str, tuple[dict[str, Any], Where]]] = {
-            "span": {},
-            "metric": {},
-            "event": {},
-        }
+        self._attribute_catalog: list[dict[str, Any]] = []  # `resolved/2.0` refers to it by index
+        self._declarations: dict[tuple[SignalKind, str], _Declaration] = {}
+        self._refinements: dict[tuple[SignalKind, str], list[dict[str, Any]]] = defaultdict(list)
 
-    def add(self, file: str, tree: Table) -> None:
+    def add_file(self, file: str, tree: Table) -> None:
+        """Add the entries of a file. Other files, such as the manifest, are ignored."""
+        file_format = tree.members.get("file_format")
         if "imports" in tree.members:
             where = Where(file, tree.members["imports"].line, 1, "")
             problem = "a registry with 'imports' has to be packaged"
             self._problems.append(FileProblem(problem, where, _PACKAGE_HINT))
-            return
-        if "groups" in tree.members:
-            self.files += 1
+        elif "groups" in tree.members:
+            self.file_count += 1
             for entry, where in _section_entries(file, tree, "groups"):
-                self._group(entry, where)
-            return
-        found = tree.members.get("file_format")
-        if found is None or plain(found.node) not in _FORMATS:
-            return  # a manifest
-        self.files += 1
+                with self._reporting_invalid(f"group {entry.get('id')!r}", where):
+                    self._add_group(entry, where)
+        elif file_format is not None and plain(file_format.node) in _FORMATS:
+            self.file_count += 1
+            self._add_attributes(file, tree)
+            self._add_signals(file, tree)
+
+    def _add_group(self, group: dict[str, Any], where: Where) -> None:
+        """Add a group in the older format, which may define attributes inline."""
+        refs: list[Any] = [{"ref_group": group["extends"]}] if group.get("extends") else []
+        prefix = f"{group['prefix']}." if group.get("prefix") else ""
+        for attribute in group.get("attributes") or []:
+            if "id" in attribute:
+                name = f"{prefix}{attribute['id']}"
+                self._attributes[name] = attribute
+                refs.append({**attribute, "ref": name})
+            else:
+                refs.append(attribute)
+        group_id = str(group.get("id"))
+        self._groups[group_id] = refs
+        entry = {**group, "attributes": refs}
+        match group.get("type"):
+            case "span":
+                entry["kind"] = group.get("span_kind")
+                self._declare("span", group_id.removeprefix("span."), entry, where)
+            case "metric":
+                if name := self._require_name(group, "metric_name", where):
+                    self._declare("metric", name, entry, where)
+            case "event":
+                name = str(group.get("name") or group_id.removeprefix("event."))
+                self._declare("event", name, entry, where)
+
+    def _add_attributes(self, file: str, tree: Table) -> None:
         for entry, where in _section_entries(file, tree, "attributes"):
-            self._add_by_key(self._attributes, entry, "key", where)
+            if name := self._require_name(entry, "key", where):
+                self._attributes[name] = entry
         for entry, _ in _section_entries(file, tree, "attribute_groups"):
             self._groups[str(entry.get("id"))] = entry.get("attributes") or []
-        self._catalog += [entry for entry, _ in _section_entries(file, tree, "attribute_catalog")]
-        resolved = tree.members.get("registry")
-        root = resolved.node if resolved is not None else tree
-        if isinstance(root, Table):
-            self._signals(file, root)
-        self._refine(file, tree)
+        for entry, _ in _section_entries(file, tree, "attribute_catalog"):
+            self._attribute_catalog.append(entry)
 
-    def _group(self, entry: dict[str, Any], where: Where) -> None:
-        """Add a group in the older format, which may define attributes inline."""
-        refs: list[Any] = []
-        for each in entry.get("attributes") or []:
-            name = each.get("id") or each.get("ref")
-            if "id" in each:
-                self._attributes[name] = each
-            refs.append({**each, "ref": name})
-        if entry.get("extends"):
-            refs.insert(0, {"ref_group": entry["extends"]})
-        identity = str(entry.get("id"))
-        self._groups[identity] = refs
-        kind = entry.get("type")
-        group = {**entry, "attributes": refs}
-        if kind == "span":
-            name = identity.removeprefix("span.")
-            self._entries["span"][name] = ({**group, "kind": entry.get("span_kind")}, where)
-        elif kind == "metric":
-            found: dict[str, Any] = {}
-            self._add_by_key(found, group, "metric_name", where)
-            self._entries["metric"].update(dict.fromkeys(found, (group, where)))
-        elif kind == "event":
-            name = str(entry.get("name") or identity.removeprefix("event."))
-            self._entries["event"][name] = ({**group, "name": None}, where)
-
-    def _signals(self, file: str, tree: Table) -> None:
-        for section, signal, key in _SIGNALS:
-            for entry, where in _section_entries(file, tree, section):
-                taken: dict[str, Any] = {}
-                self._add_by_key(taken, entry, key, where)
-                for name in taken:
-                    self._entries[signal][name] = (entry, where)
-
-    def _refine(self, file: str, tree: Table) -> None:
-        """Add the attributes of refinements to their base signals as opt-in attributes."""
-        for _, signal, _ in _SIGNALS:
+    def _add_signals(self, file: str, tree: Table) -> None:
+        # `resolved/2.0` nests the sections in `registry` and `refinements`.
+        signals = _subtable(tree, "registry") or tree
+        resolved_refinements = _subtable(tree, "refinements")
+        for signal, name_key in _NAME_KEYS.items():
+            for entry, where in _section_entries(file, signals, f"{signal}s"):
+                if name := self._require_name(entry, name_key, where):
+                    self._declare(signal, name, entry, where)
             for entry, _ in _section_entries(file, tree, f"{signal}_refinements"):
-                base = self._entries[signal].get(str(entry.get("ref")))
-                if base is not None:
-                    base_refs, extra_refs = (
-                        base[0].get("attributes") or [],
-                        entry.get("attributes") or [],
-                    )
-                    optional = [{**ref, "requirement_level": "opt_in"} for ref in extra_refs]
-                    base[0]["attributes"] = [*optional, *base_refs]
+                self._refinements[signal, str(entry.get("ref"))].append(entry)
+            if resolved_refinements is not None:
+                for entry, _ in _section_entries(file, resolved_refinements, f"{signal}s"):
+                    self._refinements[signal, str(entry.get(name_key))].append(entry)
 
-    def _add_by_key(
-        self, group: dict[str, Any], entry: dict[str, Any], key: str, where: Where
-    ) -> None:
+    def _declare(self, signal: SignalKind, name: str, entry: dict[str, Any], where: Where) -> None:
+        self._declarations[signal, name] = _Declaration(signal, name, entry, where)
+
+    def _require_name(self, entry: dict[str, Any], key: str, where: Where) -> str:
+        """Return an entry's name. If it is missing, report that and return an empty string."""
         name = entry.get(key)
         if isinstance(name, str):
-            group[name] = entry
-        else:
-            self._problems.append(FileProblem(f"{key!r} is missing", where, f"add {key}: NAME"))
+            return name
+        self._problems.append(FileProblem(f"{key!r} is missing", where, f"add {key}: NAME"))
+        return ""
 
-    def expectations(self) -> Expectations:
-        found = Expectations()
+    @contextmanager
+    def _reporting_invalid(self, subject: str, where: Where) -> Iterator[None]:
+        """Report an entry that can't be read, and leave the exact diagnosis to Weaver."""
+        try:
+            yield
+        except (AttributeError, LookupError, TypeError, ValueError):
+            problem = f"the {subject} does not match the registry format"
+            self._problems.append(FileProblem(problem, where, "run `weaver registry check`"))
+
+    def build_expectations(self) -> Expectations:
+        """Resolve the references between the entries."""
+        expectations = Expectations()
         for name, attribute in self._attributes.items():
-            if (replacement := _deprecation_fix(attribute.get("deprecated"))) is not None:
-                found.fixes[name] = replacement
-        for signal, entries in self._entries.items():
-            for name, (entry, where) in entries.items():
-                try:
-                    expected = self._build_expected(signal, name, entry, where)
-                except (AttributeError, LookupError, TypeError, ValueError):
-                    problem = f"the {signal} {name!r} does not match the registry format"
-                    fix = "run `weaver registry check`"
-                    self._problems.append(FileProblem(problem, where, fix))
-                    continue
-                found.of(signal).setdefault(expected.received_as, expected)
-        return found
+            if (fix := _deprecation_fix(attribute.get("deprecated"))) is not None:
+                expectations.fixes[name] = fix
+        for (signal, name), declaration in self._declarations.items():
+            with self._reporting_invalid(f"{signal} {name!r}", declaration.where):
+                expectations.of(signal)[name] = self._build_expected(declaration)
+        return replace(expectations, spans=index_spans(expectations.spans.values()))
 
-    def _build_expected(
-        self, signal: SignalKind, name: str, entry: dict[str, Any], where: Where
-    ) -> Expected:
-        known, templates = self._resolve_attributes(entry.get("attributes") or [])
-        notes = _annotations(entry)
+    def _build_expected(self, declaration: _Declaration) -> Expected:
+        entry = declaration.entry
+        resolved = self._resolve_attributes(entry)
+        # Telemetry doesn't identify its refinement, so their attributes can only be optional.
+        for refinement in self._refinements[declaration.signal, declaration.name]:
+            for name, attribute in self._resolve_attributes(refinement).items():
+                resolved.setdefault(name, replace(attribute, required=False))
+        attributes: dict[str, KnownAttribute] = {}
+        templates: dict[str, KnownAttribute] = {}
+        for name, attribute in resolved.items():
+            if template_type := _TEMPLATE_TYPE.fullmatch(attribute.type):
+                templates[name] = replace(attribute, type=template_type[1])
+            else:
+                attributes[name] = attribute
         expected = Expected(
-            signal=signal,
-            name=name,
-            received_as=name,
-            attributes=known,
+            signal=declaration.signal,
+            name=declaration.name,
+            received_as=declaration.name,
+            attributes=attributes,
             templates=templates,
-            where=where,
+            where=declaration.where,
             deprecated=_deprecation_fix(entry.get("deprecated")),
-            rare=name.endswith(".exception"),
+            rare=declaration.name.endswith(".exception"),
         )
-        if signal == "span":
+        annotations = _annotations(entry)
+        if declaration.signal == "span":
             expected.kind = str(entry.get("kind") or "")
             note = str((entry.get("name") or {}).get("note") or "").strip()
-            if template := notes.get("span_name"):
-                expected.pattern = pattern(str(template), known)
+            if template := annotations.get("span_name"):
+                expected.pattern = pattern(str(template), attributes)
             elif _LITERAL.fullmatch(note):
                 expected.received_as = note
             else:
                 expected.prose = True
-        elif signal == "event":
-            expected.severity = str(notes.get("severity") or "")
+        elif declaration.signal == "event":
+            expected.severity = str(annotations.get("severity") or "")
         else:
             expected.unit = str(entry.get("unit") or "")
             expected.instrument = str(entry.get("instrument") or "")
-            expected.is_integer = notes.get("value_type") == "int"
-            expected.limit = int(notes.get("cardinality_limit") or expected.limit)
+            expected.is_integer = annotations.get("value_type") == "int"
+            expected.limit = int(annotations.get("cardinality_limit") or expected.limit)
         return expected
 
-    def _resolve_attributes(
-        self, refs: Iterable[Any]
-    ) -> tuple[dict[str, KnownAttribute], dict[str, KnownAttribute]]:
-        merged: dict[str, dict[str, Any]] = {}
-        for ref in self._expand_refs(refs, ()):
-            name = str(ref.get("ref") or ref.get("key"))
-            merged[name] = {**merged.get(name, {}), **ref}
-        known: dict[str, KnownAttribute] = {}
-        templates: dict[str, KnownAttribute] = {}
-        for name, ref in merged.items():
+    def _resolve_attributes(self, entry: Mapping[str, Any]) -> dict[str, KnownAttribute]:
+        """Return an entry's attributes by name. A reference may override parts of a definition."""
+        refs_by_name: dict[str, dict[str, Any]] = defaultdict(dict)
+        for ref in self._expand_refs(entry.get("attributes") or [], ()):
+            refs_by_name[str(ref.get("ref") or ref.get("key"))].update(ref)
+        attributes = {}
+        for name, ref in refs_by_name.items():
             definition = {**self._attributes.get(name, {}), **ref}
-            kind, values = _type(name, definition)
-            found = KnownAttribute(
+            type_name, values = _type_and_values(name, definition)
+            attributes[name] = KnownAttribute(
                 name,
-                kind.removeprefix("template[").removesuffix("]")
-                if kind.startswith("template[")
-                else kind,
+                type_name,
                 required=ref.get("requirement_level") == "required",
                 values=values,
                 deprecated=_deprecation_fix(definition.get("deprecated")),
             )
-            (templates if kind.startswith("template[") else known)[name] = found
-        return known, templates
+        return attributes
 
     def _expand_refs(
         self, refs: Iterable[Any], ancestors: tuple[str, ...]
@@ -249,11 +275,16 @@ class _Registry:
         for ref in sorted(refs, key=lambda ref: "ref_group" not in ref):
             group = ref.get("ref_group")
             if "base" in ref:
-                yield {**self._catalog[ref["base"]], **ref}
+                yield {**self._attribute_catalog[ref["base"]], **ref}
             elif group is None:
                 yield ref
             elif group not in ancestors:
                 yield from self._expand_refs(self._groups.get(group, ()), (*ancestors, group))
+
+
+def _subtable(tree: Table, key: str) -> Table | None:
+    member = tree.members.get(key)
+    return member.node if member is not None and isinstance(member.node, Table) else None
 
 
 def _section_entries(
@@ -274,7 +305,7 @@ def _annotations(entry: Mapping[str, Any]) -> Mapping[str, Any]:
     return notes
 
 
-def _type(name: str, attribute: Mapping[str, Any]) -> tuple[str, frozenset[object]]:
+def _type_and_values(name: str, attribute: Mapping[str, Any]) -> tuple[str, frozenset[object]]:
     """Return an attribute's type, and the closed set of its values."""
     kind = attribute.get("type")
     if isinstance(kind, dict):
@@ -287,6 +318,8 @@ def _type(name: str, attribute: Mapping[str, Any]) -> tuple[str, frozenset[objec
 
 
 def _deprecation_fix(deprecated: Any) -> str | None:
+    if isinstance(deprecated, str):  # older registries only have a note
+        return deprecated
     if not isinstance(deprecated, dict):
         return None
     if deprecated.get("renamed_to"):
