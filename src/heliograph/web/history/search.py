@@ -76,12 +76,15 @@ class _Query:
         self._is_ascii = text.isascii()
         self._may_contain_id = any(len(word) >= _SPAN_ID_LENGTH for word in words)
 
-    def find_missing(self, terms: Sequence[_Term], data: bytes | str) -> list[_Term]:
-        """Return those of `terms` that packed spans or a packed log record don't contain."""
+    def lowercase_text(self, data: bytes | str) -> bytes:
+        """Return the text to search in packed spans or a packed log record."""
         text = searchable_text(data, with_header=self._may_contain_id)
         # `bytes.lower` only converts ASCII letters, but it avoids decoding every row.
-        text = text.lower() if self._is_ascii else text.decode().lower().encode()
-        return [term for term in terms if not any(form in text for form in term)]
+        return text.lower() if self._is_ascii else text.decode().lower().encode()
+
+
+def _find_missing(terms: Sequence[_Term], text: bytes) -> list[_Term]:
+    return [term for term in terms if not any(form in text for form in term)]
 
 
 def _parse_term(word: str) -> _Term:
@@ -132,10 +135,11 @@ class _Scan:
 
     def _match_row(self, row_id: int, trace_id: str | None, data: bytes | str) -> None:
         terms = self._query.terms
-        missing = self._query.find_missing(terms, data)
+        text = self._query.lowercase_text(data)
         # Every match has a row with the first term, so only those rows cause further queries.
-        if missing and missing[0] == terms[0]:
+        if terms and not any(form in text for form in terms[0]):
             return
+        missing = _find_missing(terms, text)
         if not missing and self._returns_rows:
             self.row_ids.append(row_id)
         if trace_id is not None and trace_id not in self._checked_traces:
@@ -150,5 +154,5 @@ class _Scan:
         for (data,) in self._connection.execute(_SELECT_TRACE_CONTENT, {"id": trace_id}):
             if not terms:
                 break
-            terms = self._query.find_missing(terms, data)
+            terms = _find_missing(terms, self._query.lowercase_text(data))
         return not terms
