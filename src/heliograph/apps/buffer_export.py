@@ -36,11 +36,11 @@ def export_buffer(
     endpoint: str | None,
     headers: Mapping[str, str],
     journal: str | None,
-    waiting: Callable[[int], object],
+    on_progress: Callable[[int], object],
 ) -> tuple[FlushResult, Health] | None:
     """Export the data in a disk buffer, and remove what has been delivered.
 
-    `waiting` is called every two seconds with the number of items that are still queued.
+    `on_progress` is called every two seconds with the number of items that are still queued.
 
     Returns:
         The result of the last flush and the exporter's health, or None if the SDK is disabled.
@@ -70,7 +70,7 @@ def export_buffer(
             unreachable = any(health.unavailable for health in signals_health)
             if not (_wait_for_recovery(bridge) if unreachable else result.status == "timed out"):
                 break
-            waiting(sum(result.queued.values()))
+            on_progress(sum(result.queued.values()))
             result = bridge.flush(_PROGRESS_INTERVAL_S)
         return result, bridge.health()
 
@@ -86,9 +86,9 @@ def _wait_for_recovery(bridge: Bridge) -> bool:
         signals = bridge.health().signals.values()
         if not any(health.unavailable for health in signals):
             return True
-        before, exported = exported, sum(each.exported for each in signals)
-        retry_after_s = max(retry_after_s, *(each.retry_after for each in signals))
-        if exported > before:
+        previously_exported, exported = exported, sum(health.exported for health in signals)
+        retry_after_s = max(retry_after_s, *(health.retry_after for health in signals))
+        if exported > previously_exported:
             progress_at = time.monotonic()
         if (
             not (exported or retry_after_s)
@@ -115,20 +115,20 @@ def json_line(signal: Signal, request: bytes) -> str:
     """Convert an export request to one line of OTLP JSON, as in OpenTelemetry's file exporter."""
     from google.protobuf import json_format  # only `heliograph buffer` needs it
 
-    found = json_format.MessageToDict(
+    document = json_format.MessageToDict(
         REQUESTS[signal].FromString(request), use_integers_for_enums=True
     )
-    return json.dumps(_with_hex_ids(found), ensure_ascii=False, separators=(",", ":"))
+    return json.dumps(_with_hex_ids(document), ensure_ascii=False, separators=(",", ":"))
 
 
 def _with_hex_ids(value: Any) -> Any:
     """Convert trace and span IDs from protobuf JSON's base64 to the hex that OTLP requires."""
     if isinstance(value, dict):
         return {
-            key: base64.b64decode(each).hex() if key in _ID_KEYS else _with_hex_ids(each)
-            for key, each in value.items()
+            key: base64.b64decode(item).hex() if key in _ID_KEYS else _with_hex_ids(item)
+            for key, item in value.items()
         }
-    return [_with_hex_ids(each) for each in value] if isinstance(value, list) else value
+    return [_with_hex_ids(item) for item in value] if isinstance(value, list) else value
 
 
 def rows(signal: Signal, request: bytes) -> Iterator[tuple[tuple[object, ...], dict[str, object]]]:
@@ -173,7 +173,7 @@ def _items(signal: Signal, scope: Any) -> Iterator[tuple[tuple[object, ...], Any
             )
 
 
-def _severity_name(number: int) -> str:
+def _severity_name(number: SeverityNumber.ValueType) -> str:
     return SeverityNumber.Name(number).removeprefix("SEVERITY_NUMBER_")
 
 
@@ -183,13 +183,13 @@ def _is_number(kind: str | None) -> bool:
 
 def _format_time(time_ns: int) -> str:
     """Format a timestamp as ISO 8601 in UTC, with 3, 6 or 9 fractional digits as needed."""
-    seconds, rest = divmod(time_ns, 1_000_000_000)
+    seconds, nanoseconds = divmod(time_ns, 1_000_000_000)
     text = datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S")
-    return f"{text}.{f'{rest:09}'.removesuffix('000').removesuffix('000')}Z"
+    return f"{text}.{f'{nanoseconds:09}'.removesuffix('000').removesuffix('000')}Z"
 
 
 def _attributes(item: Any) -> dict[str, object]:
-    return {each.key: _value(each.value) for each in item.attributes}
+    return {attribute.key: _value(attribute.value) for attribute in item.attributes}
 
 
 def _value(value: Any) -> object:

@@ -167,19 +167,19 @@ def _count_pending(store: Contents) -> int:
     return sum(backlog.items for backlog in store.waiting.values())
 
 
-def _summarize(now: Contents, before: Contents | None) -> dict[str, Any]:
+def _summarize(store: Contents, earlier: Contents | None) -> dict[str, Any]:
     """Return a store's entry in the JSON output, with the drain rate since an earlier sample."""
     waiting = {}
-    for signal, backlog in now.waiting.items():
+    for signal, backlog in store.waiting.items():
         if not backlog.items:
             continue
         seconds = None
-        if not now.living:
+        if not store.living:
             state = "left by a process"
-        elif before is None or before.waiting[signal].items <= backlog.items:
+        elif earlier is None or earlier.waiting[signal].items <= backlog.items:
             state = "waiting for the collector"
         else:
-            speed = (before.waiting[signal].items - backlog.items) / _SAMPLE_INTERVAL_S
+            speed = (earlier.waiting[signal].items - backlog.items) / _SAMPLE_INTERVAL_S
             seconds = round(backlog.items / speed, 1)
             state = f"empty in {_format_duration(seconds)}, at {speed:,.0f} items/s"
         oldest = datetime.fromtimestamp(backlog.since / 1e9, UTC).isoformat(timespec="seconds")
@@ -190,7 +190,12 @@ def _summarize(now: Contents, before: Contents | None) -> dict[str, Any]:
             "seconds_to_drain": seconds,
             "state": state,
         }
-    return {"store": now.number, "living": now.living, "waiting": waiting, "refused": now.refused}
+    return {
+        "store": store.number,
+        "living": store.living,
+        "waiting": waiting,
+        "refused": store.refused,
+    }
 
 
 def _format_size(size: float) -> str:
@@ -325,21 +330,21 @@ def send(
     from heliograph.otel import ConfigurationError
     from heliograph.store.inspection import inspect_buffer
 
-    pairs = dict(map(_parse_header, headers))
+    header_values = dict(map(_parse_header, headers))
     _note_if_unused(output, directory, inspect_buffer(directory, journal))
     try:
-        ended = export_buffer(
+        delivery = export_buffer(
             directory,
             endpoint,
-            pairs,
+            header_values,
             journal,
             lambda items: output.note(f"{items:,} items pending"),
         )
     except ConfigurationError as error:
         raise click.UsageError("; ".join(map(str, error.faults))) from None
-    if ended is None:
+    if delivery is None:
         raise click.UsageError("OTEL_SDK_DISABLED is true, so nothing is sent; unset it")
-    result, health = ended
+    result, health = delivery
     sent = {signal: state.exported for signal, state in health.signals.items()}
     remaining = {signal: state.queued for signal, state in health.signals.items()}
     dropped = {

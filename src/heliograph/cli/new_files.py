@@ -28,12 +28,12 @@ class NewFile(click.Path):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Return the path, as `path_type`."""
-        found = super().convert(value, param, ctx)
-        directory = Path(os.fsdecode(found)).parent
+        path = super().convert(value, param, ctx)
+        directory = Path(os.fsdecode(path)).parent
         try:
             directory.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             self.fail(f"cannot create the directory {directory}: {error.strerror}", param, ctx)
-        if not os.access(directory, os.W_OK) and not os.path.exists(found):  # noqa: PTH110 - may be a string
+        if not os.access(directory, os.W_OK) and not os.path.exists(path):  # noqa: PTH110 - may be a string
             self.fail(f"cannot write to the directory {directory}", param, ctx)
-        return found
+        return path

@@ -91,7 +91,8 @@ def with_auto_instrumentation(base_env: Mapping[str, str], reasons: Path) -> dic
 def _requirement() -> str:
     """Return a pip requirement that installs heliograph from the same source as this copy."""
     sources = [
-        each.read_text("direct_url.json") for each in metadata.distributions(name="heliograph")
+        distribution.read_text("direct_url.json")
+        for distribution in metadata.distributions(name="heliograph")
     ]
     source = json.loads(sources[0] or "{}") if sources else {}
     if not source:
@@ -201,19 +202,23 @@ class Run:
 
     def wait(self, receiver: Receiver, command: Command | None = None) -> bool:
         """Wait until the run finishes. Return False if its maximum duration expired first."""
-        end = None if self._duration is None else time.monotonic() + self._duration
-        until_idle, idle, forward_at = self._until_idle, None, None
-        number = 0
+        run_deadline = None if self._duration is None else time.monotonic() + self._duration
+        idle_timeout_s, idle_deadline, forward_at = self._until_idle, None, None
+        signal_number = 0
         while True:
             now = time.monotonic()
-            if idle is not None and idle <= now:
+            if idle_deadline is not None and idle_deadline <= now:
                 return True
-            if end is not None and end <= now:
+            if run_deadline is not None and run_deadline <= now:
                 return False
             if forward_at is not None and forward_at <= now and command is not None:
-                command.signal(number)
+                command.signal(signal_number)
                 forward_at = None
-            deadlines = [each for each in (end, idle, forward_at) if each is not None]
+            deadlines = [
+                deadline
+                for deadline in (run_deadline, idle_deadline, forward_at)
+                if deadline is not None
+            ]
             try:
                 notification = self._notifications.get(
                     timeout=max(0.0, min([*deadlines, now + 3600.0]) - now)
@@ -225,20 +230,20 @@ class Run:
                 if command is None or command.status is not None:
                     return True
                 # The command may have received the signal too, so delay forwarding it.
-                number, forward_at = notification, time.monotonic() + _SIGNAL_FORWARD_DELAY_S
+                signal_number, forward_at = notification, time.monotonic() + _SIGNAL_FORWARD_DELAY_S
             elif notification == _ENDED:
                 # Requests sent just before the exit may not have been read yet.
                 receiver.drain(_DRAIN_TIMEOUT_S)
                 return True
             elif notification == _DESCENDANTS_REMAIN:
-                until_idle = until_idle or _DEFAULT_IDLE_S
+                idle_timeout_s = idle_timeout_s or _DEFAULT_IDLE_S
                 self._note(
                     f"`{command}` has exited, but its child processes are still running. "
-                    f"Waiting until nothing arrives for {until_idle:g} s."
+                    f"Waiting until nothing arrives for {idle_timeout_s:g} s."
                 )
-                idle = time.monotonic() + until_idle
-            elif until_idle is not None and (command is None or command.status is not None):
-                idle = time.monotonic() + until_idle
+                idle_deadline = time.monotonic() + idle_timeout_s
+            elif idle_timeout_s is not None and (command is None or command.status is not None):
+                idle_deadline = time.monotonic() + idle_timeout_s
 
     def ended(self, descendants_remain: bool) -> None:
         """Record that the command exited. This is the `ended` callback of `Command`."""

@@ -119,7 +119,9 @@ class Expected:
     count: int = 0
 
     def __post_init__(self) -> None:
-        self.required = frozenset(each.name for each in self.attributes.values() if each.required)
+        self.required = frozenset(
+            attribute.name for attribute in self.attributes.values() if attribute.required
+        )
 
     def find_template(self, name: str) -> KnownAttribute | None:
         """Return the template that covers an attribute. The key after its prefix may have dots."""
@@ -165,18 +167,20 @@ class Expectations:
 
 def of_documents(documents: Iterable[Document]) -> Expectations:
     """Build the expectations for heliograph catalogs."""
-    found = Expectations()
+    expectations = Expectations()
     documents = tuple(documents)
     for document in documents:
-        _add_document(document, found)
-    found = replace(found, spans=index_spans(found.spans.values()))
+        _add_document(document, expectations)
+    expectations = replace(expectations, spans=index_spans(expectations.spans.values()))
     # Fields bound to a context appear on the spans and log events of every catalog.
     for document in documents:
-        bound = _known_attributes(tuple(context_attributes(document.fields.values())), found.fixes)
-        for expected in (*found.spans.values(), *found.events.values()):
-            for name, known in bound.items():
-                expected.attributes.setdefault(name, known)
-    return found
+        bound = _known_attributes(
+            tuple(context_attributes(document.fields.values())), expectations.fixes
+        )
+        for expected in (*expectations.spans.values(), *expectations.events.values()):
+            for name, attribute in bound.items():
+                expected.attributes.setdefault(name, attribute)
+    return expectations
 
 
 def index_spans(spans: Collection[Expected]) -> dict[str, Expected]:
@@ -198,21 +202,23 @@ def scoped(metric: str, scope: str) -> str:
     return f"{metric} ({scope})"
 
 
-def _add_document(document: Document, found: Expectations) -> None:
-    found.namespaces.update(name.partition(".")[0] for name in (document.name, *document.spans))
+def _add_document(document: Document, expectations: Expectations) -> None:
+    expectations.namespaces.update(
+        name.partition(".")[0] for name in (document.name, *document.spans)
+    )
     renamed, withdrawn = _deprecation_fixes(document)
-    found.fixes.update(renamed)
+    expectations.fixes.update(renamed)
     fixes = renamed | withdrawn
     for span in document.spans.values():
         expected = _span(span, fixes)
         expected.scope = document.name, document.version
-        found.spans.setdefault(span.name, expected)
+        expectations.spans.setdefault(span.name, expected)
     for event in log_events(document):
-        found.events[event.name] = _event(event, event, fixes)
-    for old in document.events.values():
-        present = document.events.get(old.alias_of or "")
-        if present is not None and present.name in found.events:
-            found.events[old.name] = _event(old, present, fixes)
+        expectations.events[event.name] = _event(event, event, fixes)
+    for alias in document.events.values():
+        current = document.events.get(alias.alias_of or "")
+        if current is not None and current.name in expectations.events:
+            expectations.events[alias.name] = _event(alias, current, fixes)
     high_cardinality = frozenset(
         spec.attribute
         for spec in document.fields.values()
@@ -220,22 +226,30 @@ def _add_document(document: Document, found: Expectations) -> None:
     )
     for metric in document.metrics.values():
         # Several catalogs may declare one metric, each in its own scope.
-        key = scoped(metric.name, document.name) if metric.name in found.metrics else metric.name
-        found.metrics[key] = _metric(metric, document, high_cardinality, fixes)
+        key = (
+            scoped(metric.name, document.name)
+            if metric.name in expectations.metrics
+            else metric.name
+        )
+        expectations.metrics[key] = _metric(metric, document, high_cardinality, fixes)
     for spec in document.fields.values():
         if spec.sensitive:
             for name in {spec.attribute, spec.key} - {None}:
-                found.sensitive[str(name)] = spec.name
+                expectations.sensitive[str(name)] = spec.name
 
 
 def _deprecation_fixes(document: Document) -> tuple[dict[str, str], dict[str, str]]:
     """Return the fixes for attributes of deprecated fields, as (renamed, removed)."""
     fields = document.fields
-    present = {field.attribute for field in fields.values() if field.deprecated is None}
+    current_attributes = {field.attribute for field in fields.values() if field.deprecated is None}
     renamed: dict[str, str] = {}
     withdrawn: dict[str, str] = {}
     for spec in fields.values():
-        if spec.deprecated is None or spec.attribute is None or spec.attribute in present:
+        if (
+            spec.deprecated is None
+            or spec.attribute is None
+            or spec.attribute in current_attributes
+        ):
             continue
         successor = fields.get(spec.deprecated.renamed_to or "")
         if successor is not None and successor.attribute is not None:
@@ -268,20 +282,22 @@ def _span(span: SpanSpec, fixes: Mapping[str, str]) -> Expected:
 
 def pattern(template: str, attributes: Mapping[str, KnownAttribute]) -> SpanNamePattern:
     """Return the pattern that matches the span names produced by a template."""
-    return SpanNamePattern(template, {name: each.values for name, each in attributes.items()})
+    return SpanNamePattern(
+        template, {name: attribute.values for name, attribute in attributes.items()}
+    )
 
 
-def _event(event: EventSpec, present: EventSpec, fixes: Mapping[str, str]) -> Expected:
+def _event(event: EventSpec, current: EventSpec, fixes: Mapping[str, str]) -> Expected:
     return Expected(
         signal="event",
         name=event.name,
         received_as=event.name,
-        attributes=_known_attributes(log_attributes(present), fixes),
-        withheld=_forbidden_attributes(present),
+        attributes=_known_attributes(log_attributes(current), fixes),
+        withheld=_forbidden_attributes(current),
         where=event.where,
         deprecated=_deprecation_fix(event.deprecated),
         rare=event.kind == "exception",
-        severity=present.severity,
+        severity=current.severity,
     )
 
 
@@ -311,16 +327,20 @@ def _known_attributes(
     attributes: Sequence[Attribute], fixes: Mapping[str, str]
 ) -> dict[str, KnownAttribute]:
     # Sending both the old and the new attribute lets consumers migrate, so it is not reported.
-    current_fixes = {f"use `{each.name}`" for each in attributes}
+    current_fixes = {f"use `{attribute.name}`" for attribute in attributes}
     return {
-        each.name: KnownAttribute(
-            each.name,
-            each.type,
-            required=each.level == "required",
-            values=frozenset(each.field.values) if each.field is not None else frozenset(),
-            deprecated=None if fixes.get(each.name) in current_fixes else fixes.get(each.name),
+        attribute.name: KnownAttribute(
+            attribute.name,
+            attribute.type,
+            required=attribute.level == "required",
+            values=frozenset(attribute.field.values)
+            if attribute.field is not None
+            else frozenset(),
+            deprecated=None
+            if fixes.get(attribute.name) in current_fixes
+            else fixes.get(attribute.name),
         )
-        for each in attributes
+        for attribute in attributes
     }
 
 
@@ -346,35 +366,37 @@ def nearest(name: str, candidates: Iterable[str]) -> str | None:
 
     Case, separators and the namespace are ignored, so `orderId` matches `shop.order.id`.
     """
-    wanted = _normalize(name[:_MAX_COMPARED_CHARS])
-    tails: dict[str, str] = {}
-    for each in islice(candidates, _MAX_CANDIDATES):
-        if each != name:
-            tails.setdefault(_normalize(each), each)
+    normalized = _normalize(name[:_MAX_COMPARED_CHARS])
+    by_spelling: dict[str, str] = {}
+    for candidate in islice(candidates, _MAX_CANDIDATES):
+        if candidate != name:
+            by_spelling.setdefault(_normalize(candidate), candidate)
             # Also compare without the namespace, which would make all names look similar.
-            tails.setdefault(_normalize(each.partition(".")[2]) or _normalize(each), each)
-    if wanted in tails:
-        return tails[wanted]
-    own_tail = _normalize(name[:_MAX_COMPARED_CHARS].partition(".")[2])
-    for word in (own_tail, wanted):
-        for candidate in (
-            get_close_matches(word, tails, cutoff=_MIN_NAME_SIMILARITY) if word else ()
+            by_spelling.setdefault(
+                _normalize(candidate.partition(".")[2]) or _normalize(candidate), candidate
+            )
+    if normalized in by_spelling:
+        return by_spelling[normalized]
+    unqualified = _normalize(name[:_MAX_COMPARED_CHARS].partition(".")[2])
+    for word in (unqualified, normalized):
+        for spelling in (
+            get_close_matches(word, by_spelling, cutoff=_MIN_NAME_SIMILARITY) if word else ()
         ):
-            if _is_typo(name, tails[candidate]):
-                return tails[candidate]
+            if _is_typo(name, by_spelling[spelling]):
+                return by_spelling[spelling]
     return None
 
 
 def _is_typo(name: str, intended: str) -> bool:
     """Return whether the differing segments are similar. `paid` is not a typo of `placed`."""
-    one, other = name.split("."), intended.split(".")
-    if len(one) < len(other):  # the namespace is missing
-        del other[0]
+    segments, intended_segments = name.split("."), intended.split(".")
+    if len(segments) < len(intended_segments):  # the namespace is missing
+        del intended_segments[0]
     for end in (0, -1):
-        while one and other and one[end] == other[end]:
-            del one[end], other[end]
-    ratio = SequenceMatcher(None, "".join(one), "".join(other)).ratio()
-    return not (one and other) or ratio > _MIN_SEGMENT_SIMILARITY
+        while segments and intended_segments and segments[end] == intended_segments[end]:
+            del segments[end], intended_segments[end]
+    ratio = SequenceMatcher(None, "".join(segments), "".join(intended_segments)).ratio()
+    return not (segments and intended_segments) or ratio > _MIN_SEGMENT_SIMILARITY
 
 
 def _normalize(name: str) -> str:

@@ -78,7 +78,7 @@ class Findings:
     omitted_count: int
 
     def __init__(self) -> None:
-        self._found: dict[tuple[str, SignalKind, str, str], VerdictFinding] = {}
+        self._by_key: dict[tuple[str, SignalKind, str, str], VerdictFinding] = {}
         self.omitted_count = 0
 
     def add(
@@ -99,25 +99,31 @@ class Findings:
         """
         name, detail = shorten(name, _MAX_NAME_CHARS), shorten(detail, _MAX_NAME_CHARS)
         key = (rule, signal, name, detail)
-        found = self._found.get(key)
-        if found is None:
-            if len(self._found) >= MAX_FINDINGS:
+        finding = self._by_key.get(key)
+        if finding is None:
+            if len(self._by_key) >= MAX_FINDINGS:
                 self.omitted_count += 1
                 return None
-            found = VerdictFinding(
+            finding = VerdictFinding(
                 rule, signal, name, detail, *describe(), trace=trace, declared=declared
             )
-            self._found[key] = found
-        found.count += 1
-        if len(found.services) < _MAX_SERVICES and shorten(service) not in found.services:
-            found.services.append(shorten(service))
-        return found
+            self._by_key[key] = finding
+        finding.count += 1
+        if len(finding.services) < _MAX_SERVICES and shorten(service) not in finding.services:
+            finding.services.append(shorten(service))
+        return finding
 
     def all(self) -> list[VerdictFinding]:
         """Return the findings sorted by signal and name, then by descending count."""
         return sorted(
-            self._found.values(),
-            key=lambda each: (each.signal, each.name, -each.count, each.trace or "", each.level),
+            self._by_key.values(),
+            key=lambda finding: (
+                finding.signal,
+                finding.name,
+                -finding.count,
+                finding.trace or "",
+                finding.level,
+            ),
         )
 
 

@@ -24,20 +24,22 @@ class SpanNamePattern:
     def __init__(self, template: str, values: Mapping[str, Collection[object]]) -> None:
         """Compile a template. `values` holds the allowed values of enumerated attributes."""
         self._template = template
-        fixed = _ATTRIBUTE.sub("", template)
-        self.length = len(fixed)
-        known: dict[str, str] = {}
-        if not re.search(r"\w", fixed):
+        literal_text = _ATTRIBUTE.sub("", template)
+        self.length = len(literal_text)
+        value_patterns: dict[str, str] = {}
+        if not re.search(r"\w", literal_text):
             # `{method} {route}` has no literal text, so only the known methods distinguish `GET /`
             # from the names of other spans.
-            named = _ATTRIBUTE.findall(template)
-            known = {
-                name: f"(?:{'|'.join(re.escape(str(each)) for each in values[name])})"
-                for name in named
+            attribute_names = _ATTRIBUTE.findall(template)
+            value_patterns = {
+                name: f"(?:{'|'.join(re.escape(str(value)) for value in values[name])})"
+                for name in attribute_names
                 if values.get(name)
             }
-        words = [_word(word, known) for word in template.split()]
-        self._names = re.compile("".join(words)) if known or re.search(r"\w", fixed) else None
+        words = [_word_pattern(word, value_patterns) for word in template.split()]
+        self._names = (
+            re.compile("".join(words)) if value_patterns or re.search(r"\w", literal_text) else None
+        )
 
     def matches_name(self, name: str) -> bool:
         """Return whether a name matches the pattern, regardless of the span's attributes."""
@@ -46,18 +48,18 @@ class SpanNamePattern:
     def renders_to(self, name: str, attributes: Mapping[str, object]) -> bool:
         """Return whether rendering the template with these attributes produces the name."""
 
-        def value(found: re.Match[str]) -> str:
-            attribute_value = attributes.get(found[1])
+        def value(placeholder: re.Match[str]) -> str:
+            attribute_value = attributes.get(placeholder[1])
             return "" if attribute_value is None else str(attribute_value)
 
         return normalize_span_name(_ATTRIBUTE.sub(value, self._template)) == name
 
 
-def _word(word: str, known: Mapping[str, str]) -> str:
+def _word_pattern(word: str, value_patterns: Mapping[str, str]) -> str:
     """Return the regular expression for one word of a template, including the leading space."""
     first, *rest = _ATTRIBUTE.split(word)
     pattern = re.escape(first)
-    for name, fixed in zip(rest[::2], rest[1::2], strict=True):
-        pattern += known.get(name, _ANY) + re.escape(fixed)
+    for name, literal_text in zip(rest[::2], rest[1::2], strict=True):
+        pattern += value_patterns.get(name, _ANY) + re.escape(literal_text)
     # An attribute without a value leaves no gap.
     return f" {pattern}" if pattern.replace(_ANY, "") else f"(?: {pattern})?"

@@ -87,13 +87,13 @@ class Validator:
         self._source: Source | None = None
         self._service = ""
         self._process = ""
-        self._library = False
+        self._is_from_library = False
         self._is_typo_cached = lru_cache(_MAX_TYPO_LOOKUPS)(self._is_typo)
         self._candidates_cached = lru_cache(10_000)(self._candidates)
         self._is_misspelling = lru_cache(10_000)(
             lambda name, intended: nearest(name, [intended]) is not None
         )
-        self._shapes: dict[tuple[SignalKind, str], str] = {}
+        self._first_name_by_shape: dict[tuple[SignalKind, str], str] = {}
         self._series: dict[tuple[object, ...], set[int]] = {}
         self._series_count = 0
         # Names repeat, so cache the result. The size limit guards against generated names.
@@ -102,12 +102,14 @@ class Validator:
             for signal in ("span", "metric", "event"):
                 group = expected.of(signal)
                 for name in [
-                    name for name, each in group.items() if not self._is_selected(each.name)
+                    name for name, declared in group.items() if not self._is_selected(declared.name)
                 ]:
                     del group[name]
         spans = expected.spans.values()
-        self._prose_spans = tuple(each for each in spans if each.prose)
-        self._templated = tuple((each, each.pattern) for each in spans if each.pattern is not None)
+        self._prose_spans = tuple(declared for declared in spans if declared.prose)
+        self._templated = tuple(
+            (declared, declared.pattern) for declared in spans if declared.pattern is not None
+        )
 
     def add(self, batch: Batch) -> None:
         """Validate one batch."""
@@ -128,10 +130,10 @@ class Validator:
         self._service = source.service
         self._process = f"{source.service} {source.resource.get('service.instance.id')!r}"
         scope = source.scope.name
-        self._library = "opentelemetry" in scope.casefold() or scope in self._libraries
+        self._is_from_library = "opentelemetry" in scope.casefold() or scope in self._libraries
 
     def _is_selected(self, name: str) -> bool:
-        return not self._only or any(each.fullmatch(f"{name}.") for each in self._only)
+        return not self._only or any(pattern.fullmatch(f"{name}.") for pattern in self._only)
 
     # -- Signals ----------------------------------------------------------------------------------
 
@@ -141,7 +143,7 @@ class Validator:
         expected = self.expected.spans.get(span.name)
         if expected is None or expected.pattern is not None:
             expected = self._match_template(span) or expected
-        if expected is None and self._prose_spans and not self._is_own(span.name):
+        if expected is None and self._prose_spans and not self._is_in_catalog_namespace(span.name):
             candidates = self._candidates_cached(span.kind, frozenset(span.attributes))
             if len(candidates) == 1:
                 expected = candidates[0]
@@ -172,7 +174,7 @@ class Validator:
             else:
                 self._check_secrets(expected, event.attributes, span.trace_id)
 
-    def _is_own(self, name: str) -> bool:
+    def _is_in_catalog_namespace(self, name: str) -> bool:
         """Return whether the name's namespace belongs to a heliograph catalog."""
         namespace, dot, _ = name.partition(".")
         return bool(dot) and namespace in self.expected.namespaces
@@ -182,39 +184,39 @@ class Validator:
         best: Expected | None = None
         best_rank: tuple[int, ...] = ()
         scope = span.source.scope
-        for each, pattern in self._templated:
+        for expected, pattern in self._templated:
             exact = pattern.renders_to(span.name, span.attributes)
-            complete = each.required <= span.attributes.keys()
+            complete = expected.required <= span.attributes.keys()
             # heliograph only exports declared spans in this scope, so the application renamed it.
-            renamed = complete and each.scope == (scope.name, scope.version)
+            renamed = complete and expected.scope == (scope.name, scope.version)
             if not (exact or renamed or pattern.matches_name(span.name)):
                 continue
-            if self._library and not complete:
+            if self._is_from_library and not complete:
                 continue  # many libraries name spans `GET /`
-            mismatch_count = len(span.attributes.keys() - each.attributes.keys()) + len(
-                each.required - span.attributes.keys()
+            mismatch_count = len(span.attributes.keys() - expected.attributes.keys()) + len(
+                expected.required - span.attributes.keys()
             )
-            rank = (exact, each.kind == span.kind, pattern.length, -mismatch_count)
+            rank = (exact, expected.kind == span.kind, pattern.length, -mismatch_count)
             if rank > best_rank:
-                best, best_rank = each, rank
+                best, best_rank = expected, rank
         return best
 
     def _candidates(self, kind: str, attributes: frozenset[str]) -> tuple[Expected, ...]:
         """Return the best candidates for a span, based on its kind and required attributes."""
         candidates = [
-            each
-            for each in self._prose_spans
-            if each.required and each.kind == kind and each.required <= attributes
+            span
+            for span in self._prose_spans
+            if span.required and span.kind == kind and span.required <= attributes
         ]
-        best_rank = max((len(each.required) for each in candidates), default=0)
-        return tuple(each for each in candidates if len(each.required) == best_rank)
+        best_rank = max((len(span.required) for span in candidates), default=0)
+        return tuple(span for span in candidates if len(span.required) == best_rank)
 
     def _check_log(self, log: Log) -> None:
         if log.source is not self._source:
             self._set_source(log.source)
         # Older SDKs send the name as an attribute.
-        older = log.attributes.get("event.name")
-        name = log.event_name or (older if isinstance(older, str) else "")
+        name_attribute = log.attributes.get("event.name")
+        name = log.event_name or (name_attribute if isinstance(name_attribute, str) else "")
         expected = self.expected.events.get(name)
         if expected is not None:
             self._record_received(expected, log.trace_id)
@@ -358,7 +360,7 @@ class Validator:
                 if not _is_added_by_sdk(name) and expected.find_template(name) is None
             ]
             for name in sorted(expected.required - attributes.keys()):
-                if any(self._is_misspelling(each, name) for each in unknown):
+                if any(self._is_misspelling(unknown_name, name) for unknown_name in unknown):
                     continue  # already reported as a misspelling
                 fix = "set it, or mark it with `?` in the catalog"
                 rule, problem = "required_attribute_not_present", f"attribute `{name}` is absent"
@@ -387,7 +389,7 @@ class Validator:
             fix = "convert it"
             self._report(expected, "type_mismatch", problem, fix, trace, name)
         elif declared.values and not declared.values.issuperset(_items(value)):
-            values = listing(sorted(f"`{each}`" for each in declared.values))
+            values = listing(sorted(f"`{allowed}`" for allowed in declared.values))
             problem = f"attribute `{name}` has a value that is not declared"
             fix = f"send one of {values}"
             self._report(expected, "undefined_enum_variant", problem, fix, trace, name)
@@ -425,15 +427,15 @@ class Validator:
         self, signal: SignalKind, name: str, attributes: Mapping[str, Value], trace: str | None
     ) -> None:
         self._check_secrets((signal, name), attributes, trace)
-        if self._library or not self._is_selected(name):
+        if self._is_from_library or not self._is_selected(name):
             return
         self.validated_count += 1
 
         # Names that differ only in embedded numbers or IDs are reported as one finding.
         shape = mask_numbers(name)
-        first = self._shapes.get((signal, shape), name)
-        if len(self._shapes) < MAX_FINDINGS:
-            self._shapes[signal, shape] = first
+        first_name = self._first_name_by_shape.get((signal, shape), name)
+        if len(self._first_name_by_shape) < MAX_FINDINGS:
+            self._first_name_by_shape[signal, shape] = first_name
 
         def describe() -> tuple[str, str]:
             suggestion = nearest(name, self.expected.of(signal))
@@ -444,11 +446,17 @@ class Validator:
             )
             return "is not declared", fix
 
-        found = self.findings.add(
-            f"missing_{signal}", signal, first, "", describe, service=self._service, trace=trace
+        finding = self.findings.add(
+            f"missing_{signal}",
+            signal,
+            first_name,
+            "",
+            describe,
+            service=self._service,
+            trace=trace,
         )
-        if found is not None and first != name:
-            found.fix = "put the number in its name into an attribute"
+        if finding is not None and first_name != name:
+            finding.fix = "put the number in its name into an attribute"
 
     def _is_typo(self, name: str) -> bool:
         """Return whether an unknown span name is probably a misspelling of a declared one."""
@@ -458,17 +466,19 @@ class Validator:
 
     def _check_secrets(
         self,
-        of: Expected | tuple[SignalKind, str],
+        owner: Expected | tuple[SignalKind, str],
         attributes: Mapping[str, Value],
         trace: str | None,
     ) -> None:
         """Report attributes that are sensitive by the catalog or by their name."""
-        withheld = frozenset() if isinstance(of, tuple) else of.withheld
+        withheld = frozenset() if isinstance(owner, tuple) else owner.withheld
         for key in attributes:
             if (self._is_secret_cached(key) or key in withheld) and not _is_redacted(
                 attributes[key]
             ):
-                signal, name = of if isinstance(of, tuple) else (of.signal, of.received_as)
+                signal, name = (
+                    owner if isinstance(owner, tuple) else (owner.signal, owner.received_as)
+                )
                 self.findings.add(
                     "sensitive",
                     signal,
@@ -477,7 +487,7 @@ class Validator:
                     partial(_describe_sensitive, key),
                     service=self._service,
                     trace=trace,
-                    declared="" if isinstance(of, tuple) else declaration_location(of),
+                    declared="" if isinstance(owner, tuple) else declaration_location(owner),
                 )
 
     def _is_secret(self, name: str) -> bool:
@@ -536,7 +546,7 @@ def _has_declared_type(declared: KnownAttribute, value: Value) -> bool:
     if not isinstance(value, list):
         return True
     types = TYPES.get(declared.type.removesuffix("[]"), frozenset())
-    return all(type(each) in types for each in value[:_MAX_CHECKED_ITEMS])
+    return all(type(item) in types for item in value[:_MAX_CHECKED_ITEMS])
 
 
 def _type_name(value: Value) -> str:

@@ -301,20 +301,20 @@ def _section_entries(
 
 def _annotations(entry: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return an entry's heliograph-specific annotations."""
-    notes: Mapping[str, Any] = (entry.get("annotations") or {}).get("heliograph") or {}
-    return notes
+    annotations: Mapping[str, Any] = (entry.get("annotations") or {}).get("heliograph") or {}
+    return annotations
 
 
 def _type_and_values(name: str, attribute: Mapping[str, Any]) -> tuple[str, frozenset[object]]:
     """Return an attribute's type, and the closed set of its values."""
-    kind = attribute.get("type")
-    if isinstance(kind, dict):
-        values = [member.get("value") for member in kind.get("members") or ()]
-        types = {str: "string", bool: "boolean", int: "int"}
-        found = types.get(type(values[0]), "any") if values else "any"
+    declared_type = attribute.get("type")
+    if isinstance(declared_type, dict):
+        values = [member.get("value") for member in declared_type.get("members") or ()]
+        type_names = {str: "string", bool: "boolean", int: "int"}
+        type_name = type_names.get(type(values[0]), "any") if values else "any"
         # OpenTelemetry enums are open, whereas those of a heliograph catalog are closed.
-        return found, frozenset(values) if _annotations(attribute) else frozenset()
-    return str(kind or semconv.load().attribute_type(name) or "any"), frozenset()
+        return type_name, frozenset(values) if _annotations(attribute) else frozenset()
+    return str(declared_type or semconv.load().attribute_type(name) or "any"), frozenset()
 
 
 def _deprecation_fix(deprecated: Any) -> str | None:

@@ -76,14 +76,14 @@ def _observe(directory: Path, output: Output) -> None:
     from heliograph.catalog.registry import own_files
 
     find()  # report invalid settings before the application starts
-    own_catalogs = [*{document.name: document for document in load_all(own_files())}.values()]
-    installed = load_installed(own_catalogs)
+    project_catalogs = [*{document.name: document for document in load_all(own_files())}.values()]
+    installed = load_installed(project_catalogs)
     shared = {
-        **{os.path.relpath(document.file, directory): document for document in own_catalogs},
+        **{os.path.relpath(document.file, directory): document for document in project_catalogs},
         **{document.name: document for document in installed},
     }
     recorder = Draft(
-        Catalog([*own_catalogs, *installed]).events,
+        Catalog([*project_catalogs, *installed]).events,
         shared={name: document for name, document in shared.items() if not document.events},
     )
 
@@ -100,7 +100,7 @@ def _observe(directory: Path, output: Output) -> None:
         if os.getpid() != pid:  # running in a forked child
             return
         observation.close()
-        existing = [*own_catalogs, *installed]
+        existing = [*project_catalogs, *installed]
         for name in recorder.catalogs(existing=existing):
             with suppress(CatalogError):  # there may be no such file
                 existing.append(load_document(cwd / f"{name}.yaml"))

@@ -93,7 +93,7 @@ def _output_option(metavar: str, text: str) -> Callable[[_Command], _Command]:
 
 
 def _generator_command(
-    kind: str, suffix: str, about: str, *options: Callable[[_Command], _Command]
+    kind: str, suffix: str, summary: str, *options: Callable[[_Command], _Command]
 ) -> click.Command:
     """Return the command that generates one kind of output from one catalog."""
 
@@ -127,7 +127,7 @@ def _generator_command(
         _finish(ctx, output, files, check=check, printing=catalog is not None and target is None)
 
     metavar = "DIR" if kind == "weaver" else "FILE"
-    run.__doc__ = f"""{about}
+    run.__doc__ = f"""{summary}
 
     Prints the result, or writes it with --output. Without a CATALOG, the catalogs and output
     paths come from the project's pyproject.toml.

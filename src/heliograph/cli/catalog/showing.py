@@ -145,13 +145,13 @@ def _lines(catalog: Catalog, selection: _Selection) -> Iterator[str]:
     if selection.requested_name != selection.name:
         yield f"{selection.requested_name} is an old name of {selection.name}"
         yield ""
-    about = (
+    subject = (
         selection.span
         if selection.whole_span and selection.span is not None
         else selection.events[0]
     )
     yield selection.name
-    yield f"  {about.brief}"
+    yield f"  {subject.brief}"
     yield from _properties(catalog, selection)
     for event in selection.events:
         prefix = f"{event.kind}: " if selection.whole_span else ""
@@ -173,23 +173,23 @@ def _lines(catalog: Catalog, selection: _Selection) -> Iterator[str]:
 
 def _properties(catalog: Catalog, selection: _Selection) -> Iterator[str]:
     event, span = selection.events[0], selection.span
-    about = span if selection.whole_span and span is not None else event
+    subject = span if selection.whole_span and span is not None else event
     [document] = [document for document in catalog.documents if document.name == event.catalog]
     properties = [("catalog", f"{document.name} {document.version}, {document.file}")]
     if span is not None:
-        others = ", ".join(spec.name for spec in span.events)
-        properties.append(("span", f"{span.name}, kind {span.kind}: {others}"))
+        event_names = ", ".join(spec.name for spec in span.events)
+        properties.append(("span", f"{span.name}, kind {span.kind}: {event_names}"))
     else:
         logged = f"severity {event.severity}" if event.log else "none"
         properties.append(("log event", logged))
-    properties.append(("stability", about.stability))
-    if about.deprecated is not None:
-        properties.append(("deprecated", about.deprecated.note or "yes"))
+    properties.append(("stability", subject.stability))
+    if subject.deprecated is not None:
+        properties.append(("deprecated", subject.deprecated.note or "yes"))
     aliases = [old for old, new in catalog.aliases.items() if new == selection.name]
     if aliases:
         properties.append(("old names", ", ".join(aliases)))
-    if about.note:
-        properties.append(("note", about.note))
+    if subject.note:
+        properties.append(("note", subject.note))
     yield from _columns(properties)
 
 
