@@ -27,6 +27,8 @@ def render_erlang_partisan_page() -> str:
     """
     page = markdown.render(catalog.load_document("catalogs/beam/partisan.yaml"))
     page = page.replace("# Events of `partisan`", "# Events of Erlang's Partisan")
+    # With its original header, `heliograph catalog generate` would report the page as stale.
+    page = page.replace("`heliograph catalog markdown`", "`make generated`")
     return re.sub(r"\b(catalog|event|metric)-partisan\b", r"\1-erlang-partisan", page)
 
 
