@@ -102,7 +102,7 @@ def test_malformed_event_is_emitted_or_counted_as_unreadable(
                 [*route.measurements, *route.metadata], [a, b, c, d] * 4, strict=False
             )
         ]
-        receiver.take(encode((number, b"<0.1.0>", values) if is_well_formed else (a, b, c)))
+        receiver.receive(encode((number, b"<0.1.0>", values) if is_well_formed else (a, b, c)))
 
     # An event with an unreadable value counts as both executed and unreadable.
     assert receiver.counts["executed"] <= count <= receiver.counts.total()

@@ -59,8 +59,8 @@ async def load(
     """Load the catalogs for observing a node, plus the catalog of this package's own events.
 
     Args:
-        connection: The connection to the node, used to detect its applications if `given` is None.
-        given: A catalog, or catalog names and paths.
+        connection: The connection to the node, used to detect its applications.
+        given: A catalog, catalog names and paths, or None for those of the node's applications.
         sensitive: Whether to fetch and export fields that the catalogs mark as sensitive.
 
     Raises:
@@ -68,7 +68,7 @@ async def load(
     """
     catalog = read(await running(connection) if given is None else given)
     return (
-        Catalog([_without_sensitivity(each) for each in catalog.documents])
+        Catalog([_without_sensitivity(document) for document in catalog.documents])
         if sensitive
         else catalog
     )
@@ -84,8 +84,8 @@ def read(given: Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[st
         if any(document.name == _OBSERVER_NAME for document in given.documents):
             return given
         return Catalog([*given.documents, *load_any(_resolve(_OBSERVER_CATALOG)).documents])
-    entries = [given] if isinstance(given, str | os.PathLike) else [*given]
-    return load_any(*[_resolve(each) for each in dict.fromkeys([*entries, _OBSERVER_CATALOG])])
+    entries = [given] if isinstance(given, str | os.PathLike) else list(given)
+    return load_any(*[_resolve(entry) for entry in dict.fromkeys([*entries, _OBSERVER_CATALOG])])
 
 
 def select(catalog: Catalog, patterns: Iterable[str], names: Mapping[str, str]) -> list[str]:
@@ -127,9 +127,9 @@ def _matches_python_events(catalog: Catalog, pattern: str) -> bool:
 
 async def running(connection: BeamConnection) -> list[str]:
     """Return the names of the catalogs whose applications are running on the node."""
-    found = await connection.call("application", "which_applications")
-    assert isinstance(found, list)
-    names = {str(each[0]) for each in found}
+    applications = await connection.call("application", "which_applications")
+    assert isinstance(applications, list)
+    names = {str(name) for name, _description, _version in applications}
     return [catalog for name, catalog in APPLICATIONS.items() if name in names]
 
 
@@ -170,9 +170,11 @@ def _resolve(name: str | os.PathLike[str]) -> str | os.PathLike[str]:
     if path.is_file():
         return path
     if name not in installed():
-        known = sorted({*APPLICATIONS.values(), *installed()})
+        available = sorted({*APPLICATIONS.values(), *installed()})
         fix = did_you_mean(
-            name, known, f"available catalogs: {', '.join(known)}; a file name must end in .yaml"
+            name,
+            available,
+            f"available catalogs: {', '.join(available)}; a file name must end in .yaml",
         )
         raise UnknownCatalogError([FileProblem(f"no catalog {name!r} is installed", None, fix)])
     return name

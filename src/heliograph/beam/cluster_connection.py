@@ -82,8 +82,10 @@ class _ClusterConnection:
     async def _read(self) -> None:
         while True:
             match await self.inbox.receive():
-                case (Atom("heliograph"), int(number), int(drops), events) if number in self.taps:
-                    await self.taps[number](drops, events)
+                case (Atom("heliograph"), int(relay_id), int(drops), events) if (
+                    relay_id in self.taps
+                ):
+                    await self.taps[relay_id](drops, events)
 
     async def call(self, module: str, function: str, *arguments: Term) -> Term:
         """Call a function on the node and return its result."""

@@ -8,7 +8,7 @@ rest of `conn` never leaves the node.
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from heliograph.beam.event_names import atoms_of
 from heliograph.beam.values import (
@@ -31,8 +31,9 @@ if TYPE_CHECKING:
     from heliograph.beam.values import Convert
     from heliograph.catalog import Catalog
     from heliograph.catalog.model import EventSpec, Use
+    from heliograph.erlang import Term
 
-__all__ = ["HEADERS", "Plan", "Route"]
+__all__ = ["HEADERS", "Field", "Plan", "Route", "TapInstruction"]
 
 HEADERS: Final = ("traceparent", "tracestate")
 """The W3C Trace Context headers that the tap extracts from a request."""
@@ -49,10 +50,33 @@ _CLOCK_KEYS: Final = frozenset({"system_time", "monotonic_time"})
 
 _SCALAR_TYPES: Final = frozenset({"string", "int", "float", "number", "bool", "bytes"})
 
-Field: TypeAlias = "tuple[str, Convert, frozenset[str]]"
 Extractor: TypeAlias = "tuple[Atom, Atom, list[Any]]"
 """Tells the tap how to extract a value: the extraction kind, the key, and a path below the key."""
-TapInstruction: TypeAlias = "tuple[list[Atom], tuple[int, int, list[Extractor], list[Extractor]]]"
+
+
+class Field(NamedTuple):
+    """Describes how to convert one value that the tap sends."""
+
+    key: str
+    convert: Convert
+    absent: frozenset[str]
+    """The atoms that mean that the event doesn't have this field."""
+
+
+class TapInstruction(NamedTuple):
+    """Tells the tap what to extract from one event."""
+
+    remote_name: list[Atom]
+    route_index: int
+    depth_change: int
+    """1 for the start of a span, -1 for its end, and 0 for any other event."""
+    measurements: list[Extractor]
+    metadata: list[Extractor]
+
+    def to_term(self) -> Term:
+        """Return the instruction in the format that the tap expects."""
+        details = self.route_index, self.depth_change, self.measurements, self.metadata
+        return self.remote_name, details
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +89,7 @@ class Route:
         kind: `point`, `start`, `stop`, `exception`, `undeclared`, or `whole` for a span that is
             only reported on completion.
         span: The name of the span that the event belongs to, if any.
-        measurements: For each measurement, its key, its converter and the atoms that mean "absent".
+        measurements: The measurements, in the order in which the tap sends them.
         metadata: The same for metadata. In a start event, the values of `HEADERS` come last.
         at_start: The metadata keys that the start event of a `whole` span includes.
     """
@@ -108,12 +132,11 @@ class Plan:
         sampled: bool = False,
     ) -> None:
         self.routes: list[Route] = []
-        self.terms: list[TapInstruction] = []
-        """For each event, its name on the node and a tuple of its route index, its effect on span
-        depth (1 for a start, -1 for an end), and the measurements and metadata to extract."""
+        self.instructions: list[TapInstruction] = []
+        """The instruction for each route, in the same order."""
         self.native: Convert = nanoseconds(frequency)
         """Converts the node's native time units to nanoseconds."""
-        self._values = values
+        self._fetch_values = values
         self._include_system_time = dated
         self.failures: dict[str, frozenset[str]] = {
             name: frozenset([use.key for use in span.exception.metadata])
@@ -158,11 +181,13 @@ class Plan:
             if whole_span is not None and remote_key == "duration":
                 remote_key = "total_time"  # as Ecto names it
             measurement_kind = use.key if use.key in _CLOCK_KEYS else "text"
-            measurements.append((use.key, self._measurement_converter(use), _absent_atoms(use)))
+            measurements.append(
+                Field(use.key, self._measurement_converter(use), _absent_atoms(use))
+            )
             measurement_extractors.append(_build_extractor(measurement_kind, remote_key))
         needs_time = whole_span or self._include_system_time or event.kind in {"point", "start"}
         if needs_time and not any(use.key == "system_time" for use in event.measurements):
-            measurements.append(("system_time", self.native, _ABSENT))
+            measurements.append(Field("system_time", self.native, _ABSENT))
             measurement_extractors.append(_build_extractor("system_time", "system_time"))
 
         metadata: list[Field] = []
@@ -170,7 +195,9 @@ class Plan:
         for use in event.metadata:
             kind = self._extraction_kind(use, event)
             if kind is not None:
-                metadata.append((use.key, self._metadata_converter(use, kind), _absent_atoms(use)))
+                metadata.append(
+                    Field(use.key, self._metadata_converter(use, kind), _absent_atoms(use))
+                )
                 metadata_extractors.append(_build_extractor(kind, _remote_key(use)))
 
         route = Route((event.name,), event.kind, event.span, tuple(measurements), tuple(metadata))
@@ -205,23 +232,33 @@ class Plan:
         return packed(convert) if kind == "raw" else convert
 
     def _add_route(
-        self, remote_name: str, route: Route, numbers: list[Extractor], fields: list[Extractor]
+        self,
+        remote_name: str,
+        route: Route,
+        measurements: list[Extractor],
+        metadata: list[Extractor],
     ) -> None:
-        step = _DEPTH_CHANGES.get(route.kind, 0)
-        self.terms.append((atoms_of(remote_name), (len(self.routes), step, numbers, fields)))
+        depth_change = _DEPTH_CHANGES.get(route.kind, 0)
+        self.instructions.append(
+            TapInstruction(
+                atoms_of(remote_name), len(self.routes), depth_change, measurements, metadata
+            )
+        )
         self.routes.append(route)
 
-    def _add_undeclared(self, name: str, what: str) -> None:
-        numbers = [_build_extractor("numbers"), _build_extractor("system_time", "system_time")]
-        keys = (
-            (
-                ("numbers", packed(converter("map")), _ABSENT),
-                ("system_time", self.native, _ABSENT),
-            ),
-            ((what, packed(samples if what == "samples" else converter("any")), _ABSENT),),
+    def _add_undeclared(self, name: str, metadata_kind: str) -> None:
+        """Add an event with its numeric measurements, and its metadata's `keys` or `samples`."""
+        measurements = (
+            Field("numbers", packed(converter("map")), _ABSENT),
+            Field("system_time", self.native, _ABSENT),
         )
+        convert_metadata = samples if metadata_kind == "samples" else converter("any")
+        metadata = (Field(metadata_kind, packed(convert_metadata), _ABSENT),)
         self._add_route(
-            name, Route((name,), "undeclared", None, *keys), numbers, [_build_extractor(what)]
+            name,
+            Route((name,), "undeclared", None, measurements, metadata),
+            [_build_extractor("numbers"), _build_extractor("system_time", "system_time")],
+            [_build_extractor(metadata_kind)],
         )
 
     def _extraction_kind(self, use: Use, event: EventSpec) -> str | None:
@@ -231,9 +268,9 @@ class Plan:
             return "raw"
         if field.type == "exception":  # the message may contain user input
             redacted = field.sensitive or event.class_only
-            return "reason" if self._values and not redacted else "class"
+            return "reason" if self._fetch_values and not redacted else "class"
         if field.type == "result":
-            return "raw" if self._values else "result"
+            return "raw" if self._fetch_values else "result"
         if field.sensitive:
             return None
         if field.type == "stacktrace":

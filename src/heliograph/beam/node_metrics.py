@@ -57,7 +57,7 @@ class MetricPoller:
         self._groups = groups
         self._progress = progress
         self._id = -next(_poller_ids)  # negative, because event relays use the positive IDs
-        self._counter_process: Term = None
+        self._keeper: Term = None  # the name of the node's process that owns the rows
         self._since = _EARLIEST_TIME_MS
         self._rows: list[Any] = []
         self._unexported: dict[bytes, Term] = {}
@@ -69,7 +69,7 @@ class MetricPoller:
         if self._groups.terms:
             self._connection.taps[self._id] = self._receive
             terms = self._groups.terms
-            self._counter_process = await self._connection.call(self._tap, "counting", terms)
+            self._keeper = await self._connection.call(self._tap, "counting", terms)
 
     async def run(self) -> None:
         """Poll until canceled. Return immediately if there are no metrics to aggregate."""
@@ -90,7 +90,7 @@ class MetricPoller:
         """
         self._fetched = anyio.Event()
         try:
-            if self._groups.collected > self._fetched_at:
+            if self._groups.collected_at > self._fetched_at:
                 await self._save_checkpoint()
             await self._send(Atom("counts"), self._connection.address, self._id, self._since)
         except RemoteCallError:  # the aggregating process on the node has exited
@@ -101,11 +101,11 @@ class MetricPoller:
             await self._fetched.wait()
 
     async def _send(self, *message: Term) -> None:
-        await self._connection.call("erlang", "send", self._counter_process, message)
+        await self._connection.call("erlang", "send", self._keeper, message)
 
     async def stop(self) -> None:
         """Fetch one last time, unless the connection was lost."""
-        if self._counter_process is None:
+        if self._keeper is None:
             return
         with (
             anyio.move_on_after(_STOP_TIMEOUT_S, shield=True),
@@ -123,37 +123,47 @@ class MetricPoller:
             await self._send(Atom("exported"), [*self._unexported.values()])
             self._unexported.clear()
 
-    async def _receive(self, _drops: int, rows: Term) -> None:
-        match rows:
+    async def _receive(self, _drops: int, message: Term) -> None:
+        """Handle a page of rows, or the message that follows the last page."""
+        match message:
             case list():
-                self._rows += rows
-            case ("counted", int(started), int(until)):
-                found, self._rows = self._rows, []
-                self._groups.begin((self._counter_process, started), started)
-                if self._progress.differences:  # skip what an earlier exporter has exported
-                    for key, _, *numbers in found:
-                        match key:
-                            case ("exported", row_key) if (
-                                parsed := self._parse_key(row_key)
-                            ) is not None:
-                                parsed[0].skip(encode(row_key), tuple(numbers))
-                for key, _, *numbers in found:
-                    if (parsed := self._parse_key(key)) is not None:
-                        group, tags = parsed
-                        group.take(encode(key), tags, tuple(numbers))
-                        if self._progress.differences:
-                            checkpoint = (Atom("exported"), key), _EARLIEST_TIME_MS, *numbers
-                            self._unexported[encode(key)] = checkpoint
-                self._since = until - _FETCH_OVERLAP_MS
-                self._fetched_at = now()[1]
+                self._rows += message
+            case ("counted", int(started_at), int(fetched_until)):
+                rows = self._rows
+                self._rows = []
+                self._groups.begin((self._keeper, started_at), started_at)
+                if self._progress.differences:
+                    self._apply_checkpoint(rows)
+                self._apply_rows(rows)
+                self._since = fetched_until - _FETCH_OVERLAP_MS
+                _, self._fetched_at = now()
                 self._fetched.set()
+
+    def _apply_checkpoint(self, rows: list[Any]) -> None:
+        """Skip the counts that an earlier exporter has marked as exported."""
+        for key, _, *cells in rows:
+            match key:
+                case ("exported", row_key) if (parsed := self._parse_key(row_key)) is not None:
+                    group, _ = parsed
+                    group.set_baseline(encode(row_key), cells)
+
+    def _apply_rows(self, rows: list[Any]) -> None:
+        for key, _, *cells in rows:
+            parsed = self._parse_key(key)
+            if parsed is None:
+                continue
+            group, tags = parsed
+            group.update(encode(key), tags, cells)
+            if self._progress.differences:
+                # With the earliest modification time, only a poller's first fetch returns this row.
+                self._unexported[encode(key)] = (Atom("exported"), key), _EARLIEST_TIME_MS, *cells
 
     def _parse_key(self, key: Term) -> tuple[Group, list[Term] | None] | None:
         """Return a row's group and tag values. The tags are None for the overflow row."""
         match key:
-            case [int(number), *tags]:
-                return self._groups.all[number], tags
-            case ("beyond", int(number)):
-                return self._groups.all[number], None
+            case [int(group_id), *tags]:
+                return self._groups.all[group_id], tags
+            case ("beyond", int(group_id)):
+                return self._groups.all[group_id], None
             case _:
                 return None

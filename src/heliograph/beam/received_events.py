@@ -91,7 +91,7 @@ class Process:
         self.ended_parents: set[str] = set()
         self.drop_epoch: int = drop_epoch
 
-    def leave(self, span: str) -> bool:
+    def exclude_as_parent(self, span: str) -> bool:
         """Exclude spans with this name as parents, and return whether another parent remains."""
         enclosing = [context for (name, _), context in self.span_contexts.items() if name != span]
         self.context = (enclosing[-1] if enclosing else self.root_context).copy()
@@ -122,32 +122,32 @@ class EventReceiver:
         self._drop_epoch = 0
         self._default_context = Context()
 
-    def dropped(self, total: int) -> int:
+    def update_dropped(self, total: int) -> int:
         """Update the node's total of dropped events, and return the increase.
 
         A dropped event may have been the end of a span, so open spans stop being used as parents.
         """
-        new = total - self.counts["dropped"]
-        if new > 0:
+        increase = total - self.counts["dropped"]
+        if increase > 0:
             self.counts["dropped"] = total
             self._drop_epoch += 1
-        return max(new, 0)
+        return max(increase, 0)
 
-    def take(self, raw: bytes) -> None:
+    def receive(self, encoded_event: bytes) -> None:
         """Decode and emit an event, or count it as unreadable."""
         try:
-            event: Any = decode(raw)
-            number, pids, values = event
-            self._handle(self._routes[number], pids, values)
+            event: Any = decode(encoded_event)
+            route_index, pids, values = event
+            self._handle(self._routes[route_index], pids, values)
         except Exception:  # noqa: BLE001 - a malformed event must not affect other events
             self.counts["unreadable"] += 1
         else:
             self.counts["executed"] += 1
 
     def _handle(self, route: Route, pids: bytes | list[bytes], values: list[Term]) -> None:
-        amount = len(route.measurements)
+        measurement_count = len(route.measurements)
         measurements = self._convert(route.measurements, values)
-        metadata = self._convert(route.metadata, values[amount:])
+        metadata = self._convert(route.metadata, values[measurement_count:])
         kind = route.kind
         if kind == "undeclared":
             measurements = {**measurements.pop("numbers", {}), **measurements}
@@ -158,15 +158,7 @@ class EventReceiver:
             context = self._context_for(pid, *callers) or self._default_context
             context.run(self._execute, route.names[0], measurements, metadata)
         elif kind == "start":
-            header_values = values[-1]
-            headers = {
-                name: value.decode("latin-1")
-                for name, value in zip(
-                    HEADERS, header_values if type(header_values) is list else (), strict=False
-                )
-                if type(value) is bytes
-            }
-            self._start(pid, callers, route, measurements, metadata, headers)
+            self._start(pid, callers, route, measurements, metadata, _parse_headers(values[-1]))
         elif kind == "whole":
             context = self._context_for(pid, *callers) or Context()
             self._emit_completed_span(context, route, measurements, metadata)
@@ -226,7 +218,9 @@ class EventReceiver:
         else:
             metadata[SPAN_CONTEXT] = next(_span_ids)
         # Jobs that a process hands off run concurrently, so they are siblings rather than nested.
-        has_parent = process.leave(route.span) if handed_off else bool(process.span_contexts)
+        has_parent = (
+            process.exclude_as_parent(route.span) if handed_off else bool(process.span_contexts)
+        )
         carrier = {} if has_parent else headers  # a local parent takes precedence over the headers
         time = measurements.get("system_time")
         started_ns = time if type(time) is int else 0
@@ -243,10 +237,10 @@ class EventReceiver:
         with self._telemetry.propagator.extract(headers):
             self._execute(event, *arguments)
 
-    def ended(self, pid: bytes, time: int, reason: BaseException) -> None:
+    def record_crash(self, pid: bytes, time: int, reason: BaseException) -> None:
         """Record that a process crashed while it had open spans.
 
-        Spans that no other process can end fail immediately. `fail_late` handles the rest.
+        Spans that no other process can end fail immediately. `fail_crashed` handles the rest.
 
         Args:
             pid: The encoded pid.
@@ -259,10 +253,10 @@ class EventReceiver:
                 pid, lambda open_span: (open_span.span, open_span.context) not in self._owners
             )
 
-    def fail_late(self, waiting: float) -> None:
-        """Fail the remaining spans of processes that crashed at least `waiting` seconds ago."""
+    def fail_crashed(self, min_age_s: float) -> None:
+        """Fail the remaining spans of processes that crashed at least `min_age_s` seconds ago."""
         for pid, crash in list(self._crashed.items()):
-            if monotonic() - crash.noticed_at >= waiting:
+            if monotonic() - crash.noticed_at >= min_age_s:
                 self._fail(pid, lambda _: True)
                 self._crashed.pop(pid, None)
 
@@ -271,27 +265,28 @@ class EventReceiver:
         process = self.processes[pid]
         if process.drop_epoch != self._drop_epoch:
             return  # the spans may have ended in events that were dropped
-        _, time, reason = self._crashed[pid]
+        crash = self._crashed[pid]
         for open_span in reversed([*filter(lost, process.open)]):
             metadata = {
                 key: value
                 for key, value in open_span.metadata.items()
                 if key in self._failures.get(open_span.span, ())
             }
-            failure = {"kind": "exit", "reason": reason, "stacktrace": StackSummary()}
+            failure = {"kind": "exit", "reason": crash.reason, "stacktrace": StackSummary()}
             metadata |= {SPAN_CONTEXT: open_span.context, **failure}
-            measurements = {"duration": max(time - open_span.started_ns, 0), "system_time": time}
+            duration = max(crash.time_ns - open_span.started_ns, 0)
+            measurements = {"duration": duration, "system_time": crash.time_ns}
             process.context.run(
                 self._execute, f"{open_span.span}.exception", measurements, metadata
             )
             self._close(pid, open_span)
 
-    def _close(self, pid: bytes, operation: OpenSpan) -> None:
+    def _close(self, pid: bytes, open_span: OpenSpan) -> None:
         """Stop tracking a span."""
         process = self.processes[pid]
-        process.open.remove(operation)
-        process.span_contexts.pop((operation.span, operation.context), None)
-        self._owners.pop((operation.span, operation.context), None)
+        process.open.remove(open_span)
+        process.span_contexts.pop((open_span.span, open_span.context), None)
+        self._owners.pop((open_span.span, open_span.context), None)
         if not process.open:
             self.forget(pid)
 
@@ -349,7 +344,8 @@ class EventReceiver:
                 reason.add_note(f"On the node (most recent call last):\n{text}")
         span_context = metadata.get(SPAN_CONTEXT)
         # A span may be ended by another process, even after the one that started it has exited.
-        ending_pid, pid = pid, self._owners.get((route.span, span_context), pid)
+        ending_pid = pid
+        pid = self._owners.get((route.span, span_context), pid)
         process = self.processes.get(pid)
         if process is None:
             metadata.setdefault(SPAN_CONTEXT, None)  # the start event wasn't observed
@@ -386,6 +382,17 @@ class EventReceiver:
             "system_time": measurements.pop("system_time") - duration,
             "monotonic_time": measurements["monotonic_time"] - duration,
         }
-        known = {key: value for key, value in metadata.items() if key in route.at_start}
-        context.run(self._execute, route.names[0], start, known)
+        start_metadata = {key: value for key, value in metadata.items() if key in route.at_start}
+        context.run(self._execute, route.names[0], start, start_metadata)
         context.run(self._execute, route.names[1], measurements, metadata)
+
+
+def _parse_headers(values: Term) -> dict[str, str]:
+    """Return the trace context headers of a start event, which has none without a request."""
+    if type(values) is not list:
+        return {}
+    return {
+        name: value.decode("latin-1")
+        for name, value in zip(HEADERS, values, strict=False)
+        if type(value) is bytes
+    }

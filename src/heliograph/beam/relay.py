@@ -107,7 +107,8 @@ class Relay:
         is_reconnect = self._progress.handled > 0
         reply_to = connection.address, relay_id, connection.relay_name
         role = ABSENT if exporter is None else tuple(exporter)
-        match await connection.call(tap_module, "start", *reply_to, plan.terms, credit, role):
+        events = [instruction.to_term() for instruction in plan.instructions]
+        match await connection.call(tap_module, "start", *reply_to, events, credit, role):
             case ("ok", pid, int(unhandled), int(unexported)):
                 self._pid = pid
                 self._reported_unexported = unhandled + unexported
@@ -158,7 +159,7 @@ class Relay:
         return exited
 
     async def _receive(self, total_dropped: int, message: Term) -> None:
-        if dropped := self._receiver.dropped(total_dropped):
+        if dropped := self._receiver.update_dropped(total_dropped):
             self._report_loss("dropped", dropped)
             self._progress.handled += dropped
         match message:
@@ -174,7 +175,7 @@ class Relay:
     def _handle_batch(self, encoded_events: list[bytes]) -> None:
         unreadable_before = self._receiver.counts["unreadable"]
         for encoded_event in encoded_events:
-            self._receiver.take(encoded_event)
+            self._receiver.receive(encoded_event)
         if unreadable := self._receiver.counts["unreadable"] - unreadable_before:
             self._report_loss("unreadable", unreadable)
         self._progress.handled += len(encoded_events)

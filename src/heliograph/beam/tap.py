@@ -31,9 +31,9 @@ def compiled_tap() -> tuple[str, bytes]:
     would kill the relays of other observers.
     """
     code = files("heliograph.beam").joinpath("heliograph_tap.beam").read_bytes()
-    found = re.search(rb"heliograph_tap_[0-9a-f]{8}", code)
-    assert found is not None, "the bytecode contains the module name"
-    return found[0].decode(), code
+    match = re.search(rb"heliograph_tap_[0-9a-f]{8}", code)
+    assert match is not None, "the bytecode contains the module name"
+    return match.group().decode(), code
 
 
 async def load_tap(connection: BeamConnection) -> str:

@@ -56,7 +56,7 @@ async def _read(connection: BeamConnection, event: str) -> dict[str, Any]:
         without_io: Any = await call("erlang", "statistics", Atom("total_run_queue_lengths"))
         return {"total": total, "cpu": without_io, "io": max(total - without_io, 0)}
     return {
-        f"{each}_{kind}": await call("erlang", "system_info", Atom(f"{each}_{kind}"))
-        for each in _COUNTED_RESOURCES
+        f"{resource}_{kind}": await call("erlang", "system_info", Atom(f"{resource}_{kind}"))
+        for resource in _COUNTED_RESOURCES
         for kind in ("count", "limit")
     }

@@ -23,6 +23,7 @@ from heliograph._util.name_lookup import addresses
 from heliograph.beam.distribution.distribution_protocol import (
     EPMD_PORT,
     TICK,
+    Operation,
     control,
     epmd_request,
     handshake,
@@ -60,6 +61,14 @@ _PACKETS_BEFORE_COOKIE_CHECK: Final = 2
 _SLOW_HANDSHAKE_S: Final = 5.0  # a node aborts the handshake after `net_setuptime`, 7 s by default
 
 
+class _PendingCall:
+    """A call that waits for its response."""
+
+    def __init__(self) -> None:
+        self.done = anyio.Event()
+        self.result: Term = None
+
+
 class Link:
     """An open distribution connection. `run` must be running for it to receive anything.
 
@@ -70,7 +79,7 @@ class Link:
     """
 
     def __init__(
-        self, stream: ByteStream, identity: NodeIdentity, frames: FrameReader, rest: bytes
+        self, stream: ByteStream, identity: NodeIdentity, frames: FrameReader, leftover_bytes: bytes
     ) -> None:
         self.peer: str = identity.peer
         self.ignored: Counter[str] = Counter()
@@ -80,10 +89,10 @@ class Link:
         self._own_pid = identity.pid
         self._reference_ids = count(1)
         self._write_lock = anyio.Lock()
-        self._calls: dict[Reference, tuple[anyio.Event, list[Term]]] = {}
+        self._calls: dict[Reference, _PendingCall] = {}
         self._monitors: dict[Reference, Callable[[Term], None]] = {}
         self.taps: dict[int, RelayCallback] = {}
-        self._leftover_bytes = rest  # bytes that were received along with the last handshake packet
+        self._leftover_bytes = leftover_bytes  # received along with the last handshake packet
         self._idle_timeout_s = _MIN_IDLE_TIMEOUT_S
         self._read_scope = anyio.CancelScope()
 
@@ -138,19 +147,22 @@ class Link:
             UnreachableError: The call timed out.
         """
         reference = self._identity.reference(next(self._reference_ids))
-        done, response = self._calls[reference] = anyio.Event(), []
+        pending = _PendingCall()
+        self._calls[reference] = pending
         call = (Atom("call"), Atom(module), Atom(function), [*arguments], Atom("user"))
         request = (Atom("$gen_call"), (self._own_pid, reference), call)
         try:
-            await self._write(control((6, self._own_pid, Atom(""), Atom("rex")), request))
+            await self._write(
+                control((Operation.REG_SEND, self._own_pid, Atom(""), Atom("rex")), request)
+            )
             with anyio.fail_after(_CALL_TIMEOUT_S):
-                await done.wait()
+                await pending.done.wait()
         except TimeoutError:
             name = f"{module}:{function}/{len(arguments)}"
             raise UnreachableError(f"call to {name} on {self.peer} timed out") from None
         finally:
             del self._calls[reference]
-        match response[0]:
+        match pending.result:
             case ("badrpc", reason):
                 text = format_term(reason, limit=300)
                 raise RemoteCallError(f"{module}:{function} failed on {self.peer}: {text}", reason)
@@ -159,13 +171,13 @@ class Link:
 
     async def send(self, process: Term, message: Term) -> None:
         """Send a message to a process on the node."""
-        await self._write(control((2, Atom(""), process), message))
+        await self._write(control((Operation.SEND, Atom(""), process), message))
 
     async def monitor(self, process: Term, on_exit: Callable[[Term], None]) -> None:
         """Call `on_exit` with the exit reason when a process on the node exits."""
         reference = self._identity.reference(next(self._reference_ids))
         self._monitors[reference] = on_exit
-        await self._write(control((19, self._own_pid, process, reference)))
+        await self._write(control((Operation.MONITOR_P, self._own_pid, process, reference)))
 
     async def _write(self, data: bytes) -> None:
         try:
@@ -188,21 +200,24 @@ class Link:
             raise UnreachableError(f"{self.peer}: {error}") from None
 
         match operation, message:
-            case (2, _, target), (Atom("heliograph"), int(number), int(drops), events) if (
-                target == self._own_pid and number in self.taps
-            ):
-                await self.taps[number](drops, events)
-            case (2, _, target), (Reference() as reference, result) if (
+            case (Operation.SEND, _, target), (
+                Atom("heliograph"),
+                int(relay_id),
+                int(drops),
+                events,
+            ) if target == self._own_pid and relay_id in self.taps:
+                await self.taps[relay_id](drops, events)
+            case (Operation.SEND, _, target), (Reference() as reference, result) if (
                 target == self._own_pid and reference in self._calls
             ):
-                done, response = self._calls[reference]
-                response.append(result)
-                done.set()
-            case (21, _, target, Reference() as reference, reason), None if (
+                pending = self._calls[reference]
+                pending.result = result
+                pending.done.set()
+            case (Operation.MONITOR_P_EXIT, _, target, Reference() as reference, reason), None if (
                 target == self._own_pid and reference in self._monitors
             ):
                 self._monitors.pop(reference)(reason)
-            case (19, _, target, _), None if target == self._own_pid:
+            case (Operation.MONITOR_P, _, target, _), None if target == self._own_pid:
                 pass  # a relay monitors this side to detect a disconnect
             case _:
                 self.ignored["unexpected"] += 1
@@ -255,13 +270,15 @@ async def open_link(
     started = time.monotonic()
     packets: list[bytes] = []
     try:
-        identity, rest = await _perform_handshake(stream, cookie, 2 if tls is None else 4, packets)
+        identity, leftover_bytes = await _perform_handshake(
+            stream, cookie, 2 if tls is None else 4, packets
+        )
         frames = FrameReader(FRAME_LIMIT)
         if identity.peer != node:
             raise RefusedError(
                 f"the node at {host}:{port} is {identity.peer}, not {node}; use its actual name"
             )
-        return Link(stream, identity, frames, rest)
+        return Link(stream, identity, frames, leftover_bytes)
     except BaseException as error:
         await anyio.aclose_forcefully(stream)
         if isinstance(error, BeamError):
@@ -284,12 +301,12 @@ async def open_link(
 async def _open_stream(host: str, port: int, tls: ssl.SSLContext | None = None) -> ByteStream:
     """Try each of the host's addresses in turn, and return the first successful connection."""
     failure = OSError(f"{host} has no address")
-    for *_, found in await addresses(host, port):
+    for *_, (address, *_) in await addresses(host, port):
         try:
             if tls is None:
-                return await anyio.connect_tcp(found[0], port)
+                return await anyio.connect_tcp(address, port)
             return await anyio.connect_tcp(
-                found[0], port, ssl_context=tls, tls_standard_compatible=False, tls_hostname=host
+                address, port, ssl_context=tls, tls_standard_compatible=False, tls_hostname=host
             )
         except ssl.SSLError:
             raise
@@ -326,19 +343,19 @@ async def _look_up_port(name: str, host: str, port: int) -> int:
         ) from None
     except anyio.BrokenResourceError:
         pass
-    found = node_port(response)
-    if found is None:
+    distribution_port = node_port(response)
+    if distribution_port is None:
         raise UnreachableError(f"{epmd} has no node {name!r}; run `epmd -names` to list its nodes")
-    return found
+    return distribution_port
 
 
 async def _perform_handshake(
-    stream: ByteStream, cookie: Cookie, width: int, packets: list[bytes]
+    stream: ByteStream, cookie: Cookie, prefix_size: int, packets: list[bytes]
 ) -> tuple[NodeIdentity, bytes]:
     """Perform the handshake, and return the identity and any bytes received after it.
 
-    Each packet has a length prefix of `width` bytes. Received packets are appended to `packets`, so
-    that the caller can tell at which step a handshake failed.
+    Each packet has a length prefix of `prefix_size` bytes. Received packets are appended to
+    `packets`, so that the caller can tell at which step a handshake failed.
     """
     steps = handshake(socket.gethostname(), cookie, secrets.randbits(32))
     buffer = b""
@@ -346,15 +363,16 @@ async def _perform_handshake(
     try:
         while True:
             if packet:
-                await stream.send(len(packet).to_bytes(width) + packet)
-            while len(buffer) < width or len(buffer) < width + int.from_bytes(buffer[:width]):
+                await stream.send(len(packet).to_bytes(prefix_size) + packet)
+            # An incomplete prefix also yields an end beyond the buffer.
+            while len(buffer) < (end := prefix_size + int.from_bytes(buffer[:prefix_size])):
                 if len(buffer) > _MAX_HANDSHAKE_BYTES:
                     raise UnreachableError(
                         f"the node's handshake exceeds {_MAX_HANDSHAKE_BYTES} bytes"
                     )
                 buffer += await stream.receive()
-            end = width + int.from_bytes(buffer[:width])
-            received, buffer = buffer[width:end], buffer[end:]
+            received = buffer[prefix_size:end]
+            buffer = buffer[end:]
             packets.append(received)
             packet = steps.send(received)
     except StopIteration as finished:

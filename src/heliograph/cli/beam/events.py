@@ -58,7 +58,7 @@ async def _list(
 
     async with open_config(config) as node:
         catalog = await node.catalog({*APPLICATIONS.values(), *catalogs})
-        found = await node.seen(seconds)
+        seen_events = await node.seen(seconds)
         # Dotted names are Ecto query events, of which there is one per repository.
         queries = [name for name in await node.libraries() if "." in name]
     declared = {name: event.catalog for name, event in catalog.events.items()}
@@ -67,21 +67,21 @@ async def _list(
         listed = [
             {
                 "name": name,
-                "handlers": each.handlers,
-                "executed": each.executed,
+                "handlers": counts.handlers,
+                "executed": counts.executed,
                 "catalog": declared.get(name),
             }
-            for name, each in found.items()
+            for name, counts in seen_events.items()
         ]
         output.document({"node": config.name, "events": listed})
         return
     output.table(
         ("event", "handlers", "executed", "catalog"),
         [
-            (name, str(each.handlers), str(each.executed), declared.get(name, ""))
-            for name, each in found.items()
+            (name, str(counts.handlers), str(counts.executed), declared.get(name, ""))
+            for name, counts in seen_events.items()
         ],
     )
-    if not found:
+    if not seen_events:
         executed = f" and emitted no events in {seconds:g} s" if seconds else ""
         output.note(f"{config.name} has no handlers{executed}")

@@ -76,10 +76,12 @@ async def _draft(
 
     async with open_config(config) as node:
         catalog = await node.catalog({*APPLICATIONS.values(), *catalogs})
-        known = {*catalog.events, *await node.libraries()}
-        names, renamed, watched = set[str](), dict[str, str](), set[str]()
+        declared = {*catalog.events, *await node.libraries()}
+        names: set[str] = set()  # the undeclared events that have been discovered
+        renamed: dict[str, str] = {}  # their catalog names, where these differ
+        watched: set[str] = set()  # those that have been sampled
         # A map, such as a request, may contain anything that a client has sent.
-        drafter = Draft(known, sensitive={"map", "any"}, exceptions="text")
+        drafter = Draft(declared, sensitive={"map", "any"}, exceptions="text")
 
         def record_event(
             event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
@@ -90,13 +92,13 @@ async def _draft(
                 # The draft recognizes spans by this key, which not all emitters set.
                 metadata = {SPAN_CONTEXT: None, **metadata}
             # `system_time` is always present, so it says nothing about the event.
-            own_measurements = {
-                key: each for key, each in measurements.items() if key != "system_time"
+            reported_measurements = {
+                key: value for key, value in measurements.items() if key != "system_time"
             }
-            drafter.record(renamed.get(event, event), own_measurements, metadata)
+            drafter.record(renamed.get(event, event), reported_measurements, metadata)
 
         output.note(f"Discovering the events of {config.name}")
-        new = {*await node.seen(_DISCOVERY_WINDOW_S)} - known
+        new = {*await node.seen(_DISCOVERY_WINDOW_S)} - declared
         output.note(f"Watching them for {seconds:g} s")
         clock = asyncio.get_running_loop().time
         end = clock() + seconds
@@ -108,24 +110,21 @@ async def _draft(
                     new = set()
                     while not new and (remaining_s := end - clock()) > 0:
                         try:
-                            new = (
-                                {*await node.seen(min(remaining_s, _DISCOVERY_WINDOW_S))}
-                                - names
-                                - known
-                            )
+                            seen_events = await node.seen(min(remaining_s, _DISCOVERY_WINDOW_S))
+                            new = seen_events.keys() - names - declared
                         except ObserveError:  # too many events; settle for the known ones
                             await asyncio.sleep(remaining_s)
     empty_message = (
         f"heliograph: {config.name} emitted no undeclared events; to list the declared ones, "
         f"run: heliograph beam events {config.name}"
     )
-    seen = {
+    sampled_renames = {
         node_name: catalog_name
         for node_name, catalog_name in renamed.items()
         if node_name in watched
     }
     drafts = {
-        name: f"{_name_mapping_comment(name, seen)}{text}"
+        name: f"{_name_mapping_comment(name, sampled_renames)}{text}"
         for name, text in drafter.catalogs().items()
     }
     write_drafts(drafts, directory, output, empty_message)
@@ -153,17 +152,17 @@ def _events_of(name: str, names: Iterable[str]) -> list[str]:
 
     span, _, last = name.rpartition(".")
     if last in SPAN_EVENTS and f"{span}.start" in names:
-        return [f"{span}.{each}" for each in SPAN_EVENTS]
+        return [f"{span}.{suffix}" for suffix in SPAN_EVENTS]
     return [name]
 
 
 def _name_mapping_comment(catalog: str, renamed: Mapping[str, str]) -> str:
     """Return a YAML comment that maps the node's event names to those in the catalog."""
-    own_names = {catalog, catalog.removeprefix("my_")}
+    prefixes = {catalog, catalog.removeprefix("my_")}
     lines = [
         f"#     {json.dumps(node_name, ensure_ascii=False)}: {catalog_name}\n"
         for node_name, catalog_name in renamed.items()
-        if catalog_name.partition(".")[0] in own_names
+        if catalog_name.partition(".")[0] in prefixes
     ]
     if not lines:
         return ""

@@ -86,16 +86,17 @@ async def _watch(
     _cancel_when_output_closes(task)
     matches = [compile_pattern(pattern).fullmatch for pattern in patterns or ["**"]]
 
-    def selected(name: str) -> bool:
+    def is_selected(name: str) -> bool:
         return any(match(f"{name}.") for match in matches)
 
     async with open_config(config) as node:
         catalog = await node.catalog(catalogs or None)
-        declared = [name for name in catalog.events if name not in catalog.aliases]
-        declared = [*filter(selected, declared)]
-        others = {name for name in await node.seen(0) if selected(name)}
-        others |= {name for name in patterns if not is_glob(name)}
-        others -= catalog.events.keys()
+        declared = [
+            name for name in catalog.events if name not in catalog.aliases and is_selected(name)
+        ]
+        undeclared = {name for name in await node.seen(0) if is_selected(name)}
+        undeclared |= {name for name in patterns if not is_glob(name)}
+        undeclared -= catalog.events.keys()
         discovers = not patterns or any(map(is_glob, patterns))
         handler = (
             JsonLines("/dev/stdout", catalog=catalog)
@@ -106,23 +107,26 @@ async def _watch(
             while True:
                 # No pattern would select everything, so fall back to our own `beam` events.
                 async with node.events(
-                    catalog, *(declared or ["beam.**"]), undeclared=sorted(others), dated=True
+                    catalog, *(declared or ["beam.**"]), undeclared=sorted(undeclared), dated=True
                 ):
-                    output.note(f"Observing {len(declared) + len(others)} events of {node.name}")
+                    event_count = len(declared) + len(undeclared)
+                    output.note(f"Observing {event_count} events of {node.name}")
                     if not discovers:
                         await asyncio.Event().wait()
-                    others |= await _discover_events(node, selected, others | catalog.events.keys())
+                    undeclared |= await _discover_events(
+                        node, is_selected, undeclared | catalog.events.keys()
+                    )
 
 
 async def _discover_events(
-    node: Node, selected: Callable[[str], bool], known: set[str]
+    node: Node, is_selected: Callable[[str], bool], known: set[str]
 ) -> set[str]:
     """Wait until the node emits selected events that are not in `known`, and return them."""
     from heliograph.beam import ObserveError
 
     while True:
         try:
-            if found := {*filter(selected, await node.seen(_DISCOVERY_WINDOW_S))} - known:
-                return found
+            if new_events := {*filter(is_selected, await node.seen(_DISCOVERY_WINDOW_S))} - known:
+                return new_events
         except ObserveError:  # another tracer is active, or there are too many events; retry
             await asyncio.sleep(_DISCOVERY_WINDOW_S)
