@@ -126,6 +126,7 @@ class HttpServer:
 
     @property
     def port(self) -> int | None:
+        """The bound port, or None if the server isn't listening."""
         if self._server is None:
             return None
         port: int = self._server.sockets[0].getsockname()[1]
@@ -148,12 +149,14 @@ class HttpServer:
             else:
                 bind_options = {"host": self._host, "port": self._port}
             self._server = await asyncio.start_server(self._on_connection, **bind_options)
-            close_in_children(self._server, lambda it: [each.fileno() for each in it.sockets])
+            close_in_children(
+                self._server, lambda server: [listener.fileno() for listener in server.sockets]
+            )
         except OSError as error:
             # Strip the address from asyncio's message, because callers add it themselves.
             code = error.errno or 0
-            known = code in errno.errorcode
-            raise OSError(code, os.strerror(code) if known else error.strerror) from error
+            is_system_error = code in errno.errorcode
+            raise OSError(code, os.strerror(code) if is_system_error else error.strerror) from error
 
     async def close(self) -> None:
         """Stop listening, wait up to a second for in-flight responses, and close connections."""
@@ -168,15 +171,16 @@ class HttpServer:
                 loop.remove_reader(listener.fileno())
         await asyncio.sleep(0)
         server.close()
-        for each in self._idle:
-            each.cancel()
+        for task in self._idle:
+            task.cancel()
         if self._tasks:
-            _, late = await asyncio.wait(self._tasks, timeout=_CLOSE_TIMEOUT_S)
-            for each in late:
-                each.cancel()
-            await asyncio.gather(*late, return_exceptions=True)
+            _, unfinished = await asyncio.wait(self._tasks, timeout=_CLOSE_TIMEOUT_S)
+            for task in unfinished:
+                task.cancel()
+            await asyncio.gather(*unfinished, return_exceptions=True)
 
     async def wait_for_clients(self) -> None:
+        """Wait until no connection is open."""
         while self._tasks:
             await asyncio.wait(self._tasks)
 
@@ -265,7 +269,8 @@ class _HttpConnection:
 
     async def handle_request(self, application: Application) -> bool:
         """Handle one request, and return whether the connection can be reused."""
-        self._pending_start, self._sends_body = None, True
+        self._pending_start = None
+        self._sends_body = True
         try:
             request = await self._next_event()
             if not isinstance(request, h11.Request):
@@ -326,8 +331,8 @@ class _HttpConnection:
                     self._http.receive_data(data)
                     event = self._http.next_event()
         except TimeoutError:
-            late = f"the request did not arrive within {_READ_TIMEOUT_S:g} s"
-            raise h11.RemoteProtocolError(late, HTTPStatus.REQUEST_TIMEOUT) from None
+            reason = f"the request did not arrive within {_READ_TIMEOUT_S:g} s"
+            raise h11.RemoteProtocolError(reason, HTTPStatus.REQUEST_TIMEOUT) from None
         return event
 
     # -- ASGI callbacks ---------------------------------------------------------------------------
@@ -349,9 +354,8 @@ class _HttpConnection:
 
     async def _send(self, message: MutableMapping[str, Any]) -> None:
         if message["type"] == "http.response.start":
-            self._pending_start = (
-                message  # deferred, so that an error can replace it until the body starts
-            )
+            # Deferred, so that an error can replace it until the body starts.
+            self._pending_start = message
             return
         events: list[h11.Event] = []
         if self._pending_start is not None:
@@ -367,7 +371,7 @@ class _HttpConnection:
         await self._write(*events)
 
     async def _write(self, *events: h11.Event) -> None:
-        self._writer.write(b"".join(self._http.send(each) or b"" for each in events))
+        self._writer.write(b"".join(self._http.send(event) or b"" for event in events))
         try:
             async with asyncio.timeout(_WRITE_TIMEOUT_S):
                 await self._writer.drain()

@@ -52,7 +52,9 @@ class HealthServer(Endpoint):
         await self.close()
 
     async def _handle(self, scope: Scope, _receive: Receive, send: Send) -> None:
-        path, status, content_type = scope["path"], HTTPStatus.OK, "application/json"
+        path = scope["path"]
+        status = HTTPStatus.OK
+        content_type = "application/json"
         headers = {"Cache-Control": "no-store"}
         body: bytes | Mapping[str, Any]
         if scope["method"] not in {"GET", "HEAD"}:
@@ -67,7 +69,8 @@ class HealthServer(Endpoint):
                 status = HTTPStatus.SERVICE_UNAVAILABLE
         elif path == "/metrics" and self._metrics is not None:
             # Rendering thousands of series is slow, and must not delay the polling of devices.
-            body, content_type = await asyncio.to_thread(self._metrics), _PROMETHEUS_CONTENT_TYPE
+            body = await asyncio.to_thread(self._metrics)
+            content_type = _PROMETHEUS_CONTENT_TYPE
         else:
             status = HTTPStatus.NOT_FOUND
             message = (

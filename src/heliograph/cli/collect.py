@@ -135,28 +135,32 @@ def collect(
     """
     from heliograph.apps.collect.receiver import Receiver
 
-    at_http, at_grpc = _addresses(ctx, http, grpc, free=bool(command))
+    http_address, grpc_address = _addresses(ctx, http, grpc, free=bool(command))
     if validation_requested(ctx, options):
         if web is not None:
             raise click.UsageError("--web and --catalog cannot be used together", ctx)
-        make = partial(Receiver, http=at_http, grpc=at_grpc, origins=allow_origin)
-        run_validation(ctx, output, options, command, make, duration, until_idle)
+        create_receiver = partial(
+            Receiver, http=http_address, grpc=grpc_address, origins=allow_origin
+        )
+        run_validation(ctx, output, options, command, create_receiver, duration, until_idle)
         return
     batches: BatchQueue = queue.SimpleQueue()
     shutdown = _Shutdown(batches, output, keeps_page_open=web is not None and output.rich)
     with (
-        TemporaryDirectory(prefix="heliograph-") as reasons,
+        TemporaryDirectory(prefix="heliograph-") as reasons_directory,
         stop_on_signals(shutdown.on_signal),
         _live_page(web, command, output, _enqueuer(batches)) as put,
         Receiver(
-            put, http=at_http, grpc=at_grpc, origins=allow_origin, waits=web is not None
+            put, http=http_address, grpc=grpc_address, origins=allow_origin, waits=web is not None
         ) as receiver,
     ):
-        session = _CollectSession(output, receiver, Path(reasons))
-        session.begin(grpc, of_command=bool(command))
+        session = _CollectSession(output, receiver, Path(reasons_directory))
+        session.begin(grpc, has_command=bool(command))
         try:
             if command:
-                shutdown.child = start(command, receiver, output, shutdown.on_exit, Path(reasons))
+                shutdown.child = start(
+                    command, receiver, output, shutdown.on_exit, Path(reasons_directory)
+                )
             session.run(batches, duration, until_idle)
         finally:
             failure = shutdown.stop_child()
@@ -165,11 +169,11 @@ def collect(
             receiver.drain(_DRAIN_TIMEOUT_S)
         # This data has been acknowledged to its senders, so print all of it.
         receiver.close()
-        silent = session.end(batches)
+        needs_hint = session.end(batches)
     if failure:
         output.note(failure)
         ctx.exit(ExitCode.FINDINGS)
-    if silent and command:
+    if needs_hint and command:
         output.note(_NO_DATA_HINT.format(shutdown.child))
 
 
@@ -234,18 +238,18 @@ def _addresses(
 
     # A child command gets the port from its environment, so any free port will do.
     any_port = "127.0.0.1:0" if free else None
-    at_http, at_grpc = (
-        _parse_address(ctx, "--http", http or any_port or _DEFAULT_HTTP_ADDRESS, HTTP_PORT),
-        None,
+    http_address = _parse_address(
+        ctx, "--http", http or any_port or _DEFAULT_HTTP_ADDRESS, HTTP_PORT
     )
+    grpc_address = None
     if grpc is not None or find_spec("grpc") is not None:
-        at_grpc = _parse_address(
+        grpc_address = _parse_address(
             ctx, "--grpc", grpc or any_port or _DEFAULT_GRPC_ADDRESS, GRPC_PORT
         )
-    if at_http is None and at_grpc is None:
+    if http_address is None and grpc_address is None:
         msg = "both --http and --grpc are off; turn one on"
         raise click.UsageError(msg, ctx)
-    return at_http, at_grpc
+    return http_address, grpc_address
 
 
 def _parse_address(ctx: click.Context, option: str, text: str, port: int) -> Address | None:
@@ -280,10 +284,10 @@ class _NoDataDiagnosis:
     def print_reasons(self, delay_s: float = _DIAGNOSIS_DELAY_S) -> bool:
         """Print the reasons and return True if a request was handled at least `delay_s` ago."""
         reason_files = [*self._reasons.iterdir()]
-        if not any(time.time() - each.stat().st_mtime >= delay_s for each in reason_files):
+        if not any(time.time() - file.stat().st_mtime >= delay_s for file in reason_files):
             return False
         self._output.note("The service has handled requests, but no spans have arrived.")
-        for reason in sorted({each.read_text("utf-8") for each in reason_files} - {""}):
+        for reason in sorted({file.read_text("utf-8") for file in reason_files} - {""}):
             self._output.note(reason)
         return True
 
@@ -300,8 +304,10 @@ class _CollectSession:
         self._counts: Counter[str] = Counter()
         self._diagnosis: _NoDataDiagnosis | None = _NoDataDiagnosis(reasons, output)
 
-    def begin(self, grpc: str | None, *, of_command: bool) -> None:
-        receiver, note = self._receiver, self._output.note
+    def begin(self, grpc: str | None, *, has_command: bool) -> None:
+        """Announce the listen addresses. `grpc` is the value of that option."""
+        receiver = self._receiver
+        note = self._output.note
         listening = [
             (protocol, address)
             for protocol, address in (("HTTP", receiver.http), ("gRPC", receiver.grpc))
@@ -312,7 +318,7 @@ class _CollectSession:
                 "listening", {protocol.lower(): str(address) for protocol, address in listening}
             )
         where = " and ".join(f"{protocol} at {address}" for protocol, address in listening)
-        if not of_command:  # a child command gets the address from its environment
+        if not has_command:  # a child command gets the address from its environment
             note(f"Listening for OTLP over {where}; press Ctrl-C to stop.")
             if grpc is None and receiver.grpc is None:
                 note('gRPC is off: it needs pip install "heliograph[otel-grpc]"')
@@ -324,8 +330,9 @@ class _CollectSession:
                 )
 
     def run(self, batches: BatchQueue, duration: float | None, until_idle: float | None) -> None:
-        end = None if duration is None else time.monotonic() + duration
-        idle = None
+        """Print batches until the queue yields None or one of the time limits expires."""
+        stop_at = None if duration is None else time.monotonic() + duration
+        idle_at = None
         while True:
             now = time.monotonic()
             if self._diagnosis is not None and (
@@ -334,7 +341,9 @@ class _CollectSession:
                 self._diagnosis = None
             next_poll = None if self._diagnosis is None else now + _DIAGNOSIS_POLL_S
             deadlines = [
-                each for each in (self._viewer.next_due(), end, idle, next_poll) if each is not None
+                deadline
+                for deadline in (self._viewer.next_due(), stop_at, idle_at, next_poll)
+                if deadline is not None
             ]
             try:
                 # On some platforms, a wait without a timeout can't be interrupted.
@@ -346,11 +355,11 @@ class _CollectSession:
                     return
                 now = time.monotonic()
                 self._handle_batch(batch, now)
-                idle = None if until_idle is None else now + until_idle
+                idle_at = None if until_idle is None else now + until_idle
             now = time.monotonic()
             if not self._output.json:
                 self._show(self._viewer.due(now))
-            if any(each is not None and each <= now for each in (end, idle)):
+            if any(deadline is not None and deadline <= now for deadline in (stop_at, idle_at)):
                 return
 
     def end(self, batches: BatchQueue) -> bool:
@@ -396,8 +405,8 @@ class _CollectSession:
         if self._output.json:
             from heliograph.apps.collect.printed_views import json_objects
 
-            for each in json_objects(batch):
-                self._print_object(each.pop("kind"), each)
+            for item in json_objects(batch):
+                self._print_object(item.pop("kind"), item)
         else:
             self._show(self._viewer.add(batch, now))
 

@@ -33,11 +33,11 @@ def completion(ctx: click.Context, shell: str, output: Output) -> None:
 
     It completes commands, options, and the names of catalogs and events.
     """
-    found = get_completion_class(shell)
-    assert found is not None  # click allows no other shell
+    completion_class = get_completion_class(shell)
+    assert completion_class is not None  # click allows no other shell
     root = ctx.find_root().command
-    source = found(root, {}, "heliograph", "_HELIOGRAPH_COMPLETE")
-    script = source.source_template % source.source_vars()
+    completer = completion_class(root, {}, "heliograph", "_HELIOGRAPH_COMPLETE")
+    script = completer.source_template % completer.source_vars()
     if output.json:
         output.document({"shell": shell, "script": script})
     else:

@@ -64,8 +64,8 @@ def _command_path(ctx: click.Context) -> str:
 
 def prepare(ctx: click.Context, arguments: Sequence[str]) -> None:
     """Store an `Output` for errors that occur before the command has parsed its options."""
-    called = next((each for each in arguments if not each.startswith("-")), "")
-    ctx.meta[_OUTPUT_KEY] = Output(called, json="--json" in arguments)
+    command = next((argument for argument in arguments if not argument.startswith("-")), "")
+    ctx.meta[_OUTPUT_KEY] = Output(command, json="--json" in arguments)
 
 
 def output_of(ctx: click.Context, failed: click.Context | None = None) -> Output:
@@ -124,8 +124,8 @@ class Output:
     def failure(self, code: int, messages: Sequence[str]) -> None:
         """Print a one-line JSON error if `--json` is set and no document has been printed."""
         if self.json and not self._printed:
-            about = {"version": JSON_VERSION, "command": self._command, "kind": "error"}
-            payload = {**about, "exit_code": int(code), "errors": list(messages)}
+            header = {"version": JSON_VERSION, "command": self._command, "kind": "error"}
+            payload = {**header, "exit_code": int(code), "errors": list(messages)}
             click.echo(escape_json(_json.dumps(payload, ensure_ascii=False)))
 
     def fail(self, ctx: click.Context, code: ExitCode, *messages: str) -> NoReturn:

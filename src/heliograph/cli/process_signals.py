@@ -49,7 +49,8 @@ class Signals:
         for signum, before in self._previous_handlers.items():
             # Python resets its handlers at shutdown, after which a signal would kill the process.
             signal.signal(signum, signal.SIG_IGN if self._whole_process else before)
-        self._previous_handlers, self._callback = {}, None
+        self._previous_handlers = {}
+        self._callback = None
 
     def _install(self, *signums: signal.Signals) -> None:
         for signum in signums:
@@ -99,7 +100,8 @@ def shutdown_event() -> Iterator[asyncio.Event]:
     """Yield an event that is set on SIGINT or SIGTERM. Requires a running event loop."""
     import asyncio  # imported late, because a gateway must install its handler right at startup
 
-    loop, ended = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    ended = asyncio.Event()
 
     def end(_signum: int, _frame: object) -> None:  # Windows has no `add_signal_handler`
         loop.call_soon_threadsafe(ended.set)

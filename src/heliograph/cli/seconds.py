@@ -22,26 +22,29 @@ class Seconds(click.FloatRange):
     def __init__(
         self, minimum: float = 0.0, *, inclusive: bool = False, below: float | None = None
     ) -> None:
-        maximum, open_end = (_MAX_SECONDS, False) if below is None else (below, True)
-        super().__init__(min=minimum, max=maximum, min_open=not inclusive, max_open=open_end)
+        maximum = _MAX_SECONDS if below is None else below
+        super().__init__(
+            min=minimum, max=maximum, min_open=not inclusive, max_open=below is not None
+        )
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        minimum, maximum = float(self.min or 0), float(self.max or _MAX_SECONDS)
+        minimum = float(self.min or 0)
+        maximum = float(self.max or _MAX_SECONDS)
         try:
-            found = float(value)
+            seconds = float(value)
         except ValueError:
-            found = math.nan
-        if math.isnan(found):
+            seconds = math.nan
+        if math.isnan(seconds):
             self.fail(f"{value!r} is not a number of seconds; write one such as 5", param, ctx)
-        if found < minimum or (self.min_open and found == minimum):
+        if seconds < minimum or (self.min_open and seconds == minimum):
             bound = "more than" if self.min_open else "at least"
             self.fail(f"{value} s is too short; use {bound} {minimum:g} s", param, ctx)
-        if found > maximum or (self.max_open and found == maximum):
+        if seconds > maximum or (self.max_open and seconds == maximum):
             bound = "less than" if self.max_open else "at most"
             self.fail(f"{value} s is too long; use {bound} {maximum:g} s", param, ctx)
-        return found
+        return seconds
 
     def _describe_range(self) -> str:
         """Describe the range in `--help`, omitting bounds that users are unlikely to hit."""

@@ -59,8 +59,8 @@ def decompress_body(body: bytes, encoding: str | None, limit: int = MAX_BODY) ->
         return body
     bits = _WINDOW_BITS.get(name)
     if bits is None:
-        known = ", ".join(_WINDOW_BITS)
-        message = f"Content-Encoding {name[:40]!r} is unknown; {known} are known"
+        supported = ", ".join(_WINDOW_BITS)
+        message = f"Content-Encoding {name[:40]!r} is unknown; {supported} are known"
         raise BodyError(415, message)
     parts: list[bytes] = []
     remaining = limit

@@ -114,8 +114,8 @@ def decode(signal: Signal, body: bytes, encoding: Encoding) -> Batch:
             spans=tuple(_convert_items(request.resource_spans, "scope_spans", "spans", _span))
         )
     if signal == "metrics":
-        found = _convert_items(request.resource_metrics, "scope_metrics", "metrics", _metric)
-        return Batch(metrics=tuple(each for each in found if each is not None))
+        metrics = _convert_items(request.resource_metrics, "scope_metrics", "metrics", _metric)
+        return Batch(metrics=tuple(metric for metric in metrics if metric is not None))
     return Batch(
         logs=tuple(_convert_items(request.resource_logs, "scope_logs", "log_records", _log))
     )
@@ -156,15 +156,20 @@ def _to_protobuf_json(document: Any) -> dict[str, Any]:
 
 
 def _convert_items(
-    groups: Iterable[Any], parts: str, items: str, make: Callable[[Source, Any], Item]
+    resource_groups: Iterable[Any],
+    scopes_field: str,
+    items_field: str,
+    convert: Callable[[Source, Any], Item],
 ) -> Iterator[Item]:
     """Convert each item of a request. All signals are nested as resource, scope and item."""
-    for group in groups:
-        resource = _attributes(group.resource.attributes)
-        for part in getattr(group, parts):
-            source = _source(resource, group.schema_url, part.scope, part.schema_url)
-            for item in getattr(part, items):
-                yield make(source, item)
+    for resource_group in resource_groups:
+        resource = _attributes(resource_group.resource.attributes)
+        for scope_group in getattr(resource_group, scopes_field):
+            source = _source(
+                resource, resource_group.schema_url, scope_group.scope, scope_group.schema_url
+            )
+            for item in getattr(scope_group, items_field):
+                yield convert(source, item)
 
 
 def _span(source: Source, span: trace_pb2.Span) -> Span:
@@ -225,7 +230,7 @@ def _point(kind: MetricKind, point: Any) -> Point:
         )
     common["count"] = point.count
     if kind == "summary":
-        quantiles = tuple((each.quantile, each.value) for each in point.quantile_values)
+        quantiles = tuple((entry.quantile, entry.value) for entry in point.quantile_values)
         return SummaryPoint(sum=point.sum, quantiles=quantiles, **common)
     for name in ("sum", "min", "max"):
         common[name] = getattr(point, name) if point.HasField(name) else None
@@ -282,16 +287,16 @@ def _value(value: common_pb2.AnyValue) -> Value:
     if value_field is None:
         return None
     if value_field == "array_value":
-        return [_value(each) for each in value.array_value.values]
+        return [_value(element) for element in value.array_value.values]
     if value_field == "kvlist_value":
         return {pair.key: _value(pair.value) for pair in value.kvlist_value.values}
-    found: str | bool | int | float | bytes = getattr(value, value_field)
-    return found
+    scalar: str | bool | int | float | bytes = getattr(value, value_field)
+    return scalar
 
 
-def _id(octets: bytes) -> str | None:
+def _id(raw_id: bytes) -> str | None:
     """Return an ID in hexadecimal, or None if it is empty or all zeros."""
-    return octets.hex() if any(octets) else None
+    return raw_id.hex() if any(raw_id) else None
 
 
 def _enum_name(names: Sequence[Name], number: int) -> Name:

@@ -45,8 +45,8 @@ class Origins:
     Source: the Fetch standard, "CORS protocol", https://fetch.spec.whatwg.org/#http-cors-protocol.
     """
 
-    def __init__(self, named: Iterable[str] = ()) -> None:
-        self._allowed = {_normalize_origin(each) for each in named}
+    def __init__(self, allowed_origins: Iterable[str] = ()) -> None:
+        self._allowed = {_normalize_origin(origin) for origin in allowed_origins}
 
     def allow(self, origin: str) -> bool:
         if "*" in self._allowed or origin.lower() in self._allowed:
@@ -62,21 +62,21 @@ class Origins:
         origin = request_headers.get(b"origin")
         if origin is None or not self.allow(origin):
             return {}
-        found = {
+        cors_headers = {
             "Access-Control-Allow-Origin": origin,
             # `navigator.sendBeacon`, which older exporters use, always sends cookies.
             "Access-Control-Allow-Credentials": "true",
             "Vary": "Origin",
         }
         if b"access-control-request-method" in request_headers:
-            found |= {
+            cors_headers |= {
                 "Access-Control-Allow-Methods": "POST",
                 "Access-Control-Allow-Headers": request_headers.get(
                     b"access-control-request-headers", ""
                 ),
                 "Access-Control-Max-Age": _PREFLIGHT_MAX_AGE_S,
             }
-        return found
+        return cors_headers
 
 
 def _normalize_origin(origin: str) -> str:
@@ -177,13 +177,13 @@ class OtlpHttpServer:
 
     async def _handle_request(self, scope: Scope, receive: Receive, send: Send) -> None:
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}
-        allowed = self._origins.headers(headers)
-        if allowed and _PREFLIGHT_HEADER in headers:
-            await respond(send, HTTPStatus.NO_CONTENT, allowed, b"")
+        cors_headers = self._origins.headers(headers)
+        if cors_headers and _PREFLIGHT_HEADER in headers:
+            await respond(send, HTTPStatus.NO_CONTENT, cors_headers, b"")
             return
-        kind = headers.get(b"content-type", "").partition(";")[0].strip().lower()
-        encoding = _ENCODINGS.get(kind)
-        requested = f"{scope['method']} {scope['path'][:80]}"
+        media_type = headers.get(b"content-type", "").partition(";")[0].strip().lower()
+        encoding = _ENCODINGS.get(media_type)
+        request_line = f"{scope['method']} {scope['path'][:80]}"
         try:
             body = await read_body(receive, headers.get(b"content-length"), self._intake.limit)
             if _PREFLIGHT_HEADER in headers:
@@ -200,14 +200,14 @@ class OtlpHttpServer:
             if encoding is None:
                 types = " or ".join(_ENCODINGS)
                 raise BodyError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, f"Content-Type must be {types}")
-            coding = headers.get(b"content-encoding")
-            if self._may_block or coding or len(body) > _MAX_INLINE_BYTES:
+            compression = headers.get(b"content-encoding")
+            if self._may_block or compression or len(body) > _MAX_INLINE_BYTES:
                 # Use a thread so that slow or blocking work does not stall other connections.
-                await asyncio.to_thread(self._process_body, signal, body, encoding, coding)
+                await asyncio.to_thread(self._process_body, signal, body, encoding, compression)
             else:
                 self._intake.take(signal, body, encoding)
         except TruncatedBodyError as error:
-            self._intake.refuse(error.status, requested, str(error), cut_off=True)
+            self._intake.refuse(error.status, request_line, str(error), cut_off=True)
             return
         except BodyError as error:
             status, message = error.status, str(error)
@@ -216,16 +216,18 @@ class OtlpHttpServer:
         except BusyError:
             status, message = HTTPStatus.SERVICE_UNAVAILABLE, "busy; try again"
         else:
-            about = {"Content-Type": _CONTENT_TYPES[encoding], **allowed}
-            await respond(send, HTTPStatus.OK, about, success_response_body(signal, encoding))
+            response_headers = {"Content-Type": _CONTENT_TYPES[encoding], **cors_headers}
+            await respond(
+                send, HTTPStatus.OK, response_headers, success_response_body(signal, encoding)
+            )
             return
-        self._intake.refuse(status, requested, message)
-        await _send_error(send, status, message, encoding, allowed)
+        self._intake.refuse(status, request_line, message)
+        await _send_error(send, status, message, encoding, cors_headers)
 
     def _process_body(
-        self, signal: Signal, body: bytes, encoding: Encoding, coding: str | None
+        self, signal: Signal, body: bytes, encoding: Encoding, compression: str | None
     ) -> None:
-        self._intake.take(signal, decompress_body(body, coding, self._intake.limit), encoding)
+        self._intake.take(signal, decompress_body(body, compression, self._intake.limit), encoding)
 
     async def _proxy_grpc(
         self, preface: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
@@ -260,7 +262,11 @@ async def _copy(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> N
 
 
 async def _send_error(
-    send: Send, status: int, message: str, encoding: Encoding | None, allowed: Mapping[str, str]
+    send: Send,
+    status: int,
+    message: str,
+    encoding: Encoding | None,
+    cors_headers: Mapping[str, str],
 ) -> None:
     code = UNAVAILABLE if status == HTTPStatus.SERVICE_UNAVAILABLE else INVALID_ARGUMENT
     if encoding == "protobuf":
@@ -269,8 +275,8 @@ async def _send_error(
         body = json.dumps({"code": code, "message": message}).encode()
     else:
         body = f"{message}\n".encode()
-    about = _CONTENT_TYPES[encoding] if encoding else "text/plain; charset=utf-8"
-    headers = {"Content-Type": about, **allowed}
+    content_type = _CONTENT_TYPES[encoding] if encoding else "text/plain; charset=utf-8"
+    headers = {"Content-Type": content_type, **cors_headers}
     if status == HTTPStatus.SERVICE_UNAVAILABLE:
         headers["Retry-After"] = "1"
     if status == HTTPStatus.METHOD_NOT_ALLOWED:

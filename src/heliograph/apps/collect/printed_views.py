@@ -51,8 +51,8 @@ class Viewer:
         self._delays = delays or FlushDelays()
         self._traces = Traces(self._delays, capacity)
         self._capacity = capacity
-        self._series: dict[Hashable, tuple[Metric, Point]] = {}
-        self._first = self._last = 0.0
+        self._pending_points: dict[Hashable, tuple[Metric, Point]] = {}
+        self._first_arrival = self._last_arrival = 0.0
 
     def add(self, batch: Batch, now: float) -> list[View]:
         """Add a batch and return the views to print immediately."""
@@ -63,38 +63,45 @@ class Viewer:
             self._traces.add(span, now)
         views: list[View] = []
         for key, (metric, point) in zip(keys, _points(batch), strict=True):
-            if not self._series:
-                self._first = now
-            self._last = now
-            self._series[key] = (metric, point)
-            if len(self._series) >= self._capacity:
-                views.extend(self._rows())
+            if not self._pending_points:
+                self._first_arrival = now
+            self._last_arrival = now
+            self._pending_points[key] = (metric, point)
+            if len(self._pending_points) >= self._capacity:
+                views.extend(self._flush_tables())
         if batch.logs:
             views.append(LineBlock(tuple(log_line(log) for log in batch.logs)))
         return views
 
     def due(self, now: float) -> list[View]:
-        views: list[View] = [LineBlock(tuple(trace_lines(each))) for each in self._traces.due(now)]
-        if self._series and self._deadline() <= now:
-            views.extend(self._rows())
+        """Return the buffered views whose deadline has passed."""
+        views: list[View] = [
+            LineBlock(tuple(trace_lines(trace))) for trace in self._traces.due(now)
+        ]
+        if self._pending_points and self._deadline() <= now:
+            views.extend(self._flush_tables())
         return views
 
     def rest(self) -> list[View]:
+        """Return all buffered views, regardless of their deadline."""
         traces = self._traces.rest()
-        return [*(LineBlock(tuple(trace_lines(each))) for each in traces), *self._rows()]
+        return [*(LineBlock(tuple(trace_lines(trace))) for trace in traces), *self._flush_tables()]
 
     def next_due(self) -> float | None:
-        deadlines = [self._traces.next_due(), self._deadline() if self._series else None]
-        return min((each for each in deadlines if each is not None), default=None)
+        """Return when the next view is due, or None if nothing is buffered."""
+        deadlines = [self._traces.next_due(), self._deadline() if self._pending_points else None]
+        return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def _deadline(self) -> float:
-        return min(self._last + self._delays.quiet, self._first + self._delays.max_delay_s)
+        return min(
+            self._last_arrival + self._delays.quiet, self._first_arrival + self._delays.max_delay_s
+        )
 
-    def _rows(self) -> Iterator[MetricsTable]:
+    def _flush_tables(self) -> Iterator[MetricsTable]:
         by_service: dict[str, list[tuple[str, ...]]] = {}
-        for metric, point in self._series.values():
+        for metric, point in self._pending_points.values():
             by_service.setdefault(metric.source.service, []).append(metric_row(metric, point))
-        self._series.clear()
+        self._pending_points.clear()
         for service, rows in sorted(by_service.items()):
             yield MetricsTable(service, tuple(sorted(rows)))
 
@@ -129,27 +136,27 @@ def json_objects(batch: Batch) -> Iterator[dict[str, Any]]:
 
 
 def _fields(data: Any) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     for name in data.__slots__:
         if name == "kind":  # the key `kind` is reserved for the object's type
-            found[f"{type(data).__name__.lower()}_kind"] = data.kind
+            fields[f"{type(data).__name__.lower()}_kind"] = data.kind
         elif name not in {"source", "points"}:
-            found[name] = _to_json(getattr(data, name))
+            fields[name] = _to_json(getattr(data, name))
         if name == "end":
-            found["duration"] = data.duration
-    return found
+            fields["duration"] = data.duration
+    return fields
 
 
 def _point(point: Point) -> dict[str, Any]:
-    found = _fields(point)
+    fields = _fields(point)
     if isinstance(point, ExponentialPoint):
         for side in ("positive", "negative"):
-            found[side] = {"offset": found.pop(f"{side}_offset"), "bucket_counts": found[side]}
+            fields[side] = {"offset": fields.pop(f"{side}_offset"), "bucket_counts": fields[side]}
     elif isinstance(point, SummaryPoint):
-        found["quantiles"] = [
-            {"quantile": share, "value": value} for share, value in found["quantiles"]
+        fields["quantiles"] = [
+            {"quantile": share, "value": value} for share, value in fields["quantiles"]
         ]
-    return found
+    return fields
 
 
 def _source(source: Source) -> dict[str, Any]:
@@ -161,11 +168,13 @@ def _to_json(value: Any) -> Any:
     if isinstance(value, bytes):
         return value.hex()
     if isinstance(value, float) and not math.isfinite(value):
-        return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+        if math.isnan(value):
+            return "NaN"
+        return "Infinity" if value > 0 else "-Infinity"
     if isinstance(value, list | tuple):
-        return [_to_json(each) for each in value]
+        return [_to_json(item) for item in value]
     if isinstance(value, SpanEvent | SpanLink):
         return _fields(value)
-    return (
-        {key: _to_json(each) for key, each in value.items()} if isinstance(value, dict) else value
-    )
+    if isinstance(value, dict):
+        return {key: _to_json(item) for key, item in value.items()}
+    return value

@@ -50,8 +50,8 @@ class _TraceState:
     unshown: set[str] = field(default_factory=set)
     shown: bool = False
     has_root: bool = False
-    first: float = 0.0
-    last: float = 0.0
+    first_arrival: float = 0.0
+    last_arrival: float = 0.0
 
 
 class Traces:
@@ -63,41 +63,42 @@ class Traces:
     def __init__(self, delays: FlushDelays | None = None, capacity: int = 20_000) -> None:
         self._delays = delays or FlushDelays()
         self._capacity = capacity
-        self._count = 0
-        self._known: OrderedDict[str, _TraceState] = OrderedDict()
+        self._span_count = 0
+        self._states: OrderedDict[str, _TraceState] = OrderedDict()
         self._pending: dict[str, _TraceState] = {}
         self._evicted: list[Trace] = []
 
     def add(self, span: Span, now: float) -> None:
         trace_id = span.trace_id
-        known = self._known.setdefault(trace_id, _TraceState())
-        self._known.move_to_end(trace_id)
-        if not known.unshown:
-            known.first = now
-            self._pending[trace_id] = known
-        self._count += span.span_id not in known.spans
-        known.spans[span.span_id] = span
-        known.unshown.add(span.span_id)
-        known.last = now
-        known.has_root = known.has_root or span.parent_id is None
-        while self._count > self._capacity:
-            oldest_id, oldest = self._known.popitem(last=False)
-            self._count -= len(oldest.spans)
+        state = self._states.setdefault(trace_id, _TraceState())
+        self._states.move_to_end(trace_id)
+        if not state.unshown:
+            state.first_arrival = now
+            self._pending[trace_id] = state
+        if span.span_id not in state.spans:
+            self._span_count += 1
+        state.spans[span.span_id] = span
+        state.unshown.add(span.span_id)
+        state.last_arrival = now
+        state.has_root = state.has_root or span.parent_id is None
+        while self._span_count > self._capacity:
+            oldest_id, oldest = self._states.popitem(last=False)
+            self._span_count -= len(oldest.spans)
             if self._pending.pop(oldest_id, None) is not None:
                 self._evicted.append(_mark_shown(oldest_id, oldest))
 
     def due(self, now: float) -> list[Trace]:
         ready, self._evicted = self._evicted, []
-        for trace_id, known in list(self._pending.items()):
-            if self._deadline(known) <= now:
+        for trace_id, state in list(self._pending.items()):
+            if self._deadline(state) <= now:
                 del self._pending[trace_id]
-                ready.append(_mark_shown(trace_id, known))
+                ready.append(_mark_shown(trace_id, state))
         return ready
 
     def rest(self) -> list[Trace]:
         """Return all traces that have not been shown yet, regardless of their deadline."""
         ready, self._evicted = self._evicted, []
-        ready += [_mark_shown(trace_id, known) for trace_id, known in self._pending.items()]
+        ready += [_mark_shown(trace_id, state) for trace_id, state in self._pending.items()]
         self._pending.clear()
         return ready
 
@@ -107,17 +108,17 @@ class Traces:
             return float("-inf")
         return min(map(self._deadline, self._pending.values()), default=None)
 
-    def _deadline(self, known: _TraceState) -> float:
+    def _deadline(self, state: _TraceState) -> float:
         delays = self._delays
-        wait = delays.quiet if known.has_root else delays.rootless_idle_s
-        return min(known.last + wait, known.first + delays.max_delay_s)
+        wait = delays.quiet if state.has_root else delays.rootless_idle_s
+        return min(state.last_arrival + wait, state.first_arrival + delays.max_delay_s)
 
 
-def _mark_shown(trace_id: str, known: _TraceState) -> Trace:
-    late = frozenset(known.unshown) if known.shown else frozenset()
-    known.unshown.clear()
-    known.shown = True
-    return Trace(trace_id, tuple(known.spans.values()), late)
+def _mark_shown(trace_id: str, state: _TraceState) -> Trace:
+    late = frozenset(state.unshown) if state.shown else frozenset()
+    state.unshown.clear()
+    state.shown = True
+    return Trace(trace_id, tuple(state.spans.values()), late)
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,21 +137,21 @@ def branches(spans: Iterable[Span]) -> list[Branch]:
 
     Each span appears exactly once. If parent IDs form a cycle, its earliest span becomes a root.
     """
-    known = {span.span_id: span for span in spans}
-    ordered = sorted(known.values(), key=lambda span: (span.start, -span.end))
+    by_id = {span.span_id: span for span in spans}
+    ordered = sorted(by_id.values(), key=lambda span: (span.start, -span.end))
     children: dict[str, list[Span]] = {}
     roots: list[Span] = []
     for span in ordered:
-        if span.parent_id in known and span.parent_id != span.span_id:
+        if span.parent_id in by_id and span.parent_id != span.span_id:
             children.setdefault(str(span.parent_id), []).append(span)
         else:
             roots.append(span)
     seen: set[str] = set()
-    found = list(_walk(roots, children, seen))
+    rows = list(_walk(roots, children, seen))
     for span in ordered:
         if span.span_id not in seen:
-            found.extend(_walk([span], children, seen))
-    return found
+            rows.extend(_walk([span], children, seen))
+    return rows
 
 
 def _walk(
@@ -161,16 +162,16 @@ def _walk(
         stack = [(root, "", "")]
         seen.add(root.span_id)
         while stack:
-            span, guide, below = stack.pop()
+            span, guide, child_prefix = stack.pop()
             # A top-level span with a parent ID is an orphan or part of a cycle.
             yield Branch(span, guide, is_orphan=not guide and span.parent_id is not None)
-            following = [
-                each for each in children.get(span.span_id, ()) if each.span_id not in seen
+            unseen_children = [
+                child for child in children.get(span.span_id, ()) if child.span_id not in seen
             ]
-            seen.update(each.span_id for each in following)
-            for number, child in enumerate(reversed(following)):
-                connector, continuation = ("└─ ", "   ") if number == 0 else ("├─ ", "│  ")
-                if len(below) >= _MAX_INDENT_CHARS:
+            seen.update(child.span_id for child in unseen_children)
+            for index, child in enumerate(reversed(unseen_children)):
+                connector, continuation = ("└─ ", "   ") if index == 0 else ("├─ ", "│  ")
+                if len(child_prefix) >= _MAX_INDENT_CHARS:
                     # The dotted connector marks a child that is not indented any further.
                     connector, continuation = "└┄ ", ""
-                stack.append((child, below + connector, below + continuation))
+                stack.append((child, child_prefix + connector, child_prefix + continuation))
