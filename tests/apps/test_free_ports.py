@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Ports that stay free for those who are told of them."""
+"""Port reservations for subprocesses."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from heliograph.apps.free_ports import reserve_ports
 
 
-def test_whoever_is_told_gets_it_again_and_again() -> None:
+def test_reserved_port_can_be_bound_repeatedly() -> None:
     with reserve_ports(2) as (port, other):
         assert port != other
         for _ in range(2):

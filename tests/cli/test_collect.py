@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph collect` as a process: told where to listen, sent to, and ended."""
+"""`heliograph collect` as a process: its addresses, output and shutdown."""
 
 from __future__ import annotations
 
@@ -29,34 +29,32 @@ from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, 
 from tests.support.processes import clean_environment, run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
-ANYWHERE = ("--http", "127.0.0.1:0", "--grpc", "127.0.0.1:0")
+FREE_PORTS = ("--http", "127.0.0.1:0", "--grpc", "127.0.0.1:0")
 PATHS = {"/v1/traces": traces_request, "/v1/metrics": metrics_request, "/v1/logs": logs_request}
 
 
-class Collector:
-    """The command, running."""
+class CollectProcess:
+    """A running `heliograph collect`."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
 
-    def read(self) -> str:
-        """The next line of data."""
+    def read_stdout(self) -> str:
         assert self.process.stdout is not None
         return self.process.stdout.readline()
 
-    def said(self) -> str:
-        """The next line about it."""
+    def read_stderr(self) -> str:
         assert self.process.stderr is not None
         return self.process.stderr.readline()
 
-    def end(self, number: int = signal.SIGINT) -> tuple[str, str]:
-        """Interrupt it; the rest of what it printed."""
+    def stop(self, number: int = signal.SIGINT) -> tuple[str, str]:
+        """Send a signal, and return the remaining standard output and standard error."""
         self.process.send_signal(number)
         return self.process.communicate(timeout=WAIT_TIMEOUT_S)
 
 
 @contextmanager
-def collecting(*options: str, **variables: str) -> Iterator[Collector]:
+def collecting(*options: str, **variables: str) -> Iterator[CollectProcess]:
     with subprocess.Popen(
         [sys.executable, "-m", "heliograph", "collect", *options],
         stdout=subprocess.PIPE,
@@ -65,14 +63,14 @@ def collecting(*options: str, **variables: str) -> Iterator[Collector]:
         env=clean_environment(**variables),
     ) as process:
         try:
-            yield Collector(process)
+            yield CollectProcess(process)
         finally:
             process.kill()
 
 
-def addresses(talk: str) -> tuple[str, str]:
-    """Where it says that it listens."""
-    words = talk.split()
+def addresses(stderr: str) -> tuple[str, str]:
+    """Return the HTTP and gRPC addresses in the startup message."""
+    words = stderr.split()
     return words[words.index("HTTP") + 2], words[words.index("gRPC") + 2].rstrip(";")
 
 
@@ -85,25 +83,27 @@ def send(address: str, path: str = "/v1/traces", body: bytes | None = None) -> i
 
 @pytest.mark.thorough
 def test_received_data_is_printed_and_summarized() -> None:
-    with collecting(*ANYWHERE) as collector:
-        http, at_grpc = addresses(collector.said())
+    with collecting(*FREE_PORTS) as collector:
+        http, grpc_address = addresses(collector.read_stderr())
         send(http, "/v1/logs")
-        assert "WARN   shop.order.placed  placed  count=3  trace 0af76519\n" in collector.read()
-        with grpc.insecure_channel(at_grpc) as channel:
+        assert (
+            "WARN   shop.order.placed  placed  count=3  trace 0af76519\n" in collector.read_stdout()
+        )
+        with grpc.insecure_channel(grpc_address) as channel:
             export: Any = channel.unary_unary(
                 "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
             )
             export(traces_request().SerializeToString(), timeout=WAIT_TIMEOUT_S)
-        assert collector.read() == f"trace {TRACE_ID}  shop  1 span  4.00 µs\n"
-        assert "checkout  4.00 µs  ━━━━━━━━━━━━  server  error: no money" in collector.read()
+        assert collector.read_stdout() == f"trace {TRACE_ID}  shop  1 span  4.00 µs\n"
+        assert "checkout  4.00 µs  ━━━━━━━━━━━━  server  error: no money" in collector.read_stdout()
         send(http, "/v1/metrics")
-        assert collector.read().startswith("exponential\t\tcount 0\t")
-        rows = [collector.read() for _ in range(4)]
+        assert collector.read_stdout().startswith("exponential\t\tcount 0\t")
+        rows = [collector.read_stdout() for _ in range(4)]
         send(http, body=b"\xff")
-        _, talk = collector.end()
+        _, stderr = collector.stop()
 
     assert [row.partition("\t")[0] for row in rows] == ["gauge", "histogram", "sum", "summary"]
-    summary, last = talk.splitlines()
+    summary, last = stderr.splitlines()
     assert summary == (
         "Received 1 span, 8 metric points, 1 log record, 1 request refused (1 with 400)."
     )
@@ -113,20 +113,20 @@ def test_received_data_is_printed_and_summarized() -> None:
 
 @pytest.mark.thorough
 def test_received_data_also_appears_on_the_page() -> None:
-    with collecting(*ANYWHERE, "--web", "127.0.0.1:0") as collector:
-        page = collector.said().split()[-1]
-        http, _ = addresses(collector.said())
+    with collecting(*FREE_PORTS, "--web", "127.0.0.1:0") as collector:
+        page = collector.read_stderr().split()[-1]
+        http, _ = addresses(collector.read_stderr())
         assert send(http) == 200
         items = json.loads(http_get(f"{page}latest"))["items"]
-        assert [each["id"] for topic, _, each in items if topic == "trace"] == [TRACE_ID]
-        assert TRACE_ID[:8] in collector.end()[0]
+        assert [item["id"] for topic, _, item in items if topic == "trace"] == [TRACE_ID]
+        assert TRACE_ID[:8] in collector.stop()[0]
 
 
-def test_a_page_that_cannot_be_served_is_an_error(run_cli: RunCli) -> None:
-    wrong = run_cli("collect", "--web", "127.0.0.1:70000", *ANYWHERE)
-    assert wrong.exit_code == ExitCode.USAGE
+def test_invalid_web_option_is_a_usage_error(run_cli: RunCli) -> None:
+    invalid = run_cli("collect", "--web", "127.0.0.1:70000", *FREE_PORTS)
+    assert invalid.exit_code == ExitCode.USAGE
     assert "Invalid value for --web: invalid address '127.0.0.1:70000'" in " ".join(
-        wrong.stderr.split()
+        invalid.stderr.split()
     )
     both = run_cli("collect", "--web", "127.0.0.1:0", "--catalog", "heliograph")
     assert both.exit_code == ExitCode.USAGE
@@ -134,15 +134,15 @@ def test_a_page_that_cannot_be_served_is_an_error(run_cli: RunCli) -> None:
 
 
 @pytest.mark.thorough
-def test_metrics_of_a_service_stand_below_its_name() -> None:
+def test_metrics_are_headed_by_the_escaped_service_name() -> None:
     request = metrics_request()
     group = request.resource_metrics[0]
     group.resource.attributes.add(key="service.name").value.string_value = "shop\x1b[2J"
-    with collecting(*ANYWHERE, FORCE_COLOR="1", NO_COLOR="1", COLUMNS="120") as collector:
-        http, _ = addresses(collector.said())
+    with collecting(*FREE_PORTS, FORCE_COLOR="1", NO_COLOR="1", COLUMNS="120") as collector:
+        http, _ = addresses(collector.read_stderr())
         send(http, "/v1/metrics", request.SerializeToString())
         send(http)
-        shown, _ = collector.end()
+        shown, _ = collector.stop()
 
     assert 'metrics  \x1b[0m"shop\\u001b[2J"' in shown
     assert "  gauge " in shown
@@ -161,10 +161,10 @@ def many_logs(count: int) -> bytes:
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_acknowledged_data_is_printed_before_exit(number: int) -> None:
-    with collecting(*ANYWHERE, "--json") as collector:
-        address = json.loads(collector.read())["http"]
+    with collecting(*FREE_PORTS, "--json") as collector:
+        address = json.loads(collector.read_stdout())["http"]
         assert [send(address, "/v1/logs", many_logs(10_000)) for _ in range(3)] == [200] * 3
-        collector.read()  # it is showing the first of them
+        collector.read_stdout()  # the first batch is being printed
         collector.process.send_signal(number)
         assert collector.process.stdout is not None
         *logs, summary = [json.loads(line) for line in collector.process.stdout]
@@ -175,26 +175,26 @@ def test_acknowledged_data_is_printed_before_exit(number: int) -> None:
 
 
 @pytest.mark.thorough
-def test_a_second_interrupt_ends_it_at_once() -> None:
-    with collecting(*ANYWHERE, "--json") as collector:
-        address = json.loads(collector.read())["http"]
+def test_second_interrupt_exits_immediately() -> None:
+    with collecting(*FREE_PORTS, "--json") as collector:
+        address = json.loads(collector.read_stdout())["http"]
         send(address, "/v1/logs", many_logs(10_000))
-        # Nothing reads on: the command waits for room in the pipe.
+        # Nobody reads the output, so the command blocks on the full pipe.
         collector.process.send_signal(signal.SIGINT)
         while collector.process.poll() is None:
             collector.process.send_signal(signal.SIGINT)
 
-    # A third one may come when the interpreter is ending.
+    # A third signal may arrive while the interpreter is shutting down.
     assert collector.process.returncode in {ExitCode.INTERRUPTED, -signal.SIGINT}
 
 
 @pytest.mark.thorough
-def test_in_a_narrow_terminal_no_line_is_broken() -> None:
-    with collecting(*ANYWHERE, FORCE_COLOR="1", NO_COLOR="1", COLUMNS="80") as collector:
-        http, _ = addresses(collector.said())
+def test_lines_fit_a_narrow_terminal() -> None:
+    with collecting(*FREE_PORTS, FORCE_COLOR="1", NO_COLOR="1", COLUMNS="80") as collector:
+        http, _ = addresses(collector.read_stderr())
         for path in PATHS:
             send(http, path)
-        shown, _ = collector.end()
+        shown, _ = collector.stop()
 
     lines = re.sub(r"\x1b\[[0-9;]*m", "", shown).splitlines()
     assert max(map(len, lines)) <= 80
@@ -202,43 +202,45 @@ def test_in_a_narrow_terminal_no_line_is_broken() -> None:
 
 
 @pytest.mark.thorough
-def test_for_programs_each_thing_is_one_object_on_a_line() -> None:
-    with collecting(*ANYWHERE, "--json") as collector:
-        listening = json.loads(collector.read())
+def test_json_has_one_object_per_line() -> None:
+    with collecting(*FREE_PORTS, "--json") as collector:
+        listening = json.loads(collector.read_stdout())
         for path in PATHS:
             assert send(listening["http"], path) == 200
         assert send(listening["http"], body=b"\xff") == 400
-        found, talk = collector.end(signal.SIGTERM)
+        stdout, stderr = collector.stop(signal.SIGTERM)
 
-    things = [json.loads(line) for line in found.splitlines()]
-    assert [each["kind"] for each in things] == ["span", *["point"] * 8, "log", "summary"]
-    assert {(each["version"], each["command"]) for each in [listening, *things]} == {(1, "collect")}
-    assert things[0]["trace_id"] == TRACE_ID
-    assert {key: things[-1][key] for key in ("spans", "points", "logs", "refused")} == {
+    objects = [json.loads(line) for line in stdout.splitlines()]
+    assert [item["kind"] for item in objects] == ["span", *["point"] * 8, "log", "summary"]
+    assert {(item["version"], item["command"]) for item in [listening, *objects]} == {
+        (1, "collect")
+    }
+    assert objects[0]["trace_id"] == TRACE_ID
+    assert {key: objects[-1][key] for key in ("spans", "points", "logs", "refused")} == {
         "spans": 1,
         "points": 8,
         "logs": 1,
         "refused": {"400": 1},
     }
-    assert "Received" not in talk
+    assert "Received" not in stderr
     assert collector.process.returncode == ExitCode.OK
 
 
 @pytest.mark.medium
 def test_collect_exits_when_idle() -> None:
-    with collecting(*ANYWHERE, "--until-idle", "0.01") as collector:
-        send(addresses(collector.said())[0])
-        shown, talk = collector.process.communicate(timeout=WAIT_TIMEOUT_S)
+    with collecting(*FREE_PORTS, "--until-idle", "0.01") as collector:
+        send(addresses(collector.read_stderr())[0])
+        shown, stderr = collector.process.communicate(timeout=WAIT_TIMEOUT_S)
 
-    # What was not quite due yet is shown all the same.
+    # The trace is printed even though it was not due yet.
     assert f"trace {TRACE_ID}" in shown
-    assert talk.startswith("Received 1 span, ")
+    assert stderr.startswith("Received 1 span, ")
 
 
 def test_command_exits_after_its_duration(run_cli: RunCli) -> None:
     before = signal.getsignal(signal.SIGTERM)
 
-    result = run_cli("collect", *ANYWHERE, "--duration", "0.01")
+    result = run_cli("collect", *FREE_PORTS, "--duration", "0.01")
 
     assert result.exit_code == ExitCode.OK
     assert result.stdout == ""
@@ -246,7 +248,7 @@ def test_command_exits_after_its_duration(run_cli: RunCli) -> None:
     assert signal.getsignal(signal.SIGTERM) == before
 
 
-def test_a_sender_is_asked_to_try_again_when_too_much_waits_to_be_shown() -> None:
+def test_full_queue_raises_busy_error() -> None:
     put = _enqueuer(queue.SimpleQueue(), 1)
     put(Batch())
 
@@ -260,7 +262,7 @@ def test_non_loopback_address_prints_a_warning(run_cli: RunCli) -> None:
     assert "Warning: other machines can reach 0.0.0.0:" in result.stderr
 
 
-def test_without_grpcio_it_listens_for_http_and_says_so(
+def test_missing_grpcio_is_reported_and_disables_grpc(
     run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("heliograph.cli.collect.find_spec", lambda name: None)
@@ -280,7 +282,7 @@ def test_without_grpcio_it_listens_for_http_and_says_so(
         ("grpc", "grpcio", "otel-grpc", ("--grpc", "127.0.0.1:0")),
     ],
 )
-def test_a_missing_extra_is_one_clear_line(
+def test_missing_extra_is_reported_in_one_line(
     missing: str, needed: str, extras: str, options: tuple[str, ...]
 ) -> None:
     code = f"""
@@ -298,7 +300,7 @@ sys.exit(main(["collect", "--http", "127.0.0.1:0", "--duration", "0.01", *{optio
 
 
 @pytest.mark.parametrize(
-    ("options", "complaint"),
+    ("options", "message"),
     [
         (["--http", "nowhere:x"], "invalid address 'nowhere:x': expected host:port"),
         (["--grpc", "::1"], "put an IPv6 address in brackets"),
@@ -306,14 +308,16 @@ sys.exit(main(["collect", "--http", "127.0.0.1:0", "--duration", "0.01", *{optio
         (["--duration", "0"], "0 s is too short; use more than 0 s"),
     ],
 )
-def test_wrong_calls_are_told(run_cli: RunCli, options: list[str], complaint: str) -> None:
+def test_invalid_options_are_usage_errors(
+    run_cli: RunCli, options: list[str], message: str
+) -> None:
     result = run_cli("collect", *options)
 
-    assert complaint in result.stderr
+    assert message in result.stderr
     assert result.exit_code == ExitCode.USAGE
 
 
-def test_a_port_in_use_is_told(run_cli: RunCli) -> None:
+def test_port_in_use_is_reported(run_cli: RunCli) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -322,7 +326,7 @@ def test_a_port_in_use_is_told(run_cli: RunCli) -> None:
 
     assert f"heliograph: can't listen for HTTP at {address}: " in result.stderr
     assert result.exit_code == ExitCode.UNREACHABLE
-    assert not [each for each in threading.enumerate() if "collect" in each.name]
+    assert not [item for item in threading.enumerate() if "collect" in item.name]
 
 
 SEND_WITHOUT_WAITING = """
@@ -369,8 +373,8 @@ def test_command_that_is_stopped_after_the_duration_has_not_failed():
 @pytest.mark.thorough
 def test_command_that_is_stopped_by_a_forwarded_signal_has_not_failed():
     with collecting("--", sys.executable, "-c", SLEEP) as collector:
-        assert collector.read() == "ready\n"
-        _, stderr = collector.end(signal.SIGTERM)
+        assert collector.read_stdout() == "ready\n"
+        _, stderr = collector.stop(signal.SIGTERM)
 
     assert "was killed" not in stderr
     assert collector.process.returncode == ExitCode.OK
@@ -384,9 +388,9 @@ START_DAEMON = "sleep 600 >/dev/null 2>&1 & echo $!"
 @pytest.mark.thorough
 def test_waiting_for_leftover_processes_is_explained():
     with collecting("--", "sh", "-c", START_DAEMON) as collector:
-        daemon = int(collector.read())
+        daemon = int(collector.read_stdout())
         try:
-            assert "child processes are still running" in collector.said()
+            assert "child processes are still running" in collector.read_stderr()
         finally:
             os.kill(daemon, signal.SIGKILL)
 
@@ -397,9 +401,9 @@ def test_waiting_for_leftover_processes_is_explained():
 @pytest.mark.slow
 def test_sigterm_stops_collect_even_if_the_command_leaves_processes():
     with collecting("--", "sh", "-c", f"{START_DAEMON}; wait") as collector:
-        daemon = int(collector.read())
+        daemon = int(collector.read_stdout())
         try:
-            _, stderr = collector.end(signal.SIGTERM)
+            _, stderr = collector.stop(signal.SIGTERM)
         finally:
             os.kill(daemon, signal.SIGKILL)
 

@@ -16,14 +16,14 @@ import pytest
 
 from tests.support.processes import EXAMPLES, run_process
 
-# Serves one application, asks it for an order, and ends.
-SERVED = """
+# A script that serves an application, requests two orders and exits.
+SERVICE_TEMPLATE = """
 import threading
 import urllib.request
 
 {application}
 
-def ask(port):
+def request_orders(port):
     for number in (1, 2):
         with urllib.request.urlopen(f"http://127.0.0.1:{{port}}/orders/{{number}}") as response:
             response.read()
@@ -38,7 +38,7 @@ thread = threading.Thread(target=server.run)
 thread.start()
 while not server.started:
     time.sleep(0.01)
-ask(server.servers[0].sockets[0].getsockname()[1])
+request_orders(server.servers[0].sockets[0].getsockname()[1])
 server.should_exit = True
 thread.join()
 """
@@ -49,18 +49,18 @@ from wsgiref.simple_server import WSGIRequestHandler, make_server
 WSGIRequestHandler.log_message = lambda *_: None
 with make_server("127.0.0.1", 0, app) as server:
     threading.Thread(target=server.serve_forever).start()
-    ask(server.server_port)
+    request_orders(server.server_port)
     server.shutdown()
 """
 
-# What each application does with an order.
+# The request handling that all applications share.
 ORDER = """
 import logging
 import sqlalchemy
 
 engine = sqlalchemy.create_engine("sqlite://")
 
-def take(number):
+def handle_order(number):
     with engine.connect() as connection:
         connection.execute(sqlalchemy.text("select 1"))
     logging.getLogger("shop").warning("order %s", number)
@@ -73,7 +73,7 @@ app = FastAPI()
 
 @app.get("/orders/{number}")
 def order(number: int):
-    take(number)
+    handle_order(number)
 """
 
 STARLETTE = """
@@ -82,7 +82,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 def order(request):
-    take(request.path_params["number"])
+    handle_order(request.path_params["number"])
     return Response()
 
 app = Starlette(routes=[Route("/orders/{number}", order)])
@@ -91,7 +91,7 @@ app = Starlette(routes=[Route("/orders/{number}", order)])
 PLAIN = """
 async def app(scope, receive, send):
     if scope["type"] == "http":
-        take(scope["path"])
+        handle_order(scope["path"])
         await send({"type": "http.response.start", "status": 200, "headers": []})
         await send({"type": "http.response.body"})
 """
@@ -103,7 +103,7 @@ app = Flask("shop")
 
 @app.get("/orders/<int:number>")
 def order(number):
-    take(number)
+    handle_order(number)
     return ""
 """
 
@@ -117,7 +117,7 @@ from django.http import HttpResponse
 from django.urls import path
 
 def order(request, number):
-    take(number)
+    handle_order(number)
     return HttpResponse()
 
 urlpatterns = [path("orders/<int:number>", order)]
@@ -145,18 +145,18 @@ def order(number: int): ...
 
 def command(directory: Path, application: str, *options: str, server: str = ASGI) -> list[str]:
     """Write a service; return the command that runs it under `collect`."""
-    program = SERVED.format(application=ORDER + application) + server
+    program = SERVICE_TEMPLATE.format(application=ORDER + application) + server
     (directory / "service.py").write_text(program, "utf-8")
     collect = [sys.executable, "-m", "heliograph", "collect", "--json", *options]
     return [*collect, "--", sys.executable, "service.py"]
 
 
-def collected(
+def run_under_collect(
     directory: Path, application: str, *options: str, server: str = ASGI
 ) -> tuple[list[dict], str]:
-    """Run a service under `collect`; return what arrived, and what was said about it."""
-    done = run_process(*command(directory, application, *options, server=server), cwd=directory)
-    return [json.loads(line) for line in done.stdout.splitlines()], done.stderr
+    """Run a service under `collect`; return the printed objects and standard error."""
+    result = run_process(*command(directory, application, *options, server=server), cwd=directory)
+    return [json.loads(line) for line in result.stdout.splitlines()], result.stderr
 
 
 each_framework = pytest.mark.parametrize(
@@ -171,7 +171,7 @@ each_framework = pytest.mark.parametrize(
 def test_the_first_trace_is_shown_within_ten_seconds(
     tmp_path: Path, application: str, server: str
 ) -> None:
-    """Ten seconds of an idle machine: processor time, and for how long the span was kept back."""
+    """CPU time plus the export delay approximates the wait on an idle machine."""
     before = getrusage(RUSAGE_CHILDREN)
     with subprocess.Popen(
         command(tmp_path, application, server=f"{server}\nimport sys\nsys.stdin.read()\n"),
@@ -180,14 +180,14 @@ def test_the_first_trace_is_shown_within_ten_seconds(
         stdout=subprocess.PIPE,
         text=True,
     ) as service:
-        arrived = map(json.loads, service.stdout)
-        first = next(each for each in arrived if each["kind"] == "span")
-        kept_back = time.time() - first["end"] / 1e9
-        service.communicate()  # the end of its input ends it
+        received = map(json.loads, service.stdout)
+        first = next(item for item in received if item["kind"] == "span")
+        export_delay_s = time.time() - first["end"] / 1e9
+        service.communicate()  # the service exits when its input closes
     after = getrusage(RUSAGE_CHILDREN)
 
-    worked = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
-    assert 0 < worked + kept_back < 10
+    cpu_time_s = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+    assert 0 < cpu_time_s + export_delay_s < 10
 
 
 @pytest.mark.thorough
@@ -195,64 +195,66 @@ def test_the_first_trace_is_shown_within_ten_seconds(
 def test_request_traces_include_sql_statements_and_logs(
     tmp_path: Path, application: str, server: str
 ) -> None:
-    arrived, said = collected(tmp_path, application, server=server)
+    received, stderr = run_under_collect(tmp_path, application, server=server)
 
-    spans = [each for each in arrived if each["kind"] == "span"]
-    requests = [each for each in spans if each["span_kind"] == "server"]
-    assert len(requests) == 2, said
+    spans = [item for item in received if item["kind"] == "span"]
+    requests = [item for item in spans if item["span_kind"] == "server"]
+    assert len(requests) == 2, stderr
     for request in requests:
         trace = request["trace_id"]
-        assert {each["name"] for each in spans if each["trace_id"] == trace} >= {"select"}
+        assert {item["name"] for item in spans if item["trace_id"] == trace} >= {"select"}
         assert [
-            each["body"] for each in arrived if each["kind"] == "log" and each["trace_id"] == trace
+            item["body"] for item in received if item["kind"] == "log" and item["trace_id"] == trace
         ]
         assert request["resource"]["service.name"] == tmp_path.name
 
 
 @pytest.mark.thorough
-def test_the_missing_package_of_a_framework_is_named(tmp_path: Path) -> None:
-    arrived, said = collected(tmp_path, STARLETTE)
+def test_missing_instrumentation_package_is_named(tmp_path: Path) -> None:
+    received, stderr = run_under_collect(tmp_path, STARLETTE)
 
-    assert not [each for each in arrived if each.get("span_kind") == "server"]
-    assert "opentelemetry-instrumentation-starlette\n" in said
+    assert not [item for item in received if item.get("span_kind") == "server"]
+    assert "opentelemetry-instrumentation-starlette\n" in stderr
 
 
 @pytest.mark.thorough
-def test_an_environment_without_heliograph_is_named_with_what_it_needs(tmp_path: Path) -> None:
-    _, said = collected(tmp_path, "import sys\nsys.modules['heliograph'] = None\n" + FASTAPI)
+def test_environment_without_heliograph_gets_an_install_hint(tmp_path: Path) -> None:
+    _, stderr = run_under_collect(
+        tmp_path, "import sys\nsys.modules['heliograph'] = None\n" + FASTAPI
+    )
 
-    assert f"but no spans have arrived.\n{sys.executable} cannot export: " in said
-    installed = re.search(r'-m pip install "heliograph\[otel\](?: @ (.+))?"\n', said)
-    assert installed, said
+    assert f"but no spans have arrived.\n{sys.executable} cannot export: " in stderr
+    installed = re.search(r'-m pip install "heliograph\[otel\](?: @ (.+))?"\n', stderr)
+    assert installed, stderr
     source = installed[1] or ""
     assert not source.startswith("file:") or Path(urlsplit(source).path).is_dir()
 
 
 @pytest.mark.thorough
-def test_an_export_of_the_programs_own_stays_and_explains_the_silence(tmp_path: Path) -> None:
-    arrived, said = collected(tmp_path, OWN_EXPORT)
+def test_application_exporter_is_kept_and_reported(tmp_path: Path) -> None:
+    received, stderr = run_under_collect(tmp_path, OWN_EXPORT)
 
-    assert not [each for each in arrived if each["kind"] == "span"]
-    assert "but no spans have arrived.\nThe application configures its own exporter" in said
+    assert not [item for item in received if item["kind"] == "span"]
+    assert "but no spans have arrived.\nThe application configures its own exporter" in stderr
 
 
 @pytest.mark.thorough
-def test_a_program_that_nothing_observes_explains_the_silence(tmp_path: Path) -> None:
+def test_unsupported_framework_gets_a_launcher_hint(tmp_path: Path) -> None:
     plain = "def app(environ, start_response):\n    start_response('200 OK', [])\n    return []"
 
-    arrived, said = collected(tmp_path, plain, server=WSGI)
+    received, stderr = run_under_collect(tmp_path, plain, server=WSGI)
 
-    assert [each["kind"] for each in arrived] == ["listening", "summary"]
-    assert f"collect -- opentelemetry-instrument {sys.executable} service.py\n" in said
+    assert [item["kind"] for item in received] == ["listening", "summary"]
+    assert f"collect -- opentelemetry-instrument {sys.executable} service.py\n" in stderr
 
 
 @pytest.mark.thorough
-def test_a_verdict_judges_only_what_the_program_exports_itself(tmp_path: Path) -> None:
+def test_validation_does_not_instrument_the_service(tmp_path: Path) -> None:
     catalog = EXAMPLES / "shop" / "shop.yaml"
 
-    arrived, _ = collected(tmp_path, FASTAPI, "--catalog", str(catalog))
+    received, _ = run_under_collect(tmp_path, FASTAPI, "--catalog", str(catalog))
 
-    assert arrived[-1]["result"] == "nothing"
+    assert received[-1]["result"] == "nothing"
 
 
 CONCURRENT_CLIENTS = """
@@ -266,7 +268,7 @@ for client in clients:
 
 @pytest.mark.thorough
 def test_concurrent_first_requests_are_all_traced(tmp_path):
-    received, _ = collected(tmp_path, FLASK, server=CONCURRENT_CLIENTS)
+    received, _ = run_under_collect(tmp_path, FLASK, server=CONCURRENT_CLIENTS)
 
     names = [item["name"] for item in received if item["kind"] == "span"]
     assert names.count("GET /orders/<int:number>") == 8
@@ -279,7 +281,7 @@ def test_concurrent_first_requests_are_all_traced(tmp_path):
 def test_missing_django_spans_are_only_reported_after_a_request(tmp_path, server, has_requests):
     own_exporter = "from heliograph import otel\notel.configure('none')\n"
 
-    _, stderr = collected(tmp_path, own_exporter + DJANGO, server=server)
+    _, stderr = run_under_collect(tmp_path, own_exporter + DJANGO, server=server)
 
     assert ("has handled requests" in stderr) is has_requests
     assert ("its own exporter" in stderr) is has_requests

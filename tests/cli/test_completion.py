@@ -13,14 +13,14 @@ from tests.support.cli import RunCli
 from tests.support.processes import run_process
 
 
-def completed(*words: str) -> list[str]:
-    """What may stand in the place of the last word."""
-    found = ShellComplete(root, {}, "heliograph", "_HELIOGRAPH_COMPLETE")
-    return [item.value for item in found.get_completions(list(words[:-1]), words[-1])]
+def complete(*words: str) -> list[str]:
+    """Return the completions of the last word."""
+    completer = ShellComplete(root, {}, "heliograph", "_HELIOGRAPH_COMPLETE")
+    return [item.value for item in completer.get_completions(list(words[:-1]), words[-1])]
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_a_script_for_each_shell(run_cli: RunCli, shell: str) -> None:
+def test_script_is_printed_for_each_shell(run_cli: RunCli, shell: str) -> None:
     result = run_cli("completion", shell)
 
     assert result.exit_code == 0
@@ -28,24 +28,24 @@ def test_a_script_for_each_shell(run_cli: RunCli, shell: str) -> None:
     assert result.stderr == ""
 
 
-def test_the_script_for_bash_is_sound_and_completes(run_cli: RunCli, workdir: Path) -> None:
+def test_bash_script_completes_a_subcommand(run_cli: RunCli, workdir: Path) -> None:
     bash = shutil.which("bash")
     assert bash is not None
     (workdir / "heliograph").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m heliograph "$@"\n')
     (workdir / "heliograph").chmod(0o755)
     script = run_cli("completion", "bash").stdout
-    asking = (
+    session = (
         f"PATH={workdir}:$PATH\n{script}\n"
         "COMP_WORDS=(heliograph catalog che)\nCOMP_CWORD=2\n"
         'COMPREPLY=()\n_heliograph_completion heliograph\necho "${COMPREPLY[@]}"\n'
     )
 
-    result = run_process(bash, "-c", asking)
+    result = run_process(bash, "-c", session)
 
     assert (result.stdout, result.stderr) == ("check\n", "")
 
 
-def test_another_shell_is_wrong_usage(run_cli: RunCli) -> None:
+def test_unsupported_shell_is_a_usage_error(run_cli: RunCli) -> None:
     result = run_cli("completion", "csh")
 
     assert result.exit_code == 2
@@ -53,40 +53,40 @@ def test_another_shell_is_wrong_usage(run_cli: RunCli) -> None:
 
 
 def test_commands_are_completed(workdir: Path) -> None:
-    assert completed("cat") == ["catalog"]
-    assert {*completed("catalog", "s")} == {"show", "scan", "schema"}
+    assert complete("cat") == ["catalog"]
+    assert {*complete("catalog", "s")} == {"show", "scan", "schema"}
 
 
 def test_names_of_installed_catalogs_and_files_are_completed(workdir: Path) -> None:
-    assert completed("catalog", "check", "mod") == ["modboss", "mod"]
+    assert complete("catalog", "check", "mod") == ["modboss", "mod"]
 
 
 def test_names_of_events_and_spans_are_completed(workdir: Path) -> None:
-    assert completed("catalog", "show", "modboss.read.") == [
+    assert complete("catalog", "show", "modboss.read.") == [
         "modboss.read.exception",
         "modboss.read.start",
         "modboss.read.stop",
     ]
-    assert "modboss.read" in completed("catalog", "show", "modboss.re")
+    assert "modboss.read" in complete("catalog", "show", "modboss.re")
 
 
 def test_events_of_the_project_are_completed(workdir: Path) -> None:
     (workdir / "pyproject.toml").write_text('[[tool.heliograph.catalogs]]\ncatalog = "shop.yaml"\n')
 
-    assert completed("catalog", "show", "shop.order") == ["shop.order.made", "shop.order.placed"]
+    assert complete("catalog", "show", "shop.order") == ["shop.order.made", "shop.order.placed"]
 
 
-def test_a_broken_catalog_completes_nothing_and_says_nothing(workdir: Path) -> None:
+def test_invalid_catalog_has_no_completions(workdir: Path) -> None:
     (workdir / "shop.yaml").write_text("[]")
     (workdir / "pyproject.toml").write_text('[[tool.heliograph.catalogs]]\ncatalog = "shop.yaml"\n')
 
-    assert completed("catalog", "show", "shop") == []
+    assert complete("catalog", "show", "shop") == []
 
 
 def test_events_are_completed_with_their_briefs(workdir: Path) -> None:
-    found = ShellComplete(root, {}, "heliograph", "_HELIOGRAPH_COMPLETE")
+    completer = ShellComplete(root, {}, "heliograph", "_HELIOGRAPH_COMPLETE")
 
-    items = found.get_completions(["catalog", "show"], "telemetry.")
+    items = completer.get_completions(["catalog", "show"], "telemetry.")
 
     assert [(item.value, item.help) for item in items] == [
         (
@@ -98,4 +98,4 @@ def test_events_are_completed_with_their_briefs(workdir: Path) -> None:
 
 @pytest.mark.parametrize("words", [["unknown", "x"], ["catalog", "unknown", "x"]])
 def test_unknown_command_has_no_completions(workdir, words):
-    assert completed(*words) == []
+    assert complete(*words) == []

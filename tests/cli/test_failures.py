@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Failures for programs: with `--json` they are documents, whatever fails and whenever."""
+"""With `--json`, every failure is also printed as a JSON document."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from tests.support.ports import free_port
         (["gateway", "nope.yaml"], "gateway", 4, "no such file: nope.yaml"),
     ],
 )
-def test_with_json_a_failure_is_a_document(
+def test_failure_is_printed_as_json(
     run_cli: RunCli, arguments: list[str], command: str, code: int, error: str
 ) -> None:
     plain, result = run_cli(*arguments), run_cli(*arguments, "--json")
@@ -49,7 +49,7 @@ def test_with_json_a_failure_is_a_document(
     assert error in result.stderr
 
 
-def test_a_device_that_is_away_is_a_document_too(run_cli: RunCli) -> None:
+def test_unreachable_device_is_reported_as_json(run_cli: RunCli) -> None:
     for command in (["read"], ["dump"], ["scan"]):
         url = f"tcp://127.0.0.1:{free_port()}"
         names = [] if command == ["scan"] else ["holding:1"]

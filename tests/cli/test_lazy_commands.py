@@ -15,39 +15,39 @@ from heliograph.catalog.project_settings import ProjectError
 from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
 from heliograph.cli.root import RootGroup
 
-PLACE = "heliograph_tests_of_lazy"
+MODULE_NAME = "heliograph_tests_of_lazy"
 
 
 @pytest.fixture
 def group() -> Iterator[Callable[[BaseException | None], RootGroup]]:
-    """Makes a group whose command `fail` raises."""
+    """A factory of groups whose command `fail` raises the given error."""
 
-    def make(error: BaseException | None) -> RootGroup:
+    def create_group(error: BaseException | None) -> RootGroup:
         @click.command()
         def fail() -> None:
             if error is not None:
                 raise error
 
-        module = ModuleType(PLACE)
-        module.fail = fail  # type: ignore[attr-defined]  # the command to be found there
-        sys.modules[PLACE] = module
+        module = ModuleType(MODULE_NAME)
+        module.fail = fail  # type: ignore[attr-defined]  # the module is created dynamically
+        sys.modules[MODULE_NAME] = module
         return RootGroup(
             "tool",
             lazy={
-                "fail": LazyCommand(f"{PLACE}:fail", "Fails"),
+                "fail": LazyCommand(f"{MODULE_NAME}:fail", "Fails"),
                 "never": LazyCommand("heliograph_no_such_module:never", "Cannot be imported"),
             },
         )
 
-    yield make
-    sys.modules.pop(PLACE, None)
+    yield create_group
+    sys.modules.pop(MODULE_NAME, None)
 
 
-Make = Callable[[BaseException | None], RootGroup]
+GroupFactory = Callable[[BaseException | None], RootGroup]
 
 
 @pytest.mark.parametrize(
-    ("error", "code", "talk"),
+    ("error", "code", "stderr"),
     [
         (None, 0, ""),
         (
@@ -73,24 +73,24 @@ Make = Callable[[BaseException | None], RootGroup]
         (click.exceptions.Exit(1), 1, ""),
     ],
 )
-def test_every_error_of_the_users_has_its_code_and_one_line(
-    group: Make, error: BaseException | None, code: int, talk: str
+def test_known_error_has_its_exit_code_and_message(
+    group: GroupFactory, error: BaseException | None, code: int, stderr: str
 ) -> None:
     result = CliRunner().invoke(group(error), ["fail"])
 
     assert result.exit_code == code
-    assert result.stderr.endswith(talk)
+    assert result.stderr.endswith(stderr)
     assert result.stdout == ""
 
 
 @pytest.mark.parametrize("error", [RuntimeError("ours"), ImportError("ours"), ValueError("ours")])
-def test_our_own_mistakes_are_not_hidden(group: Make, error: Exception) -> None:
+def test_unexpected_exception_propagates(group: GroupFactory, error: Exception) -> None:
     result = CliRunner().invoke(group(error), ["fail"])
 
     assert result.exception is error
 
 
-def test_help_imports_no_command(group: Make) -> None:
+def test_help_imports_no_command(group: GroupFactory) -> None:
     result = CliRunner().invoke(group(None), ["--help"])
 
     assert result.exit_code == 0
@@ -101,21 +101,21 @@ def test_help_imports_no_command(group: Make) -> None:
     ("name", "words"),
     [("fial", "no command 'fial'; did you mean 'fail'?"), ("xyz", "choose from fail, never")],
 )
-def test_an_unknown_command_names_the_nearest(group: Make, name: str, words: str) -> None:
+def test_unknown_command_suggests_alternatives(group: GroupFactory, name: str, words: str) -> None:
     result = CliRunner().invoke(group(None), [name])
 
     assert result.exit_code == 2
     assert words in result.stderr
 
 
-def test_an_unknown_option_is_not_taken_for_a_command(group: Make) -> None:
+def test_unknown_option_is_not_treated_as_a_command(group: GroupFactory) -> None:
     result = CliRunner().invoke(group(None), ["--fial"])
 
     assert result.exit_code == 2
     assert "No such option" in result.stderr
 
 
-def test_an_unknown_command_is_none() -> None:
+def test_get_command_returns_none_for_an_unknown_name() -> None:
     empty = LazyGroup("tool", lazy={})
 
     assert empty.get_command(click.Context(empty), "x") is None

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The command as a process: what it imports, how it ends, what it writes where."""
+"""The command as a process: its imports, exit codes and output streams."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from heliograph.cli import ExitCode, main
 from tests.support.cli import run_cli_process
 from tests.support.processes import run_process
 
-HEAVY = ("rich", "yaml", "asyncio", "tomllib", "heliograph.catalog", "opentelemetry")
+HEAVY_MODULES = ("rich", "yaml", "asyncio", "tomllib", "heliograph.catalog", "opentelemetry")
 
 
 @pytest.mark.thorough
@@ -32,7 +32,7 @@ def test_commands_without_catalogs_do_not_import_them(arguments: list[str]) -> N
         import sys
         from heliograph.cli import main
         main({arguments!r})
-        heavy = [name for name in {HEAVY!r} if name in sys.modules]
+        heavy = [name for name in {HEAVY_MODULES!r} if name in sys.modules]
         print("heavy:", heavy, file=sys.stderr)
     """
 
@@ -42,7 +42,7 @@ def test_commands_without_catalogs_do_not_import_them(arguments: list[str]) -> N
 
 
 @pytest.mark.medium
-def test_rows_in_a_pipe_need_no_rich() -> None:
+def test_piped_output_does_not_import_rich() -> None:
     code = """
         import sys
         from heliograph.cli import main
@@ -79,7 +79,7 @@ def test_version_matches_the_distribution() -> None:
         ("pymodbus", ["demo"], "pymodbus", "gateway"),
     ],
 )
-def test_a_missing_package_is_one_clear_line_with_an_extra_that_is_enough(
+def test_missing_package_names_the_extra_that_provides_it(
     missing: str, arguments: list[str], needed: str, extras: str
 ) -> None:
     code = f"""
@@ -107,7 +107,7 @@ def test_the_version_needs_no_extra() -> None:
     assert result.returncode == ExitCode.OK
 
 
-def test_another_missing_module_is_our_own_mistake() -> None:
+def test_missing_internal_module_raises() -> None:
     code = """
         import sys
         sys.modules["heliograph.cli.lazy_commands"] = None
@@ -134,7 +134,7 @@ def test_exit_codes(arguments: list[str], code: ExitCode) -> None:
 
 
 @pytest.mark.medium
-def test_data_goes_to_standard_output_and_talk_to_standard_error(tmp_path: Path) -> None:
+def test_data_goes_to_stdout_and_messages_to_stderr(tmp_path: Path) -> None:
     result = run_cli_process("catalog", "new", "shop", cwd=tmp_path)
 
     assert result.stdout == "shop.yaml\n"
@@ -143,7 +143,7 @@ def test_data_goes_to_standard_output_and_talk_to_standard_error(tmp_path: Path)
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("arguments", [["catalog", "list"], ["catalog", "list", "--json"]])
-def test_a_reader_that_closes_the_pipe_ends_it_silently(arguments: list[str]) -> None:
+def test_broken_pipe_exits_silently_with_0(arguments: list[str]) -> None:
     with subprocess.Popen(
         [
             sys.executable,
@@ -160,14 +160,14 @@ def test_a_reader_that_closes_the_pipe_ends_it_silently(arguments: list[str]) ->
         process.stdout.close()
         process.stdin.write(b"go\n")
         process.stdin.close()
-        talk = process.stderr.read()
+        stderr = process.stderr.read()
 
-    assert talk == b""
+    assert stderr == b""
     assert process.returncode == ExitCode.OK
 
 
 @pytest.mark.medium
-def test_an_interrupt_ends_it_with_its_own_code(tmp_path: Path) -> None:
+def test_interrupt_exits_with_130(tmp_path: Path) -> None:
     pipe = tmp_path / "slow.yaml"
     os.mkfifo(pipe)
     with (
@@ -176,17 +176,17 @@ def test_an_interrupt_ends_it_with_its_own_code(tmp_path: Path) -> None:
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
         ) as process,
-        pipe.open("wb"),  # opens when the command opens it: now it reads, and waits
+        pipe.open("wb"),  # blocks until the command has opened the FIFO for reading
     ):
         process.send_signal(signal.SIGINT)
         assert process.stderr is not None
-        talk = process.stderr.read()
+        stderr = process.stderr.read()
 
     assert process.returncode == ExitCode.INTERRUPTED
-    assert b"Traceback" not in talk
+    assert b"Traceback" not in stderr
 
 
-def test_an_interrupt_before_the_command_began(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupt_during_startup_exits_with_130(monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupted(**_: object) -> None:
         raise KeyboardInterrupt
 
@@ -197,7 +197,7 @@ def test_an_interrupt_before_the_command_began(monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("env", "coloured", "table"),
+    ("env", "colored", "table"),
     [
         ({}, False, False),
         ({"FORCE_COLOR": "1"}, True, True),
@@ -205,12 +205,14 @@ def test_an_interrupt_before_the_command_began(monkeypatch: pytest.MonkeyPatch) 
         ({"NO_COLOR": "1"}, False, False),
     ],
 )
-def test_colour_is_for_people(env: dict[str, str], *, coloured: bool, table: bool) -> None:
+def test_color_and_tables_follow_the_environment(
+    env: dict[str, str], *, colored: bool, table: bool
+) -> None:
     clean = {"FORCE_COLOR": "", "NO_COLOR": ""} | env
 
     text = run_cli_process("catalog", "list", "modboss", **clean).stdout
 
-    assert ("\x1b[36m" in text) is coloured
+    assert ("\x1b[36m" in text) is colored
     assert ("─" in text) is table
     assert ("\t" in text) is not table
 

@@ -27,17 +27,17 @@ def test_plural(count: int, words: tuple[str, ...], expected: str) -> None:
     assert plural(count, *words) == expected
 
 
-def test_a_row_is_one_line_whatever_its_cells_hold(capsys: pytest.CaptureFixture[str]) -> None:
+def test_tabs_and_line_breaks_in_cells_become_spaces(capsys: pytest.CaptureFixture[str]) -> None:
     Output("x", json=False).table(("A", "B"), [("a\tb", "c\nd\re")])
 
     assert capsys.readouterr().out == "a b\tc d e\n"
 
 
-@pytest.mark.parametrize("colour", ["", "1"])
-def test_data_does_not_steer_the_terminal(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, colour: str
+@pytest.mark.parametrize("force_color", ["", "1"])
+def test_control_characters_are_replaced(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, force_color: str
 ) -> None:
-    monkeypatch.setenv("FORCE_COLOR", colour)
+    monkeypatch.setenv("FORCE_COLOR", force_color)
     monkeypatch.setenv("COLUMNS", "80")
     hostile = "a\x1b[2J\x7f\x9bz"
     shown = "a␛[2J␡\ufffdz"
@@ -55,7 +55,7 @@ def test_data_does_not_steer_the_terminal(
     assert "\x1b" not in plain
 
 
-def test_markup_in_data_is_data(
+def test_rich_markup_is_not_interpreted(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
@@ -68,7 +68,7 @@ def test_markup_in_data_is_data(
     assert ":smile: string[]" in out
 
 
-def test_json_is_json_whatever_the_environment_wishes(
+def test_json_ignores_force_color(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
@@ -87,7 +87,7 @@ def test_json_is_json_whatever_the_environment_wishes(
 @pytest.mark.parametrize(
     ("terminal", "term", "rich"), [(True, "xterm", True), (True, "dumb", False), (False, "", False)]
 )
-def test_tables_are_for_terminals(
+def test_rich_output_requires_a_capable_terminal(
     monkeypatch: pytest.MonkeyPatch, term: str, *, terminal: bool, rich: bool
 ) -> None:
     monkeypatch.delenv("FORCE_COLOR", raising=False)

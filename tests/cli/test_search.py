@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph search` finds what the live page of a service keeps."""
+"""`heliograph search` finds the requests and logs that a live page has stored."""
 
 from __future__ import annotations
 
@@ -87,39 +87,44 @@ def service(
 
 @pytest.mark.medium
 @pytest.mark.usefixtures("service")
-@pytest.mark.parametrize("service", [False, True], indirect=True, ids=["own folder", "named"])
-def test_a_failed_request_has_its_stack_trace_and_its_log_lines(run_cli: RunCli) -> None:
-    found = run_cli("search", "--failed")
+@pytest.mark.parametrize("service", [False, True], indirect=True, ids=["default", "named"])
+def test_failed_request_shows_its_stack_trace_and_logs(run_cli: RunCli) -> None:
+    result = run_cli("search", "--failed")
 
-    assert found.exit_code == ExitCode.OK
-    first, *rest = found.output.splitlines()
+    assert result.exit_code == ExitCode.OK
+    first, *rest = result.output.splitlines()
     assert "GET /orders/14" in first
     assert rest[0] == "  failed: GET /orders/14"
     assert "    LookupError: no customer" in rest
     assert rest[-1].endswith("  order 14")
-    assert "/orders/15" not in found.output
+    assert "/orders/15" not in result.output
 
 
 @pytest.mark.parametrize("in_span", [False, True])
-def test_a_logged_exception_is_printed_once(run_cli: RunCli, tmp_path: Path, in_span: bool) -> None:
-    told = {"exception.type": "Overdue", "exception.stacktrace": "Traceback\nfees.Overdue: 3 days"}
-    events = [(samples.NOW_NS, "exception", {**told, "exception.type": "fees.Overdue"})] * in_span
+def test_logged_exception_is_printed_once(run_cli: RunCli, tmp_path: Path, in_span: bool) -> None:
+    attributes = {
+        "exception.type": "Overdue",
+        "exception.stacktrace": "Traceback\nfees.Overdue: 3 days",
+    }
+    events = [
+        (samples.NOW_NS, "exception", {**attributes, "exception.type": "fees.Overdue"})
+    ] * in_span
     spans = [("t", samples.build_span("GET /fees", status="error", events=events))]
-    logs = [samples.build_log(severity=17, trace_id="t", attributes=told)]
+    logs = [samples.build_log(severity=17, trace_id="t", attributes=attributes)]
     History(tmp_path / FILE_NAME).write(spans, logs, samples.build_worker())
 
-    found = run_cli("search", "--failed", "--directory", str(tmp_path))
+    result = run_cli("search", "--failed", "--directory", str(tmp_path))
 
-    assert found.output.count("    fees.Overdue: 3 days") == 1
+    assert result.output.count("    fees.Overdue: 3 days") == 1
 
 
 @pytest.mark.medium
 @pytest.mark.usefixtures("service")
-def test_words_select_and_scripts_get_json(run_cli: RunCli) -> None:
+def test_attribute_query_returns_the_matching_request_as_json(run_cli: RunCli) -> None:
     (request,) = json.loads(run_cli("search", "order.id=15", "--json").stdout)["requests"]
 
     assert (request["name"], request["errors"]) == ("GET /orders/15", 0)
-    assert [each["body"] for each in request["logs"]] == ["order 15"]
+    assert [log["body"] for log in request["logs"]] == ["order 15"]
     assert run_cli("search", "order.id=16").exit_code == ExitCode.FINDINGS
 
 
@@ -127,8 +132,8 @@ def test_words_select_and_scripts_get_json(run_cli: RunCli) -> None:
 @pytest.mark.usefixtures("service")
 def test_log_lines_outside_of_requests_are_found(run_cli: RunCli) -> None:
     assert run_cli("search", "closing").output.endswith("  closing\n")
-    found = json.loads(run_cli("search", "closing", "--json").stdout)
-    assert (found["requests"], [each["body"] for each in found["logs"]]) == ([], ["closing"])
+    result = json.loads(run_cli("search", "closing", "--json").stdout)
+    assert (result["requests"], [log["body"] for log in result["logs"]]) == ([], ["closing"])
     assert run_cli("search", "closing", "--failed").exit_code == ExitCode.FINDINGS
 
 
@@ -141,7 +146,7 @@ def test_results_beyond_the_limit_are_mentioned(run_cli: RunCli) -> None:
 
 @pytest.mark.medium
 @pytest.mark.usefixtures("service")
-def test_a_service_is_found_by_the_folder_in_which_it_was_started(
+def test_service_is_found_by_its_working_directory(
     monkeypatch: pytest.MonkeyPatch, run_cli: RunCli
 ) -> None:
     monkeypatch.chdir("tmp")
@@ -163,11 +168,11 @@ def test_collect_page_is_searchable_while_it_runs(
     assert run_cli("search", "orders/14").exit_code == ExitCode.UNREACHABLE
 
 
-def test_without_a_page_it_says_how_to_get_one(tmp_path: Path, run_cli: RunCli) -> None:
-    found = run_cli("search", "x", "--directory", str(tmp_path))
+def test_missing_page_is_reported_with_a_hint(tmp_path: Path, run_cli: RunCli) -> None:
+    result = run_cli("search", "x", "--directory", str(tmp_path))
 
-    assert found.exit_code == ExitCode.UNREACHABLE
-    assert "mount a page with heliograph.web.asgi(page=True)" in found.stderr
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "mount a page with heliograph.web.asgi(page=True)" in result.stderr
 
 
 def test_each_result_is_one_line_and_library_frames_are_only_in_json(run_cli, workdir):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Commands do their work whichever standard streams the caller has closed."""
+"""Commands work even if the caller has closed standard streams."""
 
 from __future__ import annotations
 
@@ -20,25 +20,25 @@ def run(command: str, closed: str, cwd: Path) -> subprocess.CompletedProcess[str
 
 @pytest.mark.slow
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
-def test_a_file_is_written_and_nothing_else_gets_into_it(tmp_path: Path, closed: str) -> None:
-    # The file would get the number of the closed stream, and what is printed there.
-    done = run("catalog new shop", closed, tmp_path)
+def test_output_for_a_closed_stream_does_not_reach_a_file(tmp_path: Path, closed: str) -> None:
+    # The new file could reuse the closed stream's descriptor and receive its output.
+    created = run("catalog new shop", closed, tmp_path)
 
-    assert done.returncode == 0
-    assert "Traceback" not in done.stderr
+    assert created.returncode == 0
+    assert "Traceback" not in created.stderr
     assert (tmp_path / "shop.yaml").read_text("utf-8").startswith("#")
     checked = run("catalog check shop.yaml", closed, tmp_path)
     assert (checked.returncode, "Traceback" in checked.stderr) == (0, False)
 
 
 @pytest.mark.medium
-def test_a_receiver_listens_and_ends(tmp_path: Path) -> None:
+def test_collect_runs_with_all_streams_closed(tmp_path: Path) -> None:
     listen = "--http 127.0.0.1:0 --grpc off --duration 0.1"
 
     assert run(f"collect {listen}", "<&- >&- 2>&-", tmp_path).returncode == 0
 
 
-def test_a_program_that_calls_the_command_keeps_its_streams(
+def test_main_only_replaces_closed_streams(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     from heliograph.cli import main

@@ -16,35 +16,35 @@ LIMIT = 100
 
 
 def read(parts: list[bytes], length: str | None = None, *, cut_off: bool = False) -> bytes:
-    """Read a body that comes in these parts."""
+    """Read a body that arrives in these chunks."""
     messages = [{"type": "http.request", "body": part, "more_body": True} for part in parts]
     if cut_off:
         messages.append({"type": "http.disconnect"})
     else:
         messages.append({"type": "http.request", "body": b"", "more_body": False})
-    left = iter(messages)
+    pending = iter(messages)
 
     async def receive():
-        return next(left)
+        return next(pending)
 
     return asyncio.run(read_body(receive, length, LIMIT))
 
 
-def test_the_parts_of_a_body_are_put_together():
+def test_body_chunks_are_joined():
     assert read([b"abc", b"def"], "6") == b"abcdef"
     assert read([bytes(LIMIT)]) == bytes(LIMIT)
     assert read([]) == b""
 
 
 @pytest.mark.parametrize(("parts", "length"), [([], "101"), ([bytes(60), bytes(41)], None)])
-def test_a_body_that_is_too_long_is_refused_before_all_of_it_is_held(parts, length):
-    with pytest.raises(BodyError, match="100 ") as refused:
+def test_oversized_body_is_rejected_with_413(parts, length):
+    with pytest.raises(BodyError, match="100 ") as raised:
         read(parts, length)
 
-    assert refused.value.status == 413
+    assert raised.value.status == 413
 
 
-def test_a_body_that_ends_early_is_known_as_such():
+def test_truncated_body_raises():
     with pytest.raises(TruncatedBodyError):
         read([b"abc"], "4", cut_off=True)
 
@@ -56,17 +56,17 @@ def test_uncompressed_body_is_unchanged(encoding: str | None) -> None:
 
 @pytest.mark.thorough
 @given(st.lists(st.binary(max_size=300), min_size=1, max_size=3))
-def test_gzip_may_have_several_members(parts: list[bytes]) -> None:
+def test_multi_member_gzip_is_decompressed(parts: list[bytes]) -> None:
     assert decompress_body(b"".join(map(gzip.compress, parts)), "gzip") == b"".join(parts)
 
 
 @given(st.binary(max_size=300))
-def test_deflate_is_what_http_means_by_it(body: bytes) -> None:
+def test_deflate_uses_the_zlib_format(body: bytes) -> None:
     assert decompress_body(zlib.compress(body), "Deflate") == body
 
 
 @pytest.mark.parametrize("limit", [0, 1, 5, 6])
-def test_the_limit_is_exact(limit: int) -> None:
+def test_decompression_limit_is_exact(limit: int) -> None:
     body = gzip.compress(bytes(limit))
 
     assert decompress_body(body, "gzip", limit) == bytes(limit)
@@ -88,10 +88,10 @@ def test_the_limit_is_exact(limit: int) -> None:
         (gzip.compress(b"abc", mtime=0) + BOMB, "gzip", 413),
     ],
 )
-def test_a_body_that_cannot_be_inflated_is_refused_with_a_status(
+def test_invalid_compressed_body_is_rejected_with_its_status(
     body: bytes, encoding: str, status: int
 ) -> None:
-    with pytest.raises(BodyError) as refused:
+    with pytest.raises(BodyError) as raised:
         decompress_body(body, encoding)
 
-    assert refused.value.status == status
+    assert raised.value.status == status

@@ -32,32 +32,32 @@ from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, 
 
 
 def otlp_json(request: Message) -> bytes:
-    """The request as OTLP has it in JSON: ids as hexadecimal digits."""
+    """Encode a request as OTLP/JSON, whose IDs are hexadecimal."""
     document = json_format.MessageToDict(request)
 
-    def mend(value: Any) -> Any:
+    def hex_encode_ids(value: Any) -> Any:
         if isinstance(value, list):
-            return [mend(each) for each in value]
+            return [hex_encode_ids(item) for item in value]
         if isinstance(value, dict):
             return {
-                key: base64.b64decode(each).hex()
+                key: base64.b64decode(item).hex()
                 if key in {"traceId", "spanId", "parentSpanId"}
-                else mend(each)
-                for key, each in value.items()
+                else hex_encode_ids(item)
+                for key, item in value.items()
             }
         return value
 
-    return json.dumps(mend(document)).encode()
+    return json.dumps(hex_encode_ids(document)).encode()
 
 
-def both(signal: Signal, request: Message) -> Batch:
-    """What is decoded, the same from both encodings."""
+def decode_both_encodings(signal: Signal, request: Message) -> Batch:
+    """Decode a request from protobuf and from JSON, and check that the results match."""
     batch = decode(signal, request.SerializeToString(), "protobuf")
     assert decode(signal, otlp_json(request), "json") == batch
     return batch
 
 
-def test_a_span_with_everything() -> None:
+def test_all_span_fields_are_decoded() -> None:
     expected = Span(
         source=Source(
             {"service.name": "shop"},
@@ -88,22 +88,24 @@ def test_a_span_with_everything() -> None:
         flags=257,
     )
 
-    assert both("traces", traces_request()) == Batch(spans=(expected,))
+    assert decode_both_encodings("traces", traces_request()) == Batch(spans=(expected,))
     assert expected.duration == 4_000
     assert expected.source.service == "shop"
 
 
-def test_metrics_of_every_kind() -> None:
-    batch = both("metrics", metrics_request())
+def test_all_metric_kinds_are_decoded() -> None:
+    batch = decode_both_encodings("metrics", metrics_request())
 
-    assert [(each.name, each.kind, each.temporality, each.monotonic) for each in batch.metrics] == [
+    assert [
+        (metric.name, metric.kind, metric.temporality, metric.monotonic) for metric in batch.metrics
+    ] == [
         ("gauge", "gauge", None, None),
         ("sum", "sum", "delta", True),
         ("histogram", "histogram", "cumulative", None),
         ("exponential", "exponential_histogram", "unspecified", None),
         ("summary", "summary", None, None),
     ]
-    assert [each.points for each in batch.metrics] == [
+    assert [metric.points for metric in batch.metrics] == [
         (NumberPoint({}, 0, 2, 20.5), NumberPoint({}, 0, 0, None)),
         (NumberPoint({}, 1, 2, 3),),
         (
@@ -119,8 +121,8 @@ def test_metrics_of_every_kind() -> None:
     assert (batch.metrics[0].unit, batch.metrics[0].description) == ("Cel", "Heat")
 
 
-def test_a_log_event_whose_span_id_is_all_zeros_has_none() -> None:
-    (log,) = both("logs", logs_request()).logs
+def test_log_event_is_decoded_without_its_all_zero_span_id() -> None:
+    (log,) = decode_both_encodings("logs", logs_request()).logs
 
     assert (log.event_name, log.body, log.attributes) == (
         "shop.order.placed",
@@ -132,20 +134,20 @@ def test_a_log_event_whose_span_id_is_all_zeros_has_none() -> None:
     assert log.source.service == ""
 
 
-def test_a_service_name_of_another_type_is_told_as_text() -> None:
+def test_non_string_service_name_is_converted() -> None:
     assert Source({"service.name": 5}, "", Scope("", "", "", {})).service == "5"
 
 
-def test_a_kind_that_is_not_known_is_unspecified() -> None:
+def test_unknown_span_kind_is_unspecified() -> None:
     request = traces_request()
-    request.resource_spans[0].scope_spans[0].spans[0].kind = 77  # type: ignore[assignment]  # that is the point
+    request.resource_spans[0].scope_spans[0].spans[0].kind = 77  # type: ignore[assignment]  # deliberately invalid
 
     (span,) = decode("traces", request.SerializeToString(), "protobuf").spans
 
     assert span.kind == "unspecified"
 
 
-def test_json_may_have_keys_and_names_of_its_time() -> None:
+def test_json_accepts_unknown_keys_and_enum_names() -> None:
     document = {
         "resourceSpans": [
             {"scopeSpans": [{"spans": [{"kind": "SPAN_KIND_CLIENT", "spanId": "0A", "newer": {}}]}]}
@@ -203,12 +205,12 @@ def test_malformed_request_is_rejected(body: bytes, encoding: Encoding) -> None:
 
 
 @given(st.binary(max_size=200), st.sampled_from(["traces", "metrics", "logs"]))
-def test_any_octets_are_decoded_or_refused(body: bytes, signal: Signal) -> None:
+def test_arbitrary_bytes_decode_or_raise_malformed_error(body: bytes, signal: Signal) -> None:
     for encoding in ("protobuf", "json"):
         with contextlib.suppress(MalformedError):
             assert isinstance(decode(signal, body, encoding), Batch)
 
 
-def test_the_answer_that_all_was_taken_is_empty() -> None:
+def test_success_response_is_empty() -> None:
     assert success_response_body("logs", "protobuf") == b""
     assert success_response_body("logs", "json") == b"{}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which web pages may send to the receiver."""
+"""The receiver's CORS allowlist."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.http_client import http_request
         "http://[::1]:8080",
     ],
 )
-def test_pages_of_this_machine_may(origin: str) -> None:
+def test_localhost_origins_are_allowed(origin: str) -> None:
     assert Origins().allow(origin)
 
 
@@ -34,7 +34,7 @@ def test_pages_of_this_machine_may(origin: str) -> None:
         "http://127.0.0.1.example",
         "http://192.0.2.1:3000",
         "http://[::1",
-        "null",  # a file, but also a frame of any site
+        "null",  # a local file, or a sandboxed frame of any site
         "",
     ],
 )
@@ -44,28 +44,30 @@ def test_other_origins_are_denied(origin: str) -> None:
     assert Origins(["*"]).allow(origin)
 
 
-def test_a_site_that_is_named_may() -> None:
+def test_listed_origin_must_match_scheme_and_port() -> None:
     origins = Origins(["https://Shop.example/"])
     assert origins.allow("https://shop.example")
     assert not origins.allow("http://shop.example")
     assert not origins.allow("https://shop.example:8443")
 
 
-@pytest.mark.parametrize("given", ["shop.example", "https://", "https://shop.example/orders", ""])
-def test_invalid_origin_is_rejected(given: str) -> None:
+@pytest.mark.parametrize("origin", ["shop.example", "https://", "https://shop.example/orders", ""])
+def test_invalid_origin_is_rejected(origin: str) -> None:
     with pytest.raises(ValueError, match="expected scheme and host, such as"):
-        Origins([given])
+        Origins([origin])
 
 
-def asked(receiver: Receiver, method: str, origin: str, **headers: str) -> tuple[int, Any, bytes]:
-    about = {"Origin": origin, "Content-Type": "application/json"}
-    asking = {name.replace("_", "-"): value for name, value in headers.items()}
+def send_from_origin(
+    receiver: Receiver, method: str, origin: str, **headers: str
+) -> tuple[int, Any, bytes]:
+    base_headers = {"Origin": origin, "Content-Type": "application/json"}
+    extra_headers = {name.replace("_", "-"): value for name, value in headers.items()}
     url = f"http://{receiver.http}/v1/traces"
     body = b"{}" if method == "POST" else None
-    return http_request(url, method=method, body=body, headers=about | asking)
+    return http_request(url, method=method, body=body, headers=base_headers | extra_headers)
 
 
-def test_browsers_are_told_what_a_page_may_send() -> None:
+def test_preflight_succeeds_only_for_allowed_origins() -> None:
     preflight = {
         "Access_Control_Request_Method": "POST",
         "Access_Control_Request_Headers": "content-type,x-team",
@@ -73,14 +75,16 @@ def test_browsers_are_told_what_a_page_may_send() -> None:
     batches: list[Batch] = []
     with Receiver(batches.append, origins=["https://shop.example"]) as receiver:
         for origin in ("http://localhost:3000", "https://shop.example"):
-            status, headers, _ = asked(receiver, "OPTIONS", origin, **preflight)
+            status, headers, _ = send_from_origin(receiver, "OPTIONS", origin, **preflight)
             assert (status, headers["Access-Control-Allow-Origin"]) == (204, origin)
             assert headers["Access-Control-Allow-Headers"] == "content-type,x-team"
-            status, headers, _ = asked(receiver, "POST", origin)
+            status, headers, _ = send_from_origin(receiver, "POST", origin)
             assert (status, headers["Access-Control-Allow-Origin"]) == (200, origin)
         assert receiver.intake.refused == {}
 
-        status, headers, body = asked(receiver, "OPTIONS", "https://other.example", **preflight)
+        status, headers, body = send_from_origin(
+            receiver, "OPTIONS", "https://other.example", **preflight
+        )
 
     assert (status, headers["Access-Control-Allow-Origin"]) == (403, None)
     assert b"allow it with --allow-origin https://other.example" in body

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What people and programs get to see."""
+"""The text and JSON output of `collect`."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ from tests.support.otlp_samples import (
     metrics_request,
 )
 
-TILL = Source({"service.name": "till"}, "", Scope("till", "1", "", {}))
-NOBODY = Source({}, "", Scope("", "", "", {}))
+TILL_SOURCE = Source({"service.name": "till"}, "", Scope("till", "1", "", {}))
+UNNAMED_SOURCE = Source({}, "", Scope("", "", "", {}))
 
 
 def text(line: Line) -> str:
@@ -54,7 +54,7 @@ def text(line: Line) -> str:
 # -- Traces ----------------------------------------------------------------------------------------
 
 
-def test_a_trace_is_a_tree_with_times_and_bars() -> None:
+def test_trace_is_a_tree_with_durations_and_bars() -> None:
     trace = Trace(
         TRACE_ID,
         (
@@ -72,14 +72,14 @@ def test_a_trace_is_a_tree_with_times_and_bars() -> None:
     ]
 
 
-def test_everything_that_can_be_said_of_a_span() -> None:
+def test_span_line_shows_service_error_lateness_events_and_links() -> None:
     events = (SpanEvent(0, "retry", {}),)
     links = (SpanLink(TRACE_ID, "b", {}), SpanLink(TRACE_ID, "c", {}))
     trace = Trace(
         TRACE_ID,
         (
-            build_span("a", "gone", status="error", status_message="no money", source=TILL),
-            build_span("b", "a", status="error", events=events, links=links, source=NOBODY),
+            build_span("a", "gone", status="error", status_message="no money", source=TILL_SOURCE),
+            build_span("b", "a", status="error", events=events, links=links, source=UNNAMED_SOURCE),
         ),
         frozenset({"b"}),
     )
@@ -91,7 +91,7 @@ def test_everything_that_can_be_said_of_a_span() -> None:
     ]
 
 
-def test_a_failed_request_shows_its_exception_and_its_status_before_its_connection() -> None:
+def test_failed_request_shows_its_exception_and_omits_connection_attributes() -> None:
     raised = {"exception.type": "LookupError", "exception.message": "order 7 has no customer"}
     request = build_span(
         "GET /orders/{number}",
@@ -116,7 +116,7 @@ def test_a_failed_request_shows_its_exception_and_its_status_before_its_connecti
 
 
 def test_single_span_without_a_service() -> None:
-    trace = Trace(TRACE_ID, (build_span("a", source=NOBODY, end=0, kind="unspecified"),))
+    trace = Trace(TRACE_ID, (build_span("a", source=UNNAMED_SOURCE, end=0, kind="unspecified"),))
 
     assert [text(line) for line in trace_lines(trace)] == [
         f"trace {TRACE_ID}  1 span  0 ns",
@@ -124,7 +124,7 @@ def test_single_span_without_a_service() -> None:
     ]
 
 
-def test_many_attributes_are_cut_and_counted() -> None:
+def test_excess_attributes_are_omitted_and_counted() -> None:
     attributes: dict[str, Any] = {f"key{number}": number for number in range(12)}
     trace = Trace(
         TRACE_ID, (build_span("a", attributes={"exception.stacktrace": "long", **attributes}),)
@@ -141,7 +141,7 @@ def test_many_attributes_are_cut_and_counted() -> None:
         st.tuples(st.text(max_size=5), st.integers(0, 2**63), st.integers(0, 2**63)), min_size=1
     )
 )
-def test_no_trace_is_too_strange_to_be_shown(parts: list[tuple[str, int, int]]) -> None:
+def test_arbitrary_spans_give_one_printable_line_each(parts: list[tuple[str, int, int]]) -> None:
     spans = tuple(
         build_span(str(index), name=name, start=start, end=end, attributes={name: name})
         for index, (name, start, end) in enumerate(parts)
@@ -167,7 +167,7 @@ def in_utc(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 @pytest.mark.usefixtures("in_utc")
 @pytest.mark.parametrize(
-    ("given", "expected"),
+    ("fields", "expected"),
     [
         ({}, "22:13:20.123  INFO   shop.order.placed  shop"),
         (
@@ -182,7 +182,7 @@ def in_utc(monkeypatch: pytest.MonkeyPatch) -> Any:
             '22:13:20.123         "a plain\\u001b[31m message"  shop',
         ),
         (
-            {"event_name": "", "body": {"a": [1, b"\x00"]}, "source": NOBODY},
+            {"event_name": "", "body": {"a": [1, b"\x00"]}, "source": UNNAMED_SOURCE},
             '22:13:20.123  INFO   {"a":[1,"00"]}',
         ),
         ({"time": 0, "observed": 1_000_000}, "00:00:00.001  INFO   shop.order.placed  shop"),
@@ -190,15 +190,15 @@ def in_utc(monkeypatch: pytest.MonkeyPatch) -> Any:
         ({"time": 2**64 - 1}, "23:34:33.709  INFO   shop.order.placed  shop"),
     ],
 )
-def test_a_log_record_is_one_line(given: dict[str, Any], expected: str) -> None:
-    assert text(log_line(build_log(**given))) == expected
+def test_log_record_is_one_line(fields: dict[str, Any], expected: str) -> None:
+    assert text(log_line(build_log(**fields))) == expected
 
 
-def test_a_time_that_no_calendar_has_is_left_out() -> None:
+def test_out_of_range_timestamp_is_omitted() -> None:
     assert text(log_line(build_log(time=10**30))) == "              INFO   shop.order.placed  shop"
 
 
-def test_texts_are_cut_and_harmless() -> None:
+def test_text_is_truncated_and_escaped() -> None:
     assert sanitize_for_terminal("abc", 3) == "abc"
     assert sanitize_for_terminal("abcd", 3) == "ab…"
     assert sanitize_for_terminal("\x1b[2J") == '"\\u001b[2J"'
@@ -251,17 +251,17 @@ def test_texts_are_cut_and_harmless() -> None:
         ),
     ],
 )
-def test_a_series_is_one_row(row: tuple[str, ...], expected: tuple[str, ...]) -> None:
+def test_series_is_one_row(row: tuple[str, ...], expected: tuple[str, ...]) -> None:
     assert row == expected
 
 
-# -- What is shown when ----------------------------------------------------------------------------
+# -- Buffering -------------------------------------------------------------------------------------
 
-MOMENTS = FlushDelays(quiet=1, rootless_idle_s=5, max_delay_s=10)
+DELAYS = FlushDelays(quiet=1, rootless_idle_s=5, max_delay_s=10)
 
 
-def test_log_records_are_shown_at_once() -> None:
-    viewer = Viewer(MOMENTS)
+def test_log_records_are_shown_immediately() -> None:
+    viewer = Viewer(DELAYS)
 
     (view,) = viewer.add(Batch(logs=(build_log(), build_log())), 0)
 
@@ -270,8 +270,8 @@ def test_log_records_are_shown_at_once() -> None:
     assert viewer.next_due() is None
 
 
-def test_traces_and_metrics_are_shown_when_it_is_quiet() -> None:
-    viewer = Viewer(MOMENTS)
+def test_traces_and_metrics_are_shown_after_the_idle_delay() -> None:
+    viewer = Viewer(DELAYS)
 
     assert viewer.add(Batch(spans=(build_span("root"),)), 0) == []
     assert (
@@ -292,14 +292,14 @@ def test_traces_and_metrics_are_shown_when_it_is_quiet() -> None:
     assert viewer.next_due() is None
 
 
-def test_of_a_series_the_latest_is_shown_and_services_are_apart() -> None:
-    viewer = Viewer(MOMENTS)
+def test_each_service_has_a_table_with_its_latest_values() -> None:
+    viewer = Viewer(DELAYS)
     viewer.add(Batch(metrics=(build_metric(build_number_point(1)),)), 0)
     viewer.add(
         Batch(
             metrics=(
                 build_metric(build_number_point(2)),
-                build_metric(build_number_point(5), source=TILL),
+                build_metric(build_number_point(5), source=TILL_SOURCE),
             )
         ),
         0,
@@ -360,8 +360,8 @@ def test_histogram_with_an_invalid_scale_is_printed_without_quantiles():
     assert printed_values(build_metric(point, kind="exponential_histogram")) == ["count 0"]
 
 
-def test_metrics_that_never_stop_are_shown_meanwhile() -> None:
-    viewer = Viewer(MOMENTS)
+def test_continuous_metrics_are_shown_after_the_maximum_delay() -> None:
+    viewer = Viewer(DELAYS)
     for moment in range(20):
         viewer.add(Batch(metrics=(build_metric(build_number_point(moment)),)), moment / 2)
 
@@ -369,8 +369,8 @@ def test_metrics_that_never_stop_are_shown_meanwhile() -> None:
     assert len(viewer.due(10)) == 1
 
 
-def test_more_series_than_are_held_are_shown_early() -> None:
-    viewer = Viewer(MOMENTS, capacity=2)
+def test_table_is_flushed_at_capacity() -> None:
+    viewer = Viewer(DELAYS, capacity=2)
 
     views = viewer.add(
         Batch(metrics=(build_metric(*(build_number_point(1, shop=n) for n in range(3))),)), 0
@@ -381,17 +381,17 @@ def test_more_series_than_are_held_are_shown_early() -> None:
 
 
 def test_pending_data_is_shown_at_the_end() -> None:
-    viewer = Viewer(MOMENTS)
+    viewer = Viewer(DELAYS)
     viewer.add(Batch(spans=(build_span("child", "root"),)), 0)
 
     assert len(viewer.rest()) == 1
 
 
-# -- For programs ----------------------------------------------------------------------------------
+# -- JSON ------------------------------------------------------------------------------------------
 
 
-def test_a_span_for_programs() -> None:
-    each = build_span(
+def test_span_json_has_all_fields() -> None:
+    span = build_span(
         "a",
         "b",
         attributes={"octets": b"\x00", "list": [math.inf, {"deep": math.nan}]},
@@ -399,9 +399,9 @@ def test_a_span_for_programs() -> None:
         links=(SpanLink(TRACE_ID, "c", {}),),
     )
 
-    (found,) = json_objects(Batch(spans=(each,)))
+    (printed,) = json_objects(Batch(spans=(span,)))
 
-    assert found == {
+    assert printed == {
         "kind": "span",
         "trace_id": TRACE_ID,
         "span_id": "a",
@@ -428,19 +428,21 @@ def test_a_span_for_programs() -> None:
     }
 
 
-def test_points_for_programs() -> None:
+def test_point_json_has_the_fields_of_its_kind() -> None:
     batch = decode("metrics", metrics_request().SerializeToString(), "protobuf")
 
-    found = list(json_objects(batch))
+    points = list(json_objects(batch))
 
     common = {"kind", "name", "unit", "description", "metric_kind", "temporality", "monotonic"}
     common |= {"attributes", "start", "time", "resource", "scope"}
-    told = [{key: value for key, value in each.items() if key not in common} for each in found]
-    assert told[0] == {"value": 20.5}
-    assert told[2] == {"value": 3}
+    specific_fields = [
+        {key: value for key, value in point.items() if key not in common} for point in points
+    ]
+    assert specific_fields[0] == {"value": 20.5}
+    assert specific_fields[2] == {"value": 3}
     totals = {"count": 3, "sum": 6.0, "min": 1.0, "max": 3.0}
-    assert told[3] == totals | {"bounds": [2.0], "bucket_counts": [1, 2]}
-    assert told[5] == {
+    assert specific_fields[3] == totals | {"bounds": [2.0], "bucket_counts": [1, 2]}
+    assert specific_fields[5] == {
         "count": 3,
         "sum": 1.0,
         "min": -1.0,
@@ -450,21 +452,25 @@ def test_points_for_programs() -> None:
         "positive": {"offset": 2, "bucket_counts": [1]},
         "negative": {"offset": -1, "bucket_counts": [1]},
     }
-    assert told[7] == {"count": 2, "sum": 3.0, "quantiles": [{"quantile": 0.5, "value": 1.5}]}
-    assert (found[2]["metric_kind"], found[2]["temporality"], found[2]["monotonic"]) == (
+    assert specific_fields[7] == {
+        "count": 2,
+        "sum": 3.0,
+        "quantiles": [{"quantile": 0.5, "value": 1.5}],
+    }
+    assert (points[2]["metric_kind"], points[2]["temporality"], points[2]["monotonic"]) == (
         "sum",
         "delta",
         True,
     )
 
 
-def test_log_records_for_programs() -> None:
-    (found,) = json_objects(Batch(logs=(build_log(body=b"\xff", trace_id=TRACE_ID),)))
+def test_log_json_has_its_body_ids_and_scope() -> None:
+    (printed,) = json_objects(Batch(logs=(build_log(body=b"\xff", trace_id=TRACE_ID),)))
 
-    assert found["kind"] == "log"
-    assert (found["body"], found["trace_id"], found["span_id"]) == ("ff", TRACE_ID, None)
-    assert found["scope"]["name"] == SOURCE.scope.name
-    assert json.dumps(found, allow_nan=False)
+    assert printed["kind"] == "log"
+    assert (printed["body"], printed["trace_id"], printed["span_id"]) == ("ff", TRACE_ID, None)
+    assert printed["scope"]["name"] == SOURCE.scope.name
+    assert json.dumps(printed, allow_nan=False)
 
 
 def test_scope_event_name_and_structured_body_are_redacted() -> None:
@@ -490,7 +496,7 @@ def test_printed_output_is_redacted() -> None:
         metrics=(build_metric(build_number_point(1, token="hunter2")),),
         logs=(build_log(body="GET /join/hunter2"),),
     )
-    viewer = Viewer(MOMENTS)
+    viewer = Viewer(DELAYS)
 
     printed = [*json_objects(batch)]
 

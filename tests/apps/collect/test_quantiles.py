@@ -20,11 +20,11 @@ from tests.support.otlp_samples import build_exponential_point, build_histogram_
         (build_histogram_point((0, 4, 0), (1.0, 3.0)), 0.0, 1.0),
         (build_histogram_point((0, 4, 0), (1.0, 3.0)), 1.0, 3.0),
         (build_histogram_point((0, 2, 2, 0), (1.0, 3.0, 7.0)), 0.75, 5.0),
-        # Without a bound on one side, the other is all that is known.
+        # An unbounded bucket yields its finite edge.
         (build_histogram_point((4, 0), (1.0,)), 0.5, 1.0),
         (build_histogram_point((0, 4), (1.0,)), 0.5, 1.0),
         (build_histogram_point((4,), ()), 0.5, None),
-        # With extremes there are bounds on both.
+        # The minimum and maximum bound the bucket.
         (build_histogram_point((4,), (), min=1.0, max=3.0), 0.5, 2.0),
         (build_histogram_point((0, 4), (1.0,), max=3.0), 0.5, 2.0),
         (build_histogram_point((0, 4, 0), (0.0, 100.0), min=10.0, max=20.0), 0.5, 15.0),
@@ -36,7 +36,7 @@ from tests.support.otlp_samples import build_exponential_point, build_histogram_
         (build_exponential_point(negative=(2, 2), zero_count=4), 0.25, -2.0),
         (build_exponential_point(negative_offset=1, negative=(4,)), 0.0, -4.0),
         (build_exponential_point(scale=1, positive_offset=2, positive=(4,)), 0.0, 2.0),
-        # Indices beyond what a float can say.
+        # These bucket bounds overflow a float.
         (build_exponential_point(positive_offset=5000, positive=(1,), max=7.0), 1.0, 7.0),
         (build_exponential_point(positive_offset=5000, positive=(1,)), 1.0, None),
     ],
@@ -49,7 +49,7 @@ def test_quantiles_are_estimated_within_their_bucket(
 
 @pytest.mark.medium
 @given(st.lists(st.floats(0.001, 1000), min_size=1), st.floats(0, 1))
-def test_an_estimate_is_as_good_as_the_bucket_is_narrow(values: list[float], q: float) -> None:
+def test_estimate_is_between_the_minimum_and_maximum(values: list[float], q: float) -> None:
     bounds = (0.0, 0.01, 0.1, 1.0, 10.0, 100.0)
     counts = [0] * 7
     for value in values:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The receiver over real connections: what it takes, what it refuses, how it ends."""
+"""The receiver over real connections: accepted and rejected requests, and shutdown."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ LIMIT = 64 * 1024
 
 
 @dataclass
-class Taker:
-    """Takes batches, unless it is busy."""
+class BatchRecorder:
+    """A callback that stores batches, or raises `BusyError` while `busy` is set."""
 
     batches: list[Batch] = field(default_factory=list)
     busy: bool = False
@@ -46,13 +46,13 @@ class Taker:
 
 
 @pytest.fixture
-def taker() -> Taker:
-    return Taker()
+def recorder() -> BatchRecorder:
+    return BatchRecorder()
 
 
 @pytest.fixture
-def receiver(taker: Taker) -> Iterator[Receiver]:
-    with Receiver(taker, http=LOOPBACK, grpc=LOOPBACK, limit=LIMIT) as receiver:
+def receiver(recorder: BatchRecorder) -> Iterator[Receiver]:
+    with Receiver(recorder, http=LOOPBACK, grpc=LOOPBACK, limit=LIMIT) as receiver:
         yield receiver
 
 
@@ -72,8 +72,8 @@ def post(
     body: bytes = BODY,
     **headers: str,
 ) -> http.client.HTTPResponse:
-    named = {name.replace("_", "-"): value for name, value in headers.items()}
-    connection.request("POST", path, body, PROTOBUF | named)
+    extra_headers = {name.replace("_", "-"): value for name, value in headers.items()}
+    connection.request("POST", path, body, PROTOBUF | extra_headers)
     return connection.getresponse()
 
 
@@ -82,7 +82,7 @@ def post(
 
 @pytest.mark.parametrize("kind", ["application/x-protobuf", "application/json; charset=utf-8"])
 def test_single_connection_carries_all_signals(
-    connection: http.client.HTTPConnection, taker: Taker, kind: str
+    connection: http.client.HTTPConnection, recorder: BatchRecorder, kind: str
 ) -> None:
     requests = {
         "/v1/traces": traces_request(),
@@ -94,31 +94,33 @@ def test_single_connection_carries_all_signals(
         response = post(
             connection, path, gzip.compress(body), Content_Type=kind, Content_Encoding="gzip"
         )
-        answer = response.read()
+        response_body = response.read()
 
         assert response.status == 200
         assert response.headers["Content-Type"] == kind.partition(";")[0]
-        assert answer == (b"{}" if "json" in kind else b"")
+        assert response_body == (b"{}" if "json" in kind else b"")
         assert not response.will_close
     if "json" not in kind:
-        assert [tuple(map(len, (b.spans, b.metrics, b.logs))) for b in taker.batches] == [
+        assert [tuple(map(len, (b.spans, b.metrics, b.logs))) for b in recorder.batches] == [
             (1, 0, 0),
             (0, 5, 0),
             (0, 0, 1),
         ]
 
 
-def test_a_body_may_come_in_chunks(connection: http.client.HTTPConnection, taker: Taker) -> None:
+def test_chunked_body_is_accepted(
+    connection: http.client.HTTPConnection, recorder: BatchRecorder
+) -> None:
     connection.request(
         "POST", "/v1/traces", iter([BODY[:10], BODY[10:]]), PROTOBUF, encode_chunked=True
     )
 
     assert connection.getresponse().status == 200
-    assert len(taker.batches) == 1
+    assert len(recorder.batches) == 1
 
 
 @pytest.mark.parametrize(
-    ("path", "body", "headers", "status", "stays"),
+    ("path", "body", "headers", "status", "keeps_alive"),
     [
         ("/v1/traces", b"\xff\xff", {}, 400, True),
         ("/v1/traces", b"[]", {"Content_Type": "application/json"}, 400, True),
@@ -138,35 +140,35 @@ def test_a_body_may_come_in_chunks(connection: http.client.HTTPConnection, taker
         ("/v1/profiles", BODY, {}, 404, True),
     ],
 )
-def test_bad_requests_are_refused_and_counted(
+def test_invalid_requests_are_rejected_and_counted(
     connection: http.client.HTTPConnection,
     receiver: Receiver,
-    taker: Taker,
+    recorder: BatchRecorder,
     path: str,
     body: bytes,
     headers: dict[str, str],
     status: int,
-    stays: bool,
+    keeps_alive: bool,
 ) -> None:
     response = post(connection, path, body, **headers)
-    answer = response.read()
+    response_body = response.read()
 
     assert response.status == status
-    assert response.will_close is not stays
+    assert response.will_close is not keeps_alive
     assert receiver.intake.refused == {status: 1}
     if response.headers["Content-Type"] == "application/x-protobuf":
-        assert Status.FromString(answer).message
+        assert Status.FromString(response_body).message
     elif response.headers["Content-Type"] == "application/json":
-        assert json.loads(answer)["code"] == 3
+        assert json.loads(response_body)["code"] == 3
     else:
-        assert answer.endswith(b"\n")
-    assert taker.batches == []
-    # Whichever way the connection went on, there is a next request.
+        assert response_body.endswith(b"\n")
+    assert recorder.batches == []
+    # The next request succeeds, whether or not the connection was reused.
     assert post(connection).status == 200
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "PUT", "OPTIONS"])
-def test_only_post_is_understood(
+def test_methods_other_than_post_get_405(
     connection: http.client.HTTPConnection, receiver: Receiver, method: str
 ) -> None:
     connection.request(method, "/v1/traces")
@@ -176,41 +178,41 @@ def test_only_post_is_understood(
     assert receiver.intake.refused == {405: 1}
 
 
-def test_whoever_is_busy_asks_to_try_again(
-    connection: http.client.HTTPConnection, receiver: Receiver, taker: Taker
+def test_busy_callback_responds_with_503(
+    connection: http.client.HTTPConnection, receiver: Receiver, recorder: BatchRecorder
 ) -> None:
-    taker.busy = True
+    recorder.busy = True
     response = post(connection)
     response.read()
 
     assert (response.status, response.headers["Retry-After"]) == (503, "1")
     assert receiver.intake.refused == {503: 1}
-    taker.busy = False
+    recorder.busy = False
     assert post(connection).status == 200
 
 
 @pytest.mark.parametrize(
-    "octets",
+    "data",
     [
         b"\x16\x03\x01\x02\x00\x01\x00\r\n",  # TLS
         b"GARBAGE\r\n\r\n",
         b"POST /v1/traces HTTP/1.1\r\n" + b"A: b\r\n" * 200 + b"\r\n",
     ],
 )
-def test_non_http_input_gets_a_plain_text_error(receiver: Receiver, octets: bytes) -> None:
+def test_non_http_input_gets_a_plain_text_error(receiver: Receiver, data: bytes) -> None:
     assert receiver.http is not None
     with socket.create_connection((receiver.http.host, receiver.http.port), 20) as sock:
-        sock.sendall(octets)
-        answer = b""
+        sock.sendall(data)
+        response_body = b""
         while part := sock.recv(4096):
-            answer += part
+            response_body += part
 
-    assert answer.startswith(b"HTTP/1.1 4")
-    assert b"content-type: text/plain" in answer
+    assert response_body.startswith(b"HTTP/1.1 4")
+    assert b"content-type: text/plain" in response_body
     assert receiver.intake.refused.total() == 1
 
 
-def test_a_sender_that_goes_away_in_the_middle_harms_nobody(
+def test_disconnect_within_headers_does_not_affect_other_clients(
     connection: http.client.HTTPConnection, receiver: Receiver
 ) -> None:
     assert receiver.http is not None
@@ -220,7 +222,7 @@ def test_a_sender_that_goes_away_in_the_middle_harms_nobody(
     assert post(connection).status == 200
 
 
-def test_a_sender_whose_request_is_cut_off_has_lost_nothing(receiver: Receiver) -> None:
+def test_truncated_request_does_not_count_as_lost(receiver: Receiver) -> None:
     assert receiver.http is not None
     with socket.create_connection((receiver.http.host, receiver.http.port), WAIT_TIMEOUT_S) as sock:
         sock.sendall(b"POST /v1/traces HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\nabc")
@@ -234,26 +236,26 @@ def test_a_sender_whose_request_is_cut_off_has_lost_nothing(receiver: Receiver) 
 
 def test_connections_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("heliograph.apps.collect.http_server._MAX_CONNECTIONS", 1)
-    taking, taken = threading.Event(), threading.Event()
+    entered, release = threading.Event(), threading.Event()
 
-    def take(_batch: Batch) -> None:
-        taking.set()
-        assert taken.wait(WAIT_TIMEOUT_S)
+    def block(_batch: Batch) -> None:
+        entered.set()
+        assert release.wait(WAIT_TIMEOUT_S)
 
-    with Receiver(take) as receiver:
+    with Receiver(block) as receiver:
         assert receiver.http is not None
-        at = (receiver.http.host, receiver.http.port)
-        first = http.client.HTTPConnection(*at, timeout=WAIT_TIMEOUT_S)
+        address = (receiver.http.host, receiver.http.port)
+        first = http.client.HTTPConnection(*address, timeout=WAIT_TIMEOUT_S)
         first.request("POST", "/v1/traces", BODY, PROTOBUF)
-        assert taking.wait(WAIT_TIMEOUT_S)
-        with socket.create_connection(at, WAIT_TIMEOUT_S) as second:
-            answer = second.recv(4096)
-            assert answer.startswith(b"HTTP/1.1 503 ")
+        assert entered.wait(WAIT_TIMEOUT_S)
+        with socket.create_connection(address, WAIT_TIMEOUT_S) as second:
+            response_body = second.recv(4096)
+            assert response_body.startswith(b"HTTP/1.1 503 ")
             assert second.recv(4096) == b""
-        taken.set()
+        release.set()
         assert first.getresponse().status == 200
-        # It is idle now, so the next connection takes its place.
-        third = http.client.HTTPConnection(*at, timeout=WAIT_TIMEOUT_S)
+        # The first connection is idle now, so the next one replaces it.
+        third = http.client.HTTPConnection(*address, timeout=WAIT_TIMEOUT_S)
         assert post(third).status == 200
         third.close()
         first.close()
@@ -261,24 +263,26 @@ def test_connections_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     assert receiver.intake.refused == {503: 1}
 
 
-def test_a_slow_application_does_not_stop_other_connections() -> None:
-    both = threading.Barrier(2)  # lets nothing pass until two wait
+def test_blocking_callback_does_not_stall_other_connections() -> None:
+    both = threading.Barrier(2)  # only opens if both callbacks run concurrently
 
     def wait(_batch: Batch) -> None:
         both.wait(WAIT_TIMEOUT_S)
 
     with Receiver(wait) as receiver:
         assert receiver.http is not None
-        at = (receiver.http.host, receiver.http.port)
-        connections = [http.client.HTTPConnection(*at, timeout=WAIT_TIMEOUT_S) for _ in range(2)]
-        for each in connections:
-            each.request("POST", "/v1/traces", BODY, PROTOBUF)
-        assert [each.getresponse().status for each in connections] == [200, 200]
-        for each in connections:
-            each.close()
+        address = (receiver.http.host, receiver.http.port)
+        connections = [
+            http.client.HTTPConnection(*address, timeout=WAIT_TIMEOUT_S) for _ in range(2)
+        ]
+        for client in connections:
+            client.request("POST", "/v1/traces", BODY, PROTOBUF)
+        assert [client.getresponse().status for client in connections] == [200, 200]
+        for client in connections:
+            client.close()
 
 
-def test_only_small_requests_for_an_application_that_never_waits_need_no_thread() -> None:
+def test_only_small_uncompressed_requests_are_processed_inline() -> None:
     threads = []
     large = traces_request()
     large.resource_spans[0].scope_spans[0].spans[0].name = "a" * 10_000
@@ -287,8 +291,8 @@ def test_only_small_requests_for_an_application_that_never_waits_need_no_thread(
         lambda _batch: threads.append(threading.current_thread().name), waits=False
     ) as receiver:
         assert receiver.http is not None
-        at = (receiver.http.host, receiver.http.port)
-        connection = http.client.HTTPConnection(*at, timeout=WAIT_TIMEOUT_S)
+        address = (receiver.http.host, receiver.http.port)
+        connection = http.client.HTTPConnection(*address, timeout=WAIT_TIMEOUT_S)
         post(connection).read()
         post(connection, body=large.SerializeToString()).read()
         post(connection, body=gzip.compress(BODY), content_encoding="gzip").read()
@@ -297,8 +301,8 @@ def test_only_small_requests_for_an_application_that_never_waits_need_no_thread(
     assert [name == "heliograph-collect-http" for name in threads] == [True, False, False]
 
 
-def test_closing_ends_connections_that_are_open(taker: Taker) -> None:
-    receiver = Receiver(taker)
+def test_close_disconnects_clients_and_stops_threads(recorder: BatchRecorder) -> None:
+    receiver = Receiver(recorder)
     assert receiver.http is not None
     connection = http.client.HTTPConnection(
         receiver.http.host, receiver.http.port, timeout=WAIT_TIMEOUT_S
@@ -322,15 +326,15 @@ def channel(receiver: Receiver) -> Iterator[grpc.Channel]:
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.NoCompression, grpc.Compression.Gzip])
-def test_grpc_takes_all_signals(
-    channel: grpc.Channel, taker: Taker, compression: grpc.Compression
+def test_grpc_accepts_all_signals(
+    channel: grpc.Channel, recorder: BatchRecorder, compression: grpc.Compression
 ) -> None:
     stubs: tuple[Any, ...] = (TraceServiceStub, MetricsServiceStub, LogsServiceStub)
     requests = (traces_request(), metrics_request(), logs_request())
     for stub, request in zip(stubs, requests, strict=True):
         stub(channel).Export(request, compression=compression, timeout=WAIT_TIMEOUT_S)
 
-    assert [tuple(map(len, (b.spans, b.metrics, b.logs))) for b in taker.batches] == [
+    assert [tuple(map(len, (b.spans, b.metrics, b.logs))) for b in recorder.batches] == [
         (1, 0, 0),
         (0, 5, 0),
         (0, 0, 1),
@@ -352,7 +356,7 @@ def call(channel: grpc.Channel, body: bytes) -> grpc.StatusCode:
         (bytes(LIMIT + 1), grpc.StatusCode.RESOURCE_EXHAUSTED, {413: 1}),
     ],
 )
-def test_grpc_refuses_what_it_cannot_take(
+def test_grpc_rejects_malformed_and_oversized_requests(
     channel: grpc.Channel,
     receiver: Receiver,
     body: bytes,
@@ -364,7 +368,7 @@ def test_grpc_refuses_what_it_cannot_take(
 
 
 @pytest.mark.medium
-def test_grpc_takes_what_many_senders_send_at_once() -> None:
+def test_grpc_accepts_many_concurrent_calls() -> None:
     release, taken = threading.Event(), []
 
     def take(batch: Batch) -> None:
@@ -382,10 +386,10 @@ def test_grpc_takes_what_many_senders_send_at_once() -> None:
     assert len(taken) == 200
 
 
-def test_grpc_that_is_busy_is_unavailable(
-    channel: grpc.Channel, receiver: Receiver, taker: Taker
+def test_busy_callback_makes_grpc_unavailable(
+    channel: grpc.Channel, receiver: Receiver, recorder: BatchRecorder
 ) -> None:
-    taker.busy = True
+    recorder.busy = True
 
     assert call(channel, BODY) == grpc.StatusCode.UNAVAILABLE
     assert receiver.intake.refused == {503: 1}
@@ -407,7 +411,7 @@ def test_grpc_that_is_busy_is_unavailable(
         ("collector.example", Address("collector.example", 4318), "collector.example:4318", False),
     ],
 )
-def test_an_address_is_a_host_and_a_port(
+def test_address_is_parsed_into_host_and_port(
     text: str, expected: Address, shown: str, loopback: bool
 ) -> None:
     address = Address.parse(text, 4318)
@@ -424,49 +428,51 @@ def test_invalid_address_is_rejected(text: str) -> None:
 
 
 @pytest.mark.parametrize("protocol", ["http", "grpc"])
-def test_an_address_in_use_is_an_error_that_names_it(taker: Taker, protocol: str) -> None:
+def test_bind_error_names_the_address(recorder: BatchRecorder, protocol: str) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
         address = Address("127.0.0.1", taken.getsockname()[1])
 
-        given: dict[str, Any] = {protocol: address}
+        options: dict[str, Any] = {protocol: address}
         with pytest.raises(OSError, match=f"can't listen for .* at {address}"):
-            Receiver(taker, **given)
+            Receiver(recorder, **options)
 
     assert not any(thread.name.startswith("heliograph-collect") for thread in threading.enumerate())
 
 
-def test_a_receiver_may_listen_for_grpc_alone(taker: Taker) -> None:
-    with Receiver(taker, http=None, grpc=LOOPBACK) as receiver:
+def test_receiver_can_listen_only_for_grpc(recorder: BatchRecorder) -> None:
+    with Receiver(recorder, http=None, grpc=LOOPBACK) as receiver:
         assert receiver.http is None
         assert receiver.grpc is not None
 
 
-def test_ipv6_is_named_in_brackets() -> None:
+def test_bind_error_puts_ipv6_in_brackets() -> None:
     with pytest.raises(OSError, match=r"can't listen for HTTP at \[2001:db8::1\]:0: "):
-        OtlpHttpServer(Intake(Taker()), "2001:db8::1", 0)
+        OtlpHttpServer(Intake(BatchRecorder()), "2001:db8::1", 0)
 
 
-def test_the_port_of_http_takes_grpc_too(receiver: Receiver, taker: Taker) -> None:
+def test_http_port_also_accepts_grpc(receiver: Receiver, recorder: BatchRecorder) -> None:
     with grpc.insecure_channel(str(receiver.http)) as channel:
         TraceServiceStub(channel).Export(traces_request(), timeout=WAIT_TIMEOUT_S)
         TraceServiceStub(channel).Export(traces_request(), timeout=WAIT_TIMEOUT_S)
 
     assert receiver.drain(60)
-    assert len(taker.batches) == 2
+    assert len(recorder.batches) == 2
 
 
-def test_grpc_without_grpcio_is_refused_with_the_fix(taker: Taker) -> None:
-    with Receiver(taker) as receiver, grpc.insecure_channel(str(receiver.http)) as channel:
+def test_grpc_on_an_http_only_receiver_is_rejected_with_a_hint(recorder: BatchRecorder) -> None:
+    with Receiver(recorder) as receiver, grpc.insecure_channel(str(receiver.http)) as channel:
         with pytest.raises(grpc.RpcError):
             TraceServiceStub(channel).Export(traces_request(), timeout=WAIT_TIMEOUT_S)
 
         assert "heliograph[otel-grpc]" in receiver.intake.refusals[0].reason
 
 
-def test_data_of_a_disconnected_sender_is_processed(receiver: Receiver, taker: Taker) -> None:
-    """It has closed its connection without waiting for the answer."""
+def test_data_of_a_disconnected_sender_is_processed(
+    receiver: Receiver, recorder: BatchRecorder
+) -> None:
+    """The sender closes its connection without waiting for the response."""
     assert receiver.http is not None
     head = f"POST /v1/traces HTTP/1.1\r\nHost: a\r\nContent-Length: {len(BODY)}\r\n"
     for _ in range(5):
@@ -474,7 +480,7 @@ def test_data_of_a_disconnected_sender_is_processed(receiver: Receiver, taker: T
             sender.sendall(f"{head}Content-Type: application/x-protobuf\r\n\r\n".encode() + BODY)
 
     assert receiver.drain(60)
-    assert len(taker.batches) == 5
+    assert len(recorder.batches) == 5
 
 
 def test_callback_exception_is_counted_for_both_protocols(caplog):

@@ -9,15 +9,15 @@ from heliograph.apps.collect.model import Span
 from heliograph.apps.collect.traces import FlushDelays, Trace, Traces, branches
 from tests.support.otlp_samples import TRACE_ID, build_span
 
-MOMENTS = FlushDelays(quiet=1, rootless_idle_s=10, max_delay_s=30)
+DELAYS = FlushDelays(quiet=1, rootless_idle_s=10, max_delay_s=30)
 
 
 def ids(traces: list[Trace]) -> list[list[str]]:
-    return [[each.span_id for each in trace.spans] for trace in traces]
+    return [[span.span_id for span in trace.spans] for trace in traces]
 
 
-def test_a_trace_with_its_first_span_is_shown_after_a_quiet_moment() -> None:
-    traces = Traces(MOMENTS)
+def test_trace_with_a_root_is_shown_after_the_short_delay() -> None:
+    traces = Traces(DELAYS)
     traces.add(build_span("child", "root"), 0)
     assert traces.next_due() == 10
     traces.add(build_span("root"), 1)
@@ -31,7 +31,7 @@ def test_a_trace_with_its_first_span_is_shown_after_a_quiet_moment() -> None:
 
 
 def test_late_span_shows_the_trace_again() -> None:
-    traces = Traces(MOMENTS)
+    traces = Traces(DELAYS)
     traces.add(build_span("root"), 0)
     traces.due(1)
     traces.add(build_span("late", "root"), 5)
@@ -42,16 +42,16 @@ def test_late_span_shows_the_trace_again() -> None:
     assert shown.late == {"late"}
 
 
-def test_without_its_first_span_it_is_waited_for() -> None:
-    traces = Traces(MOMENTS)
+def test_trace_without_a_root_is_shown_after_the_long_delay() -> None:
+    traces = Traces(DELAYS)
     traces.add(build_span("child", "root"), 0)
 
     assert traces.due(9) == []
     assert ids(traces.due(10)) == [["child"]]
 
 
-def test_a_trace_that_goes_on_and_on_is_shown_meanwhile() -> None:
-    traces = Traces(MOMENTS)
+def test_growing_trace_is_shown_after_the_maximum_delay() -> None:
+    traces = Traces(DELAYS)
     shown = []
     for second in range(31):
         traces.add(build_span(f"child-{second}", "root"), second)
@@ -60,29 +60,29 @@ def test_a_trace_that_goes_on_and_on_is_shown_meanwhile() -> None:
     assert [len(trace.spans) for trace in shown] == [31]
 
 
-def test_a_span_that_is_sent_twice_is_there_once() -> None:
-    traces = Traces(MOMENTS)
+def test_duplicate_span_replaces_the_first() -> None:
+    traces = Traces(DELAYS)
     traces.add(build_span("root"), 0)
     traces.add(build_span("root", name="again"), 0)
 
-    assert [each.name for each in traces.due(1)[0].spans] == ["again"]
+    assert [span.name for span in traces.due(1)[0].spans] == ["again"]
 
 
 def test_capacity_is_bounded_without_losing_spans() -> None:
-    traces = Traces(MOMENTS, capacity=3)
+    traces = Traces(DELAYS, capacity=3)
     for number in range(3):
         traces.add(build_span("root", trace_id=f"trace-{number}"), 0)
     traces.add(build_span("child", "root", trace_id="trace-2"), 0)
 
     assert traces.next_due() == float("-inf")
-    assert [each.trace_id for each in traces.due(0)] == ["trace-0"]
-    assert [each.trace_id for each in traces.due(1)] == ["trace-1", "trace-2"]
-    traces.add(build_span("root", trace_id="trace-3"), 2)  # pushes out what was shown
-    assert [each.trace_id for each in traces.due(3)] == ["trace-3"]
+    assert [trace.trace_id for trace in traces.due(0)] == ["trace-0"]
+    assert [trace.trace_id for trace in traces.due(1)] == ["trace-1", "trace-2"]
+    traces.add(build_span("root", trace_id="trace-3"), 2)  # evicts a trace that has been shown
+    assert [trace.trace_id for trace in traces.due(3)] == ["trace-3"]
 
 
-def test_a_trace_that_is_larger_than_all_that_is_held_comes_in_parts() -> None:
-    traces = Traces(MOMENTS, capacity=3)
+def test_trace_larger_than_the_capacity_is_shown_in_parts() -> None:
+    traces = Traces(DELAYS, capacity=3)
     for number in range(9):
         traces.add(build_span(f"child-{number}", "root"), 0)
 
@@ -94,15 +94,15 @@ def test_a_trace_that_is_larger_than_all_that_is_held_comes_in_parts() -> None:
     assert traces.rest() == []
 
 
-def drawn(*spans: Span) -> list[str]:
+def draw_tree(*spans: Span) -> list[str]:
     return [
         f"{branch.guide}{branch.span.span_id}{' ?' if branch.is_orphan else ''}"
         for branch in branches(spans)
     ]
 
 
-def test_children_are_below_their_parents_in_the_order_of_their_start() -> None:
-    tree = drawn(
+def test_children_follow_their_parent_in_start_order() -> None:
+    tree = draw_tree(
         build_span("b1", "b", start=3),
         build_span("b", "root", start=2),
         build_span("a", "root", start=1),
@@ -131,24 +131,27 @@ def test_children_are_below_their_parents_in_the_order_of_their_start() -> None:
         ([build_span("a"), build_span("b")], ["a", "b"]),
     ],
 )
-def test_impossible_parents_are_shown_all_the_same(spans: list[Span], expected: list[str]) -> None:
-    assert drawn(*spans) == expected
+def test_orphans_and_cycles_become_roots(spans: list[Span], expected: list[str]) -> None:
+    assert draw_tree(*spans) == expected
 
 
 @given(st.lists(st.tuples(st.integers(0, 9), st.none() | st.integers(0, 9)), max_size=20))
 def test_spans_appear_once_regardless_of_parent_ids(
     pairs: list[tuple[int, int | None]],
 ) -> None:
-    spans = [build_span(str(own), None if parent is None else str(parent)) for own, parent in pairs]
+    spans = [
+        build_span(str(span_id), None if parent is None else str(parent))
+        for span_id, parent in pairs
+    ]
 
-    found = [branch.span.span_id for branch in branches(spans)]
+    rows = [branch.span.span_id for branch in branches(spans)]
 
-    assert sorted(found) == sorted({each.span_id for each in spans})
+    assert sorted(rows) == sorted({span.span_id for span in spans})
 
 
-def test_a_trace_may_be_very_deep() -> None:
+def test_deep_trace_has_limited_indentation() -> None:
     spans = [build_span("0"), *(build_span(str(n), str(n - 1)) for n in range(1, 5000))]
 
-    found = branches(spans)
-    assert len(found) == 5000
-    assert max(len(branch.guide) for branch in found) < 100, "or each line would be wider"
+    rows = branches(spans)
+    assert len(rows) == 5000
+    assert max(len(branch.guide) for branch in rows) < 100

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Lines in a narrow terminal."""
+"""Line wrapping and alignment in the terminal."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_wrapped_lines_continue_the_tree() -> None:
     ]
 
 
-def test_metrics_have_their_numbers_below_each_other() -> None:
+def test_metric_values_are_aligned() -> None:
     rows = [
         ("shop.orders", "shop.method=card", "3", "{order}", "counter"),
         ("shop.checkout.duration", "", "count 2  sum 3  max 2", "s", "histogram"),
@@ -61,11 +61,11 @@ def test_metrics_have_their_numbers_below_each_other() -> None:
 
 
 @given(st.lists(st.text(st.sampled_from("ab  │└─"), max_size=50), max_size=12), st.integers(1, 120))
-def test_every_word_is_kept_and_no_line_is_too_long(pieces: list[str], width: int) -> None:
+def test_wrapping_preserves_text_and_respects_the_width(pieces: list[str], width: int) -> None:
     lines = texts(wrap_line([(piece, "") for piece in pieces], width))
 
     assert max(map(len, lines)) <= max(width, 30)
-    kept = "".join(lines).replace(" ", "")
-    assert [each for each in kept if each in "ab"] == [
-        each for each in "".join(pieces) if each in "ab"
+    printed = "".join(lines).replace(" ", "")
+    assert [char for char in printed if char in "ab"] == [
+        char for char in "".join(pieces) if char in "ab"
     ]
