@@ -6,6 +6,7 @@ from __future__ import annotations
 import socket
 from dataclasses import replace
 
+import anyio
 import pytest
 
 from heliograph.partisan import Gap, JoinError, NameTakenError, Node
@@ -17,6 +18,7 @@ from heliograph.partisan.wire import encode
 from tests.partisan.node.support import assert_elapsed
 from tests.support.cluster import FAST_TIMERS, cluster, make_node
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
 
 FAST = replace(FAST_TIMERS, broadcast=PlumtreeConfig.in_seconds(lazy_tick=0.02, gap_timeout=0.1))
@@ -159,3 +161,13 @@ def test_trace_context_is_limited_and_validated(monkeypatch):
 
     assert broadcasts._decode_context(broadcasts._encode_context()) == {"traceparent": "00-1-2-01"}
     assert broadcasts._decode_context(b"invalid") == broadcasts._decode_context(encode(1)) == {}
+
+
+@virtual_time
+async def test_broadcast_loop_lets_other_tasks_run():
+    async with cluster("a") as (node,):
+        with anyio.CancelScope() as scope:
+            scope.cancel()
+            for number in range(1_000):
+                await node.broadcast("ticks", number)
+        assert scope.cancelled_caught

@@ -21,6 +21,7 @@ from heliograph.partisan import (
     NameTakenError,
     NoReplyError,
     NotConnectedError,
+    ProtocolConfig,
     UnknownNodeError,
 )
 from heliograph.partisan.wire.refs import RemoteRef
@@ -28,6 +29,7 @@ from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured
 from tests.partisan.node.support import RecordingPropagator, Run, assert_elapsed
 from tests.support.cluster import cluster, make_node
+from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
 
 
@@ -295,3 +297,12 @@ def test_exits_and_deadlines_of_a_function_are_told_on_every_loop(run: Run) -> N
                     await a.call(b.name, "orders", function, deadline=100)
 
     run(main)
+
+
+@pytest.mark.medium
+@virtual_time(timeout=7_200)
+async def test_call_without_a_deadline_fails_when_the_server_cancels_it():
+    async with cluster("a", "b", protocol=ProtocolConfig()) as (a, b):
+        b.serve("orders", "hang", anyio.sleep_forever)
+        with assert_elapsed(3_600), pytest.raises(NoReplyError, match="3600 s"):
+            await a.call(b.name, "orders", "hang", deadline=None)

@@ -21,6 +21,7 @@ from tests.support.cluster import FAST_TIMERS, NO_PINGS, cluster, make_node, wai
 from tests.support.fault_proxy import FaultProxy
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
 
 # -- Why a peer is down ----------------------------------------------------------------------------
@@ -454,3 +455,22 @@ def test_frames_are_not_counted_without_handlers(
             assert counted
 
     run(main)
+
+
+@virtual_time
+async def test_gauges_may_be_polled_before_the_node_starts(telemetry_events, caplog):
+    node = make_node("a")
+    async with poll_gauges(node):
+        await anyio.sleep(0.1)
+        async with node:
+            await telemetry_events.until("partisan.connection.owners", {"count": 0})
+    assert not caplog.records
+
+
+@virtual_time
+async def test_acknowledged_message_to_an_unregistered_local_name_is_logged_once(caplog):
+    async with make_node("a") as node:
+        for _ in range(2):
+            await node.send(node.name, "orders", "tea", ack=True)
+        assert node.try_send(node.name, "refunds", "tea", ack=True)
+    assert [record.args[1] for record in caplog.records] == ["orders", "refunds"]

@@ -7,6 +7,7 @@ import anyio
 import pytest
 
 from heliograph.partisan import (
+    Channel,
     FullMesh,
     HyParView,
     Manager,
@@ -18,7 +19,8 @@ from heliograph.partisan import (
 from heliograph.partisan.services import messaging
 from heliograph.testing import Captured
 from tests.partisan.node.support import Run
-from tests.support.cluster import make_node
+from tests.support.cluster import cluster, make_node
+from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
 
 
@@ -127,3 +129,20 @@ def test_only_the_latest_are_remembered(run: Run, monkeypatch: pytest.MonkeyPatc
             assert [*node._messaging._abandoned_requests] == [2, 3]
 
     run(main)
+
+
+@virtual_time
+async def test_replies_do_not_replace_each_other_if_the_default_channel_is_monotonic():
+    async with cluster("a", "b", channels=[Channel("undefined", monotonic=True)]) as (a, b):
+        inbox = b.register("echo")
+
+        async def expect_echo(number):
+            assert await a.request(b.name, "echo", number) == number
+
+        async with anyio.create_task_group() as tasks:
+            requests = []
+            for number in range(3):
+                tasks.start_soon(expect_echo, number)
+                requests.append(await inbox.receive())
+            for request in requests:
+                request.reply(request.message)

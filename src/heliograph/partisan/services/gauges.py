@@ -8,6 +8,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.partisan import events
+from heliograph.partisan.errors import NodeClosedError
 from heliograph.partisan.protocol.overlay_core import OverlayCore
 from heliograph.partisan.services.members import members_of
 
@@ -82,8 +83,12 @@ class Gauges:
 
     async def measure(self) -> None:
         """Emit all gauge events. The poller may call this from another thread than the node's."""
+        try:
+            driver = self._driver()
+        except NodeClosedError:  # the poller has started before the node
+            return
         for attempt in range(_MAX_SNAPSHOT_ATTEMPTS):
-            opened = self._driver().opened
+            opened = driver.opened
             try:
                 values = self._snapshot(opened - self._last_opened_count)
                 break

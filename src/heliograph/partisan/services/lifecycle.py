@@ -143,40 +143,56 @@ class PendingJoins:
         if name == driver.name:
             return
         driver.check_thread()
-        try:
-            found = await resolve(address)
-        except OSError as error:
-            raise JoinError(f"cannot join {name} at {address}: {reason_of(error)}") from error
+        deadline = anyio.current_time() + seconds
+        addresses = await _resolve_contact(name, address, seconds)
         driver.dialer.forget(name)
-        done = False
+        joined = False
         self._joins[name] += 1
         try:
-            with anyio.move_on_after(seconds):
+            with anyio.CancelScope(deadline=deadline):
                 await anyio.lowlevel.checkpoint()  # don't connect if the deadline has passed
-                driver.dispatch(inputs.Join(atom, found))
-                while not _is_joined(driver, atom, until):
-                    if isinstance(driver.dialer.failures.get(name), MismatchError):
-                        break
-                    await driver.wait_for_progress()
-                else:
-                    done = True
+                driver.dispatch(inputs.Join(atom, addresses))
+                joined = await _wait_until_joined(driver, atom, until)
+                if joined:
                     with anyio.move_on_after(_CONNECT_BACK_TIMEOUT_S):
                         await _wait_for_connect_back(driver, atom)
                     # Persist the membership, so that this node finds the cluster after a restart.
                     await driver.state_file.saved()
-                    return
+            if joined:
+                return
             failure = driver.dialer.failure_of(name)
-            reason = _describe_failed_join(driver, atom, found)
+            reason = _describe_failed_join(driver, atom, addresses)
         finally:
             self._joins[name] -= 1
             if not self._joins[name]:
                 del self._joins[name]
-                if not done and not driver.stopped:
+                if not joined and not driver.stopped:
                     driver.dispatch(inputs.AbandonJoin(atom))
         cause = failure.cause if isinstance(failure, DialFailure) else failure
         raise JoinError(
             f"{driver.name} could not join {name} at {address} in {seconds:g} s: {reason}"
         ) from (cause if isinstance(cause, BaseException) else None)
+
+
+async def _resolve_contact(name: str, address: str, seconds: float) -> tuple[ListenAddr, ...]:
+    """Resolve the address of the node to join, or raise `JoinError`."""
+    with anyio.move_on_after(seconds):
+        try:
+            return await resolve(address)
+        except OSError as error:
+            raise JoinError(f"cannot join {name} at {address}: {reason_of(error)}") from error
+    raise JoinError(
+        f"cannot join {name} at {address}: the host name was not resolved in {seconds:g} s"
+    )
+
+
+async def _wait_until_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
+    """Wait for a join to complete. Return False if it never can, because the peer differs."""
+    while not _is_joined(driver, name, until):
+        if isinstance(driver.dialer.failures.get(name), MismatchError):
+            return False
+        await driver.wait_for_progress()
+    return True
 
 
 def _describe_failed_join(driver: Driver, name: Atom, addresses: Iterable[ListenAddr]) -> str:
@@ -253,7 +269,6 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
 
 async def flush(driver: Driver, seconds: float) -> int:
     """Wait until the currently queued messages are acknowledged. Return how many remain."""
-    driver.unacknowledged_count()
     streams = [*driver.core.delivery.streams()]
     accepted_by_stream = {stream: stream.accepted for stream in streams if len(stream)}
     with anyio.move_on_after(seconds):
