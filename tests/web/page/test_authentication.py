@@ -56,7 +56,7 @@ def log_in(request, **options):
         ({"token": TOKEN, "authorize": lambda _: True}, BEARER, 200),
     ],
 )
-def test_remote_client(mount, settings, headers, expected):
+def test_remote_client_gets_the_status_of_each_setting(mount, settings, headers, expected):
     request = mount(**settings)
     for path in ("/", "/latest", "/search", "/catalogs.json", "/app.js"):
         assert request(path, headers, peer="192.0.2.1").status_code == expected
@@ -131,7 +131,7 @@ def test_repr_omits_the_token():
     assert TOKEN not in repr(web.Page(token=TOKEN))
 
 
-def test_cookie_attributes(mount):
+def test_cookie_is_protected_and_omits_the_token(mount):
     request = mount(token=TOKEN)
     assert log_in(request).endswith("; HttpOnly; SameSite=Lax")
     assert log_in(request, base="https://localhost/ops").endswith("; Secure")
@@ -220,7 +220,7 @@ def test_scrapes_do_not_call_authorize(mount, tmp_path):
 
 
 @pytest.mark.parametrize("settings", [{}, {"token": TOKEN}, {"authorize": bool}])
-def test_startup_warning_only_without_a_lock(mount, caplog, settings):
+def test_startup_warns_only_without_access_control(mount, caplog, settings):
     mount(**settings)()
     assert caplog.text.count("set HELIOGRAPH_PAGE_TOKEN") == (0 if settings else 1)
 

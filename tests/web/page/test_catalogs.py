@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The page knows the catalogs that the service exports, whenever it was told of them."""
+"""The page shows the service's catalogs, even if they are configured after it is mounted."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from heliograph.web import Page
 from heliograph.web.page.live_page import create_secrets, live_page
 from heliograph.web.routes import Routes, WebRequest
 
-STALL = """
+STALL_CATALOG = """
 catalog: stall
 version: 1.0.0
 brief: A stall
@@ -27,25 +27,27 @@ spans:
 """
 
 
-def ask(routes: Routes, path: str, **query: str) -> Any:
+def get_json(routes: Routes, path: str, **query: str) -> Any:
     return json.loads(routes[path](WebRequest("GET", f"/{path}", query=query)).body)
 
 
 @pytest.mark.thorough
 def test_service_catalogs_come_first(tmp_path: Path) -> None:
     routes = live_page(Page(directory=tmp_path, authenticated=True))
-    assert "stall" not in [each["name"] for each in ask(routes, "catalogs.json")["catalogs"]]
+    assert "stall" not in [
+        listed["name"] for listed in get_json(routes, "catalogs.json")["catalogs"]
+    ]
 
-    catalog = Catalog([load_text(STALL, "stall.yaml")])
+    catalog = Catalog([load_text(STALL_CATALOG, "stall.yaml")])
     with otel.configure("none", catalogs=catalog, telemetry=Telemetry()):
-        found = ask(routes, "catalogs.json")
+        data = get_json(routes, "catalogs.json")
         assert create_secrets().without({"stall.card": "4111"}) == {}
 
-    assert [each["name"] for each in found["catalogs"]][:2] == ["stall", "gateway"]
-    entries = [(each["catalog"], each["type"]) for each in found["entries"]]
+    assert [listed["name"] for listed in data["catalogs"]][:2] == ["stall", "gateway"]
+    entries = [(entry["catalog"], entry["type"]) for entry in data["entries"]]
     assert entries[0] == ("stall", "event")
     assert entries.index(("stall", "span")) < entries.index(("gateway", "event"))
-    assert found["faults"] == []
+    assert data["faults"] == []
 
 
 @pytest.mark.medium
@@ -55,7 +57,7 @@ def test_conflicting_catalog_is_shown_with_its_error(tmp_path: Path) -> None:
     text = f"catalog: mine\nversion: 1.0.0\nbrief: Mine\n{events}\n"
     catalog = Catalog([load_text(text, "mine.yaml")])
     with otel.configure("none", catalogs=catalog, telemetry=Telemetry()):
-        found = ask(routes, "catalogs.json")
+        data = get_json(routes, "catalogs.json")
 
-    assert [each["name"] for each in found["catalogs"]] == ["mine"]
-    assert "heliograph.catalog.violation" in found["faults"][0]
+    assert [listed["name"] for listed in data["catalogs"]] == ["mine"]
+    assert "heliograph.catalog.violation" in data["faults"][0]

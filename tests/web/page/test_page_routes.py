@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The addresses of the page, asked without a server."""
+"""The page's routes, called without a server."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from tests.support.history_samples import build_log, build_span, build_worker
 
 @pytest.fixture
 def history(tmp_path: Path) -> History:
-    made = History(tmp_path / "page.sqlite")
-    number = Series({"name": "shop.load", "from": "1", "attributes": {}}, 1.0)
-    made.write(
-        [("t1", build_span("a", name="order"))], [build_log(body="late")], build_worker(), [number]
+    history = History(tmp_path / "page.sqlite")
+    series = Series({"name": "shop.load", "from": "1", "attributes": {}}, 1.0)
+    history.write(
+        [("t1", build_span("a", name="order"))], [build_log(body="late")], build_worker(), [series]
     )
-    return made
+    return history
 
 
 @pytest.fixture
@@ -40,15 +40,15 @@ def get(routes: Routes, path: str, headers: dict[str, str] | None = None, **quer
     return dispatch(routes, WebRequest("GET", f"/{path}", query=query, headers=headers or {}))
 
 
-def test_news_are_what_has_come_since(routes: Routes, history: History) -> None:
+def test_update_only_has_changes_since_the_cursor(routes: Routes, history: History) -> None:
     first = json.loads(get(routes, "latest").body)
     assert first["hello"]["anew"] is True
     assert {topic for topic, _, _ in first["items"]} > {"trace", "log", "series", "head"}
 
     history.write([("t2", build_span("b", name="payment"))], [], build_worker())
-    news = json.loads(get(routes, "latest", since=first["seen"]).body)
-    assert news["hello"]["anew"] is False
-    assert [key for topic, key, _ in news["items"] if topic == "trace"] == ["t2"]
+    update = json.loads(get(routes, "latest", since=first["seen"]).body)
+    assert update["hello"]["anew"] is False
+    assert [key for topic, key, _ in update["items"] if topic == "trace"] == ["t2"]
 
 
 def test_page_lists_missing_packages(history: History) -> None:
@@ -63,25 +63,25 @@ def test_page_lists_missing_packages(history: History) -> None:
 
 
 @pytest.mark.parametrize("since", ["other-5", "9" * 40, "-", "x-²", f"other-{'9' * 15}"])
-def test_a_page_that_saw_another_file_gets_everything(routes: Routes, since: str) -> None:
-    news = json.loads(get(routes, "latest", since=since).body)
-    assert news["hello"]["anew"] is True
-    assert [key for topic, key, _ in news["items"] if topic == "trace"] == ["t1"]
+def test_cursor_of_another_database_gets_a_full_update(routes: Routes, since: str) -> None:
+    update = json.loads(get(routes, "latest", since=since).body)
+    assert update["hello"]["anew"] is True
+    assert [key for topic, key, _ in update["items"] if topic == "trace"] == ["t1"]
 
 
-def test_a_trace_a_metric_and_a_search(routes: Routes) -> None:
-    def ask(path: str, **query: str) -> Any:
+def test_trace_metric_search_and_catalog_routes_return_stored_data(routes: Routes) -> None:
+    def get_json(path: str, **query: str) -> Any:
         return json.loads(get(routes, path, **query).body)
 
-    assert ask("trace", id="t1")["spans"][0]["name"] == "order"
-    assert ask("metric", name="shop.load")[0][1]["history"] == [1.0]
-    assert [each["id"] for each in ask("search", text="order")["traces"]] == ["t1"]
-    assert ask("search", text=" ") == {"traces": [], "logs": [], "rest": None}
-    assert ask("catalogs.json") == {"entries": []}
+    assert get_json("trace", id="t1")["spans"][0]["name"] == "order"
+    assert get_json("metric", name="shop.load")[0][1]["history"] == [1.0]
+    assert [trace["id"] for trace in get_json("search", text="order")["traces"]] == ["t1"]
+    assert get_json("search", text=" ") == {"traces": [], "logs": [], "rest": None}
+    assert get_json("catalogs.json") == {"entries": []}
 
-    gone = get(routes, "trace", id="t9")
-    assert gone.status == 404
-    assert b"Another replica may have handled it" in gone.body
+    unknown = get(routes, "trace", id="t9")
+    assert unknown.status == 404
+    assert b"Another replica may have handled it" in unknown.body
 
 
 def test_update_names_the_host_unless_the_data_was_received(history: History) -> None:
@@ -97,25 +97,25 @@ def test_request_for_another_instance_gets_409(routes: Routes, path: str) -> Non
     assert get(routes, path, id="t1", instance="other").status == 409
 
 
-def test_files_are_sent_once(routes: Routes) -> None:
+def test_matching_etag_gets_304(routes: Routes) -> None:
     first = get(routes, "")
     assert first.content_type.startswith("text/html")
     assert "script-src 'self'" in first.headers["Content-Security-Policy"]
-    again = get(routes, "", {"if-none-match": first.headers["ETag"]})
-    assert (again.status, again.body) == (304, b"")
+    revalidated = get(routes, "", {"if-none-match": first.headers["ETag"]})
+    assert (revalidated.status, revalidated.body) == (304, b"")
 
 
-def test_a_browser_keeps_the_files_but_asks_for_the_page(routes: Routes) -> None:
+def test_assets_are_immutable_but_the_page_is_revalidated(routes: Routes) -> None:
     page = get(routes, "")
     assert page.headers["Cache-Control"] == "no-cache"
     files = re.findall(r'(?:src|href)="([^#"]+)"', page.body.decode())
-    assert {each.partition("/")[2] for each in files} > {"app.js", "live.css", "icon.svg"}
-    for each in files:
-        assert "immutable" in get(routes, each).headers["Cache-Control"]
+    assert {url.partition("/")[2] for url in files} > {"app.js", "live.css", "icon.svg"}
+    for url in files:
+        assert "immutable" in get(routes, url).headers["Cache-Control"]
 
 
-def test_a_killed_worker_is_no_silent_one(routes: Routes, history: History) -> None:
-    """Its server replaces it. One that lives and says nothing is in trouble."""
+def test_a_killed_worker_is_reported_as_exited(routes: Routes, history: History) -> None:
+    """Its server replaces it, so unlike an unresponsive worker, it needs no warning."""
     killed = subprocess.Popen([sys.executable, "-c", ""])
     killed.wait()
     names = ["shop", "shop:12345678901234567890", f"shop:{killed.pid}", f"shop:{os.getpid()}"]
@@ -125,16 +125,16 @@ def test_a_killed_worker_is_no_silent_one(routes: Routes, history: History) -> N
     ((_, _, head),) = [
         item for item in json.loads(get(routes, "latest").body)["items"] if item[0] == "head"
     ]
-    ended = {each["name"]: bool(each["ended"]) for each in head["workers"]}
+    ended = {worker["name"]: bool(worker["ended"]) for worker in head["workers"]}
     assert [ended[name] for name in names] == [False, True, True, False]
 
 
-def test_no_worker_is_silent_because_the_clock_was_set_back(
+def test_setting_the_clock_back_does_not_make_a_worker_unresponsive(
     routes: Routes, history: History
 ) -> None:
-    with connected(history.file) as connection:  # as it is left by a clock that was an hour ahead
+    with connected(history.file) as connection:  # as if the clock had been an hour ahead
         connection.execute("UPDATE state SET number = number + 3600000")
     name = f"shop:{os.getpid()}"
     history.write([], [], build_worker(name))
     head = json.loads(get(routes, "latest").body)["items"][0][2]
-    assert [each["silent"] for each in head["workers"] if each["name"] == name] == [False]
+    assert [worker["silent"] for worker in head["workers"] if worker["name"] == name] == [False]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is left out before anything is stored."""
+"""Secrets are omitted or redacted before the page stores anything."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.web.history import History, Secrets, Series, sensitive_attributes
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 
-MOST = {"traces": 10, "kept": 10, "logs": 10, "series": 10}
+MAX_ITEMS = {"traces": 10, "kept": 10, "logs": 10, "series": 10}
 CATALOG = """
 catalog: shop
 version: 1.0.0
@@ -38,12 +38,12 @@ events:
         "SECRET",
     ],
 )
-def test_names_that_hold_secrets(name: str) -> None:
+def test_attribute_with_a_secret_name_is_omitted(name: str) -> None:
     assert Secrets().without({name: "x", "order": 1}) == {"order": 1}
 
 
 @pytest.mark.parametrize("name", ["gen_ai.usage.input_tokens", "tokenizer", "url.path", "keyboard"])
-def test_names_that_only_look_like_it(name: str) -> None:
+def test_attribute_with_a_similar_name_is_kept(name: str) -> None:
     assert Secrets().without({name: 5}) == {name: 5}
 
 
@@ -53,7 +53,7 @@ def test_sensitive_attributes_come_from_the_catalog() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "kept"),
+    ("text", "redacted"),
     [
         ("GET /login?token=abc&page=1", "GET /login?token=***&page=1"),
         ("Authorization: Bearer abcdef next", "Authorization: *** next"),
@@ -65,37 +65,42 @@ def test_sensitive_attributes_come_from_the_catalog() -> None:
         ("GET /orders/7", "GET /orders/7"),
     ],
 )
-def test_texts_that_say_secrets(text: str, kept: str) -> None:
-    assert Secrets().text(text) == kept
-    assert Secrets().without({"url.full": text}) == {"url.full": kept}
+def test_secrets_in_text_are_redacted(text: str, redacted: str) -> None:
+    assert Secrets().text(text) == redacted
+    assert Secrets().without({"url.full": text}) == {"url.full": redacted}
 
 
 def test_database_file_contains_no_secrets(tmp_path: Path) -> None:
-    """Wherever a span, a log record or a metric says it."""
+    """The secret is in every part of a span, a log record and a metric."""
     secret = "hunter2"
-    said = f"password={secret}"
-    events = [(NOW_NS, "exception", {"exception.message": said, "token": secret})]
-    made = build_span("a", name=said, message=said, attributes={"cookie": secret}, events=events)
+    text = f"password={secret}"
+    events = [(NOW_NS, "exception", {"exception.message": text, "token": secret})]
+    span = build_span("a", name=text, message=text, attributes={"cookie": secret}, events=events)
     nested = build_log(
-        body={"user": "ann", "password": secret, "all": [said]}, attributes={"q": said}
+        body={"user": "ann", "password": secret, "all": [text]}, attributes={"q": text}
     )
-    number = Series({"name": "n", "from": "1", "attributes": {"token": secret}}, 1.0)
+    series = Series({"name": "n", "from": "1", "attributes": {"token": secret}}, 1.0)
     history = History(tmp_path / "page.sqlite")
-    history.write([("t1", made)], [nested, build_log(body=said)], build_worker(), [number])
+    history.write([("t1", span)], [nested, build_log(body=text)], build_worker(), [series])
 
-    assert secret not in str([history.trace("t1"), history.latest(0, MOST), history.metric("n")])
-    assert history.latest(0, MOST)["logs"][0][1]["body"] == {"user": "ann", "all": ["password=***"]}
-    assert all(secret.encode() not in each.read_bytes() for each in tmp_path.iterdir())
+    assert secret not in str(
+        [history.trace("t1"), history.latest(0, MAX_ITEMS), history.metric("n")]
+    )
+    assert history.latest(0, MAX_ITEMS)["logs"][0][1]["body"] == {
+        "user": "ann",
+        "all": ["password=***"],
+    }
+    assert all(secret.encode() not in path.read_bytes() for path in tmp_path.iterdir())
 
 
-def test_names_may_be_known_later_and_none_is_forgotten() -> None:
-    """A bridge brings its catalogs, and ends before its last spans are written."""
-    known = [frozenset({"shop.card"}), frozenset({"shop.name"}), frozenset[str]()]
-    secrets = Secrets(lambda: known[0])
+def test_sensitive_names_accumulate_over_time() -> None:
+    """A bridge adds its catalogs, but shuts down before its last spans are written."""
+    name_sets = [frozenset({"shop.card"}), frozenset({"shop.name"}), frozenset[str]()]
+    secrets = Secrets(lambda: name_sets[0])
     attributes = {"shop.card": "4111", "shop.name": "Ann", "shop.order": 7}
-    found = []
-    while known:
-        found.append([*secrets.cleaned({"attributes": attributes})["attributes"]])
-        known.pop(0)
+    remaining_keys = []
+    while name_sets:
+        remaining_keys.append([*secrets.cleaned({"attributes": attributes})["attributes"]])
+        name_sets.pop(0)
 
-    assert found == [["shop.name", "shop.order"], ["shop.order"], ["shop.order"]]
+    assert remaining_keys == [["shop.name", "shop.order"], ["shop.order"], ["shop.order"]]

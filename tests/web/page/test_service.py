@@ -20,45 +20,47 @@ from tests.support.waiting import wait_until
 from tests.web.page.layout_checks import text_is_visible, wait_across_reload
 from tests.web.page.page_server import PageServer
 
-SIZES = pytest.mark.parametrize("width", [1280, 390])
-ORDERS = 30
+for_each_width = pytest.mark.parametrize("width", [1280, 390])
+MIN_REQUEST_COUNT = 30
 
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PageServer]:
     command = ["uvicorn", "tests.web.page.shop:app", "--workers", "2", "--port", "0"]
-    folder = tmp_path_factory.mktemp("uvicorn")
-    with PageServer(folder, command, "Application startup complete", "/ops/telemetry/") as made:
-        yield made
+    directory = tmp_path_factory.mktemp("uvicorn")
+    with PageServer(
+        directory, command, "Application startup complete", "/ops/telemetry/"
+    ) as server:
+        yield server
 
 
 @pytest.fixture(scope="module")
 def kiosk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PageServer]:
-    """The default workers of gunicorn answer one request at a time."""
+    """A service on gunicorn's default workers, which handle one request at a time."""
     command = ["gunicorn", "tests.web.page.kiosk:app", "-b", "127.0.0.1:0", "-w", "2", "--preload"]
-    folder = tmp_path_factory.mktemp("gunicorn")
-    with PageServer(folder, command, "Booting worker", "/page/") as made:
-        yield made
+    directory = tmp_path_factory.mktemp("gunicorn")
+    with PageServer(directory, command, "Booting worker", "/page/") as server:
+        yield server
 
 
-def order_until_both_have_answered(service: PageServer) -> int:
-    """Ask for orders; return how many."""
+def request_until_both_workers_respond(service: PageServer) -> int:
+    """Request orders until both workers have responded, and return the number of requests."""
     seen: set[int] = set()
     number = 0
-    while len(seen) < 2 or number < ORDERS:
+    while len(seen) < 2 or number < MIN_REQUEST_COUNT:
         number += 1
-        answer = service.get(f"/orders/{number}")
+        body = service.get(f"/orders/{number}")
         if number % 7:
-            seen.add(json.loads(answer)["worker"])
+            seen.add(json.loads(body)["worker"])
     return number
 
 
-@SIZES
+@for_each_width
 @pytest.mark.thorough
 def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: int) -> None:
-    count = order_until_both_have_answered(service)
+    count = request_until_both_workers_respond(service)
     with chromium.page(service.page_url, width=width, height=900) as page:
-        # What failed is seen first, with its reason, its spans and its log events.
+        # The latest failure is selected first, with its cause, spans and log events.
         page.wait("document.querySelector('#waterfall .span.failed')")
         assert "LookupError: order" in page.text("#waterfall .whole")
         page.wait(f"document.querySelectorAll('#trace-list button').length >= {min(count, 150)}")
@@ -68,11 +70,11 @@ def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: 
             "document.querySelector('#recording-status').textContent.startsWith('2 processes')"
         )
 
-        # The routes, with how many of their requests failed.
+        # Routes are listed with their failure counts.
         page.wait("document.querySelector('#route-list b')")
         assert "/orders/{number}" in page.text("#route-list")
 
-        # An order's id leads to its request, one click to its spans.
+        # Searching for an order's ID finds its request, and a click shows its spans.
         page.write("#search-text", "/orders/13")
         page.wait("document.querySelector('#search-status').textContent.includes('found')")
         page.click("#trace-list button")
@@ -80,7 +82,7 @@ def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: 
         page.wait("document.querySelector('#waterfall .event.warn')")
         assert "order 13 was requested" in page.text("#waterfall .event.warn")
 
-        # What the framework's instrumentation measures is there as well.
+        # The metrics of the framework's instrumentation are listed too.
         page.wait("document.querySelectorAll('#metric-list details').length > 2")
         page.click("nav [href='#metrics']")
         page.wait("document.querySelector('#metrics').checkVisibility()")
@@ -93,7 +95,9 @@ def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: 
 
 
 @pytest.mark.thorough
-def test_a_request_can_be_sent_to_a_colleague(service: PageServer, chromium: Browser) -> None:
+def test_request_can_be_copied_as_text_and_as_a_link(
+    service: PageServer, chromium: Browser
+) -> None:
     for number in (7, 8):
         service.get(f"/orders/{number}")
     with chromium.page(service.page_url) as page:
@@ -104,7 +108,7 @@ def test_a_request_can_be_sent_to_a_colleague(service: PageServer, chromium: Bro
         page.wait("document.querySelector('#waterfall .whole').innerText.includes('/orders/8')")
         address = page.do("location.href")
 
-        # What is copied is what another program pastes.
+        # Capture the text that goes to the clipboard.
         page.do("addEventListener('copy', (event) => { window.copied = event.target.value; })")
         page.do("document.querySelectorAll('#waterfall .links button')[1].click()")
         text = page.do("window.copied")
@@ -125,7 +129,7 @@ def test_a_request_can_be_sent_to_a_colleague(service: PageServer, chromium: Bro
 
 
 @pytest.mark.medium
-def test_the_page_leaves_its_own_requests_out(service: PageServer) -> None:
+def test_requests_to_the_page_are_not_recorded(service: PageServer) -> None:
     service.get("/ops/telemetry/latest")
     service.get("/orders/1")
 
@@ -137,8 +141,8 @@ def test_the_page_leaves_its_own_requests_out(service: PageServer) -> None:
 
 
 @pytest.mark.thorough
-def test_open_pages_hold_no_worker(kiosk: PageServer, chromium: Browser) -> None:
-    """There are more pages than workers, and customers are served all the same."""
+def test_open_pages_do_not_tie_up_workers(kiosk: PageServer, chromium: Browser) -> None:
+    """Requests are still served although there are more open pages than workers."""
     with ExitStack() as opened:
         pages = [opened.enter_context(chromium.page(kiosk.page_url)) for _ in range(4)]
         for page in pages:
@@ -150,7 +154,7 @@ def test_open_pages_hold_no_worker(kiosk: PageServer, chromium: Browser) -> None
             assert page.errors == []
 
 
-def test_a_killed_worker_leaves_what_it_did(kiosk: PageServer) -> None:
+def test_traces_of_a_killed_worker_remain(kiosk: PageServer) -> None:
     killed = int(kiosk.get("/before"))
 
     def has_its_trace() -> bool:
@@ -163,7 +167,7 @@ def test_a_killed_worker_leaves_what_it_did(kiosk: PageServer) -> None:
 
 
 @pytest.mark.thorough
-def test_an_address_without_the_slash_leads_to_the_page(
+def test_url_without_a_trailing_slash_redirects_to_the_page(
     kiosk: PageServer, service: PageServer
 ) -> None:
     assert b"<title>heliograph" in kiosk.get("/page")
@@ -171,8 +175,8 @@ def test_an_address_without_the_slash_leads_to_the_page(
 
 
 @pytest.mark.medium
-def test_an_address_may_have_a_user_and_a_password(service: PageServer, chromium: Browser) -> None:
-    """Browsers refuse to fetch anything by such an address."""
+def test_page_works_with_credentials_in_its_url(service: PageServer, chromium: Browser) -> None:
+    """`fetch` rejects a URL that contains credentials."""
     address = service.page_url.replace("http://", "http://ann:pass@")
     with chromium.page(address) as page:
         page.wait("document.querySelector('#stream.live')")
@@ -181,7 +185,7 @@ def test_an_address_may_have_a_user_and_a_password(service: PageServer, chromium
 
 
 @pytest.mark.slow
-def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser) -> None:
+def test_example_of_the_guide_shows_its_failure(tmp_path: Path, chromium: Browser) -> None:
     guide = REPOSITORY / "docs" / "applications" / "live-page.md"
     runner = PageRunner(tmp_path)
     for language, block in CODE_BLOCK.findall(guide.read_text("utf-8")):
@@ -223,25 +227,25 @@ def test_django_under_asgi_has_its_routes(tmp_path: Path, chromium: Browser) -> 
 
 
 @pytest.fixture
-def public() -> Iterator[Path]:
-    """A folder in which every user can make others."""
-    with tempfile.TemporaryDirectory() as made:
-        Path(made).chmod(0o1777)
-        yield Path(made)
+def shared_directory() -> Iterator[Path]:
+    """A directory in which every user can create subdirectories."""
+    with tempfile.TemporaryDirectory() as name:
+        Path(name).chmod(0o1777)
+        yield Path(name)
 
 
 @pytest.mark.thorough
-def test_workers_of_another_user_than_the_server_have_a_page(public: Path, tmp_path: Path) -> None:
-    """Root imports the application, and starts workers without its rights."""
+def test_page_works_if_workers_run_as_another_user(shared_directory: Path, tmp_path: Path) -> None:
+    """Root imports the application, and starts unprivileged workers."""
     command = ["gunicorn", "tests.web.page.kiosk:app", "-b", "127.0.0.1:0", "-w", "2", "--preload"]
     user = 65534 if os.geteuid() == 0 else os.geteuid()
     command += ["--user", str(user)]
-    kept = public / "page"
+    data_directory = shared_directory / "page"
     with PageServer(
-        tmp_path, command, "Booting worker", "/page/", DATA_DIRECTORY=str(kept)
+        tmp_path, command, "Booting worker", "/page/", DATA_DIRECTORY=str(data_directory)
     ) as service:
         assert service.get("/order/1").isdigit()
         wait_until(lambda: service.latest("trace"))
 
-    assert {each.stat().st_uid for each in (kept, *kept.iterdir())} == {user}
-    assert kept.stat().st_mode & 0o077 == 0
+    assert {path.stat().st_uid for path in (data_directory, *data_directory.iterdir())} == {user}
+    assert data_directory.stat().st_mode & 0o077 == 0

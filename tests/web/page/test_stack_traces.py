@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A stack trace shows the application's own frames, and one line for those of libraries."""
+"""A stack trace keeps the application's frames, and folds those of libraries."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ Traceback (most recent call last):
 LookupError: A-17"""
 
 
-def test_neighbouring_frames_of_libraries_are_one_line() -> None:
+def test_consecutive_library_frames_are_folded() -> None:
     assert prepare_stack_trace(TRACE).splitlines() == [
         "Traceback (most recent call last):",
         "  (2 frames of uvicorn, starlette)",
@@ -58,7 +58,7 @@ def test_neighbouring_frames_of_libraries_are_one_line() -> None:
     ]
 
 
-def test_without_frames_of_the_application_the_last_one_stays() -> None:
+def test_last_frame_stays_if_there_are_no_application_frames() -> None:
     trace = TRACE.partition("\n\n")[0].replace("/srv", "/venv/site-packages")
 
     assert without_folded_frames(prepare_stack_trace(trace)).splitlines() == [
@@ -91,7 +91,7 @@ def test_long_stack_trace_of_another_language_keeps_its_beginning() -> None:
     assert prepare_stack_trace(text) == f"{text[:2999]}…"
 
 
-def test_the_failed_line_comes_first_and_causes_follow() -> None:
+def test_failed_line_comes_first_and_causes_follow() -> None:
     outer = '  File "/srv/shop/main.py", line 3, in buy\n    order()\n    ^^^^^^^\n'
     inner = '  File "/srv/shop/main.py", line 14'
 
@@ -111,7 +111,7 @@ def test_the_failed_line_comes_first_and_causes_follow() -> None:
     ]
 
 
-def test_of_an_exception_group_the_failed_task_comes_first() -> None:
+def test_failed_task_of_an_exception_group_comes_first() -> None:
     def task() -> LookupError:
         try:
             raise LookupError("A-17")
@@ -202,13 +202,13 @@ def test_packages_of_the_same_distribution_are_application_code(tmp_path, monkey
     assert "(2 frames of uvicorn, starlette)" in collapsed
 
 
-def test_the_lines_of_other_languages_keep_their_order() -> None:
+def test_lines_of_other_languages_keep_their_order() -> None:
     lines = failed_line_first("Error: no money\n    at pay (shop.js:3:7)")
     assert [text for _, text in lines] == ["Error: no money", "at pay (shop.js:3:7)"]
     assert failed_line_first("") == []
 
 
-def test_the_code_of_a_trace_is_that_of_its_innermost_failure() -> None:
+def test_failed_code_prefers_the_innermost_failed_span_to_logs() -> None:
     def raised(text: str) -> dict[str, Any]:
         return {"exception.stacktrace": text}
 

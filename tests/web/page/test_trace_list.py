@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The list of traces: it is filtered, it holds still, and what services say stays text."""
+"""The trace list: its filters, its pause during interaction, and the escaping of markup."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MARKUP = "<img src=x>"
 
 @pytest.fixture
 def received() -> Iterator[ReceivedPage]:
-    with ReceivedPage(Address("127.0.0.1", 0)) as made:
+    with ReceivedPage(Address("127.0.0.1", 0)) as opened:
         spans = [
             build_span(
                 "again", start=NOW_NS + 3 * 10**6, attributes={"http.request.resend_count": 1}
@@ -25,18 +25,18 @@ def received() -> Iterator[ReceivedPage]:
             build_span("slow", start=NOW_NS + 2 * 10**6, end=NOW_NS + 10**10),
             build_span(MARKUP, status="error", message=MARKUP),
         ]
-        made.history.write([(f"t{n}", each) for n, each in enumerate(spans)], [], build_worker())
-        yield made
+        opened.history.write([(f"t{n}", span) for n, span in enumerate(spans)], [], build_worker())
+        yield opened
 
 
 @pytest.fixture
 def page(received: ReceivedPage, chromium: Browser) -> Iterator[Page]:
-    with chromium.page(received.url) as made:
-        made.wait("document.querySelector('#waterfall .span.failed')")
-        yield made
+    with chromium.page(received.url) as opened:
+        opened.wait("document.querySelector('#waterfall .span.failed')")
+        yield opened
 
 
-def listed(page: Page) -> list[str]:
+def listed_names(page: Page) -> list[str]:
     script = "[...document.querySelectorAll('#trace-list .what')].map((e) => e.textContent)"
     return list(page.do(script))
 
@@ -48,21 +48,21 @@ def test_trace_list_filters_and_pauses_during_interaction(
     kinds = {"errors": [MARKUP], "retries": ["again"], "kept": ["slow", MARKUP]}
     for kind, names in (kinds | {"": ["again", "slow", MARKUP]}).items():
         page.choose("#trace-kind", kind)
-        assert listed(page) == names
+        assert listed_names(page) == names
 
     page.do("document.querySelector('#trace-name').focus()")
     page.press("Tab")
     page.wait("document.querySelector('#trace-list :focus-visible')")
     received.history.write([("t9", build_span("new", start=NOW_NS + 10**9))], [], build_worker())
     page.wait("document.querySelector('#traces-status').textContent === '4 of 4 traces, paused'")
-    assert listed(page)[0] == "again"
+    assert listed_names(page)[0] == "again"
     page.do("document.activeElement.blur()")
     page.wait("document.querySelector('#trace-list .what').textContent === 'new'")
     assert page.errors == []
 
 
 @pytest.mark.thorough
-def test_the_browser_lets_no_text_become_markup(page: Page) -> None:
+def test_recorded_text_is_never_parsed_as_markup(page: Page) -> None:
     assert MARKUP in page.text("#waterfall")
     assert page.count("main img") == 0
     with pytest.raises(AssertionError, match="TrustedHTML"):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""If its folder or its disk fails, the page says why, and heals by itself."""
+"""If its directory or disk fails, the page reports the reason and recovers automatically."""
 
 from __future__ import annotations
 
@@ -19,31 +19,31 @@ from tests.apps.demo.browser import Browser
 from tests.support.history_samples import build_span, build_worker
 from tests.web.page.layout_checks import assert_no_overflow, text_is_visible
 
-READING = ("latest", "routes", "changes", "choices", "search", "trace", "metric")
+DATA_ROUTES = ("latest", "routes", "changes", "choices", "search", "trace", "metric")
 
 
 def get(routes: Routes, name: str) -> Response:
     return routes[name](WebRequest("GET", f"/{name}", query={"text": "order"}))
 
 
-def test_a_file_in_the_place_of_the_folder(tmp_path: Path) -> None:
-    folder = tmp_path / "page"
-    routes = live_page(Page(directory=folder, authenticated=True))
+def test_file_in_place_of_the_directory_gets_503_until_it_is_removed(tmp_path: Path) -> None:
+    directory = tmp_path / "page"
+    routes = live_page(Page(directory=directory, authenticated=True))
     assert get(routes, "latest").status == 200
 
-    shutil.rmtree(folder)
-    folder.touch()
-    for name in ("", *READING):
-        answer = get(routes, name)
-        assert (answer.status, answer.headers["Refresh"]) == (503, "5")
-        assert answer.body.decode().startswith("The live page is off: ")
-        assert str(folder) in answer.body.decode()
+    shutil.rmtree(directory)
+    directory.touch()
+    for name in ("", *DATA_ROUTES):
+        response = get(routes, name)
+        assert (response.status, response.headers["Refresh"]) == (503, "5")
+        assert response.body.decode().startswith("The live page is off: ")
+        assert str(directory) in response.body.decode()
 
-    folder.unlink()
+    directory.unlink()
     assert get(routes, "latest").status == 200
 
 
-def test_a_damaged_file_is_made_anew_though_nothing_is_written(tmp_path: Path) -> None:
+def test_corrupt_database_is_reset_by_a_read(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     history.file.write_bytes(b"no database" * 1000)
     routes = page_routes(history, dict)
@@ -52,21 +52,23 @@ def test_a_damaged_file_is_made_anew_though_nothing_is_written(tmp_path: Path) -
     assert get(routes, "latest").status == 200
 
 
-def test_a_full_disk_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     history = History(tmp_path / "page.sqlite")
-    history.file.mkdir()  # SQLite can't open it, as on a disk without room for its log
+    history.file.mkdir()  # SQLite can't open it, as on a disk with no space for its log
     routes = page_routes(history, dict)
     monkeypatch.setattr(database, "_MIN_FREE_BYTES", 0)
     assert b"page.sqlite: unable to open database file" in get(routes, "latest").body
 
     monkeypatch.setattr(database, "_MIN_FREE_BYTES", 2**80)
-    for name in READING:
-        said = get(routes, name).body.decode()
-        assert said == f"The live page is off: the disk of {tmp_path} is full\n"
+    for name in DATA_ROUTES:
+        message = get(routes, name).body.decode()
+        assert message == f"The live page is off: the disk of {tmp_path} is full\n"
 
 
 @pytest.mark.slow
-def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_path: Path) -> None:
+def test_open_page_shows_a_storage_error_until_it_is_resolved(
+    chromium: Browser, tmp_path: Path
+) -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as received, chromium.page(received.url) as page:
         page.wait(text_is_visible("#overview-title", "Waiting for a request"))
         assert "Send data to the address" in page.text("#checklist")
@@ -75,7 +77,7 @@ def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_pa
         page.wait("document.querySelector('#trouble-list button')")
         page.do("document.querySelector('#trouble-list button').focus()")
 
-        file, received.history._file = received.history._file, tmp_path  # a folder is no database
+        file, received.history._file = received.history._file, tmp_path  # not a valid database
         page.wait(text_is_visible("#error-banner", "The live page is off: "))
         assert page.text("#stream").startswith("off since ")
         assert "nothing dropped" not in page.text("header")
@@ -86,7 +88,7 @@ def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_pa
         page.wait("document.querySelector('#trouble-list').innerText.includes('2×')")
         assert page.do("document.querySelector('#error-banner').hidden")
         assert "nothing dropped" in page.text("header")
-        # Though its line is a new one, a user of the keyboard goes on from the same place.
+        # The keyboard focus stays in the list, although its row was replaced.
         assert page.do("document.activeElement.closest('#trouble-list') !== null")
 
         received.history.trouble = "the disk is full"  # it can be read, but not written

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a user needs is near: from the page's address to the line of code that failed."""
+"""The waterfall shows the failed span and its line of code without scrolling."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ from tests.web.page.layout_checks import (
     text_is_visible,
 )
 
-LINE = "price = prices[order.article]"
+FAILED_LINE = "price = prices[order.article]"
 STACK = f"""Traceback (most recent call last):
   File "/srv/lib/python3.11/site-packages/fastapi/routing.py", line 301, in run_endpoint_function
     return await dependant.call(**values)
   File "/srv/shop/prices.py", line 17, in put
-    {LINE}
+    {FAILED_LINE}
 KeyError: 'A-17'
 """
-SEEN = text_is_visible("#waterfall .stack .code", LINE)
+FAILED_LINE_IS_VISIBLE = text_is_visible("#waterfall .stack .code", FAILED_LINE)
 
 
 @pytest.fixture(scope="module")
 def received() -> Iterator[ReceivedPage]:
-    """A job of 5,001 spans, of which one has failed, behind a hundred requests that went well."""
+    """A job of 5,001 spans with one failure, followed by a hundred successful requests."""
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         raised = {"exception.type": "KeyError", "exception.message": "'A-17'"}
         raised["exception.stacktrace"] = STACK
-        # As a framework reports it: with many attributes, and the stack trace once more.
+        # Like a framework's span, it has many attributes and repeats the stack trace.
         job: dict[str, Any] = {"attributes": {f"http.header.{n}": n for n in range(14)}}
         job |= {"status": "error", "events": [(NOW_NS + 5 * 10**9, "exception", raised)]}
         spans = [build_span("job", name="put prices", kind="server", end=NOW_NS + 5 * 10**9, **job)]
@@ -43,25 +43,25 @@ def received() -> Iterator[ReceivedPage]:
             failed: dict[str, Any] = {}
             if number == 4000:
                 failed = {"status": "error", "events": [(NOW_NS + 4 * 10**9, "exception", raised)]}
-            at = NOW_NS + number * 10**6
+            start_ns = NOW_NS + number * 10**6
             spans.append(
                 build_span(
                     f"s{number}",
                     "job",
                     name="price.put",
-                    start=at,
-                    end=at + 900_000,
+                    start=start_ns,
+                    end=start_ns + 900_000,
                     attributes={"tenant": "nordwind"},
                     **failed,
                 )
             )
-        said = build_log(name="shop.price.refused", severity=17, trace_id="failed", span_id="s4000")
-        page.history.write([("failed", each) for each in spans], [said], build_worker())
-        well = [
+        log = build_log(name="shop.price.refused", severity=17, trace_id="failed", span_id="s4000")
+        page.history.write([("failed", span) for span in spans], [log], build_worker())
+        successful = [
             (f"t{n}", build_span("a", name="GET /", start=NOW_NS + 10**10, end=NOW_NS + 10**10 + 1))
             for n in range(100)
         ]
-        page.history.write(well, [], build_worker())
+        page.history.write(successful, [], build_worker())
         yield page
 
 
@@ -75,8 +75,8 @@ def page(received: ReceivedPage, chromium: Browser) -> Iterator[Page]:
 
 
 @pytest.mark.slow
-def test_the_failed_one_of_5001_spans_is_on_the_first_screen(page: Page) -> None:
-    page.wait(SEEN)
+def test_failed_span_among_5001_is_visible_without_scrolling(page: Page) -> None:
+    page.wait(FAILED_LINE_IS_VISIBLE)
     page.wait(text_is_visible("#waterfall .span.failed .label", "price.put"))
     labels = page.do("[...document.querySelectorAll('#waterfall .label')].map((e) => e.innerText)")
     assert labels == ["put prices", "4000 × price.put", "price.put", "999 × price.put"]
@@ -91,7 +91,7 @@ def test_different_spans_and_log_events_do_not_hide_the_failed_span(chromium: Br
     spans += [build_span("job"), build_span("pay", "job", start=NOW_NS + 60, status="error")]
     logs = [build_log(body="begun", trace_id="t", span_id="job")] * 30
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
-        received.history.write([("t", each) for each in spans], logs, build_worker())
+        received.history.write([("t", span) for span in spans], logs, build_worker())
         with chromium.page(received.url) as page:
             page.wait(text_is_visible("#waterfall .span.failed .label", "pay"))
             assert "60 spans, 30 log events" in page.text("#waterfall")
@@ -100,7 +100,7 @@ def test_different_spans_and_log_events_do_not_hide_the_failed_span(chromium: Br
 
 
 @pytest.mark.slow
-def test_the_failed_line_of_code_is_near_by_mouse_and_by_keyboard(page: Page) -> None:
+def test_failed_line_is_reachable_by_mouse_and_by_keyboard(page: Page) -> None:
     page.press("Tab", "Enter")  # skips the menu
     keys = 3
     while not page.do("document.activeElement.closest('#trouble-list') !== null"):
@@ -108,29 +108,29 @@ def test_the_failed_line_of_code_is_near_by_mouse_and_by_keyboard(page: Page) ->
         keys += 1
     page.press("Enter")
     page.wait("location.hash === '#trace=failed'")
-    page.wait(SEEN)
+    page.wait(FAILED_LINE_IS_VISIBLE)
     assert keys < 12
 
     page.do("document.querySelector('#trace-list button').click()")
     page.wait("document.querySelector('#waterfall .whole').innerText.startsWith('GET /')")
     page.resize(390, 800)
     page.click("#trouble-list button")
-    page.wait(SEEN)
+    page.wait(FAILED_LINE_IS_VISIBLE)
 
 
 @pytest.mark.slow
 def test_text_is_readable_and_fits_every_window(page: Page) -> None:
     page.wait("document.querySelectorAll('#entry-list button').length > 50")
     page.wait("document.querySelector('#route-list button')")
-    page.do("document.querySelectorAll('details').forEach((each) => { each.open = true; })")
-    # The parts of all pages at once.
-    page.do("document.querySelectorAll('.elsewhere').forEach((each) => { each.className = ''; })")
+    page.do("document.querySelectorAll('details').forEach((node) => { node.open = true; })")
+    # Show the sections of all views together.
+    page.do("document.querySelectorAll('.elsewhere').forEach((node) => { node.className = ''; })")
     assert_no_overflow(page)
     assert_sufficient_contrast(page)
 
 
 @pytest.mark.slow
-def test_a_request_as_text_has_all_that_a_ticket_needs(chromium: Browser) -> None:
+def test_copied_text_has_attributes_events_logs_and_one_stack_trace(chromium: Browser) -> None:
     raised = {"exception.type": "KeyError", "exception.stacktrace": STACK}
     outer = {**raised, "exception.stacktrace": STACK.replace("fastapi", "starlette")}
     about = {"http.target": "/prices/A-17", "http.status_code": 500, "tenant": "nordwind"}
@@ -141,9 +141,9 @@ def test_a_request_as_text_has_all_that_a_ticket_needs(chromium: Browser) -> Non
              events=[(NOW_NS, "exception", outer)]),
         build_span("b", "a", name="price.put", events=events, **common),
     ]  # fmt: skip
-    said = build_log(name="shop.failed", trace_id="t", span_id="b", attributes=raised)
+    log = build_log(name="shop.failed", trace_id="t", span_id="b", attributes=raised)
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
-        page.history.write([("t", each) for each in spans], [said], build_worker())
+        page.history.write([("t", span) for span in spans], [log], build_worker())
         with chromium.page(page.url) as opened:
             opened.wait("document.querySelector('#waterfall .span.failed')")
             opened.do(
@@ -151,7 +151,7 @@ def test_a_request_as_text_has_all_that_a_ticket_needs(chromium: Browser) -> Non
             )
             opened.do("document.querySelectorAll('#waterfall .links button')[1].click()")
             text = opened.do("copied")
-    for each in ("PUT /prices/{id}", "http.status_code: 500", "tenant: nordwind",
+    for expected in ("PUT /prices/{id}", "http.status_code: 500", "tenant: nordwind",
                  "price.looked_up at 0 ns", "article: A-17", "shop.failed"):  # fmt: skip
-        assert each in text
-    assert text.count(LINE) == 1
+        assert expected in text
+    assert text.count(FAILED_LINE) == 1
