@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes found by a name server that really is one, and by the system."""
+"""DNS sources, against a local name server and the system resolver."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def find(source: Source) -> list[Found]:
     return asyncio.run(source.find())
 
 
-def test_addresses_of_both_families(server: FakeNameServer) -> None:
+def test_family_selects_a_or_aaaa_records(server: FakeNameServer) -> None:
     server.zone = {
         ("orders.test.", "A"): ["127.0.0.1", "127.0.0.2"],
         ("orders.test.", "AAAA"): ["::1"],
@@ -44,16 +44,16 @@ def test_addresses_of_both_families(server: FakeNameServer) -> None:
     servers = [server.address]
 
     both = find(DnsSource("orders.test", 7000, nameservers=servers))
-    four = find(DnsSource("orders.test", 7000, family="a", nameservers=servers))
-    six = find(DnsSource("orders.test", 7000, family="aaaa", nameservers=servers))
+    ipv4 = find(DnsSource("orders.test", 7000, family="a", nameservers=servers))
+    ipv6 = find(DnsSource("orders.test", 7000, family="aaaa", nameservers=servers))
 
-    assert sorted(each.address for each in both) == [
+    assert sorted(node.address for node in both) == [
         "127.0.0.1:7000",
         "127.0.0.2:7000",
         "[::1]:7000",
     ]
-    assert {each.address for each in four} == {"127.0.0.1:7000", "127.0.0.2:7000"}
-    assert six == [Found("[::1]:7000")]
+    assert {node.address for node in ipv4} == {"127.0.0.1:7000", "127.0.0.2:7000"}
+    assert ipv6 == [Found("[::1]:7000")]
 
 
 def test_nameservers_accepts_a_single_string(server: FakeNameServer) -> None:
@@ -64,30 +64,32 @@ def test_nameservers_accepts_a_single_string(server: FakeNameServer) -> None:
     assert find(source) == [Found("127.0.0.1:7000")]
 
 
-def test_a_name_server_may_be_a_host(server: FakeNameServer) -> None:
+def test_name_server_may_be_a_host_name(server: FakeNameServer) -> None:
     server.zone = {("orders.test.", "A"): ["127.0.0.1"]}
     port = server.address.rpartition(":")[2]
 
     source = DnsSource("orders.test", 7000, family="a", nameservers=[f"localhost:{port}"])
 
     assert find(source) == [Found("127.0.0.1:7000")]
-    with pytest.raises(OSError, match=r"name server nobody\.invalid has no address"):
-        find(DnsSource("orders.test", 7000, nameservers=["nobody.invalid"]))
+    with pytest.raises(OSError, match=r"name server missing\.invalid has no address"):
+        find(DnsSource("orders.test", 7000, nameservers=["missing.invalid"]))
 
 
-def test_a_dot_at_the_end_of_a_name_reaches_the_system(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It keeps search domains out."""
-    asked: list[Any] = []
-    ask = socket.getaddrinfo
+def test_trailing_dot_is_passed_to_the_system_resolver(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A trailing dot disables search domains."""
+    queried_hosts: list[Any] = []
+    system_getaddrinfo = socket.getaddrinfo
 
     def getaddrinfo(host: Any, *arguments: Any) -> Any:
-        asked.append(host)
-        return ask("127.0.0.1", *arguments)  # the system would query a name server for the name
+        queried_hosts.append(host)
+        return system_getaddrinfo(
+            "127.0.0.1", *arguments
+        )  # the system would query a name server for the name
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
 
     find(DnsSource("localhost.", 7000, family="a"))
-    assert asked == ["localhost."]
+    assert queried_hosts == ["localhost."]
 
 
 def test_lookup_succeeds_with_one_address_family(
@@ -101,20 +103,20 @@ def test_lookup_succeeds_with_one_address_family(
     assert {kind for _, kind, _ in server.queries} == {"A", "AAAA"}
 
 
-def test_a_name_that_does_not_exist_is_an_error_that_says_which(server: FakeNameServer) -> None:
-    with pytest.raises(OSError, match=r"A of nobody\.test: .*does not exist"):
-        find(DnsSource("nobody.test", 7000, nameservers=[server.address]))
+def test_unknown_name_is_named_in_the_error(server: FakeNameServer) -> None:
+    with pytest.raises(OSError, match=r"A of missing\.test: .*does not exist"):
+        find(DnsSource("missing.test", 7000, nameservers=[server.address]))
 
 
-def test_the_system_is_asked_unless_told_otherwise() -> None:
-    found = find(DnsSource("localhost", 7000, family="a"))
+def test_system_resolver_is_the_default() -> None:
+    nodes = find(DnsSource("localhost", 7000, family="a"))
 
-    assert found == [Found("127.0.0.1:7000")]
-    with pytest.raises(OSError):  # noqa: PT011 - the system's own words
-        find(DnsSource("nobody.invalid", 7000))
+    assert nodes == [Found("127.0.0.1:7000")]
+    with pytest.raises(OSError):  # noqa: PT011 - the message depends on the system
+        find(DnsSource("missing.invalid", 7000))
 
 
-def test_services_with_hosts_and_ports(server: FakeNameServer) -> None:
+def test_srv_targets_are_resolved_and_stale_ones_are_skipped(server: FakeNameServer) -> None:
     server.zone = {
         ("_partisan._tcp.test.", "SRV"): [
             "0 10 7001 a.test.",
@@ -127,26 +129,26 @@ def test_services_with_hosts_and_ports(server: FakeNameServer) -> None:
 
     source = SrvSource("_partisan._tcp.test", nameservers=[server.address])
 
-    assert {each.address for each in find(source)} == {"127.0.0.1:7001", "[::1]:7002"}
+    assert {node.address for node in find(source)} == {"127.0.0.1:7001", "[::1]:7002"}
     server.zone = {("_partisan._tcp.test.", "SRV"): ["0 0 1 c.test."]}
     with pytest.raises(OSError, match=r"A of c\.test"):
         find(source)
 
 
-def test_an_answer_that_is_cut_short_is_asked_for_by_tcp(server: FakeNameServer) -> None:
+def test_truncated_response_is_retried_over_tcp(server: FakeNameServer) -> None:
     server.truncate_udp = True
     server.zone = {
         ("_partisan._tcp.test.", "SRV"): [f"0 10 {7000 + n} a.test." for n in range(200)],
         ("a.test.", "A"): ["127.0.0.1"],
     }
 
-    found = find(SrvSource("_partisan._tcp.test", nameservers=[server.address]))
+    nodes = find(SrvSource("_partisan._tcp.test", nameservers=[server.address]))
 
-    assert len(found) == 200
+    assert len(nodes) == 200
     assert ("_partisan._tcp.test.", "SRV", "tcp") in server.queries
 
 
-def test_a_headless_service_by_number_and_by_name_of_the_port(server: FakeNameServer) -> None:
+def test_kubernetes_port_may_be_a_number_or_a_name(server: FakeNameServer) -> None:
     server.zone = {
         ("orders.shop.svc.cluster.local.", "A"): ["10.0.0.7"],
         ("_partisan._tcp.orders.shop.svc.cluster.local.", "SRV"): [
@@ -163,9 +165,11 @@ def test_a_headless_service_by_number_and_by_name_of_the_port(server: FakeNameSe
     assert (numbered.text, named.text) == ("k8s:orders.shop:7000", "k8s:orders.shop:partisan")
 
 
-def test_a_pod_knows_its_namespace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    place = "heliograph.partisan.discovery.kubernetes._NAMESPACE_FILE"
-    monkeypatch.setattr(place, tmp_path / "namespace")
+def test_kubernetes_namespace_defaults_to_that_of_the_pod(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    setting = "heliograph.partisan.discovery.kubernetes._NAMESPACE_FILE"
+    monkeypatch.setattr(setting, tmp_path / "namespace")
     with pytest.raises(ValueError, match=r"k8s:SERVICE\.NAMESPACE:PORT"):
         KubernetesSource("orders", 7000)
 
@@ -178,7 +182,7 @@ def test_invalid_dns_arguments_are_rejected_immediately() -> None:
     with pytest.raises(ValueError, match="port from 1 to 65535"):
         DnsSource("orders.test", 0)
     with pytest.raises(ValueError, match="any, a or aaaa"):
-        DnsSource("orders.test", 1, family="b")  # type: ignore[arg-type] # wrong on purpose
+        DnsSource("orders.test", 1, family="b")  # type: ignore[arg-type] # deliberately invalid
     with pytest.raises(ValueError, match="invalid service"):
         KubernetesSource("orders.shop", 1, namespace="x")
     with pytest.raises(ValueError, match="SRV name is empty"):
@@ -188,7 +192,7 @@ def test_invalid_dns_arguments_are_rejected_immediately() -> None:
 
 
 @pytest.mark.medium
-def test_without_the_extra_it_says_which() -> None:
+def test_missing_dnspython_error_names_the_extra() -> None:
     code = (
         "import sys; sys.modules['dns.resolver'] = None\n"
         "from heliograph.partisan.discovery import DnsSource, SrvSource\n"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Lists, files, and how sources are written."""
+"""List and file sources, and the command-line syntax of sources."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from heliograph.partisan.discovery import (
 from tests.partisan.node.support import Run
 
 
-def test_a_list_with_names_and_without(run: Run) -> None:
+def test_list_entries_may_have_names(run: Run) -> None:
     source = ListSource(["127.0.0.1:7000", " py1@127.0.0.1=[::1]:7001"])
 
     assert run(source.find) == [Found("127.0.0.1:7000"), Found("[::1]:7001", "py1@127.0.0.1")]
@@ -29,7 +29,7 @@ def test_a_list_with_names_and_without(run: Run) -> None:
     assert repr(source) == f"<ListSource {source.text}>"
 
 
-def test_a_list_never_changes(run: Run) -> None:
+def test_list_source_never_reports_a_change(run: Run) -> None:
     async def main() -> bool:
         with anyio.move_on_after(0.01) as scope:
             await ListSource(["127.0.0.1:7000"]).changed()
@@ -38,13 +38,13 @@ def test_a_list_never_changes(run: Run) -> None:
     assert run(main)
 
 
-@pytest.mark.parametrize("wrong", [[], [""], ["127.0.0.1"], ["py1=127.0.0.1:1"], ["a@b="]])
-def test_a_list_of_what_is_no_node(wrong: list[str]) -> None:
+@pytest.mark.parametrize("invalid", [[], [""], ["127.0.0.1"], ["py1=127.0.0.1:1"], ["a@b="]])
+def test_empty_list_or_invalid_entry_is_rejected(invalid: list[str]) -> None:
     with pytest.raises(ValueError, match="host"):
-        ListSource(wrong)
+        ListSource(invalid)
 
 
-def test_a_file_is_read_as_it_is_now(run: Run, tmp_path: Path) -> None:
+def test_file_source_reports_changes_and_rereads_the_file(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "nodes"
     source = FileSource(path, interval=0.01)
 
@@ -52,7 +52,7 @@ def test_a_file_is_read_as_it_is_now(run: Run, tmp_path: Path) -> None:
         with pytest.raises(FileNotFoundError):
             await source.find()
         nodes = "127.0.0.1:7000  # the first\n\n# others\npy1@127.0.0.1=127.0.0.1:7001\n"
-        path.write_text(nodes, "utf-8-sig")  # as editors of Windows save it
+        path.write_text(nodes, "utf-8-sig")  # with a BOM, as Windows editors save it
         await source.changed()
         assert await source.find() == [
             Found("127.0.0.1:7000"),
@@ -61,7 +61,7 @@ def test_a_file_is_read_as_it_is_now(run: Run, tmp_path: Path) -> None:
         with anyio.move_on_after(0.05) as scope:
             await source.changed()
         assert scope.cancelled_caught
-        # Replaced by another file, as editors and Kubernetes do it.
+        # Replace the file by renaming, as editors and Kubernetes do.
         (tmp_path / "new").write_text("127.0.0.1:7002\n")
         (tmp_path / "new").replace(path)
         await source.changed()
@@ -70,7 +70,7 @@ def test_a_file_is_read_as_it_is_now(run: Run, tmp_path: Path) -> None:
     run(main)
 
 
-def test_a_file_says_in_which_line_it_is_wrong(run: Run, tmp_path: Path) -> None:
+def test_invalid_file_entry_error_names_the_line(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "nodes"
     path.write_text("127.0.0.1:7000\nnonsense\n")
 
@@ -78,7 +78,7 @@ def test_a_file_says_in_which_line_it_is_wrong(run: Run, tmp_path: Path) -> None
         run(FileSource(path).find)
 
 
-def test_a_file_that_is_far_too_large(run: Run, tmp_path: Path) -> None:
+def test_oversized_file_is_rejected(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "nodes"
     path.write_bytes(b"")
     os.truncate(path, (1 << 20) + 1)
@@ -87,7 +87,7 @@ def test_a_file_that_is_far_too_large(run: Run, tmp_path: Path) -> None:
         run(FileSource(path).find)
 
 
-def test_the_look_at_a_file_takes_time() -> None:
+def test_file_check_interval_must_be_positive() -> None:
     with pytest.raises(ValueError, match="positive number of seconds"):
         FileSource("nodes", interval=0)
 
@@ -113,15 +113,15 @@ def test_source_label_matches_its_specification(text: str, kind: type) -> None:
 
 
 @pytest.mark.parametrize(
-    "wrong",
+    "invalid",
     ["", "dns", "dns:orders", "dns:orders:x", "dns::1", "mdns:orders:1", "k8s:orders:", "file:"],
 )
-def test_invalid_source_error_lists_the_valid_forms(wrong: str) -> None:
+def test_invalid_source_error_lists_the_valid_forms(invalid: str) -> None:
     with pytest.raises(ValueError, match=r"expected list:HOST:PORT.* or k8s:SERVICE"):
-        parse_source(wrong)
+        parse_source(invalid)
 
 
-def test_other_mistakes_of_a_source_are_told_as_they_are() -> None:
+def test_parse_source_propagates_the_errors_of_a_source() -> None:
     with pytest.raises(ValueError, match="SRV name is empty"):
         parse_source("srv:")
     with pytest.raises(ValueError, match="the list of nodes is empty"):

@@ -1,4 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
+"""The memoizing decoder for membership frames."""
+
 from __future__ import annotations
 
 import random
@@ -22,26 +24,26 @@ def spec(number: int, host: str = "h") -> NodeSpec:
 
 
 def members(count: int, **tokens: bool) -> OrSet:
-    marks = {each.encode(): active for each, active in tokens.items()}
+    marks = {token.encode(): active for token, active in tokens.items()}
     return OrSet({spec(number): {b"t": True, **marks} for number in range(1, count + 1)})
 
 
-@pytest.mark.parametrize("known", [OrSet(), members(1), members(30, gone=False)])
-def test_a_frame_is_read_as_if_it_was_decoded(known: OrSet) -> None:
-    state = MembershipState(ACTOR, known)
+@pytest.mark.parametrize("member_set", [OrSet(), members(1), members(30, gone=False)])
+def test_cached_decoder_returns_the_encoded_state(member_set: OrSet) -> None:
+    state = MembershipState(ACTOR, member_set)
     for message in (State(UNDEFINED, state.term()), Gossip(spec(9), state.term())):
         frame = encode(message.term())
-        found = membership(frame)
+        decoded_message = membership(frame)
 
         assert frame.startswith(FRAMES)
-        if known:
-            assert isinstance(found, State | Gossip)
-            assert found.state == MembershipState.parse(message.state) == state
+        if member_set:
+            assert isinstance(decoded_message, State | Gossip)
+            assert decoded_message.state == MembershipState.parse(message.state) == state
         else:
-            assert found is None  # an empty list is written in another way
+            assert decoded_message is None  # an empty list has a different encoding
 
 
-def test_an_entry_that_came_before_is_not_decoded_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cached_entry_is_not_decoded_again(monkeypatch: pytest.MonkeyPatch) -> None:
     decoded = []
 
     def counted(data: bytes) -> object:
@@ -70,17 +72,19 @@ def test_foreign_encoding_falls_back_to_the_regular_decoder() -> None:
         encode(State(UNDEFINED, MembershipState(ACTOR, OrSet({odd: {b"t": True}})).term()).term()),
     ]
 
-    assert [membership(each) for each in frames] == [None] * len(frames)
-    found = parse(decode(frames[-1]))
-    assert isinstance(found, State)
-    assert odd in MembershipState.parse(found.state).members
+    assert [membership(frame) for frame in frames] == [None] * len(frames)
+    decoded_message = parse(decode(frames[-1]))
+    assert isinstance(decoded_message, State)
+    assert odd in MembershipState.parse(decoded_message.state).members
 
 
-def test_a_state_that_was_read_already_has_the_same_bounds() -> None:
+def test_size_limits_apply_to_an_already_parsed_state() -> None:
     config = ProtocolConfig(members=2, tokens=2)
-    read = NodeCore(spec(1), config=config, random=random.Random(0))._parse_state
+    parse_state = NodeCore(spec(1), config=config, random=random.Random(0))._parse_state
 
-    assert read(MembershipState(ACTOR, members(2, gone=False))).members == members(2, gone=False)
+    assert parse_state(MembershipState(ACTOR, members(2, gone=False))).members == members(
+        2, gone=False
+    )
     for large in (members(3), members(1, gone=False, left=False)):
         with pytest.raises(StateError):
-            read(MembershipState(ACTOR, large))
+            parse_state(MembershipState(ACTOR, large))

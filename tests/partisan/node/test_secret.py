@@ -92,7 +92,7 @@ def test_wrong_secret_is_logged_once_on_both_sides(run, caplog, telemetry_events
 
     address, attributes = run(main)
     reason = "authentication failed: it has a different secret; give all nodes the same secret"
-    assert [each for each in caplog.messages if "different secret" in each] == [
+    assert [message for message in caplog.messages if "different secret" in message] == [
         f"a@127.0.0.1 rejected a connection from 127.0.0.1: {reason}",
         f"b@127.0.0.1 cannot connect to a@127.0.0.1 at {address}: {reason}",
     ]
@@ -228,7 +228,7 @@ def test_nodes_stay_connected_during_a_rotation(run, monkeypatch):
 def test_invalid_secret_is_rejected_without_quoting_it(secret, error, text):
     with pytest.raises(error, match=text) as caught:
         Node("a@127.0.0.1", secret=secret)
-    assert not any(each in str(caught.value) for each in (KEY, "hunter2", "1234567"))
+    assert not any(key in str(caught.value) for key in (KEY, "hunter2", "1234567"))
 
 
 def test_secret_with_a_trailing_newline_logs_a_warning(caplog):

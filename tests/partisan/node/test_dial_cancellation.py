@@ -27,16 +27,16 @@ PEER = "b@127.0.0.1"
 HELLO = build_frame(encode((Atom("hello"), Atom(PEER))))
 
 
-class Listening:
+class FakeErlangPeer:
     """Accepts like an Erlang node, whose listener crashes if a client closes before its hello.
 
     Args:
-        greets: Whether it greets when `greet` is called.
+        greets: Whether it sends its hello when `greet` is called.
 
     Attributes:
-        address: Where.
-        accepted: How many it has accepted.
-        ended: What each of those has sent that has hung up, and whether it was greeted by then.
+        address: The `host:port` on which it listens.
+        accepted: The number of accepted connections.
+        ended: For each closed connection, the data received and whether the hello had been sent.
     """
 
     def __init__(self, *, greets: bool) -> None:
@@ -72,8 +72,8 @@ class Listening:
 
 
 @asynccontextmanager
-async def listening(*, greets: bool) -> AsyncIterator[Listening]:
-    peer = Listening(greets=greets)
+async def fake_erlang_peer(*, greets: bool) -> AsyncIterator[FakeErlangPeer]:
+    peer = FakeErlangPeer(greets=greets)
     listener = await anyio.create_tcp_listener(local_host="127.0.0.1")
     peer.address = f"127.0.0.1:{listener.extra(anyio.abc.SocketAttribute.local_port)}"
     async with listener, anyio.create_task_group() as tasks:
@@ -83,8 +83,8 @@ async def listening(*, greets: bool) -> AsyncIterator[Listening]:
 
 
 @contextmanager
-def crowded() -> Iterator[str]:
-    """An address where dials are not through, since others wait there already."""
+def full_backlog_address() -> Iterator[str]:
+    """Yield an address whose listen backlog is full, so that connection attempts hang."""
     with socket.create_server(("127.0.0.1", 0), backlog=0) as listener:
         address = listener.getsockname()[:2]
         waiting = []
@@ -101,8 +101,8 @@ def crowded() -> Iterator[str]:
             dial.close()
 
 
-async def give_up(peer: Listening) -> None:
-    """Join through a node that says nothing, until it is wanted no more."""
+async def time_out_join(peer: FakeErlangPeer) -> None:
+    """Join through a silent peer until the deadline passes."""
     async with make_node("a") as a:
         with pytest.raises(JoinError):
             await a.join(PEER, peer.address, deadline=0.5)
@@ -112,8 +112,8 @@ async def give_up(peer: Listening) -> None:
         await async_wait_until(lambda: peer.ended)
 
 
-async def leave(peer: Listening) -> None:
-    """Leave while a node is being dialled."""
+async def stop_node(peer: FakeErlangPeer) -> None:
+    """Stop a node while it is dialing the peer."""
     async with make_node("a") as a, anyio.create_task_group() as tasks:
         tasks.start_soon(join, a, peer)
         await async_wait_until(lambda: peer.accepted)
@@ -122,8 +122,8 @@ async def leave(peer: Listening) -> None:
     await async_wait_until(lambda: peer.ended)
 
 
-async def be_cancelled(peer: Listening) -> None:
-    """Be cancelled with all that belongs to it while a node is being dialled."""
+async def cancel_node(peer: FakeErlangPeer) -> None:
+    """Cancel a node and all of its tasks while it is dialing the peer."""
     with anyio.CancelScope() as scope:
         async with make_node("a") as a, anyio.create_task_group() as tasks:
             tasks.start_soon(join, a, peer)
@@ -133,40 +133,40 @@ async def be_cancelled(peer: Listening) -> None:
     await async_wait_until(lambda: peer.ended)
 
 
-async def look(peer: Listening) -> None:
-    """Ask who it is, and do not wait for the answer."""
+async def cancel_name_query(peer: FakeErlangPeer) -> None:
+    """Query the peer's name, and cancel the query before the response."""
     host, port = peer.address.split(":")
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(query_node_name, ListenAddr(host, int(port)), None)
         await async_wait_until(lambda: peer.accepted)
-        await anyio.wait_all_tasks_blocked()  # until it knows that it is connected
+        await anyio.wait_all_tasks_blocked()  # until the query has seen the connection succeed
         tasks.cancel_scope.cancel()
         peer.greet()
     await async_wait_until(lambda: peer.ended)
 
 
 @contextmanager
-def unanswered() -> Iterator[tuple[str, Callable[[], list[bytes]]]]:
-    """An address that never greets, and a function that returns what each connection carried."""
+def silent_address() -> Iterator[tuple[str, Callable[[], list[bytes]]]]:
+    """Yield a silent address, and a function that returns the data of each connection."""
     with socket.create_server(("127.0.0.1", 0), backlog=1_024) as listener:
         listener.settimeout(0)
 
         def carried() -> list[bytes]:
-            found = []
+            payloads = []
             while True:
                 try:
                     connection, _ = listener.accept()
                 except BlockingIOError:
-                    return found
+                    return payloads
                 with connection, connection.makefile("rb") as file:
                     connection.settimeout(60)
-                    found.append(file.read())
+                    payloads.append(file.read())
 
         yield "{}:{}".format(*listener.getsockname()), carried
 
 
-async def ask_once(address: str) -> None:
-    """Ask for the name of the node at an address."""
+async def query_once(address: str) -> None:
+    """Query the name of the node at an address."""
     host, port = address.split(":")
     await query_node_name(ListenAddr(host, int(port)), None)
 
@@ -177,40 +177,40 @@ async def join_once(address: str) -> None:
         await a.join(PEER, address, deadline=100)
 
 
-async def join(node: Node, peer: Listening) -> None:
+async def join(node: Node, peer: FakeErlangPeer) -> None:
     await node.join(PEER, peer.address, deadline=100)
 
 
-Doing = Callable[[Listening], Coroutine[Any, Any, None]]
-NODES = pytest.mark.parametrize("do", [give_up, leave])
+CancelDial = Callable[[FakeErlangPeer], Coroutine[Any, Any, None]]
+EACH_CANCELLATION = pytest.mark.parametrize("cancel_dial", [time_out_join, stop_node])
 
 
-@NODES
-def test_a_dial_goes_on_until_the_peer_greets(run: Run, do: Doing) -> None:
+@EACH_CANCELLATION
+def test_canceled_dial_stays_open_until_the_peers_hello(run: Run, cancel_dial: CancelDial) -> None:
     async def main() -> None:
-        async with listening(greets=True) as peer:
-            await do(peer)
+        async with fake_erlang_peer(greets=True) as peer:
+            await cancel_dial(peer)
             assert peer.ended == [(b"", True)]
 
     run(main)
 
 
-@NODES
-def test_silent_peer_receives_a_hello_before_the_close(run: Run, do: Doing) -> None:
+@EACH_CANCELLATION
+def test_silent_peer_receives_a_hello_before_the_close(run: Run, cancel_dial: CancelDial) -> None:
     async def main() -> None:
-        async with listening(greets=False) as peer:
-            await do(peer)
+        async with fake_erlang_peer(greets=False) as peer:
+            await cancel_dial(peer)
             hello = build_frame(encode(ClientHello(Atom("a@127.0.0.1"), UNDEFINED).term()))
             assert peer.ended == [(hello, False)]
 
     run(main)
 
 
-def test_whoever_is_cancelled_waits_for_a_word_too(run_asyncio: Run) -> None:
-    # On trio, connections are tasks, and end with all others; they send an empty frame first.
+def test_canceled_node_waits_for_the_peers_hello(run_asyncio: Run) -> None:
+    # On Trio, connections are tasks that are canceled too, and send an empty frame instead.
     async def main() -> None:
-        async with listening(greets=True) as peer:
-            await be_cancelled(peer)
+        async with fake_erlang_peer(greets=True) as peer:
+            await cancel_node(peer)
             assert peer.ended == [(b"", True)]
 
     run_asyncio(main)
@@ -218,48 +218,48 @@ def test_whoever_is_cancelled_waits_for_a_word_too(run_asyncio: Run) -> None:
 
 def test_name_query_waits_for_data_before_closing(run: Run) -> None:
     async def main() -> None:
-        async with listening(greets=True) as peer:
-            await look(peer)
+        async with fake_erlang_peer(greets=True) as peer:
+            await cancel_name_query(peer)
             assert peer.ended == [(b"", True)]
 
     run(main)
 
 
-def test_and_then_says_something_itself(run: Run) -> None:
+def test_name_query_sends_an_empty_frame_to_a_silent_peer(run: Run) -> None:
     async def main() -> None:
-        async with listening(greets=False) as peer:
-            await look(peer)
+        async with fake_erlang_peer(greets=False) as peer:
+            await cancel_name_query(peer)
             assert peer.ended == [(build_frame(b""), False)]
 
     run(main)
 
 
-@pytest.mark.parametrize("connect", [ask_once, join_once])
-def test_a_connect_cancelled_at_any_moment_never_closes_without_data(
+@pytest.mark.parametrize("connect", [query_once, join_once])
+def test_connect_canceled_at_any_moment_never_closes_without_data(
     run_on_sockets: Run, connect: Callable[[str], Coroutine[Any, Any, None]]
 ) -> None:
     async def main() -> None:
         async with anyio.create_task_group() as tasks:
             for turns in range(50):
-                tasks.start_soon(cancelled_after, turns)
+                tasks.start_soon(cancel_after, turns)
 
-    async def cancelled_after(turns: int) -> None:
+    async def cancel_after(turns: int) -> None:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(connect, address)
             for _ in range(turns):
                 await anyio.lowlevel.checkpoint()
             tasks.cancel_scope.cancel()
 
-    with unanswered() as (address, carried):
+    with silent_address() as (address, carried):
         run_on_sockets(main)
-        found = carried()
-    assert found
-    assert all(found), found
+        payloads = carried()
+    assert payloads
+    assert all(payloads), payloads
 
 
 def test_expired_deadline_prevents_dialing(run: Run) -> None:
     async def main() -> None:
-        async with listening(greets=False) as peer:
+        async with fake_erlang_peer(greets=False) as peer:
             host, port = peer.address.split(":")
             with anyio.move_on_after(0):
                 await query_node_name(ListenAddr(host, int(port)), None)
@@ -271,11 +271,11 @@ def test_expired_deadline_prevents_dialing(run: Run) -> None:
     run(main)
 
 
-def test_leaving_does_not_wait_for_a_dial_that_is_not_through(
+def test_shutdown_does_not_wait_for_a_pending_connect(
     run_on_sockets: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
-        with crowded() as address:
+        with full_backlog_address() as address:
             async with make_node("a", limits=Limits(closing=100.0)) as a:
                 with pytest.raises(JoinError):
                     await a.join(PEER, address, deadline=0.1)
@@ -286,9 +286,9 @@ def test_leaving_does_not_wait_for_a_dial_that_is_not_through(
     telemetry_events.assert_event("partisan.socket.connect", None, {"peer": PEER})
 
 
-def test_nor_for_one_that_has_not_greeted_where_there_is_no_time(run: Run) -> None:
+def test_shutdown_with_a_short_timeout_still_sends_data_to_a_silent_peer(run: Run) -> None:
     async def main() -> None:
-        async with listening(greets=False) as peer:
+        async with fake_erlang_peer(greets=False) as peer:
             async with (
                 make_node("a", limits=Limits(closing=0.01)) as a,
                 anyio.create_task_group() as tasks,
@@ -303,13 +303,13 @@ def test_nor_for_one_that_has_not_greeted_where_there_is_no_time(run: Run) -> No
     run(main)
 
 
-def test_a_transport_is_not_closed_while_it_says_that_it_has_room(
+def test_transport_is_not_closed_within_resume_writing(
     run_on_asyncio_sockets: Run,
 ) -> None:
     async def main() -> None:
         async with make_node("a") as a, make_node("b") as b:
             await a.sync_join(b.name, *b.listen_addrs)
-            link = next(each for each in a._driver.links.values() if each.side == "client")
+            link = next(link for link in a._driver.links.values() if link.side == "client")
             link.pause_writing()
             link.close("failure")
             link.resume_writing()
@@ -327,7 +327,7 @@ def test_broken_connection_receives_no_writes(
     async def main() -> None:
         async with make_node("a") as a, make_node("b") as b:
             await a.sync_join(b.name, *b.listen_addrs)
-            link = next(each for each in a._driver.links.values() if each.side == "client")
+            link = next(link for link in a._driver.links.values() if link.side == "client")
             link.transport.abort()
             for _ in range(10):
                 await a.send(b.name, "sink", b"lost")

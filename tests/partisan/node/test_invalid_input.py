@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whoever connects and sends anything: the node stays up, and says what was wrong."""
+"""A node survives invalid input from any client, and enforces its size and connection limits."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ from tests.support.waiting import async_wait_until
 
 GARBAGE = {
     "another protocol": b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
-    "no term": build_frame(b"\x00\x01\x02"),
-    "half a term": build_frame(b"\x83h\x03"),
+    "not a term": build_frame(b"\x00\x01\x02"),
+    "a truncated term": build_frame(b"\x83h\x03"),
     "an empty frame": build_frame(b""),
     "an oversize frame": b"\xff\xff\xff\xff",
-    "chance": random.Random(0).randbytes(4096),
-    "a message of the protocol that is none": encode_frame(Atom("hello"), 1),
+    "random bytes": random.Random(0).randbytes(4096),
+    "a malformed hello": encode_frame(Atom("hello"), 1),
 }
 
 
 @pytest.mark.parametrize("garbage", GARBAGE)
-def test_garbage_ends_the_connection_and_nothing_else(
+def test_garbage_closes_only_its_connection(
     run: Run, telemetry_events: Captured, garbage: str
 ) -> None:
     async def main() -> None:
@@ -66,7 +66,7 @@ def test_silent_client_is_disconnected(run: Run, telemetry_events: Captured) -> 
     telemetry_events.assert_event("partisan.socket.close", None, {"reason": "timeout"})
 
 
-def test_a_known_peers_broken_frame_is_lost_and_its_connection_lives(
+def test_undecodable_frame_of_a_known_peer_is_dropped_without_closing(
     run: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
@@ -74,7 +74,7 @@ def test_a_known_peers_broken_frame_is_lost_and_its_connection_lives(
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 good = a._driver.routes.framing.plain("sink", b"good")
-                # As the original sends a tuple of more than 255 elements.
+                # Erlang's Partisan encodes a tuple of more than 255 elements this way.
                 broken = build_frame(b"\x83h\x03w\x0fforward_messagew\x04sinkh\x00\x00\x01\x2c")
                 await stream.send(HELLO_FRAME + good + broken + good)
                 assert await inbox.receive() == b"good"
@@ -88,7 +88,9 @@ def test_a_known_peers_broken_frame_is_lost_and_its_connection_lives(
 
 
 @pytest.mark.medium
-def test_so_are_thousands_of_them_in_one_read(run: Run, telemetry_events: Captured) -> None:
+def test_thousands_of_undecodable_frames_are_all_counted(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         async with make_node("a", protocol=NO_PINGS) as a:
             inbox = a.register("sink")
@@ -101,8 +103,8 @@ def test_so_are_thousands_of_them_in_one_read(run: Run, telemetry_events: Captur
                 assert len(a.connections()) == 1
 
     run(main)
-    lost = telemetry_events.named("partisan.message.dropped")
-    assert sum(each.measurements["count"] for each in lost) == 10_000
+    dropped = telemetry_events.named("partisan.message.dropped")
+    assert sum(event.measurements["count"] for event in dropped) == 10_000
 
 
 def test_unknown_messages_are_ignored(run: Run) -> None:
@@ -126,7 +128,7 @@ def test_unknown_messages_are_ignored(run: Run) -> None:
     run(main)
 
 
-def test_frames_may_come_byte_by_byte(run_on_sockets: Run) -> None:
+def test_frames_are_reassembled_from_arbitrary_chunks(run_on_sockets: Run) -> None:
     async def main() -> None:
         async with make_node("a", protocol=NO_PINGS) as a:
             inbox = a.register("sink")
@@ -135,28 +137,28 @@ def test_frames_may_come_byte_by_byte(run_on_sockets: Run) -> None:
                 for byte in HELLO_FRAME + message:
                     await stream.send(bytes([byte]))
                 assert await inbox.receive() == b"m" * 100
-                # And many at once, cut anywhere.
+                # Send many frames in chunks that end in the middle of a frame.
                 many = message * 3000
-                for at in range(0, len(many), 70_001):
-                    await stream.send(many[at : at + 70_001])
+                for offset in range(0, len(many), 70_001):
+                    await stream.send(many[offset : offset + 70_001])
                 for _ in range(3000):
                     assert await inbox.receive() == b"m" * 100
 
     run_on_sockets(main)
 
 
-def test_a_frame_that_is_only_announced_takes_no_room(run: Run) -> None:
+def test_announced_frame_size_is_not_allocated_in_advance(run: Run) -> None:
     async def main() -> None:
         async with make_node("a", protocol=NO_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 body = os.urandom(3_333_333)
-                whole = HELLO_FRAME + a._driver.routes.framing.plain("sink", body)
-                await stream.send(whole[:1000])
+                data = HELLO_FRAME + a._driver.routes.framing.plain("sink", body)
+                await stream.send(data[:1000])
                 (link,) = await links(a)
                 await async_wait_until(lambda: link._partial_frame)
                 assert sum(map(len, link._partial_frame)) < 1000
-                await stream.send(whole[1000:])
+                await stream.send(data[1000:])
                 assert await inbox.receive() == body
 
     run(main)
@@ -167,7 +169,9 @@ async def links(node: Node) -> list[Link]:
     return [*node._driver.links.values()]
 
 
-def test_frames_may_be_as_large_as_the_limit(run: Run, telemetry_events: Captured) -> None:
+def test_frame_over_the_receivers_limit_closes_the_connection(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         async with make_node("a") as a, make_node("b", limits=Limits(frame=200_000)) as b:
             await b.sync_join(a.name, a.listen_addrs[0])
@@ -190,7 +194,7 @@ def nested(depth: int) -> tuple[Any, ...]:
     return message
 
 
-TOO_MUCH = {
+OVER_LIMIT = {
     "a large binary": (b"x" * 300_000, "is too large: the limit is 300000"),
     "a larger term": ((b"x" * 300_000,), "is too large: the limit is 300000"),
     "a term that just exceeds a frame": ((b"x" * 299_970,), "is too large: the limit is"),
@@ -199,11 +203,11 @@ TOO_MUCH = {
 }
 
 
-@pytest.mark.parametrize("what", TOO_MUCH)
+@pytest.mark.parametrize("what", OVER_LIMIT)
 def test_message_beyond_receiver_limits_is_not_sent(
     run: Run, telemetry_events: Captured, what: str
 ) -> None:
-    message, text = TOO_MUCH[what]
+    message, text = OVER_LIMIT[what]
 
     async def main() -> None:
         async with cluster("a", "b", limits=Limits(frame=300_000)) as (a, b):
@@ -217,7 +221,7 @@ def test_message_beyond_receiver_limits_is_not_sent(
                     await a.send(b.name, "sink", message, ack=ack, retransmission=False)
                 with pytest.raises(EncodeError, match=text):
                     a.try_send(b.name, "sink", message, ack=ack)
-                # Nothing of it is in the way of what follows.
+                # The rejected messages don't block later ones.
                 await a.send(b.name, "sink", b"behind", ack=ack)
                 assert [await inbox.receive() for _ in range(2)] == [b"before", b"behind"]
             with pytest.raises(EncodeError, match=text):
@@ -231,12 +235,12 @@ def test_message_beyond_receiver_limits_is_not_sent(
 
     run(main)
     assert "protocol_error" not in {
-        each.metadata.get("reason") for each in telemetry_events.named("partisan.socket.close")
+        event.metadata.get("reason") for event in telemetry_events.named("partisan.socket.close")
     }
     telemetry_events.assert_none("partisan.message.dropped")
 
 
-def test_neither_is_a_result_that_no_caller_would_take(run: Run) -> None:
+def test_oversized_call_result_raises_call_error(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", limits=Limits(frame=300_000)) as (a, b):
             b.serve("shop", "stock", lambda: b"x" * 300_000)
@@ -247,7 +251,7 @@ def test_neither_is_a_result_that_no_caller_would_take(run: Run) -> None:
 
 
 @pytest.mark.thorough
-def test_more_elements_than_a_receiver_counts_are_not_sent(run_asyncio: Run) -> None:
+def test_message_with_too_many_elements_is_not_sent(run_asyncio: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             inbox = b.register("sink")
@@ -260,7 +264,7 @@ def test_more_elements_than_a_receiver_counts_are_not_sent(run_asyncio: Run) -> 
     run_asyncio(main)
 
 
-def test_small_frames_hold_no_run_that_is_larger(run: Run) -> None:
+def test_burst_of_acknowledged_messages_respects_a_small_frame_limit(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", limits=Limits(frame=10_000)) as (a, b):
             inbox = b.register("sink")
@@ -292,7 +296,7 @@ def test_connections_are_limited(run_on_sockets: Run, telemetry_events: Captured
     telemetry_events.assert_event("partisan.socket.close", None, {"reason": "refused"})
 
 
-def test_and_so_are_those_from_one_address(run: Run) -> None:
+def test_connections_per_address_are_limited(run: Run) -> None:
     async def main() -> None:
         async with (
             make_node("a", limits=Limits(connections_per_address=1)) as a,
@@ -305,6 +309,6 @@ def test_and_so_are_those_from_one_address(run: Run) -> None:
 
 
 @pytest.mark.parametrize("name", ["frame", "handshake", "connections", "closing"])
-def test_limits_are_above_zero(name: str) -> None:
+def test_zero_limit_is_rejected(name: str) -> None:
     with pytest.raises(ValueError, match=f"limit {name} is 0"):
         Limits(**{name: 0})

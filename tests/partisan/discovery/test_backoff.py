@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pauses between two looks."""
+"""The polling schedule and the validation of its settings."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from heliograph.partisan.discovery import DiscoveryConfig
 from heliograph.partisan.discovery.backoff import PollSchedule
 
 
-def test_pauses_double_up_to_the_interval_and_begin_anew_once_all_is_well() -> None:
+def test_delay_doubles_up_to_the_interval_and_resets_after_a_success() -> None:
     schedule = PollSchedule(DiscoveryConfig(interval=10, backoff=1, jitter=0), random.Random(1))
 
-    vain = [schedule.next_delay(succeeded=False) for _ in range(6)]
+    failed = [schedule.next_delay(succeeded=False) for _ in range(6)]
     succeeded = [schedule.next_delay(succeeded=True) for _ in range(2)]
 
-    assert vain == [1, 2, 4, 8, 10, 10]
+    assert failed == [1, 2, 4, 8, 10, 10]
     assert succeeded == [10, 10]
     assert schedule.next_delay(succeeded=False) == 1
 
 
 @given(st.lists(st.booleans(), max_size=100), st.floats(0, 1), st.integers())
-def test_no_pause_is_longer_than_the_interval_nor_shorter_than_chance_allows(
+def test_delay_stays_between_the_jittered_minimum_and_the_interval(
     outcomes: list[bool], jitter: float, seed: int
 ) -> None:
     schedule = PollSchedule(
@@ -33,8 +33,8 @@ def test_no_pause_is_longer_than_the_interval_nor_shorter_than_chance_allows(
     )
 
     for succeeded in outcomes:
-        pause = schedule.next_delay(succeeded=succeeded)
-        assert (60 if succeeded else 0.5) * (1 - jitter) <= pause <= 60
+        delay = schedule.next_delay(succeeded=succeeded)
+        assert (60 if succeeded else 0.5) * (1 - jitter) <= delay <= 60
 
 
 @pytest.mark.parametrize("name", ["interval", "backoff", "timeout", "max_addresses", "concurrency"])
@@ -43,6 +43,6 @@ def test_non_positive_settings_are_rejected(name: str) -> None:
         DiscoveryConfig(**{name: 0})
 
 
-def test_jitter_is_a_part() -> None:
+def test_jitter_above_one_is_rejected() -> None:
     with pytest.raises(ValueError, match=r"DiscoveryConfig.jitter is 1\.5"):
         DiscoveryConfig(jitter=1.5)
