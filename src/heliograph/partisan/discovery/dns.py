@@ -155,7 +155,7 @@ class _DnsClient:
     """Resolves names through the given name servers, or through the system resolver."""
 
     def __init__(self, nameservers: Sequence[str]) -> None:
-        self._nameservers = [_parse_nameserver(each) for each in as_tuple(nameservers or ())]
+        self._nameservers = [_parse_nameserver(server) for server in as_tuple(nameservers or ())]
         if self._nameservers:
             _require_dnspython()
 
@@ -167,8 +167,8 @@ class _DnsClient:
         """
         if not self._nameservers:
             # Keep a trailing dot, which marks a fully qualified name and disables search domains.
-            found = await addresses(name, None, family=_FAMILIES[family])
-            return [*dict.fromkeys(at[0].partition("%")[0] for *_, at in found)]
+            results = await addresses(name, None, family=_FAMILIES[family])
+            return [*dict.fromkeys(sockaddr[0].partition("%")[0] for *_, sockaddr in results)]
         kinds = ["A", "AAAA"] if family == "any" else [family.upper()]
         return await _merge_lookups([partial(self._addresses, name, kind) for kind in kinds])
 
@@ -215,10 +215,10 @@ def _resolve_nameserver(host: str) -> list[str]:
         OSError: The host cannot be resolved.
     """
     try:
-        found = socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
+        results = socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
     except OSError as error:
         raise OSError(f"the name server {host} has no address: {error}") from error
-    return [*dict.fromkeys(str(at[0]) for *_, at in found)]
+    return [*dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in results)]
 
 
 def _parse_nameserver(text: str) -> tuple[str, int]:

@@ -38,9 +38,9 @@ def parse_found(text: str) -> Found:
     Raises:
         ValueError: The string has neither form.
     """
-    before, equals, after = text.strip().rpartition("=")
-    parse_address(after, min_port=1)
-    return Found(after, check_node_name(before) if equals else None)
+    name, equals, address = text.strip().rpartition("=")
+    parse_address(address, min_port=1)
+    return Found(address, check_node_name(name) if equals else None)
 
 
 class Source(ABC):
@@ -81,8 +81,8 @@ class ListSource(Source):
     """
 
     def __init__(self, nodes: Iterable[str]) -> None:
-        nodes = [each.strip() for each in as_tuple(nodes)]
-        self._nodes = [parse_found(each) for each in nodes]
+        nodes = [entry.strip() for entry in as_tuple(nodes)]
+        self._nodes = [parse_found(entry) for entry in nodes]
         if not nodes:
             raise ValueError("the list of nodes is empty: add a host:port entry or omit the source")
         self.text: str = f"list:{','.join(nodes)}"
@@ -116,15 +116,15 @@ class FileSource(Source):
             data = await file.read(_MAX_FILE_BYTES + 1)
         if len(data) > _MAX_FILE_BYTES:
             raise ValueError(f"{self.path} exceeds {_MAX_FILE_BYTES} bytes; is it the right file?")
-        found = []
+        nodes = []
         for number, line in enumerate(data.decode("utf-8-sig").splitlines(), 1):
             text = line.partition("#")[0].strip()
             if text:
                 try:
-                    found.append(parse_found(text))
+                    nodes.append(parse_found(text))
                 except ValueError as error:
                     raise ValueError(f"{self.path}, line {number}: {error}") from None
-        return found
+        return nodes
 
     async def changed(self) -> None:
         # Poll, because not every file system supports change notifications.
@@ -136,7 +136,7 @@ class FileSource(Source):
     async def _fingerprint(self) -> tuple[int, int, int] | None:
         """Return the file's modification time, size and inode, or None if it is missing."""
         try:
-            found = await anyio.Path(self.path).stat()
+            status = await anyio.Path(self.path).stat()
         except OSError:
             return None
-        return found.st_mtime_ns, found.st_size, found.st_ino
+        return status.st_mtime_ns, status.st_size, status.st_ino

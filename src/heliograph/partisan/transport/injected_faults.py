@@ -6,7 +6,7 @@ from __future__ import annotations
 import heapq
 from itertools import count
 from struct import Struct
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.partisan.local.event_reporter import frame_tag
 from heliograph.partisan.transport.framing import payload_start
@@ -24,6 +24,14 @@ _MAX_HELD_FRAMES: Final = 65_536
 """The connection is aborted if it has to hold back more frames than this."""
 _RECHECK_INTERVAL_NS: Final = 1_000_000
 """Minimum time between checks whether held frames can be released."""
+
+
+class _HeldFrame(NamedTuple):
+    """A heap entry. `order` keeps frames that are due at the same time in sequence."""
+
+    due_at: int
+    order: int
+    frame: bytes
 
 
 class FaultyTransport:
@@ -45,7 +53,7 @@ class FaultyTransport:
         self._now = now
         self._call_at = call_at
         self._buffer = bytearray()
-        self._delayed_frames: list[tuple[int, int, bytes]] = []
+        self._delayed_frames: list[_HeldFrame] = []
         self._order = count()
         self._last_ordered_at = 0
         self._timer: Timer | None = None
@@ -56,14 +64,14 @@ class FaultyTransport:
     def write(self, data: bytes | bytearray | memoryview) -> None:
         buffer = self._buffer
         buffer += data
-        at = 0
-        while len(buffer) - at >= 4:
-            after = at + 4 + _length(buffer, at)[0]
-            if after > len(buffer):
+        start = 0
+        while len(buffer) - start >= 4:
+            end = start + 4 + _length(buffer, start)[0]
+            if end > len(buffer):
                 break
-            self._schedule_frame(bytes(buffer[at:after]))
-            at = after
-        del buffer[:at]
+            self._schedule_frame(bytes(buffer[start:end]))
+            start = end
+        del buffer[:start]
         self._release()
 
     def writelines(self, list_of_data: Iterable[Any]) -> None:
@@ -71,13 +79,14 @@ class FaultyTransport:
 
     def _schedule_frame(self, frame: bytes) -> None:
         now = self._now()
-        message = frame_tag(payload_start(frame), 0) == "forward_message"
-        delivery = self._faults.way(self._node, self._link.peer or "", now, message=message)
+        is_message = frame_tag(payload_start(frame), 0) == "forward_message"
+        delivery = self._faults.way(self._node, self._link.peer or "", now, message=is_message)
         for delay in delivery.delays:
-            at = now + delay
+            due_at = now + delay
             if not delivery.overtaken:
-                at = self._last_ordered_at = max(at, self._last_ordered_at)
-            heapq.heappush(self._delayed_frames, (at, next(self._order), frame))
+                due_at = max(due_at, self._last_ordered_at)
+                self._last_ordered_at = due_at
+            heapq.heappush(self._delayed_frames, _HeldFrame(due_at, next(self._order), frame))
         if len(self._delayed_frames) > _MAX_HELD_FRAMES:
             self._transport.abort()
 
@@ -90,16 +99,17 @@ class FaultyTransport:
         # Until an incoming peer has sent its name, its own side enforces the partition.
         peer = self._link.peer
         partitioned = peer is not None and self._faults.apart(self._node, peer, now)
-        while held and held[0][0] <= now and not partitioned:
-            self._transport.write(heapq.heappop(held)[2])
+        while held and held[0].due_at <= now and not partitioned:
+            self._transport.write(heapq.heappop(held).frame)
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         if held:
-            at = max(held[0][0], now + _RECHECK_INTERVAL_NS)
-            self._timer = self._call_at(at, self._release)
+            next_check = max(held[0].due_at, now + _RECHECK_INTERVAL_NS)
+            self._timer = self._call_at(next_check, self._release)
         elif self._on_drained is not None:
-            callback, self._on_drained = self._on_drained, None
+            callback = self._on_drained
+            self._on_drained = None
             callback()
 
     # -- Closing ----------------------------------------------------------------------------------

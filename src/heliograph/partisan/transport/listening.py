@@ -58,8 +58,8 @@ class Listeners:
         with self._as_listen_error(f"{host}:{port}"):
             listener = await loop.listen(host, port, make_link, context, handshake)
         bound = []
-        for at, number in listener.addresses:
-            address = ListenAddr(at.partition("%")[0], number)
+        for bound_host, bound_port in listener.addresses:
+            address = ListenAddr(bound_host.partition("%")[0], bound_port)
             bound.append(address)
             if (
                 context is None

@@ -31,7 +31,7 @@ async def connected_socket(host: str, port: int) -> socket.socket:
     """Return a socket that is connected to an IP address."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     connection = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
-    close_in_children(connection, lambda it: [it.fileno()])
+    close_in_children(connection, lambda sock: [sock.fileno()])
     try:
         connection.setblocking(False)
         # Links batch their own writes. asyncio would set this option, but anyio doesn't.

@@ -80,7 +80,8 @@ class StateFile:
         assert self._path is not None  # otherwise `keep` starts no task
         try:
             while self._unsaved is not None:
-                state, self._unsaved = self._unsaved, None
+                state = self._unsaved
+                self._unsaved = None
                 try:
                     with anyio.CancelScope(shield=True):
                         await anyio.to_thread.run_sync(write_bytes, self._path, encode(state))
@@ -108,5 +109,6 @@ class StateFile:
     async def saved(self) -> None:
         """Wait until no write is pending, or writing has failed."""
         while self.busy and self.failure is None:
-            self._write_finished = finished = self._write_finished or anyio.Event()
-            await finished.wait()
+            if self._write_finished is None:
+                self._write_finished = anyio.Event()
+            await self._write_finished.wait()
