@@ -250,6 +250,16 @@ class TestReceiving:
         back = node.connect(N2)
         assert Ack(acked(5).clock) in written_messages(node.effects, back)
 
+    def test_responses_beyond_the_queue_limit_are_counted(self) -> None:
+        node = CoreDriver(members=BOTH, config=ProtocolConfig(monitors=2))
+
+        node.receive(node.accept(N2), acked(5), acked(6), acked(7))
+
+        node.connect(N2)
+        acks = [message for message in written_messages(node.effects) if isinstance(message, Ack)]
+        assert acks == [Ack(acked(5).clock), Ack(acked(6).clock)]
+        assert node.core.statistics.unroutable == 1
+
     def test_an_acknowledgement_without_a_way_back_is_dropped(self) -> None:
         node = CoreDriver(members=BOTH)
         inbound = node.accept(N2)

@@ -31,7 +31,7 @@ from heliograph.partisan.protocol import effects as out
 from heliograph.partisan.protocol.base_core import MEMBERSHIP, RETRANSMIT, BaseCore
 from heliograph.partisan.protocol.broadcast_trees import TREE
 from heliograph.partisan.protocol.counter_changes import Tally
-from heliograph.partisan.protocol.heliograph_marks import new_epoch
+from heliograph.partisan.protocol.heliograph_marks import new_epoch, read_tag
 from heliograph.partisan.protocol.inputs import TimerKey
 from heliograph.partisan.protocol.node_states import announced, manager_of, other_channels, run_of
 from heliograph.partisan.protocol.overlay import interface as on
@@ -258,7 +258,11 @@ class OverlayCore(BaseCore):
     def _abandon_join(self, name: Atom, now: int) -> list[Effect]:
         if name not in self._joins or self.is_member(name):
             return []
-        return self._leave(name, now)
+        del self._joins[name]
+        partner = self.peers.get(name)
+        if partner is None or self._will_return(name):
+            return []
+        return self._disconnect_peer(partner, "leave", now)
 
     def _leave(self, name: Atom, now: int) -> list[Effect]:
         if name == self.name:
@@ -268,12 +272,19 @@ class OverlayCore(BaseCore):
         spec = self.overlay.neighbors.get(name)
         if spec is not None:
             return self._notify_overlay(on.Leave(spec), now)
+        if self._will_return(name):
+            spec = self._joined.pop(name)
+            return [*self._notify_overlay(on.Leave(spec), now), out.PeerLeft(spec)]
         if joining is None:
             raise UnknownNodeError(
                 f"{name} is not a neighbor of this node; remove it at one of its neighbors"
             )
         partner = self.peers.get(name)
         return [] if partner is None else self._disconnect_peer(partner, "leave", now)
+
+    def _will_return(self, name: Atom) -> bool:
+        """Return whether a node is a former neighbor that the overlay keeps dialing."""
+        return name in self._joined and self.overlay.reconnects_to(name)
 
     def _on_timer(self, key: TimerKey, now: int) -> list[Effect]:
         if key == _LEAVE_TIMER:
@@ -377,7 +388,9 @@ class OverlayCore(BaseCore):
         if peer_manager != self._kind:
             mismatch = out.Mismatched(name, "manager", self._kind, peer_manager)
             return [mismatch, *connection.hangup("protocol_error")]
-        run = run_of(connection.state)
+        peer_tag, run = read_tag(connection.peer_tag)
+        if run is None:
+            run = run_of(connection.state)
         effects = self._close_stale_connections(partner, run, now)
         announcement = self._meet_incarnation(name, run)
         known = partner.connected
@@ -399,9 +412,11 @@ class OverlayCore(BaseCore):
         if partner.parting:
             return [*effects, *self._disconnect_peer(partner, partner.parting, now)]
         if not known:
-            effects += self._notify_overlay(on.Met(name, connection.peer_tag), now)
-        if name not in self.peers:
-            return effects  # the overlay rejected the peer
+            effects += self._notify_overlay(on.Met(name, peer_tag), now)
+        if name not in self.peers:  # the overlay rejected the peer
+            if name in self._joins:
+                self._joins[name] = (self._joins[name][0], False)
+            return effects
         if not partner.neighbor:
             at = now + self.config.linger
             return [*effects, out.SetTimer(TimerKey("linger", name), at)]
@@ -648,7 +663,11 @@ class OverlayCore(BaseCore):
         """Close the outbound connections to a peer, and release it unless it is a neighbor."""
         partner.parting = ""
         effects = self._close(partner, reason, now)
-        return effects if partner.neighbor else [*effects, *self._retain(partner, now)]
+        if partner.neighbor:
+            return effects
+        if reason == "leave":
+            return [*effects, *self._remove_peer(partner)]
+        return [*effects, *self._retain(partner, now)]
 
     def _close(self, partner: Partner, reason: str, now: int) -> list[Effect]:
         numbers = [*partner.dialling, *(each for slot in partner.slots.values() for each in slot)]
@@ -660,8 +679,7 @@ class OverlayCore(BaseCore):
         has_unacknowledged = any(len(stream) for stream in self.delivery.streams_to(partner.name))
         if not has_unacknowledged:
             # The application can send to a server that is down, as to a member of a full mesh.
-            will_return = partner.name in self._joined and self.overlay.reconnects_to(partner.name)
-            return [] if will_return else self._remove_peer(partner)
+            return [] if self._will_return(partner.name) else self._remove_peer(partner)
         partner.kept = partner.kept or now + self.config.retain
         return [out.SetTimer(TimerKey("forget", partner.name), partner.kept)]
 
