@@ -7,7 +7,7 @@ import base64
 import json
 import time
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from opentelemetry.proto.logs.v1.logs_pb2 import SeverityNumber
 
@@ -67,8 +67,10 @@ def export_buffer(
         result = bridge.flush(_PROGRESS_INTERVAL_S)
         while not result:
             signals_health = bridge.health().signals.values()
-            unreachable = any(health.unavailable for health in signals_health)
-            if not (_wait_for_recovery(bridge) if unreachable else result.status == "timed out"):
+            if any(health.unavailable for health in signals_health):
+                if not _wait_for_recovery(bridge):
+                    break
+            elif result.status != "timed out":
                 break
             on_progress(sum(result.queued.values()))
             result = bridge.flush(_PROGRESS_INTERVAL_S)
@@ -81,19 +83,21 @@ def _wait_for_recovery(bridge: Bridge) -> bool:
     Such a collector rejects some requests and accepts later ones. The exporter retries
     automatically with backoff, so this function only watches its progress.
     """
-    exported, retry_after_s, progress_at = 0, 0.0, time.monotonic()
+    exported = 0
+    retry_after_s = 0.0
+    progress_at = time.monotonic()
     while True:
         signals = bridge.health().signals.values()
         if not any(health.unavailable for health in signals):
             return True
-        previously_exported, exported = exported, sum(health.exported for health in signals)
+        previously_exported = exported
+        exported = sum(health.exported for health in signals)
         retry_after_s = max(retry_after_s, *(health.retry_after for health in signals))
         if exported > previously_exported:
             progress_at = time.monotonic()
-        if (
-            not (exported or retry_after_s)
-            or time.monotonic() - progress_at > _STALL_TIMEOUT_S + retry_after_s
-        ):
+        has_responded = exported > 0 or retry_after_s > 0
+        is_stalled = time.monotonic() - progress_at > _STALL_TIMEOUT_S + retry_after_s
+        if is_stalled or not has_responded:
             return False
         time.sleep(_POLL_INTERVAL_S)
 
@@ -131,61 +135,79 @@ def _with_hex_ids(value: Any) -> Any:
     return [_with_hex_ids(item) for item in value] if isinstance(value, list) else value
 
 
-def rows(signal: Signal, request: bytes) -> Iterator[tuple[tuple[object, ...], dict[str, object]]]:
-    """Yield the values of `COLUMNS` and the attributes for each item in an export request.
+class Row(NamedTuple):
+    """A metric point, log record or span in a table."""
 
-    The value of a histogram is its sum.
-    """
+    values: tuple[object, ...]
+    """The values of the signal's `COLUMNS`."""
+    attributes: dict[str, object]
+
+
+def rows(signal: Signal, request: bytes) -> Iterator[Row]:
+    """Yield a row for each item in an export request. The value of a histogram is its sum."""
     message = REQUESTS[signal].FromString(request)
-    name = "spans" if signal == "traces" else signal
-    for resource in getattr(message, f"resource_{name}"):
-        common = {
+    scope_rows = {"metrics": _point_rows, "logs": _log_rows, "traces": _span_rows}[signal]
+    field_suffix = "spans" if signal == "traces" else signal
+    for resource in getattr(message, f"resource_{field_suffix}"):
+        service = {
             key: value
             for key, value in _attributes(resource.resource).items()
             if key in {"service.name", "service.instance.id"}
         }
-        for scope in getattr(resource, f"scope_{name}"):
-            for values, item in _items(signal, scope):
-                yield values, {**common, **_attributes(item)}
+        for scope in getattr(resource, f"scope_{field_suffix}"):
+            for row in scope_rows(scope):
+                yield Row(row.values, service | row.attributes)
 
 
-def _items(signal: Signal, scope: Any) -> Iterator[tuple[tuple[object, ...], Any]]:
-    if signal == "metrics":
-        for metric in scope.metrics:
-            kind = metric.WhichOneof("data")
-            for point in () if kind is None else getattr(metric, kind).data_points:
-                value = getattr(point, point.WhichOneof("value")) if _is_number(kind) else point.sum
-                yield (_format_time(point.time_unix_nano), metric.name, value, metric.unit), point
-    elif signal == "logs":
-        for record in scope.log_records:
-            severity = record.severity_text or _severity_name(record.severity_number)
-            at = _format_time(record.time_unix_nano or record.observed_time_unix_nano)
-            ids = (record.trace_id.hex(), record.span_id.hex())
-            yield (at, severity, record.event_name, _value(record.body), *ids), record
-    else:
-        for span in scope.spans:
-            seconds = (span.end_time_unix_nano - span.start_time_unix_nano) / 1e9
-            status, parent = _STATUS_NAMES[span.status.code], span.parent_span_id.hex()
-            ids = (span.trace_id.hex(), span.span_id.hex())
-            yield (
-                (_format_time(span.start_time_unix_nano), span.name, seconds, status, *ids, parent),
-                span,
-            )
+def _point_rows(scope: Any) -> Iterator[Row]:
+    for metric in scope.metrics:
+        kind = metric.WhichOneof("data")
+        if kind is None:
+            continue
+        for point in getattr(metric, kind).data_points:
+            value_field = point.WhichOneof("value") if kind in {"gauge", "sum"} else "sum"
+            value = getattr(point, value_field)
+            values = (_format_time(point.time_unix_nano), metric.name, value, metric.unit)
+            yield Row(values, _attributes(point))
+
+
+def _log_rows(scope: Any) -> Iterator[Row]:
+    for record in scope.log_records:
+        values = (
+            _format_time(record.time_unix_nano or record.observed_time_unix_nano),
+            record.severity_text or _severity_name(record.severity_number),
+            record.event_name,
+            _value(record.body),
+            record.trace_id.hex(),
+            record.span_id.hex(),
+        )
+        yield Row(values, _attributes(record))
+
+
+def _span_rows(scope: Any) -> Iterator[Row]:
+    for span in scope.spans:
+        values = (
+            _format_time(span.start_time_unix_nano),
+            span.name,
+            (span.end_time_unix_nano - span.start_time_unix_nano) / 1e9,
+            _STATUS_NAMES[span.status.code],
+            span.trace_id.hex(),
+            span.span_id.hex(),
+            span.parent_span_id.hex(),
+        )
+        yield Row(values, _attributes(span))
 
 
 def _severity_name(number: SeverityNumber.ValueType) -> str:
     return SeverityNumber.Name(number).removeprefix("SEVERITY_NUMBER_")
 
 
-def _is_number(kind: str | None) -> bool:
-    return kind in {"gauge", "sum"}
-
-
 def _format_time(time_ns: int) -> str:
     """Format a timestamp as ISO 8601 in UTC, with 3, 6 or 9 fractional digits as needed."""
     seconds, nanoseconds = divmod(time_ns, 1_000_000_000)
     text = datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S")
-    return f"{text}.{f'{nanoseconds:09}'.removesuffix('000').removesuffix('000')}Z"
+    fraction = f"{nanoseconds:09}".removesuffix("000").removesuffix("000")
+    return f"{text}.{fraction}Z"
 
 
 def _attributes(item: Any) -> dict[str, object]:

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.apps.verdict.expected import nearest
+from heliograph.apps.verdict.spelling import nearest
 
 NAMES = ("shop.order.id", "shop.order.placed", "shop.count", "shop.customer.id", "error.type")
 

@@ -42,6 +42,7 @@ _DESCENDANTS_REMAIN: Final = "left"
 # Longer than the 5 seconds for which OpenTelemetry SDKs batch spans.
 _DEFAULT_IDLE_S: Final = 7.0
 _DRAIN_TIMEOUT_S: Final = 10.0
+_MAX_WAIT_S: Final = 3600.0
 # A command that received the signal directly may need this long to flush its data.
 _SIGNAL_FORWARD_DELAY_S: Final = 10.0
 
@@ -203,7 +204,9 @@ class Run:
     def wait(self, receiver: Receiver, command: Command | None = None) -> bool:
         """Wait until the run finishes. Return False if its maximum duration expired first."""
         run_deadline = None if self._duration is None else time.monotonic() + self._duration
-        idle_timeout_s, idle_deadline, forward_at = self._until_idle, None, None
+        idle_timeout_s = self._until_idle
+        idle_deadline: float | None = None
+        forward_at: float | None = None
         signal_number = 0
         while True:
             now = time.monotonic()
@@ -221,7 +224,7 @@ class Run:
             ]
             try:
                 notification = self._notifications.get(
-                    timeout=max(0.0, min([*deadlines, now + 3600.0]) - now)
+                    timeout=max(0.0, min([*deadlines, now + _MAX_WAIT_S]) - now)
                 )
             except queue.Empty:
                 continue
@@ -230,7 +233,8 @@ class Run:
                 if command is None or command.status is not None:
                     return True
                 # The command may have received the signal too, so delay forwarding it.
-                signal_number, forward_at = notification, time.monotonic() + _SIGNAL_FORWARD_DELAY_S
+                signal_number = notification
+                forward_at = time.monotonic() + _SIGNAL_FORWARD_DELAY_S
             elif notification == _ENDED:
                 # Requests sent just before the exit may not have been read yet.
                 receiver.drain(_DRAIN_TIMEOUT_S)

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field, replace
-from difflib import SequenceMatcher, get_close_matches
-from itertools import islice
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
@@ -30,7 +28,7 @@ from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.span_names import template_of_attributes
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from heliograph._util.files.problems import Where
     from heliograph.catalog.exported import Attribute
@@ -94,6 +92,7 @@ class Expected:
     attributes: dict[str, KnownAttribute]
     required: frozenset[str] = field(init=False)
     withheld: frozenset[str] = frozenset()
+    """Attributes that must not be exported, such as an exception's message."""
     high_cardinality: frozenset[str] = frozenset()
     """Declared attributes whose cardinality is too high for a metric."""
     templates: Mapping[str, KnownAttribute] = field(default_factory=dict)
@@ -103,6 +102,7 @@ class Expected:
     rare: bool = False
     """Whether it may be absent from a successful run, like an exception event."""
     kind: str = ""
+    """The span kind, or empty to accept any."""
     prose: bool = False
     """Whether the span's name is only described in prose, as in most registries."""
     pattern: SpanNamePattern | None = None
@@ -156,12 +156,21 @@ class Expectations:
             group = self.of(signal)
             for name, expected in other.of(signal).items():
                 group.setdefault(name, expected)
-        for own, others in ((self.sensitive, other.sensitive), (self.fixes, other.fixes)):
-            for name, text in others.items():
-                own.setdefault(name, text)
+        for name, field_name in other.sensitive.items():
+            self.sensitive.setdefault(name, field_name)
+        for name, fix in other.fixes.items():
+            self.fixes.setdefault(name, fix)
         self.namespaces.update(other.namespaces)
 
+    def keep_only(self, is_selected: Callable[[str], bool]) -> None:
+        """Remove the signals whose declared name is not selected."""
+        for group in (self.spans, self.events, self.metrics):
+            for key, expected in list(group.items()):
+                if not is_selected(expected.name):
+                    del group[key]
+
     def of(self, signal: SignalKind) -> dict[str, Expected]:
+        """Return the spans, the metrics or the events."""
         return {"span": self.spans, "metric": self.metrics, "event": self.events}[signal]
 
 
@@ -350,55 +359,3 @@ def _deprecation_fix(deprecation: Deprecation | None) -> str | None:
     if deprecation.renamed_to is not None:
         return f"use `{deprecation.renamed_to}`"
     return deprecation.note or "remove it"
-
-
-_MAX_CANDIDATES: Final = 2000
-_MAX_COMPARED_CHARS: Final = 100
-# With these thresholds, `custommer` matches `customer`, but `coupon` does not match `count`.
-_MIN_NAME_SIMILARITY: Final = 0.8
-_MIN_SEGMENT_SIMILARITY: Final = 0.75
-
-_SEPARATORS: Final = str.maketrans("", "", "._- ")
-
-
-def nearest(name: str, candidates: Iterable[str]) -> str | None:
-    """Return the candidate that `name` probably misspells, or None.
-
-    Case, separators and the namespace are ignored, so `orderId` matches `shop.order.id`.
-    """
-    normalized = _normalize(name[:_MAX_COMPARED_CHARS])
-    by_spelling: dict[str, str] = {}
-    for candidate in islice(candidates, _MAX_CANDIDATES):
-        if candidate != name:
-            by_spelling.setdefault(_normalize(candidate), candidate)
-            # Also compare without the namespace, which would make all names look similar.
-            by_spelling.setdefault(
-                _normalize(candidate.partition(".")[2]) or _normalize(candidate), candidate
-            )
-    if normalized in by_spelling:
-        return by_spelling[normalized]
-    unqualified = _normalize(name[:_MAX_COMPARED_CHARS].partition(".")[2])
-    for word in (unqualified, normalized):
-        for spelling in (
-            get_close_matches(word, by_spelling, cutoff=_MIN_NAME_SIMILARITY) if word else ()
-        ):
-            if _is_typo(name, by_spelling[spelling]):
-                return by_spelling[spelling]
-    return None
-
-
-def _is_typo(name: str, intended: str) -> bool:
-    """Return whether the differing segments are similar. `paid` is not a typo of `placed`."""
-    segments, intended_segments = name.split("."), intended.split(".")
-    if len(segments) < len(intended_segments):  # the namespace is missing
-        del intended_segments[0]
-    for end in (0, -1):
-        while segments and intended_segments and segments[end] == intended_segments[end]:
-            del segments[end], intended_segments[end]
-    ratio = SequenceMatcher(None, "".join(segments), "".join(intended_segments)).ratio()
-    return not (segments and intended_segments) or ratio > _MIN_SEGMENT_SIMILARITY
-
-
-def _normalize(name: str) -> str:
-    """Normalize case and separators, which differ between languages' naming conventions."""
-    return name.translate(_SEPARATORS).casefold()

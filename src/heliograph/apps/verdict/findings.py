@@ -97,7 +97,8 @@ class Findings:
 
         Return the finding, or None if the limit has been reached.
         """
-        name, detail = shorten(name, _MAX_NAME_CHARS), shorten(detail, _MAX_NAME_CHARS)
+        name = shorten(name, _MAX_NAME_CHARS)
+        detail = shorten(detail, _MAX_NAME_CHARS)
         key = (rule, signal, name, detail)
         finding = self._by_key.get(key)
         if finding is None:

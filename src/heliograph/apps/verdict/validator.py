@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 
 from heliograph._util.files.problems import listing
 from heliograph.apps.collect.model import NumberPoint
-from heliograph.apps.verdict.expected import TYPES, nearest, scoped
+from heliograph.apps.verdict.expected import TYPES, scoped
 from heliograph.apps.verdict.findings import MAX_FINDINGS, Findings, mask_numbers
+from heliograph.apps.verdict.spelling import nearest
 from heliograph.catalog import semconv
 from heliograph.catalog.exported import ORPHAN, TRUNCATED
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
@@ -45,6 +46,8 @@ _INSTRUMENTS: Final = {
     ("summary", None): "summary",
 }
 _SEVERITIES: Final = get_args(Severity)
+# OTLP has four numbers for each severity, from TRACE to TRACE4 and so on.
+_NUMBERS_PER_SEVERITY: Final = 4
 _OVERFLOW: Final = "otel.metric.overflow"
 """The attribute that OpenTelemetry SDKs set when a metric exceeds its cardinality limit."""
 
@@ -52,6 +55,8 @@ _OVERFLOW: Final = "otel.metric.overflow"
 _MAX_SERIES: Final = 500_000
 _MAX_CHECKED_ITEMS: Final = 100
 _MAX_TYPO_LOOKUPS: Final = 1000
+# Names repeat, so lookups are cached. The size limit guards against generated names.
+_CACHE_SIZE: Final = 10_000
 
 
 class Validator:
@@ -80,7 +85,8 @@ class Validator:
         self.expected = expected
         self.findings = Findings()
         self.received = Counter()
-        self.validated_count = self.unidentified = 0
+        self.validated_count = 0
+        self.unidentified = 0
         self._only = tuple(compile_pattern(pattern) for pattern in only)
         self._libraries = libraries
         self._lock = threading.Lock()
@@ -89,22 +95,15 @@ class Validator:
         self._process = ""
         self._is_from_library = False
         self._is_typo_cached = lru_cache(_MAX_TYPO_LOOKUPS)(self._is_typo)
-        self._candidates_cached = lru_cache(10_000)(self._candidates)
-        self._is_misspelling = lru_cache(10_000)(
+        self._candidates_cached = lru_cache(_CACHE_SIZE)(self._candidates)
+        self._is_misspelling = lru_cache(_CACHE_SIZE)(
             lambda name, intended: nearest(name, [intended]) is not None
         )
         self._first_name_by_shape: dict[tuple[SignalKind, str], str] = {}
         self._series: dict[tuple[object, ...], set[int]] = {}
         self._series_count = 0
-        # Names repeat, so cache the result. The size limit guards against generated names.
-        self._is_secret_cached = lru_cache(10_000)(self._is_secret)
-        if self._only:
-            for signal in ("span", "metric", "event"):
-                group = expected.of(signal)
-                for name in [
-                    name for name, declared in group.items() if not self._is_selected(declared.name)
-                ]:
-                    del group[name]
+        self._is_secret_cached = lru_cache(_CACHE_SIZE)(self._is_secret)
+        expected.keep_only(self._is_selected)
         spans = expected.spans.values()
         self._prose_spans = tuple(declared for declared in spans if declared.prose)
         self._templated = tuple(
@@ -147,7 +146,7 @@ class Validator:
             candidates = self._candidates_cached(span.kind, frozenset(span.attributes))
             if len(candidates) == 1:
                 expected = candidates[0]
-            elif candidates or not (self.expected.namespaces or self._is_typo_cached(span.name)):
+            elif candidates or self._may_be_prose_span(span.name):
                 self._check_secrets(("span", span.name), span.attributes, span.trace_id)
                 self.unidentified += 1
                 return
@@ -174,6 +173,10 @@ class Validator:
             else:
                 self._check_secrets(expected, event.attributes, span.trace_id)
 
+    def _may_be_prose_span(self, name: str) -> bool:
+        """Return whether an unknown name is acceptable, because only registries are in use."""
+        return not self.expected.namespaces and not self._is_typo_cached(name)
+
     def _is_in_catalog_namespace(self, name: str) -> bool:
         """Return whether the name's namespace belongs to a heliograph catalog."""
         namespace, dot, _ = name.partition(".")
@@ -193,12 +196,13 @@ class Validator:
                 continue
             if self._is_from_library and not complete:
                 continue  # many libraries name spans `GET /`
-            mismatch_count = len(span.attributes.keys() - expected.attributes.keys()) + len(
-                expected.required - span.attributes.keys()
-            )
+            undeclared = span.attributes.keys() - expected.attributes.keys()
+            absent = expected.required - span.attributes.keys()
+            mismatch_count = len(undeclared) + len(absent)
             rank = (exact, expected.kind == span.kind, pattern.length, -mismatch_count)
             if rank > best_rank:
-                best, best_rank = expected, rank
+                best = expected
+                best_rank = rank
         return best
 
     def _candidates(self, kind: str, attributes: frozenset[str]) -> tuple[Expected, ...]:
@@ -231,7 +235,8 @@ class Validator:
         # An exception's severity depends on how the application handles it.
         if expected.rare or not (expected.severity and log.severity):
             return
-        severity = _SEVERITIES[min(log.severity - 1, 23) // 4]
+        index = (log.severity - 1) // _NUMBERS_PER_SEVERITY
+        severity = _SEVERITIES[min(index, len(_SEVERITIES) - 1)]
         if severity != expected.severity:
             self._report(
                 expected,
@@ -363,8 +368,8 @@ class Validator:
                 if any(self._is_misspelling(unknown_name, name) for unknown_name in unknown):
                     continue  # already reported as a misspelling
                 fix = "set it, or mark it with `?` in the catalog"
-                rule, problem = "required_attribute_not_present", f"attribute `{name}` is absent"
-                self._report(expected, rule, problem, fix, trace, name)
+                problem = f"attribute `{name}` is absent"
+                self._report(expected, "required_attribute_not_present", problem, fix, trace, name)
 
     def _check_attribute(
         self,
@@ -470,25 +475,32 @@ class Validator:
         attributes: Mapping[str, Value],
         trace: str | None,
     ) -> None:
-        """Report attributes that are sensitive by the catalog or by their name."""
+        """Report attributes that are sensitive by the catalog or by their name.
+
+        `owner` is the declaration of the signal, or its kind and name if it has none.
+        """
         withheld = frozenset() if isinstance(owner, tuple) else owner.withheld
-        for key in attributes:
-            if (self._is_secret_cached(key) or key in withheld) and not _is_redacted(
-                attributes[key]
-            ):
-                signal, name = (
-                    owner if isinstance(owner, tuple) else (owner.signal, owner.received_as)
-                )
-                self.findings.add(
-                    "sensitive",
-                    signal,
-                    name,
-                    key,
-                    partial(_describe_sensitive, key),
-                    service=self._service,
-                    trace=trace,
-                    declared="" if isinstance(owner, tuple) else declaration_location(owner),
-                )
+        for key, value in attributes.items():
+            is_sensitive = self._is_secret_cached(key) or key in withheld
+            if not is_sensitive or _is_redacted(value):
+                continue
+            if isinstance(owner, tuple):
+                signal, name = owner
+                location = ""
+            else:
+                signal = owner.signal
+                name = owner.received_as
+                location = declaration_location(owner)
+            self.findings.add(
+                "sensitive",
+                signal,
+                name,
+                key,
+                partial(_describe_sensitive, key),
+                service=self._service,
+                trace=trace,
+                declared=location,
+            )
 
     def _is_secret(self, name: str) -> bool:
         if name in self.expected.sensitive:

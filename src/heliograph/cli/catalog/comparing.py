@@ -165,7 +165,8 @@ def _summary(result: Diff) -> str:
 def _diff_files(ctx: click.Context, old: str, new: str) -> Diff:
     from heliograph.catalog.checks import diff as differ
 
-    before, after = _load_version(old, beside=new), _load_version(new, beside=old)
+    before = _load_version(old, beside=new)
+    after = _load_version(new, beside=old)
     if before is None and after is None:
         raise click.UsageError(f"{old} and {new} are both empty", ctx)
     return differ.compare(before, after)

@@ -30,7 +30,8 @@ def print_finding(output: Output, location: str, label: str, message: str) -> No
     """Print one finding. In a terminal, its level is colored."""
     from heliograph._util.files.problems import single_line
 
-    location, message = single_line(location), single_line(message)
+    location = single_line(location)
+    message = single_line(message)
     if not output.rich:
         output.line(f"{location}{label}: {message}")
         return

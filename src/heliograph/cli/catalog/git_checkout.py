@@ -63,7 +63,11 @@ def checkout_catalogs(commit: str, directory: Path) -> Iterator[Checkout]:
     """
     root = Path(os.fsdecode(_git(directory, "rev-parse", "--show-toplevel")[:-1])).resolve()
     tip = _git(
-        *(root, "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}"),
+        root,
+        "rev-parse",
+        "--verify",
+        "--end-of-options",
+        f"{commit}^{{commit}}",
         problem=f"commit {commit!r} not found in {root}; if it is a remote branch, run "
         f"`git fetch origin {commit.removeprefix('origin/')}` and use FETCH_HEAD",
     )

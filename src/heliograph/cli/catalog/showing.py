@@ -172,7 +172,8 @@ def _lines(catalog: Catalog, selection: _Selection) -> Iterator[str]:
 
 
 def _properties(catalog: Catalog, selection: _Selection) -> Iterator[str]:
-    event, span = selection.events[0], selection.span
+    event = selection.events[0]
+    span = selection.span
     subject = span if selection.whole_span and span is not None else event
     [document] = [document for document in catalog.documents if document.name == event.catalog]
     properties = [("catalog", f"{document.name} {document.version}, {document.file}")]
@@ -204,15 +205,21 @@ def _field_table(title: str, uses: Iterable[Use]) -> Iterator[str]:
 def _field_row(use: Use) -> tuple[str, ...]:
     field = use.field
     kind = f"{field.type} in {field.unit}" if field.unit else field.type
-    remarks = [
-        *([] if use.required else ["optional"]),
-        *(["sensitive"] if field.sensitive else []),
-        *([f"bound to a context: {field.context}"] if field.context else []),
-        *(["high cardinality"] if field.high_cardinality else []),
-        *([f"one of {', '.join(map(str, field.values))}"] if field.values else []),
-        *([f"for example {_format_plain(field.examples[0])}"] if field.examples else []),
-        *(["deprecated"] if field.deprecated is not None else []),
-    ]
+    remarks = []
+    if not use.required:
+        remarks.append("optional")
+    if field.sensitive:
+        remarks.append("sensitive")
+    if field.context:
+        remarks.append(f"bound to a context: {field.context}")
+    if field.high_cardinality:
+        remarks.append("high cardinality")
+    if field.values:
+        remarks.append(f"one of {', '.join(map(str, field.values))}")
+    if field.examples:
+        remarks.append(f"for example {_format_plain(field.examples[0])}")
+    if field.deprecated is not None:
+        remarks.append("deprecated")
     brief = f"{field.brief} ({'; '.join(remarks)})" if remarks else field.brief
     attribute = None if field.sensitive else field.attribute
     return use.key, kind, attribute or "-", brief
@@ -246,7 +253,8 @@ def _columns(rows: Iterable[tuple[str, ...]]) -> Iterator[str]:
 
 def _emit_example(selection: _Selection) -> list[str]:
     """Return example code that emits the event, with a value for each required key."""
-    event, span = selection.events[0], selection.span
+    event = selection.events[0]
+    span = selection.span
     if span is None:
         arguments = [
             _values(event.measurements),
