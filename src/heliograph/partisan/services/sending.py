@@ -1,0 +1,397 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Sending of messages and requests, with backpressure.
+
+A message to a peer is sent in one of three modes:
+
+*   Plain (`ack=False`): it is written to a link, and the sender waits while that link is full.
+*   Retained (`ack=True`): it is kept in the stream of a lane until the peer acknowledges it, and
+    the sender waits while that stream is full.
+*   Unretained (`ack=True, retransmission=False`): it requests an acknowledgment, but is otherwise
+    sent like a plain message.
+
+Each send selects its link or lane only once. Without a partition key, every selection advances the
+round robin, so a second one would make the sender wait for a link or lane that isn't full.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import nullcontext
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import anyio
+
+from heliograph.partisan.errors import NoReplyError, NotConnectedError
+from heliograph.partisan.events import MESSAGE_DROPPED, MESSAGE_SEND
+from heliograph.partisan.protocol import inputs
+from heliograph.partisan.services.messaging import require_ack_support
+from heliograph.partisan.services.processes import PendingReply
+from heliograph.partisan.services.trace_context import context_pairs
+from heliograph.partisan.transport.framing import build_frame, encode_checked, registered_name
+from heliograph.partisan.transport.routes import partition_key_error
+from heliograph.partisan.wire import Atom, decode, encode
+from heliograph.partisan.wire.messages import UNDEFINED, AckedForward, Clock
+from heliograph.partisan.wire.refs import RemoteRef, target
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+    from contextlib import AbstractContextManager
+
+    from heliograph.partisan.local.inbox import Inbox
+    from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
+    from heliograph.partisan.services.messaging import Messaging
+    from heliograph.partisan.transport.link import Link
+    from heliograph.partisan.transport.routes import Retained, Route
+    from heliograph.partisan.wire import Term
+
+_CALL: Final = Atom("$gen_call")
+_PADDED: Final = Atom("$partisan_padded")
+_CONTEXT: Final = Atom("heliograph_context")
+"""Marks trace context, which travels in the field that Erlang's Partisan uses for padding."""
+_STALL_WARNING_S: Final = 5.0
+"""How long a sender may be blocked before a warning names the peer."""
+_UNRETAINED_SEQUENCE_LIMIT: Final = 2**31
+"""The numbers of unretained messages wrap around at this value."""
+
+
+class Sender:
+    """Sends the messages and requests of one node.
+
+    All deadlines are `time.monotonic` timestamps, at which a waiting send raises `NoReplyError`.
+    """
+
+    def __init__(self, messaging: Messaging, *, traced: bool) -> None:
+        self._messaging = messaging
+        self._name = messaging.name
+        self._max_frame = messaging.limits.frame
+        self._traced = traced
+        self._unretained_sequence = 0
+
+    async def send(
+        self,
+        node: str,
+        to: Term,
+        message: Term,
+        channel: str | None,
+        key: int | None,
+        *,
+        ack: bool,
+        retransmission: bool = True,
+        transitive: bool = False,
+        ttl: int | None = None,
+        causal: str | None = None,
+        seconds: float | None = None,
+    ) -> None:
+        """Send a message, waiting for capacity if necessary; see `Node.send`."""
+        messaging = self._messaging
+        deadline = inf if seconds is None else time.monotonic() + seconds
+        to = _wire_target(to)
+        if causal is not None:
+            encode_checked((to, message), self._max_frame)  # see `_send_causal`
+        if node == self._name:
+            await self._wait_for_local_inbox(to, deadline)
+            if causal is not None:
+                message = messaging.ordering.wrap(causal, node, to, message)
+            self._send_local(to, message, ack=ack)
+            return
+        if transitive and not ack and causal is None and not self._is_connected(node, channel):
+            encode_checked(message, self._max_frame)
+            messaging.driver.dispatch(inputs.Relay(Atom(node), to, message, ttl))
+            return
+
+        route = messaging.route(node, channel)
+        retained = ack and retransmission
+        if not retained and not route.links:
+            await messaging.wait_for_first_connection(node, deadline)
+            route = messaging.route(node, channel)
+        if ack:
+            require_ack_support(route)
+
+        if causal is not None:
+            await self._send_causal(
+                causal, route, to, message, key, deadline, ack=ack, retained=retained
+            )
+        elif ack and not retained:
+            await self._send_unretained(route, to, message, key, deadline)
+        else:
+            send = self._send_retained if ack else self._send_plain
+            if not self._traced:  # the hot path, which saves entering a null context
+                await send(route, to, message, key, deadline)
+                return
+            with self._span(route, to, ack=ack):
+                await send(route, to, self._with_context(route, message), key, deadline)
+
+    def try_send(
+        self, node: str, to: Term, message: Term, channel: str | None, key: int | None, *, ack: bool
+    ) -> bool:
+        """Send a message if there is capacity, and return whether it was queued."""
+        to = _wire_target(to)
+        if node == self._name:
+            inbox = self._local_inbox(to)
+            if inbox is not None and inbox._is_full:
+                return False
+            self._send_local(to, message, ack=ack)
+            return True
+        route = self._messaging.route(node, channel)
+        if not self._traced:
+            return self._try_write(route, to, message, key, ack=ack)
+        with self._span(route, to, ack=ack):
+            return self._try_write(route, to, self._with_context(route, message), key, ack=ack)
+
+    async def request(
+        self, node: str, to: Term, message: Term, channel: str | None, seconds: float
+    ) -> Term:
+        """Send a request and wait for the reply; see `Node.request`."""
+        driver = self._messaging.running()
+        driver.check_thread()
+        processes = self._messaging.processes
+        ref, caller = processes.borrow()
+        tag = driver.core.remote.new_reference(driver.random, alias=True)
+        pending = PendingReply(node, tag, driver.loop, seconds)
+        processes.await_reply(ref, pending)
+        try:
+            call = (_CALL, (caller, tag), message)
+            await self.send(node, to, call, channel, None, ack=False, seconds=seconds)
+            return await pending.wait()
+        except TimeoutError:
+            raise NoReplyError(
+                f"{node} sent no reply to {_target_name(_wire_target(to))!r} within {seconds:g} s"
+            ) from None
+        finally:
+            processes.end(ref)
+            if pending.answered:
+                processes.idle.append((ref, caller))
+            else:
+                self._messaging.abandon_request(node, tag)
+
+    # -- Messages to this node --------------------------------------------------------------------
+
+    def _local_inbox(self, to: Term) -> Inbox | None:
+        receiver = target(to)
+        if receiver is None or receiver.kind != "name":
+            return None
+        return self._messaging.inboxes.get(receiver.id)
+
+    async def _wait_for_local_inbox(self, to: Term, deadline: float) -> None:
+        inbox = self._local_inbox(to)
+        while inbox is not None and inbox._is_full:
+            capacity_available = anyio.Event()
+            inbox._capacity_callbacks.append(capacity_available.set)
+            await self._wait_for_capacity(self._name, to, deadline, capacity_available.wait)
+
+    def _send_local(self, to: Term, message: Term, *, ack: bool) -> None:
+        """Deliver a message locally. It is encoded and decoded, as if a peer had sent it."""
+        messaging = self._messaging
+        messaging.running()
+        to, message = decode(encode((to, message)))  # type: ignore[misc] # a pair
+        if ack and (name := registered_name(to)) is not None and name not in messaging.inboxes:
+            messaging.reporter.local_name_unknown(name)
+        messaging.deliver(self._name, to, message)
+
+    # -- Messages to peers ------------------------------------------------------------------------
+
+    def _is_connected(self, node: str, channel: str | None) -> bool:
+        route = self._messaging.running().routes.find(node, channel)
+        return route is not None and bool(route.links)
+
+    async def _send_plain(
+        self, route: Route, to: Term, message: Term, key: int | None, deadline: float
+    ) -> None:
+        link = _select_link(route, key)
+        if link.full and not route.monotonic:
+            route, link = await self._wait_for_link(route, link, to, deadline)
+        if self._write_plain(route, link, to, message):
+            await self._messaging.driver.loop.checkpoint()
+
+    async def _send_retained(
+        self, route: Route, to: Term, message: Term, key: int | None, deadline: float
+    ) -> None:
+        driver = self._messaging.driver
+        lane = route.lane_of(key)
+        while not (queued := driver.routes.send_acked(route, lane, to, message)):
+            route = await self._wait_for_lane(route, lane, to, deadline)
+        if queued is not True:  # it is the link, which has so much queued that senders must yield
+            await driver.loop.checkpoint()
+
+    async def _send_unretained(
+        self, route: Route, to: Term, message: Term, key: int | None, deadline: float
+    ) -> None:
+        encode_checked(message, self._max_frame)
+        link = _select_link(route, key)
+        if link.full:
+            route, link = await self._wait_for_link(route, link, to, deadline)
+        if self._write_unretained(link, to, message):
+            await self._messaging.driver.loop.checkpoint()
+
+    async def _send_causal(
+        self,
+        label: str,
+        route: Route,
+        to: Term,
+        message: Term,
+        key: int | None,
+        deadline: float,
+        *,
+        ack: bool,
+        retained: bool,
+    ) -> None:
+        """Send a causal message.
+
+        Later messages depend on a message as soon as it is wrapped. Therefore, everything that can
+        fail, time out or be canceled comes first, and nothing is awaited until it is queued.
+        """
+        driver = self._messaging.driver
+        if key is None:
+            key = 0  # over parallel connections, a burst would overflow the receiver's buffer
+        if retained:
+            lane = route.lane_of(key)
+            while not self._stream_for(route, lane, to).room:
+                route = await self._wait_for_lane(route, lane, to, deadline)
+        else:
+            link = _select_link(route, key)
+            if link.full and (ack or not route.monotonic):
+                route, link = await self._wait_for_link(route, link, to, deadline)
+
+        with self._span(route, to, ack=ack):
+            message = self._with_context(route, message)
+            message = self._messaging.ordering.wrap(label, route.peer, to, message)
+            if retained:
+                should_yield = driver.routes.send_acked(route, lane, to, message) is not True
+            elif ack:
+                should_yield = self._write_unretained(link, to, message)
+            else:
+                should_yield = self._write_plain(route, link, to, message)
+        if should_yield:
+            await driver.loop.checkpoint()
+
+    # -- Writing ----------------------------------------------------------------------------------
+
+    def _try_write(
+        self, route: Route, to: Term, message: Term, key: int | None, *, ack: bool
+    ) -> bool:
+        """Queue a plain or retained message if there is capacity, and return whether there was."""
+        if ack:
+            require_ack_support(route)
+            return bool(self._messaging.driver.routes.send_acked(route, key, to, message))
+        link = _select_link(route, key)
+        if link.full and not route.monotonic:
+            return False
+        self._write_plain(route, link, to, message)
+        return True
+
+    def _write_plain(self, route: Route, link: Link, to: Term, message: Term) -> bool:
+        """Queue a plain message, and return whether the caller should yield to the event loop."""
+        messaging = self._messaging
+        should_yield, superseded = messaging.driver.routes.write(route, link, to, message)
+        if superseded and MESSAGE_DROPPED.handlers:
+            messaging.reporter.dropped("superseded", peer=route.peer, channel=route.channel)
+        return should_yield
+
+    def _write_unretained(self, link: Link, to: Term, message: Term) -> bool:
+        """Queue a message that requests an acknowledgment in Erlang's format.
+
+        Return whether the caller should yield to the event loop.
+        """
+        self._unretained_sequence = (self._unretained_sequence + 1) % _UNRETAINED_SEQUENCE_LIMIT
+        clock = Clock(UNDEFINED, ((self._name, self._unretained_sequence),))
+        return link.write(build_frame(encode(AckedForward(self._name, clock, to, message).term())))
+
+    # -- Backpressure -----------------------------------------------------------------------------
+
+    def _stream_for(self, route: Route, lane: int, to: Term) -> OutgoingStream[Retained]:
+        """Return the stream that would retain a message."""
+        shared = self._messaging.driver.routes.stream(route, lane)
+        return shared.apart.get(registered_name(to), shared)
+
+    async def _wait_for_lane(self, route: Route, lane: int, to: Term, deadline: float) -> Route:
+        """Wait until a full lane may have capacity, and return the current route."""
+        wait = partial(self._messaging.driver.routes.wait, self._stream_for(route, lane, to))
+        await self._wait_for_capacity(route.peer, to, deadline, wait)
+        route = self._messaging.route(route.peer, route.channel)
+        require_ack_support(route)
+        return route
+
+    async def _wait_for_link(
+        self, route: Route, link: Link, to: Term, deadline: float
+    ) -> tuple[Route, Link]:
+        """Wait for a turn to write to a full link.
+
+        Return the current route and link, because connections may have closed in the meantime.
+        """
+        index = route.links.index(link)
+        await self._wait_for_capacity(route.peer, to, deadline, link.wait_writable)
+        route = self._messaging.route(route.peer, route.channel)
+        return route, _select_link(route, index)
+
+    async def _wait_for_capacity(
+        self,
+        node: str,
+        to: Term,
+        deadline: float,
+        capacity_available: Callable[[], Awaitable[object]],
+    ) -> None:
+        """Wait for send capacity, and log a warning if the wait is long."""
+        self._messaging.driver.check_thread()
+        started_at = time.monotonic()
+        while True:
+            remaining = deadline - time.monotonic()
+            with anyio.move_on_after(min(remaining, _STALL_WARNING_S)):
+                await capacity_available()
+                return
+            if remaining <= _STALL_WARNING_S:
+                raise NoReplyError(
+                    f"timed out sending to {_target_name(to)!r}: {node} is not consuming messages"
+                    " fast enough"
+                )
+            waited = time.monotonic() - started_at
+            self._messaging.reporter.sender_stalled(node, _target_name(to), waited)
+
+    # -- Tracing ----------------------------------------------------------------------------------
+
+    def _span(self, route: Route, to: Term, *, ack: bool) -> AbstractContextManager[object]:
+        """Return the span of a send, or a null context if tracing is disabled."""
+        if not self._traced:
+            return nullcontext()
+        metadata: dict[str, Any] = {
+            "node": self._name,
+            "peer": str(route.peer),
+            "channel": str(route.channel),
+            "target": _target_name(to),
+            "acknowledged": ack,
+        }
+        return MESSAGE_SEND(**metadata)
+
+    def _with_context(self, route: Route, message: Term) -> Term:
+        """Attach the current trace context, if tracing is enabled and the peer runs heliograph."""
+        if not self._traced or self._messaging.driver.core.delivery.run(route.peer) is None:
+            return message
+        pairs = context_pairs()
+        return (_PADDED, (_CONTEXT, pairs), message) if pairs else message
+
+
+def _select_link(route: Route, key: int | None) -> Link:
+    """Select a link by partition key, or round-robin."""
+    if not route.links:
+        raise NotConnectedError(
+            f"not connected to {route.peer}; this node is reconnecting. "
+            "Use ack=True to queue the message until the connection is up"
+        )
+    if key is not None and not isinstance(key, int):
+        raise partition_key_error(key)
+    return route.pick(key)
+
+
+def _wire_target(to: Term) -> Term:
+    """Convert a destination name or reference to its wire form."""
+    if isinstance(to, RemoteRef):
+        return to.target.term()
+    if type(to) is str:
+        return Atom(to)
+    return to
+
+
+def _target_name(to: Term) -> str:
+    receiver = target(to)
+    return "" if receiver is None else str(receiver.id)
