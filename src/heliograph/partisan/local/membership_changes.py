@@ -8,7 +8,7 @@ import time
 from collections import deque
 from dataclasses import dataclass
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Final, Literal, Self, TypeAlias, cast
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Self, TypeAlias, cast
 
 import anyio
 
@@ -86,9 +86,10 @@ class Subscription:
 
     def close(self) -> None:
         """Unregister the callback. This method is idempotent."""
-        end, self._unregister = self._unregister, None
-        if end is not None:
-            end()
+        unregister = self._unregister
+        self._unregister = None
+        if unregister is not None:
+            unregister()
 
     def __enter__(self) -> Self:
         return self
@@ -226,13 +227,19 @@ class NodeMonitor:
             self._fired.set()
 
 
+class _Callback(NamedTuple):
+    """An application's callback, with the predicate that selects its changes."""
+
+    matches: Callable[[Change], bool]
+    function: Callable[[Change], object]
+
+
 class Watchers:
     """Dispatches membership changes to callbacks, streams and monitors."""
 
     def __init__(self) -> None:
         self._monitors: dict[str, dict[NodeMonitor, None]] = {}
-        self._callbacks: dict[object, tuple[Callable[[Change], bool], Callable[[Change], object]]]
-        self._callbacks = {}
+        self._callbacks: dict[object, _Callback] = {}
         self._streams: list[Changes] = []
         self._closed = False
 
@@ -241,12 +248,12 @@ class Watchers:
     ) -> Subscription:
         """Register a callback for the changes that match a predicate."""
         key = object()
-        self._callbacks[key] = (matches, callback)
+        self._callbacks[key] = _Callback(matches, callback)
 
-        def end() -> None:
+        def unregister() -> None:
             self._callbacks.pop(key, None)
 
-        return Subscription(end)
+        return Subscription(unregister)
 
     def on(
         self,
@@ -291,7 +298,7 @@ class Watchers:
             del self._monitors[monitor.node]
 
     def _fire_monitors(self, node: str, reason: NodeDownReason) -> None:
-        for monitor in [*self._monitors.get(node, ())]:
+        for monitor in list(self._monitors.get(node, ())):
             monitor._fire(reason)
 
     def publish(self, change: Change) -> None:
@@ -311,8 +318,8 @@ class Watchers:
     def close(self) -> None:
         """Fire all monitors, close all streams and unregister all callbacks."""
         self._closed = True
-        for node in [*self._monitors]:
+        for node in list(self._monitors):
             self._fire_monitors(node, "shutdown")
         self._callbacks.clear()
-        for stream in [*self._streams]:
+        for stream in list(self._streams):
             stream.close()

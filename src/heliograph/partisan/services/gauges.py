@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.partisan import events
 from heliograph.partisan.errors import NodeClosedError
@@ -20,8 +20,14 @@ if TYPE_CHECKING:
     from heliograph.partisan.transport.driver import Driver
     from heliograph.poller import Poller
 
-_Series: TypeAlias = "tuple[Event[Any, Any], str, tuple[tuple[str, str], ...]]"
-"""An event, the key of its measurement, and its metadata."""
+
+class _Series(NamedTuple):
+    """An event, the key of its measurement, and its metadata."""
+
+    event: Event[Any, Any]
+    measurement: str
+    metadata: tuple[tuple[str, str], ...]
+
 
 _numbers: Final = itertools.count(1)
 # The node's thread may modify a dictionary during a snapshot, which then has to be retried.
@@ -97,26 +103,27 @@ class Gauges:
                     raise
         self._last_opened_count = opened
         removed_series = dict.fromkeys(self._reported_series - values.keys(), 0)
-        self._reported_series = {each for each in values if each[0] not in _TOTALS}
+        self._reported_series = {series for series in values if series.event not in _TOTALS}
         for (event, measurement, metadata), value in {**values, **removed_series}.items():
             event.execute({measurement: value}, dict(metadata))
 
     def _snapshot(self, opened: int) -> Counter[_Series]:
         driver = self._driver()
-        core, node = driver.core, str(driver.name)
+        core = driver.core
+        node = str(driver.name)
         values: Counter[_Series] = Counter()
 
         def add(
             event: Event[Any, Any], value: int, measurement: str = "count", **tags: str
         ) -> None:
-            values[event, measurement, (("node", node), *tags.items())] += value
+            values[_Series(event, measurement, (("node", node), *tags.items()))] += value
 
         for state, count in _count_members(driver).items():
             add(events.MEMBERSHIP_MEMBERS, count, state=state)
         for member in members_of(core):
             if member.state != "self":
                 add(events.MEMBERSHIP_PEER_RECENT_DOWNS, member.downs, "downs", name=member.name)
-        links = [*driver.links.values()]
+        links = list(driver.links.values())
         for link in links:
             if link.peer is not None and link.channel is not None:
                 tags = {"peer": link.peer, "channel": link.channel, "side": link.side}
@@ -143,8 +150,9 @@ class Gauges:
         for root in trees.roots:
             add(events.PLUMTREE_BROADCAST_NEWEAGERS, len(trees.eager(root)), root=str(root))
             add(events.PLUMTREE_BROADCAST_LAZY_SETS, len(trees.lazy(root)), root=str(root))
-        for stream in [*core.delivery.streams()]:
-            unsent, unsent_bytes = stream.unsent, stream.unsent_bytes
+        for stream in list(core.delivery.streams()):
+            unsent = stream.unsent
+            unsent_bytes = stream.unsent_bytes
             tags = {"peer": str(stream.peer), "channel": str(stream.channel)}
             add(events.QUEUE_UNACKNOWLEDGED_COUNT, len(stream) - unsent, **tags)
             add(events.QUEUE_UNACKNOWLEDGED_BYTES, stream.bytes - unsent_bytes, "bytes", **tags)

@@ -20,7 +20,6 @@ from heliograph.partisan.own_addresses import advertised_addresses
 from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.core import NodeCore
 from heliograph.partisan.protocol.overlay_core import OverlayCore
-from heliograph.partisan.services.members import connections_of
 from heliograph.partisan.transport.dial_failures import DialFailure
 from heliograph.partisan.transport.dialer import describe_unreachable_address
 from heliograph.partisan.transport.driver import Driver, measure_system_offset
@@ -63,8 +62,8 @@ async def listening_driver(
 ) -> Driver:
     """Bind the listen addresses and create the driver, without accepting connections yet."""
     loop = _running_loop(tasks)
-    tls, limits = setup.tls, setup.limits
-    certificates = None if tls is None else Certificates(tls, setup.name)
+    limits = setup.limits
+    certificates = None if setup.tls is None else Certificates(setup.tls, setup.name)
     server = None if certificates is None else certificates.server
     state = state_file.load()
     listeners = Listeners(setup.name, reporter, has_secret=setup.keyring is not None)
@@ -73,11 +72,11 @@ async def listening_driver(
         return driver.new_link()  # connections are only accepted after `driver` is assigned
 
     try:
-        found: list[ListenAddr] = []
+        bound: list[ListenAddr] = []
         for host, port in setup.listen:
-            found += await listeners.open(loop, host, port, new_link, server, limits.handshake)
+            bound += await listeners.open(loop, host, port, new_link, server, limits.handshake)
         await setup.manager.prepare()
-        advertised = await advertised_addresses(setup.name, setup.advertise, found)
+        advertised = await advertised_addresses(setup.name, setup.advertise, bound)
         core = _make_core(setup, advertised, state, loop)
         driver = Driver(
             setup, tasks, loop, core, listeners, certificates, state_file, reporter, services
@@ -100,8 +99,8 @@ def _running_loop(tasks: TaskGroup) -> Loop:
 
 def _make_core(setup: Setup, addresses: list[ListenAddr], state: Term, loop: Loop) -> BaseCore:
     channels = [
-        ChannelSpec(Atom(each.name), each.parallelism, each.monotonic, each.compression)
-        for each in setup.channels
+        ChannelSpec(Atom(channel.name), channel.parallelism, channel.monotonic, channel.compression)
+        for channel in setup.channels
     ]
     spec = NodeSpec(setup.name, tuple(addresses), tuple(channels))
     offset = measure_system_offset(loop)
@@ -248,7 +247,8 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
         return False
     if until == "join":
         return True
-    connections = connections_of(driver.links)
+    incoming_counts = Counter(link.peer for link in driver.links.values() if link.side == "server")
+    parallelism = sum(channel.parallelism for channel in driver.channels)
     for spec in core.specs():
         peer = core.peers.get(spec.name)
         # In a full mesh, only the contact node matters.
@@ -257,9 +257,8 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
         # Replies travel over the peer's outgoing connections, so wait for those too. An Erlang node
         # needs a second for each connection of a channel, and one is enough for it to reply.
         is_heliograph = core.delivery.run(spec.name) is not None
-        expected_links = sum(each.parallelism for each in driver.channels) if is_heliograph else 1
-        incoming = [each for each in connections if (each.side, each.peer) == ("server", spec.name)]
-        if not peer.up or len(incoming) < expected_links:
+        expected_links = parallelism if is_heliograph else 1
+        if not peer.up or incoming_counts[spec.name] < expected_links:
             return False
     return True
 
@@ -269,12 +268,12 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
 
 async def flush(driver: Driver, seconds: float) -> int:
     """Wait until the currently queued messages are acknowledged. Return how many remain."""
-    streams = [*driver.core.delivery.streams()]
+    streams = list(driver.core.delivery.streams())
     accepted_by_stream = {stream: stream.accepted for stream in streams if len(stream)}
     with anyio.move_on_after(seconds):
         while accepted_by_stream:
             await driver.wait_for_progress()
-            current = {*driver.core.delivery.streams()}  # removed streams are reported as dropped
+            current = set(driver.core.delivery.streams())  # removed ones are reported as dropped
             # Rejected messages may have moved to a dedicated stream for their name.
             new = [stream for stream in current.difference(streams) if stream.shared is not None]
             accepted_by_stream |= {stream: stream.accepted for stream in new}

@@ -66,7 +66,11 @@ def members_of(core: BaseCore) -> list[Member]:
             state = "up" if peer.is_fully_connected else "partial"
         downs = 0 if peer is None else peer.recent_downs(time.monotonic_ns())
         # A node that restarted at another address may have several entries, so use its latest spec.
-        latest = core.spec if state == "self" else spec if peer is None else peer.spec
+        latest = spec
+        if state == "self":
+            latest = core.spec
+        elif peer is not None:
+            latest = peer.spec
         members[str(spec.name)] = Member(str(spec.name), tuple(addresses(latest)), state, downs)
     return [members[name] for name in sorted(members)]
 

@@ -151,7 +151,7 @@ class Workers:
 
     async def _scan(self, tasks: TaskGroup) -> None:
         """Join the live workers that aren't connected, and remove the members that have exited."""
-        members = {each.name: each for each in self._node.members()}
+        members = {member.name: member for member in self._node.members()}
         for name in map(self._name_of, count(1)):
             try:
                 address = _read_address(self._directory / name)
