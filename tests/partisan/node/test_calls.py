@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Remote calls: functions of other nodes, with deadlines and trace context."""
+"""Remote calls, with their errors, deadlines and trace context."""
 
 from __future__ import annotations
 
@@ -33,7 +33,9 @@ from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
 
 
-def test_functions_of_either_kind_give_their_results(run: Run, telemetry_events: Captured) -> None:
+def test_call_returns_the_result_of_sync_and_async_functions(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def later(number: int) -> tuple[Atom, int]:
         await anyio.lowlevel.checkpoint()
         return Atom("later"), number + 1
@@ -45,7 +47,7 @@ def test_functions_of_either_kind_give_their_results(run: Run, telemetry_events:
             assert await a.call(b.name, "orders", "sum", [1, 2, 3]) == 6
             assert await a.call(b.name, "orders", "later", [1], channel="data") == ("later", 2)
             assert await a.call(b.name, "orders", "sum") == 0
-            # Many at once, each with its own result.
+            # Concurrent calls each get their own result.
             async with anyio.create_task_group() as tasks:
                 seen: dict[int, Any] = {}
 
@@ -96,8 +98,10 @@ def test_remote_failure_raises_call_error(run: Run, telemetry_events: Captured) 
                 b.serve("heliograph", "traced_call", fails)
 
     run(main)
-    results = [each.metadata["result"] for each in telemetry_events.named("partisan.rpc.call.stop")]
-    assert all(isinstance(each, Error) for each in results)
+    results = [
+        event.metadata["result"] for event in telemetry_events.named("partisan.rpc.call.stop")
+    ]
+    assert all(isinstance(result, Error) for result in results)
     error = CallError("text", Atom("undef"))
     assert pickle.loads(pickle.dumps(error)).reason == "undef"
 
@@ -121,13 +125,15 @@ def test_call_duration_metric_counts_failed_calls(run: Run) -> None:
     assert counts == {None: 1, "heliograph.partisan.errors.CallError": 9}
 
 
-def test_deadlines_hold_on_both_sides(run: Run, telemetry_events: Captured) -> None:
+def test_deadline_fails_the_call_and_cancels_the_function(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         ended: list[bool] = []
 
         async def sleeps() -> None:
             try:
-                await anyio.sleep_forever()  # only a deadline ends it
+                await anyio.sleep_forever()  # until the deadline cancels it
             finally:
                 ended.append(True)
 
@@ -141,13 +147,13 @@ def test_deadlines_hold_on_both_sides(run: Run, telemetry_events: Captured) -> N
             assert a._messaging.processes._pending == {}
 
     run(main)
-    await_result = [
-        each.metadata["result"] for each in telemetry_events.named("partisan.rpc.serve.stop")
+    results = [
+        event.metadata["result"] for event in telemetry_events.named("partisan.rpc.serve.stop")
     ]
-    assert isinstance(await_result[0].reason, TimeoutError)
+    assert isinstance(results[0].reason, TimeoutError)
 
 
-def test_a_node_that_is_gone_meanwhile(run: Run) -> None:
+def test_call_fails_if_the_server_stops_before_responding(run: Run) -> None:
     async def main() -> None:
         async with make_node("a") as a, anyio.create_task_group() as tasks:
             entered = anyio.Event()
@@ -170,7 +176,7 @@ def test_a_node_that_is_gone_meanwhile(run: Run) -> None:
     run(main)
 
 
-def test_calls_carry_trace_context_to_our_kind(run: Run) -> None:
+def test_call_propagates_trace_context_to_a_heliograph_node(run: Run) -> None:
     propagator = RecordingPropagator()
 
     async def main() -> None:
@@ -186,7 +192,7 @@ def test_calls_carry_trace_context_to_our_kind(run: Run) -> None:
     assert propagator.extracted == [{"traceparent": "00-word"}]
 
 
-def test_too_many_at_once_are_refused(run: Run) -> None:
+def test_call_beyond_the_concurrency_limit_is_rejected(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", limits=Limits(calls=1)) as (a, b):
             entered, go = anyio.Event(), anyio.Event()
@@ -212,7 +218,7 @@ def test_too_many_at_once_are_refused(run: Run) -> None:
     run(main)
 
 
-def test_processes_are_alive_or_not(run: Run) -> None:
+def test_is_process_alive_reports_whether_an_inbox_is_open(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             inbox = b.register("sink")
@@ -224,7 +230,7 @@ def test_processes_are_alive_or_not(run: Run) -> None:
     run(main)
 
 
-class Speechless(Exception):
+class UnprintableError(Exception):
     def __str__(self) -> str:
         raise ValueError("no text")
 
@@ -265,10 +271,12 @@ def raising(error: BaseException) -> Any:
         (raising(BaseExceptionGroup("both", [SystemExit(1)])), "both"),
         (raising(TimeoutError("the database does not answer")), "the database does not answer"),
         (raising(ConnectionResetError("by the database")), "by the database"),
-        (raising(Speechless()), "Speechless: <str"),
+        (raising(UnprintableError()), "UnprintableError: <str"),
     ],
 )
-def test_no_function_ends_the_node(run_asyncio: Run, function: Any, message: str) -> None:
+def test_exception_in_a_served_function_does_not_stop_the_node(
+    run_asyncio: Run, function: Any, message: str
+) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             b.serve("orders", "fails", function)
@@ -283,7 +291,7 @@ def test_no_function_ends_the_node(run_asyncio: Run, function: Any, message: str
     run_asyncio(main)
 
 
-def test_exits_and_deadlines_of_a_function_are_told_on_every_loop(run: Run) -> None:
+def test_system_exit_and_timeout_in_a_served_function_raise_call_error(run: Run) -> None:
     async def too_slow() -> None:
         with anyio.fail_after(0.01):
             await anyio.sleep_forever()

@@ -24,43 +24,45 @@ from tests.support.waiting import async_wait_until
 
 
 async def ask_and_answer(label: str | None, *, ack: bool) -> list[Any]:
-    """One node asks both others, of whom one hears it late and the other answers to both."""
-    way = ("a@127.0.0.1",), ("c@127.0.0.1",)
-    slow = Fault("delay", time=0.4, frames="messages", between=way)
+    """Let `a` ask `b` and, with a delay, `c`. Let `b` answer to `c`, and return what `c` gets."""
+    a_to_c = ("a@127.0.0.1",), ("c@127.0.0.1",)
+    slow = Fault("delay", time=0.4, frames="messages", between=a_to_c)
     labels = [] if label is None else [label]
     faults = Faults([slow], seed=3)
     async with cluster("a", "b", "c", causal_labels=labels, faults=faults) as (a, b, c):
-        answering, hearing = b.register("sink"), c.register("sink")
+        b_inbox, c_inbox = b.register("sink"), c.register("sink")
         for number in range(5):
             for to in (c, b):
                 await a.send(to.name, "sink", (Atom("asked"), number), ack=ack, causal=label)
-            asked = await answering.receive()
+            asked = await b_inbox.receive()
             assert asked == ("asked", number)
             await b.send(c.name, "sink", (Atom("answered"), number), ack=ack, causal=label)
-        return [await hearing.receive() for _ in range(10)]
+        return [await c_inbox.receive() for _ in range(10)]
 
 
 @pytest.mark.parametrize("ack", [False, True])
-def test_an_answer_waits_for_its_question(run: Run, ack: bool) -> None:
-    heard = run(lambda: ask_and_answer("talk", ack=ack))
+def test_answer_is_delivered_after_its_question(run: Run, ack: bool) -> None:
+    received = run(lambda: ask_and_answer("talk", ack=ack))
 
-    assert sorted(heard) == sorted(
+    assert sorted(received) == sorted(
         [("asked", n) for n in range(5)] + [("answered", n) for n in range(5)]
     )
     for number in range(5):
-        assert heard.index(("asked", number)) < heard.index(("answered", number))
+        assert received.index(("asked", number)) < received.index(("answered", number))
         if number:
-            assert heard.index(("asked", number - 1)) < heard.index(("asked", number))
+            assert received.index(("asked", number - 1)) < received.index(("asked", number))
 
 
-def test_without_a_label_it_does_not(run: Run) -> None:
+def test_answer_overtakes_its_question_without_a_label(run: Run) -> None:
     received = run(lambda: ask_and_answer(None, ack=True))
 
     for number in range(5):
         assert received.index(("answered", number)) < received.index(("asked", number))
 
 
-def test_patience_ends(run: Run, telemetry_events: Captured) -> None:
+def test_message_is_delivered_without_its_predecessor_after_max_wait(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"], protocol=SHORT_CAUSAL_TIMEOUT) as (
             a,
@@ -78,7 +80,7 @@ def test_patience_ends(run: Run, telemetry_events: Captured) -> None:
     )
 
 
-def test_a_node_may_be_left_while_messages_wait(run: Run) -> None:
+def test_node_stops_cleanly_while_messages_are_held_back(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as (a, b):
             b.register("sink")
@@ -88,15 +90,17 @@ def test_a_node_may_be_left_while_messages_wait(run: Run) -> None:
     run(main)
 
 
-def test_nonsense_is_dropped_and_told(run: Run, telemetry_events: Captured) -> None:
+def test_malformed_causal_message_is_dropped_and_reported(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as (a, b):
             inbox = b.register("sink")
-            nonsense = Causal(
+            malformed = Causal(
                 Atom("talk"), Atom(b.name), Atom("sink"), [(Atom(b.name), [(1, 2)])], (), 1
             )
-            await a.send(b.name, "sink", nonsense.term())
-            # What only looks like one is any other message.
+            await a.send(b.name, "sink", malformed.term())
+            # A tuple that only resembles a causal message is delivered unchanged.
             other = (Atom("causal"), 1, 2, 3, 4, 5, 6)
             await a.send(b.name, "sink", other)
             assert await inbox.receive() == other
@@ -107,7 +111,7 @@ def test_nonsense_is_dropped_and_told(run: Run, telemetry_events: Captured) -> N
     )
 
 
-def test_a_label_that_the_receiver_does_not_have_orders_nothing(run: Run) -> None:
+def test_message_with_a_label_unknown_to_the_receiver_is_delivered(run: Run) -> None:
     async def main() -> None:
         async with make_node("a", causal_labels=["talk"]) as a, make_node("b") as b:
             inbox = b.register("sink")
@@ -136,7 +140,7 @@ def test_unsendable_causal_message_does_not_block_later_ones(run: Run) -> None:
     run(main)
 
 
-def test_a_peer_that_has_restarted_knows_nothing_and_waits_for_nothing(run: Run) -> None:
+def test_restarted_receiver_does_not_wait_for_earlier_messages(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as nodes:
             a, b = nodes

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Nodes in separate processes, which are killed, partitioned and put behind faulty networks.
 
-What must hold: the membership converges; no message is lost that a receiver acknowledged, but for
-what a killed receiver had not read yet; none is delivered twice to one run of a receiver; messages
-of one key stay in order. HELIOGRAPH_CHAOS_SECONDS makes it longer than the 15 seconds it takes with
-`make test`, HELIOGRAPH_CHAOS_SEED repeats a schedule.
+The membership must converge. No acknowledged message may be lost, except with a killed receiver,
+or be delivered twice to one incarnation, and messages with the same key must stay in order.
+HELIOGRAPH_CHAOS_SECONDS changes the duration from 15 seconds, and HELIOGRAPH_CHAOS_SEED selects
+another schedule.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ NAMES = [f"n{number}@127.0.0.1" for number in (1, 2, 3)]
 
 
 class Chaos:
-    """The schedule: what is done to whom, by chance."""
+    """Injects faults in a random order, each into a random process."""
 
     def __init__(
         self, proxies: dict[str, FaultProxy], processes: list[WorkerProcess], seed: int
@@ -43,7 +43,15 @@ class Chaos:
         """Inject each kind of fault in turn for `seconds`, and then heal the network."""
         loop = asyncio.get_running_loop()
         end = loop.time() + seconds
-        kinds = [self.kill, self.cut, self.reset, self.half_open, self.drop, self.delay, self.part]
+        kinds = [
+            self.kill,
+            self.truncate,
+            self.reset,
+            self.half_open,
+            self.drop,
+            self.delay,
+            self.partition,
+        ]
         while loop.time() < end:
             self.random.shuffle(kinds)
             for kind in kinds:
@@ -60,14 +68,14 @@ class Chaos:
         await asyncio.sleep(self.random.uniform(0, 0.5))
         await victim.start()
 
-    async def cut(self, victim: WorkerProcess) -> None:
+    async def truncate(self, victim: WorkerProcess) -> None:
         self.proxies[victim.name].truncate_next_chunk()
 
     async def reset(self, victim: WorkerProcess) -> None:
         self.proxies[victim.name].reset_connections()
 
     async def half_open(self, victim: WorkerProcess) -> None:
-        """Let one connection's direction fall silent, for longer than it takes to notice."""
+        """Discard the traffic in one direction, for longer than failure detection takes."""
         self.proxies[victim.name].blackhole([self.random.choice(NAMES)])
         await asyncio.sleep(1.5)
         self.proxies[victim.name].heal()
@@ -82,8 +90,8 @@ class Chaos:
         await asyncio.sleep(0.7)
         self.proxies[victim.name].heal()
 
-    async def part(self, victim: WorkerProcess) -> None:
-        """Part one node from all others."""
+    async def partition(self, victim: WorkerProcess) -> None:
+        """Partition one node from all others."""
         for name, proxy in self.proxies.items():
             proxy.blackhole(NAMES if name == victim.name else [victim.name])
         await asyncio.sleep(2.0)
@@ -92,7 +100,9 @@ class Chaos:
 
 
 @pytest.mark.timeout(120 + 4 * SECONDS)
-def test_messages_survive(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_acknowledged_messages_survive_kills_and_network_faults(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     async def main() -> None:
         async with AsyncExitStack() as stack:
             proxies = [
@@ -125,7 +135,7 @@ def test_messages_survive(tmp_path: Path, capsys: pytest.CaptureFixture[str]) ->
             print(f"\nchaos: {dict(chaos.done)}, frames lost by proxies {dropped}, {counts},")
             print(f"       sent again by the last runs {retransmitted}")
         assert counts.delivered > 100 * SECONDS
-        # A receiver reads at once, so what a kill takes with it is a moment's worth.
+        # Receivers read immediately, so a kill only loses a few messages.
         assert counts.lost_with_receiver < 0.02 * counts.accepted
 
     asyncio.run(main())

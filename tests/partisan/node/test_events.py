@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the events of a full mesh carry, and what each is executed by; see test_session, too."""
+"""The measurements and metadata of a node's events. See also `test_event_coverage`."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def downs(events: Captured, node: Node) -> list[str]:
     ]
 
 
-def test_down_because_it_left(run: Run, telemetry_events: Captured) -> None:
+def test_down_reason_is_leave_after_the_peer_leaves(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             await b.leave()
@@ -50,11 +50,11 @@ def test_down_because_it_left(run: Run, telemetry_events: Captured) -> None:
     run(main)
 
 
-def test_down_because_it_hung_up_and_because_this_node_stops(
+def test_down_reason_is_shutdown_locally_and_closed_on_the_peer(
     run: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
-        # Whoever hangs up on what is under way to it breaks the connection: pings would be.
+        # Disable pings, because closing a socket with unread data resets the connection.
         async with make_node("a", protocol=NO_PINGS) as a:
             async with make_node("b", protocol=NO_PINGS) as b:
                 await a.sync_join(b.name, b.listen_addrs[0])
@@ -76,7 +76,7 @@ def test_down_because_it_hung_up_and_because_this_node_stops(
 async def behind_proxy(
     behind: ProtocolConfig | None = None, **options: Any
 ) -> AsyncIterator[tuple[Node, Node, FaultProxy]]:
-    """Give two nodes, with a proxy between the first and the second."""
+    """Yield two nodes, and the proxy through which the first connects to the second."""
     second = options if behind is None else {**options, "protocol": behind}
     async with (
         FaultProxy() as proxy,
@@ -88,7 +88,7 @@ async def behind_proxy(
         yield a, b, proxy
 
 
-def test_down_because_the_connections_broke(
+def test_down_reason_is_failure_after_a_connection_reset(
     run_on_sockets: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
@@ -102,9 +102,9 @@ def test_down_because_the_connections_broke(
 
 
 @pytest.mark.medium
-def test_down_because_pings_are_not_answered(run: Run, telemetry_events: Captured) -> None:
+def test_down_reason_is_timeout_after_missed_pings(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        # Only the first pings, or the other one might be quicker to give up.
+        # Only `a` sends pings, because `b` might otherwise time out first.
         async with behind_proxy(NO_PINGS) as (a, b, proxy):
             proxy.blackhole()
             await async_wait_until(lambda: downs(telemetry_events, a))
@@ -116,7 +116,9 @@ def test_down_because_pings_are_not_answered(run: Run, telemetry_events: Capture
     run(main)
 
 
-def test_neighbors_come_and_go_as_often(run: Run, telemetry_events: Captured) -> None:
+def test_every_neighbor_up_event_has_a_matching_down_event(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         options: dict[str, Any] = {"manager": HyParView(), "protocol": NO_PINGS}
         async with make_node("a", **options) as a, make_node("b", **options) as b:
@@ -127,10 +129,12 @@ def test_neighbors_come_and_go_as_often(run: Run, telemetry_events: Captured) ->
         telemetry_events.named(f"partisan.membership.neighbor.{what}") for what in ("up", "down")
     )
     assert len(ups) == len(downs) == 2
-    assert "shutdown" in {each.metadata["reason"] for each in downs}
+    assert "shutdown" in {event.metadata["reason"] for event in downs}
 
 
-def test_a_peer_that_has_left_is_owed_nothing(run: Run, telemetry_events: Captured) -> None:
+def test_undelivered_gauge_returns_to_zero_after_the_peer_leaves(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         async with cluster("a", "b", protocol=NO_PINGS) as (a, b), poll_gauges(a):
             where = {"node": a.name, "peer": b.name, "channel": "undefined"}
@@ -147,7 +151,9 @@ def test_a_peer_that_has_left_is_owed_nothing(run: Run, telemetry_events: Captur
 # -- Gauges ----------------------------------------------------------------------------------------
 
 
-def test_gauges_of_connections(run_on_sockets: Run, telemetry_events: Captured) -> None:
+def test_connection_gauges_count_links_monitors_and_dials(
+    run_on_sockets: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         with unresponsive_address() as silent_address:
             async with cluster("a", "b") as (a, b):
@@ -166,7 +172,7 @@ def test_gauges_of_connections(run_on_sockets: Run, telemetry_events: Captured) 
                     await seen("partisan.connection.monitors", {"count": 1})
                     await seen("partisan.connection.new", {"count": 8})
                     await seen("partisan.connection.owners", {"count": 8})
-                    # Whoever accepts and says nothing keeps a dial under way.
+                    # An unresponsive listener keeps the dial in progress.
                     tasks.start_soon(a.join, "c@127.0.0.1", silent_address)
                     await seen("partisan.connection.outstanding", {"count": 1})
                     tasks.cancel_scope.cancel()
@@ -178,7 +184,9 @@ def test_gauges_of_connections(run_on_sockets: Run, telemetry_events: Captured) 
     run_on_sockets(main)
 
 
-def test_gauges_of_queues(run: Run, telemetry_events: Captured) -> None:
+def test_queue_gauges_count_messages_and_bytes_by_state(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         async with behind_proxy(protocol=NO_PINGS) as (a, b, proxy):
             inbox = b.register("sink")
@@ -216,10 +224,10 @@ def test_gauges_of_queues(run: Run, telemetry_events: Captured) -> None:
     run(main)
 
 
-# -- What each carries -----------------------------------------------------------------------------
+# -- Event payloads --------------------------------------------------------------------------------
 
 
-def test_sockets_emit_their_events(run: Run, telemetry_events: Captured) -> None:
+def test_socket_events_count_frames_and_bytes(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             inbox = b.register("sink")
@@ -232,13 +240,13 @@ def test_sockets_emit_their_events(run: Run, telemetry_events: Captured) -> None
             frame = 4 + 3 + 17 + 6 + 5
             for event, direction in ((SOCKET_SEND, "sent"), (SOCKET_RECV, "received")):
                 reports = [
-                    each
-                    for each in telemetry_events.named(event.name)
-                    if each.metadata["channel"] == "undefined"
-                    and each.metadata["node"] == (a.name if direction == "sent" else b.name)
+                    report
+                    for report in telemetry_events.named(event.name)
+                    if report.metadata["channel"] == "undefined"
+                    and report.metadata["node"] == (a.name if direction == "sent" else b.name)
                 ]
-                assert sum(each.measurements["count"] for each in reports) >= 2
-                assert sum(each.measurements["bytes"] for each in reports) >= 2 * frame + 100_100
+                assert sum(event.measurements["count"] for event in reports) >= 2
+                assert sum(event.measurements["bytes"] for event in reports) >= 2 * frame + 100_100
                 telemetry_events.assert_event(
                     SOCKET_TAG_MSG.name,
                     None,
@@ -248,7 +256,7 @@ def test_sockets_emit_their_events(run: Run, telemetry_events: Captured) -> None
     run(main)
 
 
-def test_the_protocols_frames_have_tags(run: Run, telemetry_events: Captured) -> None:
+def test_protocol_frames_are_reported_with_their_tags(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             b.register("sink")
@@ -260,7 +268,7 @@ def test_the_protocols_frames_have_tags(run: Run, telemetry_events: Captured) ->
                     )
 
     run(main)
-    tags = {each.metadata["tag"] for each in telemetry_events.named(SOCKET_TAG_MSG.name)}
+    tags = {event.metadata["tag"] for event in telemetry_events.named(SOCKET_TAG_MSG.name)}
     assert tags == {
         "hello",
         "state",
@@ -272,7 +280,7 @@ def test_the_protocols_frames_have_tags(run: Run, telemetry_events: Captured) ->
     }
 
 
-def test_a_dial_tells_how_it_ended(run: Run, telemetry_events: Captured) -> None:
+def test_connect_event_reports_success_and_failure(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("b", "a") as (_, a):
             port = free_port()
@@ -280,25 +288,25 @@ def test_a_dial_tells_how_it_ended(run: Run, telemetry_events: Captured) -> None
                 await a.join("c@127.0.0.1", f"127.0.0.1:{port}", deadline=1.0)
 
     run(main)
-    well = telemetry_events.assert_event(
+    succeeded = telemetry_events.assert_event(
         "partisan.socket.connect", {"count": 1}, {"peer": "b@127.0.0.1", "result": Ok(None)}
     )
-    assert well.metadata["socket"] > 0
-    assert well.measurements["duration"] > 0
-    badly = telemetry_events.assert_event("partisan.socket.connect", None, {"peer": "c@127.0.0.1"})
-    assert isinstance(badly.metadata["result"], Error)
-    assert "socket" not in badly.metadata
+    assert succeeded.metadata["socket"] > 0
+    assert succeeded.measurements["duration"] > 0
+    failed = telemetry_events.assert_event("partisan.socket.connect", None, {"peer": "c@127.0.0.1"})
+    assert isinstance(failed.metadata["result"], Error)
+    assert "socket" not in failed.metadata
 
 
-def test_channels_are_told_as_they_are_configured(run: Run, telemetry_events: Captured) -> None:
+def test_configured_event_reports_every_channel(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with make_node("a", channels=[Channel("bulk", 3, compression=9)]):
             pass
 
     run(main)
     configs = {
-        each.metadata["name"]: each.metadata["config"]
-        for each in telemetry_events.named("partisan.channel.configured")
+        event.metadata["name"]: event.metadata["config"]
+        for event in telemetry_events.named("partisan.channel.configured")
     }
     assert configs == {
         "bulk": {"parallelism": 3, "monotonic": False, "compression": 9},
@@ -307,7 +315,7 @@ def test_channels_are_told_as_they_are_configured(run: Run, telemetry_events: Ca
     }
 
 
-def test_lost_messages_say_why(run: Run, telemetry_events: Captured) -> None:
+def test_dropped_event_reports_the_reason(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b", channels=[Channel("state", monotonic=True)]) as (a, b):
             until = telemetry_events.until
@@ -331,7 +339,9 @@ def test_lost_messages_say_why(run: Run, telemetry_events: Captured) -> None:
     run(main)
 
 
-def test_messages_for_a_node_that_leaves_are_told(run: Run, telemetry_events: Captured) -> None:
+def test_messages_for_a_removed_node_are_reported_as_departed(
+    run: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         async with behind_proxy(protocol=NO_PINGS) as (a, b, proxy):
             proxy.blackhole()
@@ -347,7 +357,7 @@ def test_messages_for_a_node_that_leaves_are_told(run: Run, telemetry_events: Ca
     run(main)
 
 
-def test_messages_that_are_owed_when_the_node_stops_are_told(
+def test_unacknowledged_messages_are_reported_at_shutdown(
     run: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
@@ -364,7 +374,7 @@ def test_messages_that_are_owed_when_the_node_stops_are_told(
     )
 
 
-def test_messages_that_were_not_written_when_a_connection_broke_are_told(
+def test_unsent_messages_are_reported_when_a_connection_breaks(
     run_on_sockets: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:

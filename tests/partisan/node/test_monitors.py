@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Monitors of nodes: they tell once that a node is down, and why."""
+"""Node monitors, which report once that a node is down, and why."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.support.waiting import async_wait_until
 PARTIAL: dict[str, Callable[[], Manager]] = {"hyparview": HyParView, "scamp_v2": ScampV2}
 
 
-def test_a_monitor_tells_why_a_node_is_down(run: Run) -> None:
+def test_monitor_reports_why_a_node_is_down(run: Run) -> None:
     async def main() -> None:
         before = time.time()
         async with cluster("a", "b") as (a, b):
@@ -36,7 +36,7 @@ def test_a_monitor_tells_why_a_node_is_down(run: Run) -> None:
                 await wait_until_connected([a, b, c])
                 other = a.monitor_node(c.name)
                 assert not other.ended
-            # A failure if something of ours was still under way.
+            # The reason is "failure" if data was still in flight.
             assert (await other.down()).reason in {"closed", "failure"}
             with a.monitor_node(b.name) as monitor:
                 assert (monitor.node, monitor.ended) == (b.name, False)
@@ -44,7 +44,7 @@ def test_a_monitor_tells_why_a_node_is_down(run: Run) -> None:
                 down = await monitor.down()
                 assert (down.node, down.reason) == (b.name, "leave")
                 assert before <= down.at <= time.time()
-                # Once, whatever becomes of the node afterwards.
+                # The monitor only fires once.
                 assert monitor.ended
                 assert await monitor.down() is down
             assert monitor.ended
@@ -57,7 +57,7 @@ async def down_reason_after(inject_fault: Callable[[FaultProxy], None]) -> str:
     async with (
         FaultProxy() as proxy,
         make_node("a") as a,
-        # It sends no pings: it might be the first to find the connections silent, and end them.
+        # Disable its pings, because it might otherwise time out first and close the connections.
         make_node("b", protocol=NO_PINGS, **proxy.node_options) as b,
     ):
         await a.sync_join(b.name, proxy.address)
@@ -66,7 +66,7 @@ async def down_reason_after(inject_fault: Callable[[FaultProxy], None]) -> str:
             return (await monitor.down()).reason
 
 
-def test_a_connection_that_breaks_and_one_that_is_silent(
+def test_monitor_distinguishes_a_reset_from_a_timeout(
     run_on_sockets: Run, run_asyncio: Run
 ) -> None:
     assert run_on_sockets(lambda: down_reason_after(FaultProxy.reset_connections)) == "failure"
@@ -84,15 +84,15 @@ def test_monitor_of_disconnected_node_fires_immediately(run: Run) -> None:
     run(main)
 
 
-def test_several_may_wait_and_a_wait_may_be_given_up(run: Run) -> None:
+def test_closing_a_monitor_wakes_all_waiting_tasks(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
-            monitor, found = a.monitor_node(b.name), list[NodeDown]()
+            monitor, downs = a.monitor_node(b.name), list[NodeDown]()
             with anyio.move_on_after(0.001):
                 await monitor.down()
 
             async def wait() -> None:
-                found.append(await monitor.down())
+                downs.append(await monitor.down())
 
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(wait)
@@ -100,12 +100,12 @@ def test_several_may_wait_and_a_wait_may_be_given_up(run: Run) -> None:
                 await anyio.wait_all_tasks_blocked()
                 monitor.close()
                 monitor.close()
-            assert [each.reason for each in found] == ["demonitored"] * 2
+            assert [down.reason for down in downs] == ["demonitored"] * 2
 
     run(main)
 
 
-def test_whoever_leaves_its_node_waits_no_more(run: Run) -> None:
+def test_monitors_fire_when_the_local_node_stops(run: Run) -> None:
     async def main() -> None:
         a = make_node("a")
         with pytest.raises(NodeClosedError):
@@ -113,9 +113,9 @@ def test_whoever_leaves_its_node_waits_no_more(run: Run) -> None:
         async with make_node("b") as b:
             async with a:
                 await a.sync_join(b.name, b.listen_addrs[0])
-                own, other = a.monitor_node(a.name), a.monitor_node(b.name)
-                assert not own.ended
-            assert [(await each.down()).reason for each in (own, other)] == ["shutdown"] * 2
+                local, other = a.monitor_node(a.name), a.monitor_node(b.name)
+                assert not local.ended
+            assert [(await monitor.down()).reason for monitor in (local, other)] == ["shutdown"] * 2
             with pytest.raises(NodeClosedError):
                 a.monitor_node(b.name)
 
@@ -123,7 +123,7 @@ def test_whoever_leaves_its_node_waits_no_more(run: Run) -> None:
 
 
 @pytest.mark.parametrize("kind", PARTIAL)
-def test_in_a_partial_view_neighbors_are_monitored(run: Run, kind: str) -> None:
+def test_monitors_of_overlay_neighbors_fire_when_one_leaves(run: Run, kind: str) -> None:
     async def main() -> None:
         async with (
             make_node("a", manager=PARTIAL[kind]()) as a,
@@ -133,8 +133,10 @@ def test_in_a_partial_view_neighbors_are_monitored(run: Run, kind: str) -> None:
             await async_wait_until(lambda: connected(a, b) and connected(b, a))
             with a.monitor_node(b.name) as monitor, b.monitor_node(a.name) as other:
                 await a.leave()
-                # Who leaves hangs up on its neighbors, and its neighbors on it.
-                assert {(await each.down()).reason for each in (monitor, other)} <= {
+                # Both sides close the connections, so either may be first.
+                assert {
+                    (await other_monitor.down()).reason for other_monitor in (monitor, other)
+                } <= {
                     "leave",
                     "closed",
                     "failure",
@@ -143,7 +145,7 @@ def test_in_a_partial_view_neighbors_are_monitored(run: Run, kind: str) -> None:
     run(main)
 
 
-def test_in_a_star_clients_do_not_see_each_other(run: Run) -> None:
+def test_client_can_be_monitored_by_its_server_but_not_by_another_client(run: Run) -> None:
     async def main() -> None:
         async with (
             make_node("s", manager=ClientServer("server", interval=0.1)) as server,
@@ -164,7 +166,7 @@ def test_in_a_star_clients_do_not_see_each_other(run: Run) -> None:
 
 
 def connected(node: Node, other: Node) -> bool:
-    return any((each.name, each.state) == (other.name, "up") for each in node.members())
+    return any((member.name, member.state) == (other.name, "up") for member in node.members())
 
 
 @pytest.mark.parametrize(
@@ -184,10 +186,10 @@ def test_down_changes_fire_a_monitor(change: Change, reason: str | None) -> None
     monitors.append(watchers.monitor("k", connected=True))
     watchers.publish(change)
 
-    assert [each.ended for each in monitors] == [reason is not None] * 2 + [False]
+    assert [monitor.ended for monitor in monitors] == [reason is not None] * 2 + [False]
     if reason is not None:
         assert monitors[0]._down is not None
         assert monitors[0]._down.reason == reason
-    for each in monitors:
-        each.close()
+    for monitor in monitors:
+        monitor.close()
     assert watchers._monitors == {}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes whose neighbors an overlay chooses, and broadcasts among them."""
+"""Membership, broadcasts and relaying with each of the overlay managers."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ class TestBroadcasting:
 
         run(main)
 
-    def test_a_node_may_broadcast_what_it_does_not_subscribe_to(self, run: Run) -> None:
+    def test_node_can_broadcast_on_a_topic_without_subscribing(self, run: Run) -> None:
         async def main() -> None:
             async with make_node("a") as a, make_node("b") as b:
                 news = b.subscribe("news")
@@ -131,14 +131,14 @@ class TestHyParView:
         run(main)
 
     @pytest.mark.medium
-    def test_a_node_that_fails_is_replaced_and_the_living_are_reached(self, run: Run) -> None:
+    def test_broadcasts_reach_the_survivors_after_a_crash(self, run: Run) -> None:
         async def main() -> None:
             async with overlay_cluster(5, lambda: HyParView(RING_VIEWS)) as cluster:
                 await cluster.assert_broadcast_arrives(cluster.nodes[3], b"before")
-                gone = cluster.nodes[0]
-                await cluster.crash(gone)
+                stopped = cluster.nodes[0]
+                await cluster.crash(stopped)
                 await async_wait_until(
-                    lambda: all(gone.name not in neighbors(n) for n in cluster.nodes)
+                    lambda: all(stopped.name not in neighbors(n) for n in cluster.nodes)
                 )
                 for node in cluster.nodes:
                     await cluster.assert_broadcast_arrives(node, node.name.encode())
@@ -146,31 +146,31 @@ class TestHyParView:
 
         run(main)
 
-    def test_a_neighbor_that_stops_is_said_to_have_failed(self, run: Run) -> None:
+    def test_stopped_neighbor_is_reported_as_closed_or_failed(self, run: Run) -> None:
         async def main() -> None:
-            # With a third node it might be evicted before it is missed.
+            # With a third node, the neighbor might be evicted before its failure is noticed.
             async with overlay_cluster(2, MANAGERS["hyparview"]) as pair:
-                gone, left = pair.nodes
+                stopped, left = pair.nodes
                 seen: list[str | None] = []
                 left._watchers.call(
-                    lambda change: (change.kind, change.node) == ("neighbor_down", gone.name),
+                    lambda change: (change.kind, change.node) == ("neighbor_down", stopped.name),
                     lambda change: seen.append(change.reason),
                 )
                 await async_wait_until(lambda: all(map(neighbors, pair.nodes)))
-                await pair.stop(gone)
+                await pair.stop(stopped)
                 await async_wait_until(lambda: seen)
                 assert set(seen) <= {"closed", "failure"}
 
         run(main)
 
-    def test_a_node_that_leaves_is_gone_and_says_so(self, run: Run) -> None:
+    def test_leaving_node_notifies_and_disconnects_its_neighbors(self, run: Run) -> None:
         async def main() -> None:
             async with overlay_cluster(4, MANAGERS["hyparview"]) as cluster:
                 leaver = cluster.nodes[-1]
                 others: list[Node] = []
 
                 def agreed() -> bool:
-                    # A node that asks to be a neighbor counts the other one in before it answers.
+                    # A node adds a prospective neighbor to its view before that one has responded.
                     others[:] = [n for n in cluster.nodes if leaver.name in neighbors(n)]
                     return {n.name for n in others} == neighbors(leaver) != set()
 
@@ -195,7 +195,7 @@ class TestHyParView:
 
 
 class TestJoining:
-    def test_nodes_with_other_managers_are_told_apart(self, run: Run) -> None:
+    def test_join_fails_between_different_managers(self, run: Run) -> None:
         async def main() -> None:
             async with make_node("a", manager=HyParView(SMALL_VIEWS)) as a, make_node("b") as b:
                 for one, other in ((a, b), (b, a)):
@@ -206,7 +206,7 @@ class TestJoining:
         run(main)
 
     @pytest.mark.parametrize("manager", ["full_mesh", "hyparview"])
-    def test_nodes_with_other_channels_talk_and_say_so(
+    def test_nodes_with_different_channels_communicate_and_report_the_conflict(
         self, run: Run, telemetry_events: Captured, manager: str
     ) -> None:
         async def main() -> None:
@@ -238,7 +238,7 @@ class TestJoining:
 
         run(main)
 
-    def test_a_node_that_starts_late_is_waited_for(self, run: Run) -> None:
+    def test_failed_join_can_be_repeated_once_the_contact_is_running(self, run: Run) -> None:
         async def main() -> None:
             async with BroadcastCluster() as cluster:
                 a = await cluster.start("a", manager=HyParView(SMALL_VIEWS))
@@ -254,7 +254,7 @@ class TestJoining:
 
 
 class TestOtherManagers:
-    def test_a_star_has_servers_in_its_middle(self, run: Run) -> None:
+    def test_clients_connect_only_to_their_server_and_receive_broadcasts(self, run: Run) -> None:
         async def main() -> None:
             async with BroadcastCluster() as star:
                 server = await star.start("server", manager=ClientServer("server", interval=0.2))
@@ -262,17 +262,19 @@ class TestOtherManagers:
                     await star.start(f"c{number}", manager=ClientServer("client", interval=0.2))
                     for number in range(3)
                 ]
-                for each in clients:
-                    await each.join(server.name, server.listen_addrs[0])
-                await async_wait_until(lambda: neighbors(server) == {each.name for each in clients})
-                assert all(neighbors(each) == {server.name} for each in clients)
-                for each in star.nodes:
-                    await star.assert_broadcast_arrives(each, each.name.encode())
+                for client in clients:
+                    await client.join(server.name, server.listen_addrs[0])
+                await async_wait_until(
+                    lambda: neighbors(server) == {client.name for client in clients}
+                )
+                assert all(neighbors(client) == {server.name} for client in clients)
+                for node in star.nodes:
+                    await star.assert_broadcast_arrives(node, node.name.encode())
                 star.assert_no_unread_broadcasts()
 
         run(main)
 
-    def test_a_list_is_kept_to_and_those_who_come_back_are_found(self, run: Run) -> None:
+    def test_static_nodes_reconnect_to_a_restarted_listed_peer(self, run: Run) -> None:
         async def main() -> None:
             addresses = {f"s{n}@127.0.0.1": f"127.0.0.1:{free_port()}" for n in range(3)}
 
@@ -304,7 +306,7 @@ class TestOtherManagers:
 
         class Slow(Static):
             async def prepare(self) -> None:
-                # Refused, or left to wait until somebody accepts.
+                # The connection is either refused or queued until the node accepts it.
                 with suppress(OSError):
                     dialled.append(await anyio.connect_tcp("127.0.0.1", port))
                 await super().prepare()
@@ -318,13 +320,13 @@ class TestOtherManagers:
                 second = await pair.start("second", manager=Static(listed, interval=0.1))
                 await async_wait_until(lambda: is_connected(second))
                 await pair.assert_broadcast_arrives(second, b"it is there")
-                for each in dialled:
-                    await each.aclose()
+                for stream in dialled:
+                    await stream.aclose()
 
         run_on_sockets(main)
 
     @pytest.mark.medium
-    def test_an_overlay_of_ones_own_is_the_example(self, run: Run) -> None:
+    def test_example_ring_overlay_delivers_broadcasts(self, run: Run) -> None:
         ring = runpy.run_path(str(EXAMPLES / "cluster" / "ring.py"))["Ring"]
 
         async def main() -> None:
@@ -335,15 +337,15 @@ class TestOtherManagers:
                     lambda: all(len(neighbors(node)) == 2 for node in overlay.nodes)
                 )
                 await async_wait_until(lambda: all(map(is_connected, overlay.nodes)))
-                for each in overlay.nodes:
-                    await overlay.assert_broadcast_arrives(each, each.name.encode())
+                for node in overlay.nodes:
+                    await overlay.assert_broadcast_arrives(node, node.name.encode())
                 overlay.assert_no_unread_broadcasts()
 
         run(main)
 
     def test_invalid_configuration_is_rejected_immediately(self) -> None:
         with pytest.raises(ValueError, match="role is 'boss'"):
-            ClientServer("boss")  # type: ignore[arg-type] # that is what is tested
+            ClientServer("boss")  # type: ignore[arg-type] # deliberately invalid
         with pytest.raises(ValueError, match="host:port"):
             Static([("a@h", "nowhere")])
         with pytest.raises(ValueError, match="name@host"):
@@ -351,11 +353,11 @@ class TestOtherManagers:
         with pytest.raises(ValueError, match="full mesh"):
             make_node("a", manager=HyParView(), state="file")
         with pytest.raises(TypeError, match="no overlay"):
-            FullMesh().overlay(None)  # type: ignore[arg-type] # it is not looked at
+            FullMesh().overlay(None)  # type: ignore[arg-type] # the argument is unused
 
 
 class TestRelaying:
-    def test_transitive_messages_go_along_the_tree(self, run: Run) -> None:
+    def test_transitive_messages_reach_a_node_that_is_not_a_neighbor(self, run: Run) -> None:
         async def main() -> None:
             async with overlay_cluster(4, lambda: HyParView(RING_VIEWS)) as overlay:
                 await async_wait_until(
@@ -364,12 +366,12 @@ class TestRelaying:
                 await async_wait_until(lambda: all(map(is_connected, overlay.nodes)))
                 source, *others = overlay.nodes
 
-                def strangers() -> list[Node]:
+                def non_neighbors() -> list[Node]:
                     return [n for n in others if Atom(n.name) not in source._core.peers]
 
-                # Who is no neighbor is still connected for a moment after joining.
-                await async_wait_until(strangers)
-                far = strangers()[0]
+                # A node that isn't a neighbor stays connected briefly after joining.
+                await async_wait_until(non_neighbors)
+                far = non_neighbors()[0]
                 inbox = far.register("sink")
                 with pytest.raises((UnknownNodeError, NotConnectedError)):
                     await source.send(far.name, "sink", b"directly")
@@ -391,7 +393,7 @@ class TestRelaying:
 
         run(main)
 
-    def test_the_configuration_limits_the_hops_of_a_message(self, run: Run) -> None:
+    def test_configured_ttl_limits_the_hops_of_a_message(self, run: Run) -> None:
         async def main() -> None:
             async with BroadcastCluster() as line:
                 config = replace(FAST_BROADCASTS, relay=RelayConfig(ttl=0))
@@ -413,7 +415,9 @@ class TestRelaying:
 
 
 class TestEviction:
-    def test_down_because_there_was_no_room(self, run: Run, telemetry_events: Captured) -> None:
+    def test_down_reason_is_evicted_when_the_active_view_is_full(
+        self, run: Run, telemetry_events: Captured
+    ) -> None:
         tiny = HyParViewConfig(active=1, passive=8)
 
         async def main() -> None:
@@ -436,17 +440,17 @@ class TestEviction:
         run(main)
 
 
-class TestHostility:
+class TestInvalidInput:
     @asynccontextmanager
     async def attacked(self) -> AsyncIterator[tuple[Node, Callable[..., None]]]:
-        """Give a node, and what sends it messages by a connection of a neighbor."""
+        """Yield a node, and a function that sends it messages over a neighbor's connection."""
         async with overlay_cluster(3, MANAGERS["hyparview"]) as overlay:
             await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in overlay.nodes))
             victim, attacker, _ = overlay.nodes
             await async_wait_until(lambda: all(map(is_connected, overlay.nodes)))
 
             def send(*messages: Message) -> None:
-                frames = b"".join([build_frame(encode(each.term())) for each in messages])
+                frames = b"".join([build_frame(encode(message.term())) for message in messages])
                 attacker._driver.link_to(victim.name, None).write(frames)
 
             yield victim, send
@@ -454,7 +458,7 @@ class TestHostility:
                 await overlay.assert_broadcast_arrives(node, node.name.encode())
 
     @pytest.mark.medium
-    def test_hostile_messages_are_counted_and_dropped(
+    def test_invalid_messages_are_counted_and_dropped(
         self, run: Run, telemetry_events: Captured
     ) -> None:
         def spec(number: int) -> NodeSpec:
@@ -464,26 +468,30 @@ class TestHostility:
         me, other = Atom("n1@127.0.0.1"), Atom("n2@127.0.0.1")
         topic = Atom("news")
         invalid_messages: list[tuple[Callable[[NodeSpec], Message], str, str]] = [
-            (lambda own: Shuffle((), -1, own), "membership", "malformed"),
-            (lambda own: Shuffle((), 1 << 70, own), "membership", "malformed"),
-            (lambda own: Shuffle(crowd, 3, own), "membership", "malformed"),
-            (lambda own: ShuffleReply(crowd, own), "membership", "malformed"),
-            (lambda own: ForwardJoin(spec(1), UNDEFINED, 1, -5, own), "membership", "malformed"),
+            (lambda sender: Shuffle((), -1, sender), "membership", "malformed"),
+            (lambda sender: Shuffle((), 1 << 70, sender), "membership", "malformed"),
+            (lambda sender: Shuffle(crowd, 3, sender), "membership", "malformed"),
+            (lambda sender: ShuffleReply(crowd, sender), "membership", "malformed"),
+            (
+                lambda sender: ForwardJoin(spec(1), UNDEFINED, 1, -5, sender),
+                "membership",
+                "malformed",
+            ),
             (lambda _: Disconnect(spec(2), Disconnection(9, 9)), "membership", "forged"),
             (lambda _: Shuffle((), 3, spec(3)), "membership", "forged"),
             (lambda _: Broadcast(1, b"", topic, 0, other, other), "broadcast", "forged"),
             (lambda _: Prune(other, other), "broadcast", "forged"),
             (lambda _: Broadcast(1, b"", topic, -3, other, me), "broadcast", "malformed"),
             (lambda _: RawRelay(other, 1, -1), "relay", "malformed"),
-            (lambda own: Gossip(own, b"another manager"), "membership", "ignored"),
+            (lambda sender: Gossip(sender, b"another manager"), "membership", "ignored"),
         ]
 
         async def main() -> None:
             async with self.attacked() as (victim, send):
-                own = NodeSpec(me, (ListenAddr("127.0.0.1", 9),), ())
+                sender = NodeSpec(me, (ListenAddr("127.0.0.1", 9),), ())
                 for make_message, protocol, reason in invalid_messages:
                     telemetry_events.clear()
-                    send(make_message(own))
+                    send(make_message(sender))
                     await telemetry_events.until(
                         "partisan.protocol.dropped",
                         {"count": 1},
@@ -495,7 +503,7 @@ class TestHostility:
                         },
                     )
                 assert len(neighbors(victim)) == 2
-                assert not any(each.startswith("x") for each in neighbors(victim))
+                assert not any(name.startswith("x") for name in neighbors(victim))
 
         run(main)
 
@@ -514,8 +522,8 @@ class TestHostility:
 
     def test_unlisted_peer_cannot_change_the_membership(self, run: Run) -> None:
         async def main() -> None:
-            let_in = Admission(peers=frozenset({"b@127.0.0.1"}))
-            async with make_node("a", admission=let_in) as a, make_node("b") as b:
+            allowlist = Admission(peers=frozenset({"b@127.0.0.1"}))
+            async with make_node("a", admission=allowlist) as a, make_node("b") as b:
                 known = a._core.state()
                 intruder = NodeSpec(Atom("x@h"), (ListenAddr("127.0.0.1", 9),), ())
                 added = a._core.members.add(intruder, bytes(20))

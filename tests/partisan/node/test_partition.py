@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Three nodes, one of whose wires is pulled and put back: namespaces as root, or else proxies."""
+"""A network partition between processes, with network namespaces as root, or else proxies."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.partisan.node.worker_process import WorkerProcess, pause_and_drain, v
 from tests.support.fault_proxy import FaultProxy
 
 NAMES = ["n1@127.0.0.1", "n2@127.0.0.1", "n3@127.0.0.1"]
-NETWORK = "198.18.73"  # of the block for tests of networks
-Wire = Callable[[bool], None]
+NETWORK = "198.18.73"  # in the range reserved for benchmarking
+SetConnected = Callable[[bool], None]
 
 
 def ip(*arguments: str) -> None:
@@ -27,45 +27,47 @@ def ip(*arguments: str) -> None:
 
 @contextmanager
 def namespaces() -> Iterator[list[str]]:
-    """Make a network namespace for each node, and one between them that their wires lead to."""
-    between, *found = [f"hg{os.getpid()}-{number}" for number in range(len(NAMES) + 1)]
+    """Create a network namespace for each node, and one with a bridge that connects them."""
+    bridge, *node_namespaces = [f"hg{os.getpid()}-{number}" for number in range(len(NAMES) + 1)]
     try:
-        for name in (between, *found):
+        for name in (bridge, *node_namespaces):
             ip("netns", "add", name)
-        ip("-n", between, "link", "add", "hgb", "type", "bridge")
-        ip("-n", between, "link", "set", "hgb", "up")
-        for number, name in enumerate(found, 1):
-            end = ("peer", "name", f"hg{number}", "netns", between)
+        ip("-n", bridge, "link", "add", "hgb", "type", "bridge")
+        ip("-n", bridge, "link", "set", "hgb", "up")
+        for number, name in enumerate(node_namespaces, 1):
+            end = ("peer", "name", f"hg{number}", "netns", bridge)
             ip("-n", name, "link", "add", "hgw", "type", "veth", *end)
-            ip("-n", between, "link", "set", f"hg{number}", "master", "hgb")
-            ip("-n", between, "link", "set", f"hg{number}", "up")
+            ip("-n", bridge, "link", "set", f"hg{number}", "master", "hgb")
+            ip("-n", bridge, "link", "set", f"hg{number}", "up")
             ip("-n", name, "addr", "add", f"{NETWORK}.{number}/24", "dev", "hgw")
             ip("-n", name, "link", "set", "hgw", "up")
-        yield found
+        yield node_namespaces
     finally:
-        for name in (between, *found):
+        for name in (bridge, *node_namespaces):
             subprocess.run(["ip", "netns", "delete", name], check=False, capture_output=True)
 
 
-def may_make_namespaces() -> bool:
+def can_create_namespaces() -> bool:
     if os.geteuid() or shutil.which("ip") is None:
         return False
     try:
-        with namespaces() as found:
-            ip("netns", "exec", found[0], "true")  # a container may have no right to that alone
+        with namespaces() as node_namespaces:
+            ip("netns", "exec", node_namespaces[0], "true")  # a container may forbid only this
             return True
     except subprocess.CalledProcessError:
         return False
 
 
 @asynccontextmanager
-async def wired(folder: Path) -> AsyncIterator[tuple[list[WorkerProcess], Wire]]:
-    """Give three processes, and what pulls and mends the wire of the first."""
-    if may_make_namespaces():
-        with namespaces() as found:
+async def partitionable_processes(
+    directory: Path,
+) -> AsyncIterator[tuple[list[WorkerProcess], SetConnected]]:
+    """Yield three processes, and a function that connects or disconnects the first one."""
+    if can_create_namespaces():
+        with namespaces() as node_namespaces:
 
-            def wire(whole: bool) -> None:
-                ip("-n", found[0], "link", "set", "hgw", "up" if whole else "down")
+            def set_connected(is_connected: bool) -> None:
+                ip("-n", node_namespaces[0], "link", "set", "hgw", "up" if is_connected else "down")
 
             yield (
                 [
@@ -74,25 +76,27 @@ async def wired(folder: Path) -> AsyncIterator[tuple[list[WorkerProcess], Wire]]
                         NAMES,
                         f"{NETWORK}.{number}:10200",
                         f"{NETWORK}.{number}:10200",
-                        folder,
+                        directory,
                         ("ip", "netns", "exec", namespace),
                     )
-                    for number, (name, namespace) in enumerate(zip(NAMES, found, strict=True), 1)
+                    for number, (name, namespace) in enumerate(
+                        zip(NAMES, node_namespaces, strict=True), 1
+                    )
                 ],
-                wire,
+                set_connected,
             )
         return
     async with FaultProxy(1) as first, FaultProxy(2) as second, FaultProxy(3) as third:
         proxies = [first, second, third]
 
-        def silence(whole: bool) -> None:
-            first.blackhole([] if whole else NAMES[1:])
+        def silence(is_connected: bool) -> None:
+            first.blackhole([] if is_connected else NAMES[1:])
             for proxy in (second, third):
-                proxy.blackhole([] if whole else NAMES[:1])
+                proxy.blackhole([] if is_connected else NAMES[:1])
 
         yield (
             [
-                WorkerProcess(name, NAMES, proxy.node_address, proxy.address, folder)
+                WorkerProcess(name, NAMES, proxy.node_address, proxy.address, directory)
                 for name, proxy in zip(NAMES, proxies, strict=True)
             ],
             silence,
@@ -100,9 +104,9 @@ async def wired(folder: Path) -> AsyncIterator[tuple[list[WorkerProcess], Wire]]
 
 
 @pytest.mark.slow
-def test_a_partition_heals_and_nothing_is_lost(tmp_path: Path) -> None:
+def test_no_message_is_lost_after_a_partition_heals(tmp_path: Path) -> None:
     async def main() -> None:
-        async with wired(tmp_path) as (processes, wire):
+        async with partitionable_processes(tmp_path) as (processes, set_connected):
             one, other, third = processes
             try:
                 await one.start()
@@ -112,12 +116,12 @@ def test_a_partition_heals_and_nothing_is_lost(tmp_path: Path) -> None:
                     await one.wait_for_peer_state(process, "up")
                     await process.wait_for_peer_state(one, "up")
                 for _ in range(2):
-                    wire(False)
+                    set_connected(False)
                     for process in (other, third):
                         await one.wait_for_peer_state(process, "down")
                         await process.wait_for_peer_state(one, "down")
                     await other.wait_for_peer_state(third, "up")
-                    wire(True)
+                    set_connected(True)
                     for process in (other, third):
                         await one.wait_for_peer_state(process, "up")
                 await pause_and_drain(processes, 120)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What was acknowledged is not lost, though a process ends or a connection is missing."""
+"""Acknowledged messages survive a restart of the receiver and a missing connection."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_unread_messages_are_redelivered_after_a_restart(run: Run) -> None:
                 assert await a.flush(timeout=WAIT_TIMEOUT_S) == 0
                 assert parse_numbers(await receive_exactly(others, 10)) == [*range(10)]
                 assert parse_numbers([await jobs.receive() for _ in range(40)]) == [*range(40)]
-            # It has ended with 60 messages in its inbox. They were acknowledged.
+            # The node has stopped with 60 acknowledged messages in its inbox.
             again = make_node("b", protocol=NO_PINGS)
             jobs, others = again.register("jobs"), again.register("others")
             async with again:
@@ -32,15 +32,19 @@ def test_unread_messages_are_redelivered_after_a_restart(run: Run) -> None:
                 await send_numbers(a, again.name, "others", range(1))
                 assert parse_numbers(await receive_exactly(others, 1)) == [0]
                 streams = a._core.delivery.streams_to(again.name)
-                # The next run reports what it has read, too.
-                await async_wait_until(lambda: all(each.unread is not None for each in streams))
-                await async_wait_until(lambda: not any(map(len, [each.unread for each in streams])))
+                # The new incarnation also reports what it has read.
+                await async_wait_until(lambda: all(stream.unread is not None for stream in streams))
+                await async_wait_until(
+                    lambda: not any(map(len, [stream.unread for stream in streams]))
+                )
 
     run(main)
 
 
 @pytest.mark.parametrize("emulate_erlang", [True, False])
-def test_acknowledgements_wait_for_a_connection(run: Run, *, emulate_erlang: bool) -> None:
+def test_acknowledgments_are_queued_until_there_is_a_connection(
+    run: Run, *, emulate_erlang: bool
+) -> None:
     """A node is dialled and sent messages, but reaches the sender only later."""
 
     async def main() -> None:
@@ -57,7 +61,7 @@ def test_acknowledgements_wait_for_a_connection(run: Run, *, emulate_erlang: boo
             await async_wait_until(lambda: a.members()[1].state == "up")
             await send_numbers(a, b.name, "jobs", range(10), partition_key=1)
             await async_wait_until(
-                lambda: sum(each.retransmitted for each in a._core.delivery.streams()) >= 30
+                lambda: sum(stream.retransmitted for stream in a._core.delivery.streams()) >= 30
             )
             assert a._driver.unacknowledged_count() == 10
             proxy.heal()

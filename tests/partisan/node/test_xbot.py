@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Neighbors that are far away give way to nearer ones."""
+"""X-BOT, which replaces distant neighbors with nearer ones."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def high_or_low(name: str) -> object:
 
 
 def settled(nodes: list[Node], site: Site) -> bool:
-    """Whether each node has both others of its site for neighbors."""
+    """Return whether each node has the two other nodes of its site as neighbors."""
     return all(
         {name for name in XBOT_NODE_NAMES if site(name) == site(node.name)}
         <= {node.name, *neighbors(node)}
@@ -45,16 +45,16 @@ def settled(nodes: list[Node], site: Site) -> bool:
 
 
 @pytest.mark.medium
-def test_links_follow_what_a_user_says_they_cost(run: Run) -> None:
+def test_neighbors_follow_a_custom_distance_function(run: Run) -> None:
     async def main() -> None:
         sites = [odd_or_even]
 
-        def distance(mine: str) -> Distance:
-            return lambda other: 1.0 if sites[-1](mine) == sites[-1](other.name) else 10.0
+        def distance(local_name: str) -> Distance:
+            return lambda other: 1.0 if sites[-1](local_name) == sites[-1](other.name) else 10.0
 
         async with xbot_cluster(distance) as overlay:
             await async_wait_until(lambda: settled(overlay.nodes, odd_or_even))
-            # Now other links are the cheap ones, and only swaps bring them into full views.
+            # Change the distances. The views are full, so only swaps can add the nearer nodes.
             with capture(OPTIMIZATION) as events:
                 sites.append(high_or_low)
                 await async_wait_until(lambda: settled(overlay.nodes, high_or_low))
@@ -71,7 +71,7 @@ def test_links_follow_what_a_user_says_they_cost(run: Run) -> None:
 
 
 @pytest.mark.medium
-def test_links_that_are_measured_to_be_slow_are_swapped_for_quick_ones(run: Run) -> None:
+def test_high_latency_neighbors_are_replaced_by_low_latency_ones(run: Run) -> None:
     async def main() -> None:
         odd, even = tuple(XBOT_NODE_NAMES[1::2]), tuple(XBOT_NODE_NAMES[::2])
         slow = Faults(

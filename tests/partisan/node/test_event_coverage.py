@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One session, watched strictly, in which each event of the catalog is executed by its cause."""
+"""Scenarios that together emit every event of the catalog, under strict validation."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
 RENAMED = {
-    # Nobody executes the names that the original misspells.
+    # Erlang's Partisan misspells these names, and heliograph never emits them.
     "partisan.connection.client.hearbeat",
     "partisan.connection.server.hearbeat",
 }
@@ -68,7 +68,7 @@ async def full_mesh() -> None:
     """Three nodes that exchange messages; one leaves."""
     async with (
         cluster("a", "b", trace=True) as (a, b),
-        # The third does not ping, so that those it has dialled ping it.
+        # This node sends no pings, so the peers that it has dialed ping it.
         make_node("c", protocol=NO_PINGS) as c,
         poll_gauges(a, b, c),
     ):
@@ -97,7 +97,7 @@ async def full_mesh() -> None:
 
 
 async def partial_views() -> None:
-    """Nodes of which one fails; and one whose configuration is another."""
+    """An overlay in which a node crashes, and a node with a different manager."""
     async with (
         overlay_cluster(6, lambda: HyParView(SMALL_VIEWS)) as overlay,
         poll_gauges(overlay.nodes[0]),
@@ -110,30 +110,30 @@ async def partial_views() -> None:
         async with make_node("other") as other:
             with suppress(JoinError):
                 await first.join(other.name, other.listen_addrs[0])
-        # A shuffle that says it may go less than no hops.
-        neighbors = first._core.overlay.neighbors  # type: ignore[attr-defined] # as it has
-        links = (first._driver.link_to(each, None) for each in neighbors)
+        # Send a shuffle with a negative TTL.
+        neighbors = first._core.overlay.neighbors  # type: ignore[attr-defined] # an overlay core
+        links = (first._driver.link_to(name, None) for name in neighbors)
         with capture("partisan.protocol.dropped") as events:
-            nonsense = Shuffle((), -1, first._core.spec)
+            malformed = Shuffle((), -1, first._core.spec)
             # A neighbor may just have lost its connection.
-            next(filter(None, links)).write(build_frame(encode(nonsense.term())))
+            next(filter(None, links)).write(build_frame(encode(malformed.term())))
             await events.until("partisan.protocol.dropped", {"count": 1}, {"reason": "malformed"})
 
 
-def to_the_next(mine: str) -> Callable[[NodeSpec], float]:
-    """Each node likes those best whose numbers follow its own, and they like others best."""
-    return lambda other: (ord(other.name[1]) - ord(mine[1])) % 6
+def distance_from(local_name: str) -> Callable[[NodeSpec], float]:
+    """Return an asymmetric distance function that favors the nodes with the next numbers."""
+    return lambda other: (ord(other.name[1]) - ord(local_name[1])) % 6
 
 
 async def optimization() -> None:
-    """Nodes of which somebody would always rather have another neighbor."""
+    """An overlay in which some node always prefers a different neighbor."""
     with capture("partisan.membership.optimization") as events:
-        async with xbot_cluster(to_the_next):
+        async with xbot_cluster(distance_from):
             await events.until("partisan.membership.optimization", None, {"outcome": "requested"})
 
 
 async def trees() -> None:
-    """A first broadcast is a flood, and who comes late misses something."""
+    """The first broadcasts are flooded, and a node that joins later requests what it missed."""
     async with (
         anyio.create_task_group(),
         overlay_cluster(3, lambda: HyParView(SMALL_VIEWS)) as overlay,
@@ -162,8 +162,8 @@ async def gap() -> None:
         await async_wait_until(lambda: news.dropped > 0)
 
 
-class Never(Source):
-    """Finds nothing, and never says so."""
+class HangingSource(Source):
+    """A source whose lookup never returns."""
 
     text = "never"
 
@@ -173,18 +173,18 @@ class Never(Source):
 
 
 async def discovery() -> None:
-    """A node that is left while it looks for others, and while it asks one for its name."""
+    """A node that stops while it polls a source and while it contacts an address."""
     async with make_node("found") as found:
         with unresponsive_address() as silent_address:
             addresses = [silent_address, *found.listen_addrs]
-            sources: list[Source] = [Never(), ListSource(addresses)]
+            sources: list[Source] = [HangingSource(), ListSource(addresses)]
             with capture("partisan.discovery.contact.stop") as events:
                 async with make_node("seeker", discovery=sources):
                     await events.until("partisan.discovery.contact.stop")
 
 
 async def calls() -> None:
-    """A node calls another's functions, one with what is no term; one is left while it serves."""
+    """A successful call, one with an invalid term, and one during which the server stops."""
     async with make_node("caller") as caller, anyio.create_task_group() as tasks:
 
         async def call_until_disconnected(name: str) -> None:
@@ -204,7 +204,7 @@ async def calls() -> None:
 
 
 async def ordering() -> None:
-    """A message in causal order whose cause never comes."""
+    """A causal message whose predecessor never arrives."""
     async with cluster("a", "b", causal_labels=["talk"], protocol=SHORT_CAUSAL_TIMEOUT) as (a, b):
         b.register("sink")
         with capture("partisan.message.forced") as events:
@@ -229,14 +229,14 @@ async def detection() -> None:
             await events.until("partisan.detection.health")
 
 
-async def disk(folder: Path) -> None:
-    """A membership that cannot be kept."""
-    async with make_node("keeper", state=folder / "nowhere" / "state") as keeper:
+async def disk(directory: Path) -> None:
+    """A node that cannot write its state file."""
+    async with make_node("keeper", state=directory / "nowhere" / "state") as keeper:
         await async_wait_until(lambda: keeper.save_error is not None)
 
 
 @pytest.mark.medium
-def test_events_are_emitted_by_their_causes(
+def test_scenarios_emit_every_event_of_the_catalog(
     run: Run, catalog_observer: RunObserver, tmp_path: Path
 ) -> None:
     async def main() -> None:
@@ -256,13 +256,13 @@ def test_events_are_emitted_by_their_causes(
             set_propagator(before)
 
     run(main)
-    known = {name for name in load("partisan").events if name.startswith("partisan.")}
-    assert known - catalog_observer.emitted == RENAMED
+    declared = {name for name in load("partisan").events if name.startswith("partisan.")}
+    assert declared - catalog_observer.emitted == RENAMED
 
 
-def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None:
+def test_view_and_tree_gauges_follow_the_overlay(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        # Nothing is announced before the test lets the time for it come.
+        # Nothing is announced until the test fires the timer.
         never = 1_000_000 * MILLISECOND
         slow = replace(
             FAST_BROADCASTS, broadcast=PlumtreeConfig(lazy_tick=never, exchange_tick=never)
@@ -288,7 +288,7 @@ def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None
             # so continue with a receiver that is at one end of it.
             await overlay.assert_broadcast_arrives(a, b"flood")
             await async_wait_until(
-                lambda: any(each._core.trees.plumtree.lazy(a.name) for each in (b, c))
+                lambda: any(node._core.trees.plumtree.lazy(a.name) for node in (b, c))
             )
             b = b if b._core.trees.plumtree.lazy(a.name) else c
             where = {"node": b.name}
@@ -308,7 +308,7 @@ def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None
                 await async_wait_until(lambda: not b._core.trees.plumtree.outstanding)
                 telemetry_events.clear()
                 await seen(outstanding, {"count": 0}, where, timeout=WAIT_TIMEOUT_S)
-            # Who has lost a neighbor for want of room knows where to find another.
+            # An evicted neighbor moves to the passive view.
             node = await overlay.start("d", manager=HyParView(RING_VIEWS))
             await node.join(a.name, a.listen_addrs[0])
             async with poll_gauges(a):

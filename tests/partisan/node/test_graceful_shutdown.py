@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a node has accepted arrives, though the node leaves or its block ends right after."""
+"""Accepted messages are delivered even if their sender leaves or shuts down immediately."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ MEGABYTE = 1_000_000
 
 
 @pytest.mark.parametrize("leave", [True, False])
-def test_results_arrive_though_the_receiver_is_slow(run: Run, *, leave: bool) -> None:
-    taken: list[Any] = []
+def test_messages_reach_a_slow_receiver_before_the_sender_stops(run: Run, *, leave: bool) -> None:
+    received: list[Any] = []
 
     async def main() -> None:
         async with make_node("client", protocol=NO_PINGS) as client:
             results = client.register("results", capacity=5)
 
             async def read() -> None:
-                taken.extend(await receive_exactly(results, 250, delay_s=0.002))
+                received.extend(await receive_exactly(results, 250, delay_s=0.002))
 
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(read)
@@ -45,8 +45,10 @@ def test_results_arrive_though_the_receiver_is_slow(run: Run, *, leave: bool) ->
                         assert await worker.leave() == 0
 
     run(main)
-    assert [each for each in taken if type(each) is bytes] == [b"%d" % n for n in range(200)]
-    assert [each for each in taken if type(each) is int] == [*range(50)]
+    assert [message for message in received if type(message) is bytes] == [
+        b"%d" % n for n in range(200)
+    ]
+    assert [message for message in received if type(message) is int] == [*range(50)]
 
 
 def test_leave_waits_for_an_unreachable_peer(run: Run) -> None:
@@ -101,7 +103,7 @@ def test_leave_returns_the_unacknowledged_count(
 
 
 @pytest.mark.parametrize("leave", [True, False])
-def test_megabytes_arrive_that_were_sent_and_replied_last(
+def test_large_messages_and_replies_are_flushed_at_shutdown(
     run_on_sockets: Run, *, leave: bool
 ) -> None:
     async def main() -> None:
@@ -118,8 +120,8 @@ def test_megabytes_arrive_that_were_sent_and_replied_last(
                     await worker.sync_join(client.name, *client.listen_addrs)
                     joined.set()
                     question = await questions.receive()
-                    for each in range(3):
-                        await worker.send(client.name, "results", bytes([each]) * MEGABYTE)
+                    for number in range(3):
+                        await worker.send(client.name, "results", bytes([number]) * MEGABYTE)
                     question.reply(bytes(MEGABYTE))
                     if leave:
                         await worker.leave()
@@ -129,34 +131,36 @@ def test_megabytes_arrive_that_were_sent_and_replied_last(
             answer = await client.request("worker@127.0.0.1", "questions", 1, deadline=60)
             assert answer == bytes(MEGABYTE)
             assert await receive_exactly(results, 3) == [
-                bytes([each]) * MEGABYTE for each in range(3)
+                bytes([number]) * MEGABYTE for number in range(3)
             ]
 
     run_on_sockets(main)
 
 
-def reset(node: Node) -> None:
-    """Reset the connections that others have dialled, while no event loop runs."""
+def reset_incoming_connections(node: Node) -> None:
+    """Reset a node's incoming connections, without yielding to the event loop."""
     libc = ctypes.CDLL(None, use_errno=True)
     for link in node._driver.links.values():
         if link.side == "server":
             end = link.transport.get_extra_info("socket")
-            nowhere = ctypes.create_string_buffer(16)  # AF_UNSPEC: the system disconnects it
-            assert libc.connect(end.fileno(), nowhere, 16) == 0
+            unspecified_address = ctypes.create_string_buffer(
+                16
+            )  # AF_UNSPEC: the system disconnects it
+            assert libc.connect(end.fileno(), unspecified_address, 16) == 0
 
 
-def test_a_peer_may_reset_its_connections_as_it_is_removed(
+def test_peer_with_reset_connections_can_be_removed_and_rejoined(
     run_on_asyncio_sockets: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
         async with cluster("a", "b", protocol=NO_PINGS) as (a, b):
-            reset(b)
+            reset_incoming_connections(b)
             await a.leave(b.name)
-            await async_wait_until(lambda: [each.name for each in a.members()] == [a.name])
+            await async_wait_until(lambda: [member.name for member in a.members()] == [a.name])
             left = telemetry_events.named("partisan.membership.peer.leave")
-            assert [each.metadata["node"] for each in left][:1] == [a.name]
+            assert [event.metadata["node"] for event in left][:1] == [a.name]
             downs = telemetry_events.named("partisan.membership.peer.channel.down")
-            assert len([each for each in downs if each.metadata["node"] == a.name]) == 3
+            assert len([event for event in downs if event.metadata["node"] == a.name]) == 3
             await b.leave()
             await a.join(b.name, *b.listen_addrs)
             await wait_until_connected([a, b])
@@ -165,10 +169,10 @@ def test_a_peer_may_reset_its_connections_as_it_is_removed(
 
 
 @pytest.mark.medium
-def test_others_have_their_turn_between_two_large_messages(run_on_asyncio_sockets: Run) -> None:
-    """Else a message on another channel waits for one of each program that sends large ones."""
+def test_senders_of_large_messages_yield_to_other_tasks(run_on_asyncio_sockets: Run) -> None:
+    """Otherwise, a message on another channel would wait for one message from every sender."""
     sent = 0
-    within_a_turn: list[int] = []
+    sent_per_iteration: list[int] = []
 
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
@@ -192,8 +196,8 @@ def test_others_have_their_turn_between_two_large_messages(run_on_asyncio_socket
                     while sent < 300:
                         before = sent
                         await anyio.lowlevel.checkpoint()
-                        within_a_turn.append(sent - before)
+                        sent_per_iteration.append(sent - before)
                 tasks.cancel_scope.cancel()
 
-    run_on_asyncio_sockets(main)  # in a turn of trio's, tasks may run several times
-    assert max(within_a_turn[1:]) <= 5
+    run_on_asyncio_sockets(main)  # Trio may run a task several times per iteration
+    assert max(sent_per_iteration[1:]) <= 5

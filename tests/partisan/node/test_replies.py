@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests whose answer comes too late: the node that answers learns it."""
+"""Replies to requests, including those whose requester has stopped waiting."""
 
 from __future__ import annotations
 
@@ -25,30 +25,30 @@ from tests.support.waiting import async_wait_until
 
 
 @pytest.mark.parametrize("manager", [FullMesh, HyParView])
-def test_a_reply_that_nothing_waits_for_says_so(
+def test_reply_returns_false_after_a_timeout_or_cancellation(
     run: Run, manager: type[Manager], telemetry_events: Captured
 ) -> None:
     async def main() -> None:
         async with (
-            make_node("boss", manager=manager()) as boss,
-            make_node("ant", manager=manager()) as ant,
+            make_node("boss", manager=manager()) as server,
+            make_node("ant", manager=manager()) as client,
         ):
-            wanted = boss.register("jobs")
-            await ant.sync_join(boss.name, *boss.listen_addrs)
+            inbox = server.register("jobs")
+            await client.sync_join(server.name, *server.listen_addrs)
             with pytest.raises(NoReplyError):
-                await ant.request(boss.name, "jobs", b"late", deadline=0.01)
+                await client.request(server.name, "jobs", b"late", deadline=0.01)
             with anyio.move_on_after(0.01):
-                await ant.request(boss.name, "jobs", b"cancelled", deadline=100)
-            late, cancelled = await wanted.receive(), await wanted.receive()
-            await async_wait_until(lambda: len(boss._messaging._abandoned_requests) == 2)
+                await client.request(server.name, "jobs", b"cancelled", deadline=100)
+            late, cancelled = await inbox.receive(), await inbox.receive()
+            await async_wait_until(lambda: len(server._messaging._abandoned_requests) == 2)
 
             async def work() -> None:
-                assert await ant.request(boss.name, "jobs", b"in time", deadline=100) == b"job"
+                assert await client.request(server.name, "jobs", b"in time", deadline=100) == b"job"
 
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(work)
-                request = await wanted.receive()
-                assert [each.reply(b"job") for each in (late, cancelled, request)] == [
+                request = await inbox.receive()
+                assert [pending.reply(b"job") for pending in (late, cancelled, request)] == [
                     False,
                     False,
                     True,
@@ -59,35 +59,35 @@ def test_a_reply_that_nothing_waits_for_says_so(
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_also_if_the_node_that_asked_has_ended(run: Run, restarted: bool) -> None:
-    async def request_until_disconnected(ant: Node, boss: Node) -> None:
+def test_reply_returns_false_after_the_requester_has_stopped(run: Run, restarted: bool) -> None:
+    async def request_until_disconnected(client: Node, server: Node) -> None:
         with pytest.raises((NotConnectedError, NodeClosedError)):
-            await ant.request(boss.name, "jobs", b"first", deadline=100)
+            await client.request(server.name, "jobs", b"first", deadline=100)
 
-    async def answered(ant: Node, boss: Node) -> None:
-        assert await ant.request(boss.name, "jobs", b"second", deadline=100) == b"job"
+    async def expect_reply(client: Node, server: Node) -> None:
+        assert await client.request(server.name, "jobs", b"second", deadline=100) == b"job"
 
     async def main() -> None:
-        async with make_node("boss") as boss, anyio.create_task_group() as tasks:
-            wanted = boss.register("jobs")
-            async with make_node("ant") as ant:
-                await ant.sync_join(boss.name, *boss.listen_addrs)
-                tasks.start_soon(request_until_disconnected, ant, boss)
-                first = await wanted.receive()
-            await async_wait_until(lambda: not boss._driver.is_connected_by(ant.name))
+        async with make_node("boss") as server, anyio.create_task_group() as tasks:
+            inbox = server.register("jobs")
+            async with make_node("ant") as client:
+                await client.sync_join(server.name, *server.listen_addrs)
+                tasks.start_soon(request_until_disconnected, client, server)
+                first = await inbox.receive()
+            await async_wait_until(lambda: not server._driver.is_connected_by(client.name))
             if not restarted:
                 assert not first.reply(b"job")
                 return
-            async with make_node("ant") as ant, anyio.create_task_group() as more:
-                await ant.join(boss.name, *boss.listen_addrs)
-                more.start_soon(answered, ant, boss)
-                second = await wanted.receive()
+            async with make_node("ant") as client, anyio.create_task_group() as more:
+                await client.join(server.name, *server.listen_addrs)
+                more.start_soon(expect_reply, client, server)
+                second = await inbox.receive()
                 assert [first.reply(b"job"), second.reply(b"job")] == [False, True]
 
     run(main)
 
 
-def test_also_of_a_program_to_itself(run: Run) -> None:
+def test_reply_returns_false_after_a_local_request_has_timed_out(run: Run) -> None:
     async def main() -> None:
         async with make_node("a") as node:
             inbox = node.register("jobs")
@@ -98,28 +98,30 @@ def test_also_of_a_program_to_itself(run: Run) -> None:
     run(main)
 
 
-def test_the_first_of_two_replies_counts(run: Run) -> None:
+def test_request_returns_the_first_of_two_replies(run: Run) -> None:
     async def main() -> None:
         async with (
-            make_node("boss") as boss,
-            make_node("ant") as ant,
+            make_node("boss") as server,
+            make_node("ant") as client,
             anyio.create_task_group() as tasks,
         ):
-            wanted = boss.register("jobs")
-            await ant.sync_join(boss.name, *boss.listen_addrs)
+            inbox = server.register("jobs")
+            await client.sync_join(server.name, *server.listen_addrs)
 
             async def answer() -> None:
-                request = await wanted.receive()
+                request = await inbox.receive()
                 request.reply(b"first")
                 request.reply(b"second")
 
             tasks.start_soon(answer)
-            assert await ant.request(boss.name, "jobs", b"which") == b"first"
+            assert await client.request(server.name, "jobs", b"which") == b"first"
 
     run(main)
 
 
-def test_only_the_latest_are_remembered(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oldest_abandoned_request_is_evicted_at_the_limit(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(messaging, "_MAX_ABANDONED_REQUESTS", 2)
 
     async def main() -> None:

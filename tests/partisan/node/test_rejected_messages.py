@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Acknowledged means taken: what nobody takes waits at its sender, and holds up nothing else."""
+"""Messages for a full or closed inbox stay queued at their sender, and block nothing else."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
 
-async def rest_of(inbox: Inbox) -> list[Any]:
+async def drain(inbox: Inbox) -> list[Any]:
     return [message async for message in inbox]
 
 
@@ -31,8 +31,8 @@ def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
             tasks.start_soon(send_numbers, a, b.name, "others", range(3000))
             await async_wait_until(lambda: len(jobs) > 500)
             jobs.close()
-            done = parse_numbers(await rest_of(jobs))
-            # Others get theirs, though jobs wait; and what waits is known.
+            done = parse_numbers(await drain(jobs))
+            # The other inbox is unaffected, and the queued jobs count as unacknowledged.
             assert parse_numbers(await receive_exactly(others, 3000)) == [*range(3000)]
             await async_wait_until(lambda: a._driver.unacknowledged_count() == 3000 - len(done))
             assert await a.flush(timeout=0.01) == 3000 - len(done)
@@ -43,7 +43,7 @@ def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
                 done += parse_numbers(await receive_exactly(again, 3010 - len(done)))
                 assert done == [*range(3010)]
                 assert await a.flush(timeout=WAIT_TIMEOUT_S) == 0
-                # Now they go with the others again.
+                # New jobs use the shared stream again.
                 await send_numbers(a, b.name, "jobs", range(5))
                 assert parse_numbers(await receive_exactly(again, 5)) == [*range(5)]
                 assert all(not stream.apart for stream in a._core.delivery.streams())
@@ -52,23 +52,25 @@ def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
 
 
 @pytest.mark.medium
-def test_a_worker_that_closes_and_ends_loses_nothing(run: Run) -> None:
+def test_worker_that_drains_its_inbox_before_stopping_loses_no_messages(run: Run) -> None:
     async def main() -> None:
         done: list[int] = []
         async with make_node("a", protocol=NO_PINGS) as a:
             results = a.register("results")
-            for life in range(4):
+            for incarnation in range(4):
                 async with make_node("b", protocol=NO_PINGS) as b:
                     jobs = b.register("jobs")
                     await b.sync_join(a.name, a.listen_addrs[0])
-                    # Some of them are on their way when the inbox is closed.
-                    await send_numbers(a, b.name, "jobs", range(life * 700, (life + 1) * 700))
-                    if life < 3:
+                    # Some jobs are still in flight when the inbox is closed.
+                    await send_numbers(
+                        a, b.name, "jobs", range(incarnation * 700, (incarnation + 1) * 700)
+                    )
+                    if incarnation < 3:
                         jobs.close()
-                        done += parse_numbers(await rest_of(jobs))
+                        done += parse_numbers(await drain(jobs))
                     else:
                         done += parse_numbers(await receive_exactly(jobs, 2800 - len(done)))
-                    await b.send(a.name, "results", life, ack=True)
+                    await b.send(a.name, "results", incarnation, ack=True)
             assert done == [*range(2800)]
             assert await receive_exactly(results, 4) == [*range(4)]
 
@@ -84,7 +86,7 @@ def test_closing_node_acknowledges_nothing(run: Run) -> None:
             ):
                 jobs = b.register("jobs")
                 await b.sync_join(a.name, a.listen_addrs[0])
-                # The end of the block waits for somebody to take this, while jobs still come.
+                # This message delays the shutdown, so that jobs arrive during it.
                 await b.send(a.name, "nobody", 1, ack=True)
 
                 async def send_late() -> None:
@@ -101,9 +103,7 @@ def test_closing_node_acknowledges_nothing(run: Run) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("ack", [True, False])
-def test_a_full_inbox_holds_up_no_answer(run: Run, *, ack: bool) -> None:
-    """Of requests and calls, in both directions."""
-
+def test_full_inbox_does_not_block_replies_or_calls(run: Run, *, ack: bool) -> None:
     async def main() -> None:
         async with (
             cluster("a", "b", protocol=NO_PINGS) as (a, b),
@@ -136,8 +136,8 @@ def test_a_full_inbox_holds_up_no_answer(run: Run, *, ack: bool) -> None:
                 assert await a.call(b.name, "worker", "state", deadline=100) == b"well"
                 if ack:
                     assert await a.request(b.name, "states", number, deadline=100) == number
-            taken = await receive_exactly(jobs, 19_995)
-            assert taken == [b"%06d" % number for number in range(5, 20_000)]
+            received = await receive_exactly(jobs, 19_995)
+            assert received == [b"%06d" % number for number in range(5, 20_000)]
             tasks.cancel_scope.cancel()
 
     run(main)
