@@ -78,6 +78,8 @@ async def full_mesh() -> None:
         await a.send(b.name, "sink", b"plain")
         await a.send(b.name, "sink", b"acknowledged", ack=True)
         await a.send(b.name, "nobody", b"lost")
+        with capture("partisan.inbox.depth") as events:  # only reported while messages are unread
+            await events.until("partisan.inbox.depth")
         async with inbox.processing() as message:
             assert message == b"plain"
         with suppress(ArithmeticError):
