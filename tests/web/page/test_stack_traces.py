@@ -177,6 +177,7 @@ def test_exception_group_is_named_after_its_only_member(error, member):
         ("python -m gunicorn shop.wsgi", {"shop"}),
         ("celery --app=shop.tasks worker", {"shop"}),
         ("python -m shop", {"shop"}),
+        ("python -m aiohttp.web shop:create_app", {"shop"}),
         ("python manage.py runserver", set()),
     ],
 )

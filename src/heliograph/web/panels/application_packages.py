@@ -22,6 +22,7 @@ _MODULE_OPTIONS: Final = frozenset({"-m", "-A", "--app", "--settings"})
 _LAUNCHERS: Final = frozenset(
     {"celery", "daphne", "django", "fastapi", "flask", "granian", "gunicorn", "hypercorn"}
     | {"litestar", "pytest", "quart", "uvicorn", "waitress"}
+    | {"aiohttp", "arq", "dramatiq", "rq", "sanic", "streamlit", "taskiq"}
 )
 _MODULE_VARIABLES: Final = ("DJANGO_SETTINGS_MODULE", "FLASK_APP")
 
