@@ -6,7 +6,7 @@ from __future__ import annotations
 import random
 
 from heliograph.partisan.protocol import Delivery, DeliveryConfig, OutgoingStream, new_identity
-from heliograph.partisan.protocol.acknowledged_messages import _UnreadMessages as Unread
+from heliograph.partisan.protocol.acknowledged_messages import _UnreadBatch, _UnreadMessages
 from heliograph.partisan.wire import Atom
 
 PEER, CHANNEL = Atom("n2@127.0.0.1"), Atom("undefined")
@@ -50,26 +50,34 @@ def test_a_peer_that_reports_nothing_gets_nothing_again() -> None:
     assert not len(stream)
 
 
-def test_reports_are_about_one_stream() -> None:
-    unread: Unread[str] = Unread(10, 100)
-    unread.add(STREAM + 3, ["a", "b", "c"], [1, 1, 1])
-    unread.add(2 * STREAM + 2, ["d", "e"], [1, 1])
+def make_batch(last_number, payloads, size=1):
+    return _UnreadBatch(last_number, payloads, [size] * len(payloads), position=0)
+
+
+def take_payloads(unread):
+    return [payload for batch in unread.take() for payload in batch.payloads]
+
+
+def test_read_receipt_only_covers_its_own_stream() -> None:
+    unread = _UnreadMessages(10, 100)
+    unread.add(make_batch(STREAM + 3, ["a", "b", "c"]))
+    unread.add(make_batch(2 * STREAM + 2, ["d", "e"]))
 
     unread.read(2 * STREAM + 1)
     unread.read(STREAM)
     assert len(unread) == 4
     unread.read(STREAM + 5)
 
-    assert unread.take() == (["e"], [1])
-    assert unread.take() == ([], [])
+    assert unread.take() == [make_batch(2 * STREAM + 2, ["e"])]
+    assert unread.take() == []
 
 
 def test_unread_buffer_retains_the_newest_messages() -> None:
-    unread: Unread[int] = Unread(3, 100)
-    for each in range(5):
-        unread.add(STREAM + each, [each], [10])
-    assert unread.take() == ([2, 3, 4], [10, 10, 10])
-    unread.add(STREAM + 6, [6], [90])
-    unread.add(STREAM + 7, [7], [20])
-    assert unread.take() == ([7], [20])
+    unread = _UnreadMessages(3, 100)
+    for number in range(5):
+        unread.add(make_batch(STREAM + number, [number], size=10))
+    assert take_payloads(unread) == [2, 3, 4]
+    unread.add(make_batch(STREAM + 6, [6], size=90))
+    unread.add(make_batch(STREAM + 7, [7], size=20))
+    assert take_payloads(unread) == [7]
     assert DeliveryConfig().window_messages > 10_000  # an inbox's capacity

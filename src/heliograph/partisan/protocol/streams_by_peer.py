@@ -189,8 +189,11 @@ class Delivery(Generic[_T]):
         self._incarnations[peer] = incarnation
         if known == incarnation:
             return False
-        for stream in self.streams_to(peer):
-            stream.recover()
+        streams = self.streams_to(peer)
+        for stream in streams:
+            if stream.shared is None:
+                stream.recover(self.name_of)
+        for stream in streams:
             del self._by_key[stream_key(stream.base)]
             base = self._new_base(apart=stream.shared is not None)
             stream.renumber(base, cumulative=incarnation is not None)
@@ -281,14 +284,23 @@ class Delivery(Generic[_T]):
             keys = self._sources[source] = []
         self._departed.pop(source, None)
         if len(keys) >= self._config.incoming_streams:
-            former = next((each for each in keys if run_of(each) != run_of(key)), None)
-            if former is None:
-                return False
-            keys.remove(former)
-            del self._incoming[former]
-            self._pending_acks.pop(former, None)
+            evicted = self._stream_to_evict(keys, run_of(key))
+            keys.remove(evicted)
+            del self._incoming[evicted]
+            self._pending_acks.pop(evicted, None)
         keys.append(key)
         return True
+
+    def _stream_to_evict(self, keys: list[int], incarnation: int) -> int:
+        """Return the key of a stream that its sender no longer uses. `keys` are oldest first.
+
+        A refusal closes a stream, and so does a restart. A sender also abandons all its streams
+        when it forgets this node, which it doesn't announce, so the fallback is the oldest stream.
+        """
+        for key in keys:
+            if self._incoming[key].over or run_of(key) != incarnation:
+                return key
+        return keys[0]
 
     def _evict_departed(self) -> bool:
         """Evict the streams of the peer that left first. Return False if no peer has left."""
