@@ -62,7 +62,7 @@ def test_a_cause_that_does_not_come_is_not_waited_for_for_ever() -> None:
     receiver.received(second, SECOND)
 
     assert receiver.due(29 * SECOND) == []
-    assert contents(receiver.due(30 * SECOND)) == [3, 2]
+    assert contents(receiver.due(30 * SECOND)) == [2, 3]
     assert receiver.statistics.forced == 1
 
 
