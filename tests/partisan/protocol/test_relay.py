@@ -130,3 +130,46 @@ def test_memory_is_bounded() -> None:
         middle.received(B, D, Forward(SINK, number).term(), 3, (), [C], 0)
 
     assert len(middle._seen) == 2
+
+
+def test_repeated_message_from_an_erlang_node_is_not_suppressed_forever() -> None:
+    """Erlang nodes add no nonce, so their periodic messages look like duplicates."""
+    receiver = relays(D)
+
+    steps = [receiver.received(B, D, FRAME, 0, (), [], second * SECOND) for second in (0, 3, 6)]
+
+    assert steps == [Delivered(FRAME), None, Delivered(FRAME)]
+
+
+def test_copy_with_more_hops_left_is_forwarded_again() -> None:
+    middle = relays()
+    assert middle.received(B, D, FRAME, 0, (), [C], 0) is None  # it took a detour
+
+    assert middle.received(B, D, FRAME, 2, (), [C], 0) == Passed((C,), Relay(D, FRAME, 1))
+    assert middle.received(B, D, FRAME, 2, (), [C], 0) is None
+
+
+def test_copy_with_more_hops_left_is_not_delivered_again() -> None:
+    receiver = relays(D)
+    last_hop = relays()
+
+    assert receiver.received(B, D, FRAME, 0, (), [], 0) == Delivered(FRAME)
+    assert receiver.received(C, D, FRAME, 2, (), [], 0) is None
+    assert last_hop.received(B, D, FRAME, 0, {D}, [], 0) == Sent(D, FRAME)
+    assert last_hop.received(C, D, FRAME, 2, {D}, [], 0) is None
+
+
+def test_deduplication_does_not_retain_payloads() -> None:
+    middle = relays()
+
+    middle.received(B, D, Forward(SINK, bytes(1_000_000)).term(), 3, (), [C], 0)
+
+    assert sum(map(len, middle._seen)) < 100
+
+
+def test_ttl_above_the_limit_is_lowered_to_it() -> None:
+    step = relays().send(D, SINK, b"x", [B], 0, ttl=1_000)
+
+    assert isinstance(
+        relays(B).received(A, D, step.relay.message, step.relay.ttl, (), [C], 0), Passed
+    )

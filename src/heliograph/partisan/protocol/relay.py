@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Relays messages along the broadcast tree to nodes that have no direct connection.
+"""Relays messages through other nodes to nodes that have no direct connection.
 
-The sender wraps the message as `{relay_message, Node, Message, TTL}` and sends it to its eager
-neighbors, which forward it until it reaches a node that is connected to the destination. Erlang
-Partisan forwards every copy to all eager neighbors, which turns one message into dozens.
-Heliograph forwards each message only once, and adds a random nonce as padding so that two
-identical messages can be told apart.
+The sender wraps the message as `{relay_message, Node, Message, TTL}` and sends it to its neighbors,
+which forward it until it reaches a node that is connected to the destination. Erlang Partisan
+forwards every copy, which turns one message into dozens. Heliograph only forwards a copy that can
+travel farther than the earlier ones, and adds a random nonce as padding so that two identical
+messages can be told apart.
 
 A heliograph node strips the padding on the last hop. An Erlang node leaves it in place, and only
 the pluggable manager strips it on arrival. With HyParView, the nonce therefore goes in the
@@ -15,6 +15,7 @@ padding of the process reference, which every node strips.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from heliograph.erlang.terms import exact
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 _SECOND: Final = 1_000_000_000
 _NONCE_BYTES: Final = 8
+_DIGEST_BYTES: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +42,7 @@ class RelayConfig(Timed):
     ttl: int = 4
     """Maximum number of hops after the first; Erlang Partisan's `relay_ttl` minus one."""
     most: int = 64
-    """Maximum TTL accepted in a message."""
+    """Maximum TTL of a message. A sender lowers a higher one, and a receiver drops the message."""
     remembered: int = 4_096
     """Size of the deduplication cache."""
     window: Nanoseconds = 5 * _SECOND
@@ -54,7 +56,7 @@ class RelayStatistics:
     delivered: int = 0
     """Messages for this node."""
     passed: int = 0
-    """Messages forwarded, each once."""
+    """Messages forwarded."""
     duplicates: int = 0
     """Messages that had been forwarded already."""
     expired: int = 0
@@ -86,6 +88,12 @@ class Passed(NamedTuple):
 Step: TypeAlias = Delivered | Sent | Passed
 
 
+class _SeenMessage(NamedTuple):
+    expires_at: int
+    reach: int
+    """The highest TTL of any copy, or the maximum if the message needs no further relaying."""
+
+
 class Relays:
     """Decides whether to deliver, forward or drop each relayed message.
 
@@ -103,7 +111,7 @@ class Relays:
         self.config: RelayConfig = config if config is not None else RelayConfig()
         self.statistics: RelayStatistics = RelayStatistics()
         self._random = random
-        self._seen: dict[bytes, int] = {}
+        self._seen: dict[bytes, _SeenMessage] = {}  # by digest
 
     def send(
         self,
@@ -122,7 +130,7 @@ class Relays:
             node: The destination node.
             to: The destination process on that node.
             message: The payload.
-            eager: The eager neighbors in this node's own broadcast tree.
+            eager: The neighbors that can relay the message.
             now: Monotonic time in nanoseconds.
             ttl: Maximum number of hops after the first. Defaults to `RelayConfig.ttl`.
             by_reference: Whether to put the nonce in the process reference.
@@ -137,8 +145,9 @@ class Relays:
         else:
             reference = RemoteRef(node, named.kind, named.id)
             inner = Forward(reference.padded(nonce.hex()), message).term()
-        self._check_and_mark_seen(node, inner, now)
-        return self._forward(node, inner, self.config.ttl if ttl is None else ttl, eager)
+        self._is_duplicate(node, inner, self.config.most, now)  # in case it comes back
+        ttl = min(self.config.ttl if ttl is None else ttl, self.config.most)
+        return self._forward(node, inner, ttl, eager)
 
     def received(
         self,
@@ -167,7 +176,9 @@ class Relays:
         if not 0 <= ttl <= self.config.most:
             self.statistics.malformed += 1
             return None
-        if self._check_and_mark_seen(node, message, now):
+        # The first copy may have taken a detour, and have too few hops left to arrive.
+        reach = self.config.most if node == self.name or node in connected else ttl
+        if self._is_duplicate(node, message, reach, now):
             self.statistics.duplicates += 1
             return None
         if node == self.name:
@@ -186,10 +197,14 @@ class Relays:
         self.statistics.passed += 1
         return Passed(tuple(to), Relay(node, message, ttl))
 
-    def _check_and_mark_seen(self, node: Atom, message: Term, now: int) -> bool:
-        key = exact((node, message))
-        until = self._seen.pop(key, 0)
-        self._seen[key] = now + self.config.window
+    def _is_duplicate(self, node: Atom, message: Term, reach: int, now: int) -> bool:
+        """Return whether a recent copy had at least this `reach`, and otherwise record this one."""
+        key = blake2b(exact((node, message)), digest_size=_DIGEST_BYTES).digest()
+        earlier = self._seen.get(key)
+        if earlier is not None and now < earlier.expires_at and reach <= earlier.reach:
+            return True
+        self._seen.pop(key, None)
+        self._seen[key] = _SeenMessage(now + self.config.window, reach)
         if len(self._seen) > self.config.remembered:
             del self._seen[next(iter(self._seen))]
-        return until > now
+        return False
