@@ -48,13 +48,13 @@ from tests.partisan.protocol.support import (
 BOTH = make_members(S1, S2)
 
 
-def play(config: ProtocolConfig | None = None) -> CoreDriver:
+def start_node(config: ProtocolConfig | None = None) -> CoreDriver:
     return CoreDriver(members=BOTH, config=config)
 
 
-class TestDialling:
+class TestDialing:
     def test_hellos_are_exchanged_and_the_state_makes_it_ready(self) -> None:
-        node = play()
+        node = start_node()
         dial = node.pop_dial(N2)
         number = dial.connection
 
@@ -81,7 +81,7 @@ class TestDialling:
         ],
     )
     def test_unexpected_message_closes_the_connection(self, message: Message) -> None:
-        node = play()
+        node = start_node()
         number = node.pop_dial(N2).connection
         node.handle(inputs.Dialled(number))
 
@@ -92,14 +92,14 @@ class TestDialling:
         assert node.receive(number, Hello(N2)) == []
 
     def test_invalid_state_closes_the_connection(self) -> None:
-        node = play()
+        node = start_node()
         number = node.connect(N2, state=Atom("undefined"))
 
         assert of_type(Hangup, node.effects) == [Hangup(number, "protocol_error")]
         assert node.core.statistics.malformed == 1
 
     def test_slow_handshake_times_out(self) -> None:
-        node = play()
+        node = start_node()
         number = node.pop_dial(N2).connection
         node.handle(inputs.Dialled(number))
 
@@ -109,7 +109,7 @@ class TestDialling:
         assert node.fire("handshake", number) == []
 
     def test_abandoned_dial_that_succeeds_is_ignored(self) -> None:
-        node = play()
+        node = start_node()
         number = node.pop_dial(N2).connection
         node.handle(inputs.Leave(N2))
 
@@ -119,7 +119,7 @@ class TestDialling:
 
 class TestAccepting:
     def test_acceptor_sends_hello_and_responds_with_its_state(self) -> None:
-        node = play()
+        node = start_node()
         number = node.accept()
         assert written_messages(node.effects) == [Hello(N1)]
 
@@ -130,27 +130,27 @@ class TestAccepting:
         assert node.core.route(N2, DATA_CHANNEL) == ()
 
     def test_data_before_the_hello_is_accepted(self) -> None:
-        node = play()
+        node = start_node()
         number = node.accept()
 
         assert of_type(Deliver, node.receive(number, Forward(SINK, 1))) == [Deliver(SINK, 1, None)]
         assert node.core.connections[number].phase is Phase.HEARING
 
     def test_peer_with_the_same_name_is_rejected(self) -> None:
-        node = play()
+        node = start_node()
         number = node.accept(N1)
 
         assert of_type(Hangup, node.effects) == [Hangup(number, "refused")]
 
     @pytest.mark.parametrize("message", [Hello(N2), State(UNDEFINED, 1), HelloRefused(1)])
     def test_acceptor_message_from_the_dialer_closes_the_connection(self, message: Message) -> None:
-        node = play()
+        node = start_node()
         number = node.accept()
 
         assert of_type(Hangup, node.receive(number, message)) == [Hangup(number, "protocol_error")]
 
     def test_second_hello_closes_the_connection(self) -> None:
-        node = play()
+        node = start_node()
         number = node.accept(N2)
 
         effects = node.receive(number, ClientHello(N3, UNDEFINED), Forward(SINK, 1))
@@ -159,7 +159,7 @@ class TestAccepting:
         assert of_type(Deliver, effects) == []
 
     def test_unknown_message_is_ignored(self) -> None:
-        node = play()
+        node = start_node()
         number = node.accept(N2)
 
         effects = node.receive(number, Unknown(1, "no message"))
@@ -170,7 +170,7 @@ class TestAccepting:
 
 class TestKeepAlive:
     def test_dialer_pings_after_the_idle_timeout(self) -> None:
-        node = play()
+        node = start_node()
         number = node.connect(N2)
         start = node.now
         assert SetTimer(TimerKey("keep_alive", number), start + 20 * SECOND_NS) in node.effects
@@ -182,7 +182,7 @@ class TestKeepAlive:
         assert node.receive(number, Pong(N2, ping.id, ping.timestamp)) == [Heartbeat(number, 3)]
 
     def test_acceptor_waits_a_quarter_longer(self) -> None:
-        node = play()
+        node = start_node()
         number = node.accept(N2)
 
         assert of_type(SetTimer, node.effects)[-1] == SetTimer(
@@ -190,7 +190,7 @@ class TestKeepAlive:
         )
 
     def test_traffic_seen_by_the_driver_postpones_the_ping(self) -> None:
-        node = play()
+        node = start_node()
         number = node.accept(N2)
         node.core.connections[number].touched = node.now + 20 * SECOND_NS
 
@@ -200,7 +200,7 @@ class TestKeepAlive:
         assert of_type(SetTimer, effects)[0].at == node.now - 5 * SECOND_NS + 25 * SECOND_NS
 
     def test_five_unanswered_pings_close_the_connection(self) -> None:
-        node = play()
+        node = start_node()
         number = node.connect(N2)
 
         node.now += 20 * SECOND_NS
@@ -213,7 +213,7 @@ class TestKeepAlive:
         assert of_type(PeerDown, effects) == [PeerDown(S2, "timeout")]
 
     def test_pong_resets_the_ping_attempts(self) -> None:
-        node = play()
+        node = start_node()
         number = node.connect(N2)
         node.now += 20 * SECOND_NS
         for _ in range(12):
@@ -225,7 +225,7 @@ class TestKeepAlive:
         assert number in node.core.connections
 
     def test_pong_restarts_an_idle_timeout_that_is_below_the_ping_timeout(self) -> None:
-        node = play(ProtocolConfig(idle_timeout=SECOND_NS))
+        node = start_node(ProtocolConfig(idle_timeout=SECOND_NS))
         number = node.connect(N2)
         (ping,) = written_messages(node.fire("keep_alive", number, after=SECOND_NS))
 
@@ -235,7 +235,7 @@ class TestKeepAlive:
         assert of_type(SetTimer, effects) == [SetTimer(timer, node.now + SECOND_NS)]
 
     def test_late_pong_counts_but_a_repeated_or_foreign_one_does_not(self) -> None:
-        node = play()
+        node = start_node()
         number = node.connect(N2)
         (first,) = written_messages(node.fire("keep_alive", number, after=20 * SECOND_NS))
         node.fire("keep_alive", number, after=10 * SECOND_NS)
@@ -248,13 +248,13 @@ class TestKeepAlive:
         assert number in node.core.connections
 
     def test_barrier_ping_shows_when_earlier_data_was_read(self) -> None:
-        node = play()
+        node = start_node()
         number = node.connect(N2)
         node.accept(N3)
-        node.pop_dial(N2, DATA_CHANNEL)  # not through yet
+        node.pop_dial(N2, DATA_CHANNEL)  # still being dialed
         node.now += 1
         since = node.now
-        assert not node.core.unread(node.now - 2)  # connected since
+        assert not node.core.unread(node.now - 2)  # an earlier barrier
 
         (ping,) = written_messages(node.handle(inputs.PingAll()))
 
@@ -265,7 +265,7 @@ class TestKeepAlive:
         assert not node.core.unread(since)
 
     def test_only_the_last_of_several_pings_is_answered(self) -> None:
-        node = play()
+        node = start_node()
         number = node.accept(N2)
 
         effects = node.receive(number, Ping(N2, b"1", 1), Forward(SINK, 1), Ping(N2, b"2", 2))
@@ -273,7 +273,7 @@ class TestKeepAlive:
         assert written_messages(effects) == [Pong(N1, b"2", 2)]
 
     def test_pings_from_other_nodes_or_before_the_hello_are_not_answered(self) -> None:
-        node = play()
+        node = start_node()
         number = node.accept()
 
         assert written_messages(node.receive(number, Ping(N2, b"1", 1))) == []
@@ -281,7 +281,7 @@ class TestKeepAlive:
         assert written_messages(node.receive(number, Ping(N3, b"1", 1))) == []
 
     def test_oldest_unanswered_ping_is_evicted(self) -> None:
-        node = play(ProtocolConfig(ping_attempts=2))
+        node = start_node(ProtocolConfig(ping_attempts=2))
         number = node.connect(N2)
         pings = []
         node.now += 20 * SECOND_NS

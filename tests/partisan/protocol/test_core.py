@@ -59,7 +59,7 @@ def connected(config: ProtocolConfig | None = None, run: int | None = 99) -> Cor
 
 
 class TestSending:
-    def test_a_message_goes_by_its_channel(self) -> None:
+    def test_message_is_written_to_its_channel(self) -> None:
         node = connected()
 
         effects = node.handle(inputs.Send(N2, SINK, 1, Atom("partisan_membership")))
@@ -67,7 +67,7 @@ class TestSending:
         (number,) = node.core.route(N2, Atom("partisan_membership"))
         assert written_messages(effects, number) == [Forward(SINK, 1)]
 
-    def test_the_partition_key_picks_the_connection(self) -> None:
+    def test_partition_key_selects_the_connection(self) -> None:
         node = connected()
         first, second = node.core.route(N2, DATA_CHANNEL)
 
@@ -75,7 +75,7 @@ class TestSending:
             effects = node.handle(inputs.Send(N2, SINK, key, DATA_CHANNEL, key))
             assert written_messages(effects, number) == [Forward(SINK, key)]
 
-    def test_without_a_key_chance_does(self) -> None:
+    def test_connection_is_random_without_a_partition_key(self) -> None:
         node = connected()
 
         chosen = set()
@@ -90,7 +90,7 @@ class TestSending:
         assert chosen == set(node.core.route(N2, DATA_CHANNEL))
 
     @pytest.mark.parametrize("ack", [False, True])
-    def test_an_unknown_channel_falls_back_to_the_default_one(self, ack: bool) -> None:
+    def test_unknown_channel_falls_back_to_the_default_channel(self, ack: bool) -> None:
         node = connected()
         (number,) = node.core.route(N2, UNDEFINED)
 
@@ -103,13 +103,13 @@ class TestSending:
             with pytest.raises(UnknownNodeError, match="join it, or check the name"):
                 connected().handle(inputs.Send(N3, SINK, 1, ack=ack))
 
-    def test_a_plain_message_needs_a_connection(self) -> None:
+    def test_plain_message_needs_a_connection(self) -> None:
         with pytest.raises(NotConnectedError, match="reconnecting"):
             CoreDriver(members=BOTH).handle(inputs.Send(N2, SINK, 1))
 
 
 class TestAcknowledgedSending:
-    def test_a_message_carries_a_number_and_is_kept_until_that_comes_back(self) -> None:
+    def test_message_is_numbered_and_retained_until_acknowledged(self) -> None:
         node = connected()
 
         (message,) = written_messages(
@@ -125,12 +125,12 @@ class TestAcknowledgedSending:
         assert node.receive(node.accept(N2, DATA_CHANNEL), Ack(message.clock)) == []
         assert len(stream) == 0
 
-    def test_before_there_is_a_connection_it_waits(self) -> None:
+    def test_message_is_queued_until_its_channel_opens(self) -> None:
         node = CoreDriver(members=BOTH)
         node.connect(N2)
 
-        for each in range(3):
-            assert node.handle(inputs.Send(N2, SINK, each, DATA_CHANNEL, 0, ack=True)) == []
+        for index in range(3):
+            assert node.handle(inputs.Send(N2, SINK, index, DATA_CHANNEL, 0, ack=True)) == []
         number = node.connect(N2, DATA_CHANNEL)
 
         (transmit,) = of_type(Transmit, node.effects)
@@ -153,7 +153,7 @@ class TestAcknowledgedSending:
             SetTimer(TimerKey("retransmit"), node.now + SECOND_NS)
         ]
 
-    def test_without_a_connection_nothing_is_sent_again(self) -> None:
+    def test_message_is_not_retransmitted_without_a_connection(self) -> None:
         node = CoreDriver(members=BOTH)
         node.handle(inputs.Send(N2, SINK, 1, ack=True))
 
@@ -172,7 +172,7 @@ class TestAcknowledgedSending:
             SetTimer(TimerKey("retransmit"), node.now + SECOND_NS)
         ]
 
-    def test_if_one_of_several_connections_is_lost_the_others_carry_it(self) -> None:
+    def test_message_is_resent_on_the_remaining_connection(self) -> None:
         node = connected()
         first, second = node.core.route(N2, DATA_CHANNEL)
         node.handle(inputs.Send(N2, SINK, 1, DATA_CHANNEL, 1, ack=True))
@@ -183,23 +183,23 @@ class TestAcknowledgedSending:
         assert transmit.connection == first
         assert [payload for _, payload in transmit.messages] == [(SINK, 1)]
 
-    def test_the_window_is_bounded(self) -> None:
+    def test_full_window_raises_queue_full_error(self) -> None:
         node = connected(ProtocolConfig(delivery=DeliveryConfig(window_messages=1)))
         node.handle(inputs.Send(N2, SINK, 1, ack=True))
 
         with pytest.raises(QueueFullError, match="are unacknowledged"):
             node.handle(inputs.Send(N2, SINK, 2, ack=True))
 
-    def test_without_a_key_any_lane_will_do(self) -> None:
+    def test_all_lanes_are_used_without_a_partition_key(self) -> None:
         node = connected()
-        for each in range(20):
-            node.handle(inputs.Send(N2, SINK, each, DATA_CHANNEL, ack=True))
+        for index in range(20):
+            node.handle(inputs.Send(N2, SINK, index, DATA_CHANNEL, ack=True))
 
         assert {stream.lane for stream in node.core.delivery.streams()} == {0, 1}
 
 
 class TestReceiving:
-    def test_a_message_is_for_its_process(self) -> None:
+    def test_message_is_delivered_to_its_target(self) -> None:
         node = connected()
         number = node.accept(N2)
 
@@ -207,7 +207,7 @@ class TestReceiving:
 
         assert effects == [Deliver(SINK, 1, N2), Deliver(Atom("other"), (1, 2), N2)]
 
-    def test_padding_is_taken_off(self) -> None:
+    def test_padding_is_stripped(self) -> None:
         node = connected()
         padded = Padded(b"padding", 1).term()
 
@@ -215,7 +215,7 @@ class TestReceiving:
 
         assert of_type(Deliver, effects) == [Deliver(SINK, 1, N2)] * 2
 
-    def test_an_erlang_node_gets_each_acknowledged_and_may_repeat_itself(self) -> None:
+    def test_erlang_messages_are_acknowledged_individually_and_not_deduplicated(self) -> None:
         node = connected()
         (back,) = node.core.route(N2, UNDEFINED)
 
@@ -224,25 +224,27 @@ class TestReceiving:
         assert of_type(Deliver, effects) == [Deliver(SINK, 1, N2)] * 3
         assert written_messages(effects, back) == [Ack(clock(5)), Ack(clock(7)), Ack(clock(5))]
 
-    def test_the_acknowledgement_returns_on_the_same_channel(self) -> None:
+    def test_acknowledgment_uses_the_same_channel(self) -> None:
         node = connected()
 
         effects = node.receive(node.accept(N2, DATA_CHANNEL), acked(5))
 
         assert written_messages(effects, node.core.route(N2, DATA_CHANNEL)[0]) == [Ack(clock(5))]
 
-    def test_of_our_own_kind_all_are_acknowledged_at_once_and_none_is_taken_twice(self) -> None:
+    def test_heliograph_messages_are_deduplicated_and_acknowledged_cumulatively(self) -> None:
         node = connected()
         base = make_identity(7).stream(1)
         number = node.accept(N2)
         (back,) = node.core.route(N2, UNDEFINED)
 
-        effects = node.receive(number, *[acked(base + each, each) for each in (1, 3, 1, 2, 2, 5)])
+        effects = node.receive(
+            number, *[acked(base + index, index) for index in (1, 3, 1, 2, 2, 5)]
+        )
 
         assert of_type(Deliver, effects) == [Deliver(SINK, each, N2) for each in (1, 2, 3)]
         assert written_messages(effects, back) == [Ack(clock(base + 3))]
 
-    def test_an_answer_to_a_newcomer_waits_for_the_way_back(self) -> None:
+    def test_acknowledgment_waits_for_the_connection_to_a_new_peer(self) -> None:
         node = CoreDriver(members=BOTH)
 
         assert node.receive(node.accept(N2), acked(5)) == [Deliver(SINK, 1, N2)]
@@ -260,7 +262,7 @@ class TestReceiving:
         assert acks == [Ack(acked(5).clock), Ack(acked(6).clock)]
         assert node.core.statistics.unroutable == 1
 
-    def test_an_acknowledgement_without_a_way_back_is_dropped(self) -> None:
+    def test_acknowledgment_for_an_unreachable_peer_is_dropped(self) -> None:
         node = CoreDriver(members=BOTH)
         inbound = node.accept(N2)
         node.handle(inputs.DialFailed(node.pop_dial(N2).connection))
@@ -277,7 +279,7 @@ class TestReceiving:
             AckedForward(N2, Clock(Atom("label"), ((N1, 1), (N2, 2))), SINK, 1),
         ],
     )
-    def test_an_odd_clock_is_sent_back_as_it_came(self, odd: AckedForward) -> None:
+    def test_unusual_clock_is_echoed_unchanged(self, odd: AckedForward) -> None:
         node = connected()
 
         effects = node.receive(node.accept(N2), odd)
@@ -292,8 +294,8 @@ class TestReceiving:
         assert node.receive(number, acked(make_identity(7).stream(2) + 1)) == []
 
 
-class TestOddities:
-    def test_an_acknowledgement_of_nothing_is_ignored(self) -> None:
+class TestUnexpectedInput:
+    def test_acknowledgment_of_an_unknown_message_is_ignored(self) -> None:
         node = connected()
 
         assert node.receive(node.accept(N2), Ack(clock(5))) == []
@@ -307,7 +309,7 @@ class TestOddities:
         assert node.handle(inputs.Disconnected(1_000)) == []
 
 
-def test_times_of_configurations_in_seconds() -> None:
+def test_in_seconds_converts_only_durations() -> None:
     quick = ProtocolConfig.in_seconds(
         idle_timeout=2.5, ping_attempts=3, detection=DetectionConfig.in_seconds(suspicion=2)
     )
@@ -320,14 +322,14 @@ def test_times_of_configurations_in_seconds() -> None:
         ProtocolConfig.in_seconds(idle=1)
 
 
-def test_a_peer_is_asked_for_by_the_former_name_too() -> None:
+def test_is_ours_is_an_alias_of_is_heliograph() -> None:
     core = connected().core
 
     assert core.is_ours(N2) == core.is_heliograph(N2)
     assert not core.is_ours(N3)
 
 
-def test_a_driver_may_note_that_something_came() -> None:
+def test_touch_records_the_time_of_activity() -> None:
     node = connected()
     number = node.accept(N2)
 

@@ -22,13 +22,13 @@ from heliograph.partisan.protocol.failure_detection import (
 )
 from heliograph.partisan.wire import Atom
 
-SECOND = 1_000_000_000
-A, B, C, D, X = (Atom(f"{each}@127.0.0.1") for each in "abcdx")
+SECOND_NS = 1_000_000_000
+A, B, C, D, X = (Atom(f"{letter}@127.0.0.1") for letter in "abcdx")
 SUSPECT, ALIVE, STRANGER = Atom("suspect"), Atom("alive"), Atom("stranger")
 
 
-def detector(**options: Any) -> Detector:
-    return Detector(A, DetectionConfig(**options), ping_timeout=SECOND)
+def make_detector(**options: Any) -> Detector:
+    return Detector(A, DetectionConfig(**options), ping_timeout=SECOND_NS)
 
 
 # -- Local health ----------------------------------------------------------------------------------
@@ -39,40 +39,40 @@ def detector(**options: Any) -> Detector:
 def test_health_stays_within_its_bounds(steps: list[bool], limit: int) -> None:
     health = LocalHealth(limit)
 
-    for well in steps:
+    for recovers in steps:
         before = health.score
-        health.better() if well else health.worse()
+        health.recover() if recovers else health.degrade()
         assert 0 <= health.score < limit
         assert abs(health.score - before) <= 1
-        assert SECOND <= health.scaled(SECOND) <= limit * SECOND
+        assert SECOND_NS <= health.scaled(SECOND_NS) <= limit * SECOND_NS
 
 
-def test_waits_are_as_many_times_longer_as_health_is_worse() -> None:
+def test_timeouts_scale_with_the_health_score() -> None:
     health = LocalHealth(8)
 
     for _ in range(100):
-        health.worse()
+        health.degrade()
 
     assert health.scaled(5) == 40
-    health.better()
+    health.recover()
     assert health.scaled(5) == 35
 
 
-def test_a_timer_that_is_late_counts_against_the_node_itself() -> None:
-    it = detector(late=0.5)
+def test_late_timer_degrades_local_health() -> None:
+    detector = make_detector(late=0.5)
 
-    assert not it.was_late(due=100, now=100 + SECOND // 2)
-    assert it.waits() == SECOND
-    assert it.was_late(due=100, now=101 + SECOND // 2)
-    assert it.waits() == 2 * SECOND
-    it.answered()
-    assert it.waits() == SECOND
+    assert not detector.was_late(due=100, now=100 + SECOND_NS // 2)
+    assert detector.pong_timeout() == SECOND_NS
+    assert detector.was_late(due=100, now=101 + SECOND_NS // 2)
+    assert detector.pong_timeout() == 2 * SECOND_NS
+    detector.on_pong()
+    assert detector.pong_timeout() == SECOND_NS
 
 
 # -- One suspicion ---------------------------------------------------------------------------------
 
 
-def test_the_timeout_shrinks_as_the_paper_has_it() -> None:
+def test_timeout_shrinks_logarithmically_with_confirmations() -> None:
     suspicion = Suspicion(0, shortest=4, longest=24, needed=3, asked=[B, C, D, X])
     seen = [suspicion.timeout()]
 
@@ -80,15 +80,15 @@ def test_the_timeout_shrinks_as_the_paper_has_it() -> None:
         suspicion.confirm(by)
         seen.append(suspicion.timeout())
 
-    # 24 - 20 * log(n + 1) / log(4) for n = 0, 1, 1, 2, 3; more than are needed change nothing.
+    # 24 - 20 * log(n + 1) / log(4) for n = 0, 1, 1, 2, 3; further confirmations have no effect.
     assert seen == [24, 14, 14, 8, 4, 4]
 
 
-def test_with_nobody_who_could_confirm_it_is_the_shortest() -> None:
+def test_timeout_is_the_minimum_without_witnesses() -> None:
     assert Suspicion(0, shortest=4, longest=24, needed=3, asked=[]).timeout() == 4
 
 
-def test_of_fewer_who_can_confirm_all_have_to() -> None:
+def test_required_confirmations_are_capped_by_the_number_of_witnesses() -> None:
     suspicion = Suspicion(0, shortest=4, longest=24, needed=3, asked=[B, C])
     suspicion.confirm(B)
     assert suspicion.timeout() == 24 - round(20 * log(2) / log(3))
@@ -96,7 +96,7 @@ def test_of_fewer_who_can_confirm_all_have_to() -> None:
     assert suspicion.timeout() == 4
 
 
-def test_only_those_who_were_asked_count() -> None:
+def test_only_queried_witnesses_count() -> None:
     suspicion = Suspicion(0, shortest=4, longest=24, needed=3, asked=[B])
     suspicion.confirm(C)
     assert suspicion.timeout() == 24
@@ -108,18 +108,18 @@ def test_only_those_who_were_asked_count() -> None:
     assert suspicion.timeout() == 24
 
 
-names = st.sampled_from([Atom(f"n{each}@h") for each in range(8)])
-said_by = st.lists(st.tuples(st.sampled_from(["confirm", "vouch", "release"]), names))
+names = st.sampled_from([Atom(f"n{index}@h") for index in range(8)])
+reports_strategy = st.lists(st.tuples(st.sampled_from(["confirm", "vouch", "release"]), names))
 
 
 @pytest.mark.thorough
-@given(st.integers(1, 100), st.integers(1, 10), st.integers(0, 5), st.sets(names), said_by)
-def test_a_timeout_is_always_between_the_shortest_and_the_longest(
-    shortest: int, factor: int, needed: int, asked: set[Atom], said: list[tuple[str, Atom]]
+@given(st.integers(1, 100), st.integers(1, 10), st.integers(0, 5), st.sets(names), reports_strategy)
+def test_timeout_stays_between_its_minimum_and_maximum(
+    shortest: int, factor: int, needed: int, asked: set[Atom], reports: list[tuple[str, Atom]]
 ) -> None:
     suspicion = Suspicion(0, shortest, shortest * factor, needed, asked)
 
-    for what, by in said:
+    for what, by in reports:
         before, heard_by = suspicion.timeout(), set(suspicion.heard_by)
         getattr(suspicion, what)(by)
         after = suspicion.timeout()
@@ -137,10 +137,10 @@ def test_a_timeout_is_always_between_the_shortest_and_the_longest(
 
 @pytest.mark.medium
 @given(st.integers(1, 100), st.integers(1, 10), st.sets(names), st.sets(names))
-def test_the_more_confirm_the_sooner_it_ends(
+def test_more_confirmations_never_extend_the_timeout(
     shortest: int, factor: int, some: set[Atom], more: set[Atom]
 ) -> None:
-    asked = [Atom(f"n{each}@h") for each in range(8)]
+    asked = [Atom(f"n{index}@h") for index in range(8)]
     few, many = (Suspicion(0, shortest, shortest * factor, 3, asked) for _ in range(2))
     for by in some:
         few.confirm(by)
@@ -156,169 +156,173 @@ def test_the_more_confirm_the_sooner_it_ends(
 # -- The detector ----------------------------------------------------------------------------------
 
 
-def test_a_missed_ping_makes_a_suspect_who_is_told_first() -> None:
-    it = detector(suspicion=4 * SECOND, max_multiplier=6)
+def test_missed_ping_notifies_the_suspect_before_the_witnesses() -> None:
+    detector = make_detector(suspicion=4 * SECOND_NS, max_multiplier=6)
 
-    actions = it.missed(X, [B, X, C], now=10)
+    actions = detector.on_missed_ping(X, [B, X, C], now=10)
 
     assert actions == [
-        Suspect(X, 24 * SECOND),
+        Suspect(X, 24 * SECOND_NS),
         Tell(X, (SUSPECT, X)),
         Tell(B, (SUSPECT, X)),
         Tell(C, (SUSPECT, X)),
     ]
-    assert it.missed(X, [B, C], now=20) == []
-    # A ping was missed: the node trusts itself less, but not for each ping of the suspect anew.
-    assert it.deadline(X) == 10 + 2 * 24 * SECOND
+    assert detector.on_missed_ping(X, [B, C], now=20) == []
+    # Only the first missed ping degrades local health.
+    assert detector.deadline(X) == 10 + 2 * 24 * SECOND_NS
 
 
 def test_suspicions_are_longer_in_larger_clusters() -> None:
-    it = detector(suspicion=4 * SECOND, confirmations=0)
+    detector = make_detector(suspicion=4 * SECOND_NS, confirmations=0)
 
-    (suspected, *_) = it.missed(X, [Atom(f"n{each}@h") for each in range(998)], now=0)
+    (suspected, *_) = detector.on_missed_ping(
+        X, [Atom(f"n{index}@h") for index in range(998)], now=0
+    )
 
-    assert suspected == Suspect(X, 12 * SECOND)
+    assert suspected == Suspect(X, 12 * SECOND_NS)
 
 
-def test_confirmed_by_others_and_declared_down() -> None:
-    it = detector(suspicion=4 * SECOND, max_multiplier=6)
-    it.missed(X, [B, C, D, X], now=0)
-    it.answered()
+def test_confirmed_suspect_is_declared_down_after_the_minimum_timeout() -> None:
+    detector = make_detector(suspicion=4 * SECOND_NS, max_multiplier=6)
+    detector.on_missed_ping(X, [B, C, D, X], now=0)
+    detector.on_pong()
 
-    assert it.judge(X, 8 * SECOND) == []
+    assert detector.judge(X, 8 * SECOND_NS) == []
     for by in (B, C, D):
-        assert it.told(by, (SUSPECT, X), 5 * SECOND) == []
-    assert it.judge(X, 4 * SECOND - 1) == []
-    assert it.judge(X, 4 * SECOND) == [Judge(X, "down", 4 * SECOND, 3)]
-    assert it.judge(X, 99 * SECOND) == []
+        assert detector.on_message(by, (SUSPECT, X), 5 * SECOND_NS) == []
+    assert detector.judge(X, 4 * SECOND_NS - 1) == []
+    assert detector.judge(X, 4 * SECOND_NS) == [Judge(X, "down", 4 * SECOND_NS, 3)]
+    assert detector.judge(X, 99 * SECOND_NS) == []
 
 
 def test_earlier_suspicions_confirm_unless_stale_or_unsolicited() -> None:
-    it = detector(suspicion=4 * SECOND, max_multiplier=6, confirmations=3)
+    detector = make_detector(suspicion=4 * SECOND_NS, max_multiplier=6, confirmations=3)
 
-    assert it.told(B, (SUSPECT, X), 0) == [Probe(X)]
-    it.told(C, (SUSPECT, X), 90 * SECOND)
-    it.told(D, (SUSPECT, X), 90 * SECOND)
-    it.missed(X, [B, C, X], now=91 * SECOND)
+    assert detector.on_message(B, (SUSPECT, X), 0) == [Probe(X)]
+    detector.on_message(C, (SUSPECT, X), 90 * SECOND_NS)
+    detector.on_message(D, (SUSPECT, X), 90 * SECOND_NS)
+    detector.on_missed_ping(X, [B, C, X], now=91 * SECOND_NS)
 
-    # B is long ago, D is no peer.
-    assert it.suspects[X].confirmed == {C}
+    # B's report is stale, and D was not queried.
+    assert detector.suspects[X].confirmed == {C}
 
 
-def test_rumours_end_when_the_peer_is_heard_or_gone_and_are_bounded() -> None:
-    it = detector(confirmations=1)
+def test_remote_suspicions_are_bounded_and_cleared_when_resolved() -> None:
+    detector = make_detector(confirmations=1)
 
-    # Who suspects it is told that it was heard.
-    for end, then in ((it.heard, [Tell(B, (ALIVE, X))]), (it.gone, [])):
-        it.told(B, (SUSPECT, X), 0)
-        assert it.suspecting(X) == [B]
+    # The reporter is only notified if the suspect is alive.
+    for end, then in ((detector.on_alive, [Tell(B, (ALIVE, X))]), (detector.on_disconnected, [])):
+        detector.on_message(B, (SUSPECT, X), 0)
+        assert detector.reporters_of(X) == [B]
         assert end(X, 1) == then
-        assert it.suspecting(X) == []
-        it.missed(X, [B, C], now=2)
-        assert it.suspects[X].confirmed == set()
-        it.heard(X, 3)
-    it.told(B, (SUSPECT, X), 0)
-    it.told(C, (SUSPECT, X), 0)
-    assert list(it._remote_suspicions[X]) == [C]
-    for each in range(2000):
-        it.told(B, (SUSPECT, Atom(f"n{each}@h")), 0)
-    assert len(it._remote_suspicions) == 1024
+        assert detector.reporters_of(X) == []
+        detector.on_missed_ping(X, [B, C], now=2)
+        assert detector.suspects[X].confirmed == set()
+        detector.on_alive(X, 3)
+    detector.on_message(B, (SUSPECT, X), 0)
+    detector.on_message(C, (SUSPECT, X), 0)
+    assert list(detector._remote_suspicions[X]) == [C]
+    for index in range(2000):
+        detector.on_message(B, (SUSPECT, Atom(f"n{index}@h")), 0)
+    assert len(detector._remote_suspicions) == 1024
 
 
 def test_witness_probes_the_suspect_and_reports_its_response() -> None:
-    it = detector()
+    detector = make_detector()
 
-    assert it.told(B, (SUSPECT, X), 0) == [Probe(X)]
-    assert it.told(C, (SUSPECT, X), 0) == [Probe(X)]
-    assert it.suspects == {}
-    assert it.heard(X, 1) == [Tell(B, (ALIVE, X)), Tell(C, (ALIVE, X))]
-    assert it.heard(X, 2) == []
+    assert detector.on_message(B, (SUSPECT, X), 0) == [Probe(X)]
+    assert detector.on_message(C, (SUSPECT, X), 0) == [Probe(X)]
+    assert detector.suspects == {}
+    assert detector.on_alive(X, 1) == [Tell(B, (ALIVE, X)), Tell(C, (ALIVE, X))]
+    assert detector.on_alive(X, 2) == []
 
 
-def test_in_a_partial_view_a_suspicion_is_a_question() -> None:
-    it, other = detector(), detector()
-    it.introduction, other.introduction = b"a", b"b"
+def test_witness_without_a_connection_to_the_suspect_is_released() -> None:
+    detector, other = make_detector(), make_detector()
+    detector.introduction, other.introduction = b"a", b"b"
     other.node = B
 
-    _, _, asked = it.missed(X, [B], now=0, among=5)
+    _, _, asked = detector.on_missed_ping(X, [B], now=0, among=5)
     assert asked == Tell(B, (SUSPECT, X, b"a"))
-    # Who does not know the suspect says so, and is not waited for.
-    [stranger] = other.told(A, asked.message, 0, knows=False)
+    # A witness that isn't connected to the suspect responds with `stranger`.
+    [stranger] = other.on_message(A, asked.message, 0, knows=False)
     assert stranger == Tell(A, (STRANGER, X))
-    assert it.suspects[X].timeout() == 24 * SECOND
-    assert it.told(B, stranger.message, 0) == []
-    assert it.suspects[X].timeout() == 4 * SECOND
-    assert it.told(B, (STRANGER, D), 0) == []
+    assert detector.suspects[X].timeout() == 24 * SECOND_NS
+    assert detector.on_message(B, stranger.message, 0) == []
+    assert detector.suspects[X].timeout() == 4 * SECOND_NS
+    assert detector.on_message(B, (STRANGER, D), 0) == []
 
 
-def test_a_question_is_answered_by_who_suspects_the_same_or_did_so_lately() -> None:
-    it = detector(suspicion=4 * SECOND, max_multiplier=6)
+def test_query_about_a_current_or_recent_suspect_is_confirmed() -> None:
+    detector = make_detector(suspicion=4 * SECOND_NS, max_multiplier=6)
     question = (SUSPECT, X, b"b")
 
-    it.missed(X, [C], now=0)
-    assert it.told(B, question, 1) == [Tell(B, (SUSPECT, X))]
-    assert it.told(C, question, 1) == []  # which was told
-    assert it.told(B, (SUSPECT, X), 1) == []  # no question
-    [judged] = it.judge(X, 60 * SECOND)
-    assert judged == Judge(X, "down", 60 * SECOND, 1)
-    assert it.told(B, question, 61 * SECOND, knows=False) == [Tell(B, (SUSPECT, X))]
-    # Not for ever, and not after it was heard again.
-    assert it.told(B, question, 200 * SECOND, knows=False) == [Tell(B, (STRANGER, X))]
-    it.missed(X, [], now=200 * SECOND)
-    it.judge(X, 300 * SECOND)
-    it.heard(X, 301 * SECOND)
-    assert it.told(B, question, 302 * SECOND) == [Probe(X)]
+    detector.on_missed_ping(X, [C], now=0)
+    assert detector.on_message(B, question, 1) == [Tell(B, (SUSPECT, X))]
+    assert detector.on_message(C, question, 1) == []  # C was already queried
+    assert detector.on_message(B, (SUSPECT, X), 1) == []  # not a query
+    [judged] = detector.judge(X, 60 * SECOND_NS)
+    assert judged == Judge(X, "down", 60 * SECOND_NS, 1)
+    assert detector.on_message(B, question, 61 * SECOND_NS, knows=False) == [Tell(B, (SUSPECT, X))]
+    # The outcome is discarded when it expires or the node responds again.
+    assert detector.on_message(B, question, 200 * SECOND_NS, knows=False) == [
+        Tell(B, (STRANGER, X))
+    ]
+    detector.on_missed_ping(X, [], now=200 * SECOND_NS)
+    detector.judge(X, 300 * SECOND_NS)
+    detector.on_alive(X, 301 * SECOND_NS)
+    assert detector.on_message(B, question, 302 * SECOND_NS) == [Probe(X)]
 
 
-def test_so_many_that_were_declared_down_are_remembered() -> None:
-    it = detector()
-    for each in range(1100):
-        name = Atom(f"n{each}@h")
-        it.missed(name, [], now=0)
-        it.judge(name, 900 * SECOND)
+def test_history_of_nodes_declared_down_is_bounded() -> None:
+    detector = make_detector()
+    for index in range(1100):
+        name = Atom(f"n{index}@h")
+        detector.on_missed_ping(name, [], now=0)
+        detector.judge(name, 900 * SECOND_NS)
 
-    assert len(it._declared_down) == 1024
-    assert Atom("n1099@h") in it._declared_down
-
-
-def test_being_heard_by_others_is_the_suspecting_nodes_own_trouble() -> None:
-    it = detector(suspicion=4 * SECOND, max_multiplier=6)
-    it.missed(X, [B, C, D, X], now=0)
-    it.answered()
-    it.told(B, (SUSPECT, X), 1)
-
-    assert it.told(C, (ALIVE, X), 2) == []
-    assert it.told(C, (ALIVE, X), 3) == []
-
-    assert it.deadline(X) == 2 * 24 * SECOND
-    assert it.heard(X, SECOND) == [Judge(X, "alive", SECOND, 1)]
+    assert len(detector._declared_down) == 1024
+    assert Atom("n1099@h") in detector._declared_down
 
 
-def test_a_suspect_answers_and_trusts_itself_less() -> None:
-    it = detector()
+def test_witness_that_reaches_the_suspect_degrades_local_health() -> None:
+    detector = make_detector(suspicion=4 * SECOND_NS, max_multiplier=6)
+    detector.on_missed_ping(X, [B, C, D, X], now=0)
+    detector.on_pong()
+    detector.on_message(B, (SUSPECT, X), 1)
 
-    assert it.told(B, (SUSPECT, A), 0) == [Probe(B)]
-    assert it.health.score == 1
+    assert detector.on_message(C, (ALIVE, X), 2) == []
+    assert detector.on_message(C, (ALIVE, X), 3) == []
+
+    assert detector.deadline(X) == 2 * 24 * SECOND_NS
+    assert detector.on_alive(X, SECOND_NS) == [Judge(X, "alive", SECOND_NS, 1)]
 
 
-def test_of_a_peer_that_is_gone_otherwise() -> None:
-    it = detector()
-    it.missed(X, [B], now=0)
+def test_suspect_refutes_with_a_ping_and_degrades_its_health() -> None:
+    detector = make_detector()
 
-    assert it.gone(X, 5) == [Judge(X, "gone", 5, 0)]
-    assert it.gone(X, 6) == []
+    assert detector.on_message(B, (SUSPECT, A), 0) == [Probe(B)]
+    assert detector.health.score == 1
+
+
+def test_disconnected_suspect_is_reported_as_gone() -> None:
+    detector = make_detector()
+    detector.on_missed_ping(X, [B], now=0)
+
+    assert detector.on_disconnected(X, 5) == [Judge(X, "gone", 5, 0)]
+    assert detector.on_disconnected(X, 6) == []
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(
-    "nonsense", [(), ("suspect",), ("suspect", b"x"), (SUSPECT, 1, 2), (ALIVE, 3), 7, []]
+    "invalid", [(), ("suspect",), ("suspect", b"x"), (SUSPECT, 1, 2), (ALIVE, 3), 7, []]
 )
-def test_nonsense_does_nothing(nonsense: Any) -> None:
-    it = detector()
+def test_invalid_message_is_ignored(invalid: Any) -> None:
+    detector = make_detector()
 
-    assert it.told(B, nonsense, 0) == []
-    assert it.told(B, (ALIVE, X), 0) == []
-    assert it.health.score == 0
+    assert detector.on_message(B, invalid, 0) == []
+    assert detector.on_message(B, (ALIVE, X), 0) == []
+    assert detector.health.score == 0
 
 
 @pytest.mark.parametrize(
@@ -332,6 +336,6 @@ def test_nonsense_does_nothing(nonsense: Any) -> None:
         ("late", 0),
     ],
 )
-def test_settings_out_of_range(name: str, value: int) -> None:
+def test_setting_out_of_range_is_rejected(name: str, value: int) -> None:
     with pytest.raises(ValueError, match=f"DetectionConfig.{name} is {value}"):
         DetectionConfig(**{name: value})

@@ -42,7 +42,7 @@ sets = st.dictionaries(specs, st.dictionaries(tokens, st.booleans(), min_size=1)
 
 
 def ordered(term: Any) -> bool:
-    """Tell whether both kinds of lists in a set's form on the wire are strictly ascending."""
+    """Return whether the entries and tokens of an encoded set are strictly ascending."""
     entries = term[1]
     lists = [[key for key, _ in entries], *[[token for token, _ in marks] for _, marks in entries]]
     return all(compare(one, other) < 0 for each in lists for one, other in itertools.pairwise(each))
@@ -79,7 +79,7 @@ class TestLaws:
 
     @pytest.mark.thorough
     @given(sets)
-    def test_the_form_on_the_wire_is_ordered_and_comes_back(self, one: OrSet) -> None:
+    def test_wire_format_is_sorted_and_round_trips(self, one: OrSet) -> None:
         term = decode(encode(one.term()))
 
         assert ordered(term)
@@ -87,9 +87,7 @@ class TestLaws:
 
     @pytest.mark.slow
     @given(sets, st.randoms(use_true_random=False))
-    def test_a_set_in_disorder_is_read_all_the_same(
-        self, one: OrSet, chance: random.Random
-    ) -> None:
+    def test_unsorted_set_is_parsed(self, one: OrSet, chance: random.Random) -> None:
         term: Any = one.term()
         tag, entries = term
         shuffled = [(key, chance.sample(marks, len(marks))) for key, marks in entries]
@@ -99,7 +97,7 @@ class TestLaws:
 
 
 class Replicas(RuleBasedStateMachine):
-    """Nodes that add, remove and merge in any order agree once all have merged with all."""
+    """Replicas that add, remove and merge in any order converge after a full exchange."""
 
     @initialize()
     def start(self) -> None:
@@ -132,7 +130,7 @@ TestReplicas = pytest.mark.slow(Replicas.TestCase)
 
 
 class TestMembers:
-    def test_whoever_joins_again_is_a_member_although_it_was_removed(self) -> None:
+    def test_removed_node_can_be_added_again(self) -> None:
         joined = OrSet().add(A, b"1" * 20)
         removed = joined.remove(A)
         again = removed.add(A, b"2" * 20)
@@ -141,20 +139,20 @@ class TestMembers:
         assert again.merge(removed).tokens(A) == {b"1" * 20: False, b"2" * 20: True}
         assert removed.tokens(B) == {}
 
-    def test_removing_nobody_changes_nothing(self) -> None:
+    def test_removing_a_non_member_changes_nothing(self) -> None:
         joined = OrSet().add(A, b"1" * 20)
 
         assert joined.remove(B) is joined
         assert joined.remove(A).remove(A) == joined.remove(A)
 
-    def test_two_entries_of_one_name_are_found_by_it(self) -> None:
+    def test_named_returns_all_entries_of_a_name(self) -> None:
         moved = spec("a", 10_201)
         members = OrSet().add(A, b"1" * 20).add(moved, b"2" * 20).add(B, b"3" * 20)
 
         assert members.named(A.name) == [A, moved]
         assert len(members) == 3
 
-    def test_a_set_says_who_is_in_it(self) -> None:
+    def test_repr_lists_the_members(self) -> None:
         members = OrSet().add(A, b"1" * 20)
 
         assert repr(members) == "<OrSet of a@127.0.0.1; 1 entries>"
@@ -164,27 +162,27 @@ class TestMembers:
         assert members != "members"
 
 
-NAMED = Atom("state_orset")
-GOOD = (A.term(), [(b"1" * 20, True)])
+SET_TAG = Atom("state_orset")
+VALID_ENTRY = (A.term(), [(b"1" * 20, True)])
 
 
-class TestHostileStates:
+class TestInvalidStates:
     @pytest.mark.parametrize(
         ("term", "reason"),
         [
             (Atom("undefined"), "a membership set with at most 2 entries"),
-            ((NAMED, Atom("undefined")), "a membership set with at most 2 entries"),
-            ((NAMED, [GOOD] * 3), "a membership set with at most 2 entries"),
-            ((NAMED, [Atom("a")]), "an entry with at most 2 tokens"),
-            ((NAMED, [(A.term(), [(b"1", True)] * 3)]), "an entry with at most 2 tokens"),
-            ((NAMED, [({}, [])]), "invalid node specification"),
-            ((NAMED, [(A.term(), [(1, True)])]), "expected a token and whether it is active"),
+            ((SET_TAG, Atom("undefined")), "a membership set with at most 2 entries"),
+            ((SET_TAG, [VALID_ENTRY] * 3), "a membership set with at most 2 entries"),
+            ((SET_TAG, [Atom("a")]), "an entry with at most 2 tokens"),
+            ((SET_TAG, [(A.term(), [(b"1", True)] * 3)]), "an entry with at most 2 tokens"),
+            ((SET_TAG, [({}, [])]), "invalid node specification"),
+            ((SET_TAG, [(A.term(), [(1, True)])]), "expected a token and whether it is active"),
             (
-                (NAMED, [(A.term(), [(b"1" * 256, True)])]),
+                (SET_TAG, [(A.term(), [(b"1" * 256, True)])]),
                 "expected a token and whether it is active",
             ),
             (
-                (NAMED, [(A.term(), [(b"1", Atom("yes"))])]),
+                (SET_TAG, [(A.term(), [(b"1", Atom("yes"))])]),
                 "expected a token and whether it is active",
             ),
         ],
@@ -193,22 +191,22 @@ class TestHostileStates:
         with pytest.raises(StateError, match=reason):
             OrSet.parse(term, entries=2, tokens=2)
 
-    def test_the_same_entry_and_token_twice_is_one_and_removal_wins(self) -> None:
-        twice = (NAMED, [GOOD, (A.term(), [(b"1" * 20, False), (b"1" * 20, True)])])
+    def test_duplicate_entries_are_merged_and_removal_wins(self) -> None:
+        twice = (SET_TAG, [VALID_ENTRY, (A.term(), [(b"1" * 20, False), (b"1" * 20, True)])])
 
         assert OrSet.parse(twice) == OrSet({A: {b"1" * 20: False}})
 
     @pytest.mark.parametrize("term", [b"state", (Atom("scamp_v1"), b"", {}, Atom("undefined"))])
-    def test_the_state_of_another_strategy_is_refused(self, term: Term) -> None:
+    def test_state_of_another_strategy_is_rejected(self, term: Term) -> None:
         with pytest.raises(StateError, match="not a state of the full membership strategy"):
             MembershipState.parse(term)
 
-    def test_an_error_shows_a_long_term_in_part(self) -> None:
+    def test_error_truncates_a_long_term(self) -> None:
         with pytest.raises(StateError, match=r"'x{100,}\.\.\.$"):
             OrSet.parse(Atom("x" * 250))
 
 
-def test_a_state_comes_back_from_the_wire() -> None:
+def test_state_round_trips_through_the_wire_format() -> None:
     state = MembershipState(b"actor", OrSet().add(A, b"1" * 20))
 
     assert MembershipState.parse(decode(encode(state.term()))) == state

@@ -19,12 +19,12 @@ class Tally:
     """
 
     def __init__(self, statistics: object, names: tuple[str, ...]) -> None:
-        found = [name for name in names if hasattr(statistics, name)]
         self._statistics = statistics
-        self._names = found
-        # Repeat the first name, because `attrgetter` only returns a tuple for two or more.
-        self._read_counters: Callable[[object], tuple[int, ...]] | None
-        self._read_counters = attrgetter(*found, found[0]) if found else None
+        self._names = [name for name in names if hasattr(statistics, name)]
+        self._read_counters: Callable[[object], tuple[int, ...]] | None = None
+        if self._names:
+            # Repeat the first name, because `attrgetter` only returns a tuple for two or more.
+            self._read_counters = attrgetter(*self._names, self._names[0])
         self._previous_values: tuple[int, ...] = (
             () if self._read_counters is None else self._read_counters(statistics)
         )
@@ -33,12 +33,13 @@ class Tally:
         """Return the name and delta of each counter that changed since the previous call."""
         if self._read_counters is None:
             return []
-        now = self._read_counters(self._statistics)
-        if now == self._previous_values:
+        values = self._read_counters(self._statistics)
+        previous_values = self._previous_values
+        if values == previous_values:
             return []
-        before, self._previous_values = self._previous_values, now
+        self._previous_values = values
         return [
-            (name, after - old_value)
-            for name, old_value, after in zip(self._names, before, now, strict=False)
-            if after != old_value
+            (name, value - previous)
+            for name, previous, value in zip(self._names, previous_values, values, strict=False)
+            if value != previous
         ]

@@ -22,8 +22,8 @@ class TimerKey(NamedTuple):
 
     kind: str
     """`handshake`, `keep_alive`, `connect`, `gossip`, `retransmit`, `lazy`, `exchange`, `topics`
-    or `repair`; with failure detection `suspect` or `health`; with a partial view `overlay`,
-    `join`, `lost`, `linger`, `forget`, `evicted` or `parted`."""
+    or `repair`; with failure detection `suspect`, `health` or `acquaint`; with a partial view
+    `overlay`, `join`, `lost`, `linger`, `forget`, `evicted` or `parted`."""
     of: int | str = 0
     """The connection ID or peer name, or 0 for a node-wide timer."""
 

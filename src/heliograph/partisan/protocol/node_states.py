@@ -23,9 +23,8 @@ def manager_of(state: Term) -> str:
         case ("state", dict() | TermMap(), int()):
             return "hyparview"
         case (Atom() as kind, *_):
-            return str(kind)[
-                :_MAX_MANAGER_NAME_LENGTH
-            ]  # full_v1, scamp_v1, scamp_v2, or a user's own
+            # full_v1, scamp_v1, scamp_v2, or the tag of a custom overlay's state
+            return str(kind)[:_MAX_MANAGER_NAME_LENGTH]
         case dict() | TermMap():
             return "list"
         case _:
@@ -64,17 +63,19 @@ def other_channels(own: NodeSpec, theirs: NodeSpec) -> list[Mismatched]:
     A mismatch doesn't prevent communication. The dialer opens as many connections as the peer
     declares, and messages for a channel that the peer lacks use the default channel.
     """
-    names = sorted({each.name for each in (*own.channels, *theirs.channels)})
-    local_channels = [_describe_channel(own.channel(name), name) for name in names]
-    remote_channels = [_describe_channel(theirs.channel(name), name) for name in names]
-    differing = [
-        pair for pair in zip(local_channels, remote_channels, strict=True) if pair[0] != pair[1]
-    ]
-    if not differing:
+    names = sorted({channel.name for channel in (*own.channels, *theirs.channels)})
+    local_channels: list[str] = []
+    remote_channels: list[str] = []
+    for name in names:
+        local = _describe_channel(own.channel(name), name)
+        remote = _describe_channel(theirs.channel(name), name)
+        if local != remote:
+            local_channels.append(local)
+            remote_channels.append(remote)
+    if not local_channels:
         return []
-    local_text, remote_text = (
-        ", ".join(texts)[:_MAX_CHANNEL_LIST_LENGTH] for texts in zip(*differing, strict=True)
-    )
+    local_text = ", ".join(local_channels)[:_MAX_CHANNEL_LIST_LENGTH]
+    remote_text = ", ".join(remote_channels)[:_MAX_CHANNEL_LIST_LENGTH]
     return [Mismatched(theirs.name, "channels", local_text, remote_text)]
 
 

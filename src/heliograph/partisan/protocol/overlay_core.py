@@ -24,6 +24,7 @@ disconnects gets a grace period in which to send its reason.
 from __future__ import annotations
 
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
 
 from heliograph.partisan.errors import UnknownNodeError
@@ -136,6 +137,15 @@ class Footing(NamedTuple):
     """Returns the latest round-trip time to a node in nanoseconds, or None if it is unknown."""
 
 
+@dataclass(slots=True)
+class _PendingJoin:
+    """A join that is retried until it completes or is abandoned."""
+
+    contact: NodeSpec
+    has_responded: bool = False
+    """Whether a handshake with the contact has completed, and the overlay has not rejected it."""
+
+
 class OverlayCore(BaseCore):
     """The protocol state of a node whose neighbors are selected by an overlay.
 
@@ -173,8 +183,7 @@ class OverlayCore(BaseCore):
         self.tag: Atom = getattr(self.overlay, "tag", UNDEFINED)
         self._kind = manager_of(self.overlay.state())
         self.trees.raw = self._kind == "hyparview"
-        self._joins: dict[Atom, tuple[NodeSpec, bool]] = {}
-        """Pending contacts, each with whether a handshake with it has completed."""
+        self._joins: dict[Atom, _PendingJoin] = {}
         self._closing_locally = False
         self._peeks: set[int] = set()  # connections of `Peek`
         statistics = getattr(self.overlay, "statistics", None)
@@ -220,8 +229,10 @@ class OverlayCore(BaseCore):
 
     def joined(self, name: Atom) -> bool:
         """Return whether the contact has responded and a neighbor is connected."""
-        _, contacted = self._joins.get(name, (None, True))
-        return contacted and any(peer.neighbor and peer.connected for peer in self.peers.values())
+        join = self._joins.get(name)
+        if join is not None and not join.has_responded:
+            return False
+        return any(peer.neighbor and peer.connected for peer in self.peers.values())
 
     # --- inputs ---
 
@@ -237,16 +248,18 @@ class OverlayCore(BaseCore):
         neighbors = [partner.spec for partner in self.peers.values() if partner.neighbor]
         with self._intentional_close():
             close_effects = self.hang_up(list(self.connections.values()), "shutdown", now)
-        unwatched = [] if self.detecting is None else self.detecting.stop()
+        detector_effects = [] if self.detecting is None else self.detecting.stop()
         downs = [out.NeighborDown(spec, "shutdown") for spec in neighbors]
-        return [out.CancelTimer(RETRANSMIT), *unwatched, *close_effects, *downs]
+        return [out.CancelTimer(RETRANSMIT), *detector_effects, *close_effects, *downs]
 
     def _join(self, join: inputs.Join, now: int) -> list[Effect]:
-        known = self.peers.get(join.name)
-        if join.name == self.name or (known is not None and known.neighbor and known.connected):
+        partner = self.peers.get(join.name)
+        if join.name == self.name or (
+            partner is not None and partner.neighbor and partner.connected
+        ):
             return []
         contact = NodeSpec(join.name, join.listen_addrs, self.spec.channels)
-        self._joins[join.name] = (contact, False)
+        self._joins[join.name] = _PendingJoin(contact)
         return self._attempt_join(contact, now)
 
     def _attempt_join(self, contact: NodeSpec, now: int) -> list[Effect]:
@@ -302,13 +315,13 @@ class OverlayCore(BaseCore):
     def _on_peer_timer(self, name: Atom, kind: str, now: int) -> list[Effect]:
         partner = self.peers.get(name)
         if kind == "join":
-            contact, _ = self._joins.get(name, (None, True))
-            if contact is None or self.joined(name):
+            join = self._joins.get(name)
+            if join is None or self.joined(name):
                 self._joins.pop(name, None)
                 return []
             if partner is not None and partner.dialling:
                 return [out.SetTimer(TimerKey("join", name), now + self.config.connection_interval)]
-            return self._attempt_join(contact, now)
+            return self._attempt_join(join.contact, now)
         if kind == "lost":
             if partner is None or partner.connected or partner.dialling:
                 return []
@@ -317,9 +330,11 @@ class OverlayCore(BaseCore):
             return []
         if kind == "evicted":
             accepted = [
-                each
-                for each in self.connections.values()
-                if each.peer == name and not each.dialled and each.channel != UNDEFINED
+                connection
+                for connection in self.connections.values()
+                if connection.peer == name
+                and not connection.dialled
+                and connection.channel != UNDEFINED
             ]
             return self.hang_up(accepted, "evicted", now)
         if partner is None:
@@ -341,9 +356,9 @@ class OverlayCore(BaseCore):
         connection = self.connections.get(number)
         effects = super()._on_received(number, messages, now)
         if connection is not None and connection.peer is not None:
-            for each in effects:
-                if isinstance(each, out.Heartbeat):
-                    self._note_latency(connection.peer, each.latency)
+            for effect in effects:
+                if isinstance(effect, out.Heartbeat):
+                    self._note_latency(connection.peer, effect.latency)
         return effects
 
     def _note_latency(self, name: Atom, latency: int) -> None:
@@ -357,7 +372,8 @@ class OverlayCore(BaseCore):
         if connection.peer is None:
             connection.early += messages[: self.config.early - len(connection.early)]
             return []
-        early_messages, connection.early = connection.early, []
+        early_messages = connection.early
+        connection.early = []
         return [*early_messages, *messages]
 
     def _on_message(self, connection: Connection, message: Message, now: int) -> list[Effect]:
@@ -369,7 +385,8 @@ class OverlayCore(BaseCore):
         return self._apply_effects(self.overlay.received(connection.peer, message, now), now)
 
     def _on_established(self, connection: Connection, now: int) -> list[Effect]:
-        name, channel = connection.peer, connection.channel
+        name = connection.peer
+        channel = connection.channel
         assert name is not None
         assert channel is not None
         connected = out.Connected(connection.number, name, channel, connection.dialled)
@@ -393,39 +410,39 @@ class OverlayCore(BaseCore):
             run = run_of(connection.state)
         effects = self._close_stale_connections(partner, run, now)
         announcement = self._meet_incarnation(name, run)
-        known = partner.connected
-        if not known:
+        was_connected = partner.connected
+        if not was_connected:
             # The handshake takes two round trips: one for the hello and one for the state.
             self._note_latency(name, (now - connection.began) // 2)
         effects += [connected, *partner.opened(connection.number, channel), *announcement]
         if not self.acknowledges(name):
             effects += self._drop_undelivered(name)  # it would crash on them
-        first = self._reroute(name, channel) == 1
+        is_first_of_channel = self._reroute(name, channel) == 1
         partner.tried = 0
         partner.spec = self.overlay.neighbors.get(name, partner.spec)  # it may have moved
         if self.detecting is not None:
             effects += self.detecting.met(name, now)
         if name in self._joins:
-            self._joins[name] = (self._joins[name][0], True)
+            self._joins[name].has_responded = True
         effects += self._flush_outbox(partner, now)
         effects += self._flush_backlog(partner)
         if partner.parting:
             return [*effects, *self._disconnect_peer(partner, partner.parting, now)]
-        if not known:
+        if not was_connected:
             effects += self._notify_overlay(on.Met(name, peer_tag), now)
         if name not in self.peers:  # the overlay rejected the peer
             if name in self._joins:
-                self._joins[name] = (self._joins[name][0], False)
+                self._joins[name].has_responded = False
             return effects
         if not partner.neighbor:
             at = now + self.config.linger
             return [*effects, out.SetTimer(TimerKey("linger", name), at)]
-        if not known:
+        if not was_connected:
             effects += self.trees.reached(name, now)
         effects += self._connect(partner, now)
         if announcement:
             effects += self._resend(name, None, now)
-        elif first:
+        elif is_first_of_channel:
             effects += self._resend(name, channel, now)
         return effects
 
@@ -464,12 +481,12 @@ class OverlayCore(BaseCore):
 
     def _apply_effects(self, overlay_effects: list[on.Effect], now: int) -> list[Effect]:
         effects: list[Effect] = []
-        for each in overlay_effects:
-            effects += self._apply_effect(each, now)
-        if any(type(each) is on.Left for each in overlay_effects):
+        for overlay_effect in overlay_effects:
+            effects += self._apply_effect(overlay_effect, now)
+        if any(type(effect) is on.Left for effect in overlay_effects):
             effects = [
-                out.PeerLeft(each.spec, remains=True) if type(each) is out.PeerLeft else each
-                for each in effects
+                out.PeerLeft(effect.spec, remains=True) if type(effect) is out.PeerLeft else effect
+                for effect in effects
             ]
         for name, count in self._overlay_tally.changes():
             if name == "shuffles":
@@ -551,9 +568,10 @@ class OverlayCore(BaseCore):
         channel = MEMBERSHIP if isinstance(message, _MEMBERSHIP_MESSAGES) else UNDEFINED
         connections = self.route(spec.name, channel)
         if connections:
-            original = self._kind == "scamp_v1" and not self.is_heliograph(spec.name)
-            breaks = original and crashes_erlang_v1(message, spec.name)
-            return [] if breaks else [out.Write(connections[0], message)]
+            is_erlang_v1 = self._kind == "scamp_v1" and not self.is_heliograph(spec.name)
+            if is_erlang_v1 and crashes_erlang_v1(message, spec.name):
+                return []
+            return [out.Write(connections[0], message)]
         partner.outbox.append(message)
         partner.parting = ""
         return self._dial_peer(partner, now)
@@ -579,22 +597,22 @@ class OverlayCore(BaseCore):
     def _remove_connection(
         self, connection: Connection, reason: str, now: int, *, resend: bool = True
     ) -> list[Effect]:
-        number, name = connection.number, connection.peer
+        number = connection.number
+        name = connection.peer
         if number not in self._peeks:
             return super()._remove_connection(connection, reason, now, resend=resend)
         assert name is not None
         self._peeks.discard(number)
         del self.connections[number]
-        return (
-            []
-            if self._closing_locally
-            else self._notify_overlay(on.Peeked(name, connection.state), now)
-        )
+        if self._closing_locally:
+            return []
+        return self._notify_overlay(on.Peeked(name, connection.state), now)
 
     def _dial_peer(self, partner: Partner, now: int) -> list[Effect]:
-        dials = partner.dialling.items()
         stale_dials = [
-            self.connections[each] for each, (_, at) in dials if at not in partner.addresses
+            self.connections[number]
+            for number, (_, address) in partner.dialling.items()
+            if address not in partner.addresses
         ]
         with self._intentional_close():  # cancel dials to the peer's old addresses
             effects = self.hang_up(stale_dials, "failure", now)
@@ -607,12 +625,12 @@ class OverlayCore(BaseCore):
         return [*effects, *self._connect(partner, now)]
 
     def _flush_outbox(self, partner: Partner, now: int) -> list[Effect]:
-        waiting = [*partner.outbox]
+        queued = [*partner.outbox]
         partner.outbox.clear()
         return [
             effect
-            for each in waiting
-            for effect in self._send_overlay_message(partner.spec, each, now)
+            for message in queued
+            for effect in self._send_overlay_message(partner.spec, message, now)
         ]
 
     def _neighbor_up(self, spec: NodeSpec, now: int) -> list[Effect]:
@@ -670,9 +688,12 @@ class OverlayCore(BaseCore):
         return [*effects, *self._retain(partner, now)]
 
     def _close(self, partner: Partner, reason: str, now: int) -> list[Effect]:
-        numbers = [*partner.dialling, *(each for slot in partner.slots.values() for each in slot)]
+        numbers = [
+            *partner.dialling,
+            *(number for slot in partner.slots.values() for number in slot),
+        ]
         with self._intentional_close():
-            return self.hang_up([self.connections[each] for each in numbers], reason, now)
+            return self.hang_up([self.connections[number] for number in numbers], reason, now)
 
     def _retain(self, partner: Partner, now: int) -> list[Effect]:
         """Retain a peer's unacknowledged messages for a while, in case it returns."""
@@ -705,7 +726,9 @@ class OverlayCore(BaseCore):
         """Close the inbound connections that remain after this node has left."""
         if self._joins or self.overlay.neighbors:
             return []
-        accepted = [each for each in self.connections.values() if not each.dialled]
+        accepted = [
+            connection for connection in self.connections.values() if not connection.dialled
+        ]
         return self.hang_up(accepted, "leave", now)
 
     def _distance(self, spec: NodeSpec) -> float | None:

@@ -30,14 +30,15 @@ class Timed:
         Raises:
             TypeError: A setting is unknown, or a duration is not a number.
         """
-        times = {each.name for each in fields(cls) if "Nanoseconds" in str(each.type)}  # type: ignore[arg-type] # each one is a dataclass
+        declared = fields(cls)  # type: ignore[arg-type] # every subclass is a dataclass
+        durations = {field.name for field in declared if "Nanoseconds" in str(field.type)}
         for name in settings:
             member = getattr(cls, name, None)
-            if isinstance(member, Alias) and member.current_name in times:
-                times.add(name)
+            if isinstance(member, Alias) and member.current_name in durations:
+                durations.add(name)
         return cls(
             **{
-                name: round(value * 1e9) if name in times and value is not None else value
+                name: round(value * 1e9) if name in durations and value is not None else value
                 for name, value in settings.items()
             }
         )
