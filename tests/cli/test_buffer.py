@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph buffer`, on stores that a process has left and on one that is in use."""
+"""`heliograph buffer`, with orphaned stores and with one that is in use."""
 
 from __future__ import annotations
 
@@ -41,39 +41,39 @@ from tests.support.scripted_collector import (
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
-def begin(workdir: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
-    disk_buffer = DiskBuffer(workdir / "kept", journal=workdir / "memory", batch=0.05, **settings)
+def start_exporter(workdir: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
+    disk_buffer = DiskBuffer(workdir / "spool", journal=workdir / "memory", batch=0.05, **settings)
     app = configure_app(f"http://localhost:{port}", PLANT_YAML, disk_buffer=disk_buffer)
     return app.bridge, app.telemetry
 
 
 @pytest.fixture
-def left(workdir: Path) -> None:
-    """Three readings, three log events and three spans of a process that is no more."""
-    bridge, telemetry = begin(workdir, free_port())
+def orphaned_store(workdir: Path) -> None:
+    """Leave three readings, log events and spans in the store of an exited process."""
+    bridge, telemetry = start_exporter(workdir, free_port())
     emit_numbered(telemetry, 1, 2, 3)
     bridge.shutdown(WAIT_TIMEOUT_S)
 
 
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 def test_show_lists_data_of_an_exited_process(run_cli: RunCli) -> None:
-    result = run_cli("buffer", "kept", "--journal", "memory")
+    result = run_cli("buffer", "spool", "--journal", "memory")
 
     rows = [line.split("\t") for line in result.stdout.splitlines()]
     assert sorted(row[1:3] + row[5:] for row in rows) == [
         [signal, "3", "left by a process"] for signal in sorted(SIGNALS)
     ]
-    assert "heliograph buffer send kept" in result.stderr
+    assert "heliograph buffer send spool" in result.stderr
 
 
 @pytest.mark.medium
 def test_show_lists_data_of_a_running_process(run_cli: RunCli, workdir: Path) -> None:
     port = free_port()
-    bridge, telemetry = begin(workdir, port)
+    bridge, telemetry = start_exporter(workdir, port)
     with bridge:
         emit_numbered(telemetry, 1)
         bridge.flush(WAIT_TIMEOUT_S)
-        result = run_cli("buffer", "show", "kept", "--journal", "memory", "--json")
+        result = run_cli("buffer", "show", "spool", "--journal", "memory", "--json")
         (store,) = json.loads(result.stdout)["stores"]
         assert store["living"]
         assert store["waiting"]["metrics"]["state"] == "waiting for the collector"
@@ -82,17 +82,17 @@ def test_show_lists_data_of_a_running_process(run_cli: RunCli, workdir: Path) ->
         with serve_otlp_http(port):
             assert bridge.flush(WAIT_TIMEOUT_S)
             assert (
-                run_cli("buffer", "kept", "--journal", "memory").stderr == "the buffer is empty\n"
+                run_cli("buffer", "spool", "--journal", "memory").stderr == "the buffer is empty\n"
             )
 
 
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 def test_send_rejects_an_invalid_environment_variable(
     run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "no-value")
 
-    result = run_cli("buffer", "send", "kept", unreachable_endpoint(), "--journal", "memory")
+    result = run_cli("buffer", "send", "spool", unreachable_endpoint(), "--journal", "memory")
 
     assert result.exit_code == ExitCode.USAGE
     assert "OTEL_EXPORTER_OTLP_HEADERS" in result.stderr
@@ -100,15 +100,15 @@ def test_send_rejects_an_invalid_environment_variable(
 
 @pytest.mark.medium
 def test_send_skips_stores_in_use(run_cli: RunCli, workdir: Path) -> None:
-    bridge, telemetry = begin(workdir, free_port())
+    bridge, telemetry = start_exporter(workdir, free_port())
     with bridge, serve_otlp_http() as receiver:
         emit_numbered(telemetry, 1)
         bridge.flush(WAIT_TIMEOUT_S)
         url = receiver.endpoint()
-        result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
+        result = run_cli("buffer", "send", "spool", url, "--journal", "memory")
     assert result.stdout == "0 items sent, 0 left\n"
     assert "a running process also uses this directory" in result.stderr
-    assert sorted(each.name for each in (workdir / "kept").iterdir()) == ["1"]
+    assert sorted(path.name for path in (workdir / "spool").iterdir()) == ["1"]
 
 
 @pytest.mark.medium
@@ -117,45 +117,45 @@ def test_show_estimates_the_drain_time(
 ) -> None:
     monkeypatch.setattr("heliograph.cli.buffer._SAMPLE_INTERVAL_S", 0.5)
     port = free_port()
-    bridge, telemetry = begin(workdir, port, rate=10)
+    bridge, telemetry = start_exporter(workdir, port, rate=10)
     with bridge:
         for number in range(60):
             emit_numbered(telemetry, number)
             bridge.flush(WAIT_TIMEOUT_S)
         with serve_otlp_http(port) as receiver:
             receiver.wait_until(lambda: len(accepted_numbers(receiver, "metrics")) > 1)
-            result = run_cli("buffer", "kept", "--journal", "memory")
+            result = run_cli("buffer", "spool", "--journal", "memory")
 
-    (line,) = [each for each in result.stdout.splitlines() if "metrics" in each]
+    (line,) = [row for row in result.stdout.splitlines() if "metrics" in row]
     assert re.search(r"empty in \d+ s, at \d+ items/s$", line)
 
 
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 def test_export_writes_csv(run_cli: RunCli) -> None:
     tables: dict[str, list[dict[str, str]]] = {}
     for signal in SIGNALS:
-        result = run_cli("buffer", "export", "kept", "--journal", "memory", "--signal", signal)
+        result = run_cli("buffer", "export", "spool", "--journal", "memory", "--signal", signal)
         tables[signal] = list(csv.DictReader(io.StringIO(result.stdout)))
 
-    assert sorted((each["value"], each["plant.tank"]) for each in tables["metrics"]) == [
+    assert sorted((row["value"], row["plant.tank"]) for row in tables["metrics"]) == [
         ("0.1", "tank 1"),
         ("0.2", "tank 0"),
         ("0.3", "tank 1"),
     ]
-    first = min(tables["metrics"], key=lambda each: each["time"])
+    first = min(tables["metrics"], key=lambda row: row["time"])
     assert (first["time"], first["metric"]) == ("2025-12-17T19:33:20.000000001Z", "plant.level")
-    assert [(each["event"], each["severity"]) for each in tables["logs"]] == [
+    assert [(row["event"], row["severity"]) for row in tables["logs"]] == [
         ("plant.alarm", "INFO")
     ] * 3
-    assert [(each["span"], each["status"]) for each in tables["traces"]] == [
+    assert [(row["span"], row["status"]) for row in tables["traces"]] == [
         ("plant.fill", "unset")
     ] * 3
 
 
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 def test_export_writes_otlp_json(run_cli: RunCli) -> None:
     result = run_cli(
-        "buffer", "export", "kept", "--journal", "memory", "--signal", "traces", "--json"
+        "buffer", "export", "spool", "--journal", "memory", "--signal", "traces", "--json"
     )
 
     (line,) = result.stdout.splitlines()
@@ -169,23 +169,23 @@ def test_export_writes_otlp_json(run_cli: RunCli) -> None:
     assert all(len(bytes.fromhex(span["spanId"])) == 8 for span in spans)
     for span in spans:
         del span["traceId"], span["spanId"]
-    found: Any = json_format.ParseDict(
+    request: Any = json_format.ParseDict(
         {"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}, REQUEST_TYPES["traces"]()
     )
-    assert len(found.resource_spans[0].scope_spans[0].spans) == 3
+    assert len(request.resource_spans[0].scope_spans[0].spans) == 3
 
 
 @pytest.mark.medium
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 def test_send_delivers_data_of_an_exited_process(run_cli: RunCli) -> None:
-    refused = run_cli("buffer", "send", "kept", unreachable_endpoint(), "--journal", "memory")
+    refused = run_cli("buffer", "send", "spool", unreachable_endpoint(), "--journal", "memory")
     assert refused.exit_code == ExitCode.UNREACHABLE
     assert refused.stdout == "0 items sent, 9 left\n"
     assert "connection refused" in refused.stderr
 
     with serve_otlp_http() as receiver:
         url = receiver.endpoint()
-        arguments = ["kept", url, "--journal", "memory", "--header", "x-token=abc", "--json"]
+        arguments = ["spool", url, "--journal", "memory", "--header", "x-token=abc", "--json"]
         result = run_cli("buffer", "send", *arguments)
 
     assert result.exit_code == 0
@@ -194,82 +194,84 @@ def test_send_delivers_data_of_an_exited_process(run_cli: RunCli) -> None:
     assert document["left"] == dict.fromkeys(SIGNALS, 0)
     for signal in SIGNALS:
         assert sorted(accepted_numbers(receiver, signal)) == [1, 2, 3]
-    assert {each.headers["x-token"] for each in receiver.received} == {"abc"}
+    assert {request.headers["x-token"] for request in receiver.received} == {"abc"}
 
 
 @pytest.mark.medium
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 @pytest.mark.parametrize(
-    "replies",
+    "responses",
     [[Response(), Response(503), Response(503)], [Response(429, headers={"Retry-After": "3"})] * 3],
-    ids=["refuses some", "names a time"],
+    ids=["503", "Retry-After"],
 )
-def test_a_busy_collector_gets_all_of_it(replies: list[Response], run_cli: RunCli) -> None:
+def test_send_retries_while_the_collector_throttles(
+    responses: list[Response], run_cli: RunCli
+) -> None:
     receiver = ScriptedCollector()
-    receiver.enqueue(*replies)
+    receiver.enqueue(*responses)
     with serve_otlp_http(receiver=receiver):
         url = receiver.endpoint()
-        result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
+        result = run_cli("buffer", "send", "spool", url, "--journal", "memory")
     assert (result.exit_code, result.stdout) == (0, "9 items sent, 0 left\n")
     # On a busy machine, the store has a signal's items in two batches, which are two requests.
-    assert [each.response for each in receiver.received[: len(replies)]] == replies
+    assert [request.response for request in receiver.received[: len(responses)]] == responses
     for signal in SIGNALS:
         assert sorted(accepted_numbers(receiver, signal)) == [1, 2, 3]
 
 
 @pytest.mark.medium
-@pytest.mark.usefixtures("left")
-def test_send_does_not_join_the_service_of_its_container(
+@pytest.mark.usefixtures("orphaned_store")
+def test_send_ignores_the_export_settings_of_a_service(
     run_cli: RunCli, workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HELIOGRAPH_AUTO_INSTRUMENT", "true")
     monkeypatch.setenv("HELIOGRAPH_MULTIPROCESS_DIR", str(workdir / "workers"))
     with exporting("none", PLANT_YAML) as app:
         emit_numbered(app.telemetry, 1)
-    # Under their former names too, even if the values conflict.
+    # The former variable names are ignored too, even if their values conflict.
     monkeypatch.setenv("HELIOGRAPH_EVERYTHING", "TRUE")
     monkeypatch.setenv("HELIOGRAPH_WORKERS", str(workdir / "workers"))
     monkeypatch.setenv("HELIOGRAPH_DISK_BUFFER", str(workdir / "new"))
     monkeypatch.setenv("HELIOGRAPH_KEEP", str(workdir / "old"))
     with serve_otlp_http() as receiver:
         url = receiver.endpoint()
-        result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
+        result = run_cli("buffer", "send", "spool", url, "--journal", "memory")
     assert (result.stdout, result.stderr) == ("9 items sent, 0 left\n", "")
 
 
 @pytest.mark.medium
-@pytest.mark.usefixtures("left")
-def test_a_wrong_token_deletes_nothing(run_cli: RunCli) -> None:
+@pytest.mark.usefixtures("orphaned_store")
+def test_send_keeps_the_data_if_authentication_fails(run_cli: RunCli) -> None:
     receiver = ScriptedCollector()
     receiver.enqueue(*[Response(401)] * 9)
     with serve_otlp_http(receiver=receiver):
         url = receiver.endpoint()
-        result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
+        result = run_cli("buffer", "send", "spool", url, "--journal", "memory")
     assert result.stdout == "0 items sent, 9 left\n"
     assert "HTTP status 401" in result.stderr
 
 
-def test_errors_are_reported(
+def test_invalid_arguments_and_settings_are_reported(
     run_cli: RunCli, workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert "does not exist" in run_cli("buffer", "nowhere").stderr
-    (workdir / "kept").mkdir()
-    result = run_cli("buffer", "send", "kept", "--header", "abc")
+    (workdir / "spool").mkdir()
+    result = run_cli("buffer", "send", "spool", "--header", "abc")
     assert "expected NAME=VALUE" in result.stderr
-    result = run_cli("buffer", "send", "kept", "localhost:4318")
+    result = run_cli("buffer", "send", "spool", "localhost:4318")
     assert result.exit_code == 2
     assert "use a URL such as http://collector:4318" in result.stderr
     monkeypatch.setenv("OTEL_SDK_DISABLED", "true")
-    result = run_cli("buffer", "send", "kept", "none")
+    result = run_cli("buffer", "send", "spool", "none")
     assert "OTEL_SDK_DISABLED is true, so nothing is sent; unset it" in result.stderr
 
 
 def segment_file(workdir: Path, signal: str) -> Path:
-    return max((workdir / "kept").glob(f"*/{signal}-*.otlp"), key=lambda path: path.stat().st_size)
+    return max((workdir / "spool").glob(f"*/{signal}-*.otlp"), key=lambda path: path.stat().st_size)
 
 
 @pytest.mark.medium
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 @pytest.mark.parametrize("options", [[], ["--json"]], ids=["text", "json"])
 @pytest.mark.parametrize("command", ["show", "export", "send"])
 def test_file_of_a_later_release_is_an_error(
@@ -281,14 +283,14 @@ def test_file_of_a_later_release_is_an_error(
 
     with serve_otlp_http() as receiver:
         endpoint = [receiver.endpoint()] if command == "send" else []
-        result = run_cli("buffer", command, "kept", *endpoint, "--journal", "memory", *options)
+        result = run_cli("buffer", command, "spool", *endpoint, "--journal", "memory", *options)
 
     assert result.exit_code == ExitCode.UNREACHABLE
     assert "can't be read: its version is 99" in result.stderr
 
 
 @pytest.mark.thorough
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 @pytest.mark.parametrize(
     ("command", "pattern"),
     [
@@ -298,7 +300,7 @@ def test_file_of_a_later_release_is_an_error(
     ],
 )
 def test_missing_permission_is_an_error(workdir: Path, command: str, pattern: str) -> None:
-    modes = {path: path.stat().st_mode for path in (workdir / "kept").glob(pattern)}
+    modes = {path: path.stat().st_mode for path in (workdir / "spool").glob(pattern)}
     assert modes
     # Root ignores file permissions unless it loses these capabilities.
     drop_capabilities = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"]
@@ -309,7 +311,7 @@ def test_missing_permission_is_an_error(workdir: Path, command: str, pattern: st
     with serve_otlp_http() as receiver:
         endpoint = [receiver.endpoint()] if command == "send" else []
         result = run_process(
-            *heliograph, "buffer", command, "kept", *endpoint, "--journal", "memory", cwd=workdir
+            *heliograph, "buffer", command, "spool", *endpoint, "--journal", "memory", cwd=workdir
         )
 
     for path, mode in modes.items():
@@ -319,20 +321,20 @@ def test_missing_permission_is_an_error(workdir: Path, command: str, pattern: st
     assert "empty" not in result.stderr
 
 
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 def test_export_reports_corrupt_records(run_cli: RunCli, workdir: Path) -> None:
     path = segment_file(workdir, "traces")
     content = path.read_bytes()
     path.write_bytes(content[:-10] + b"x" * 10)
 
-    result = run_cli("buffer", "export", "kept", "--journal", "memory", "--signal", "traces")
+    result = run_cli("buffer", "export", "spool", "--journal", "memory", "--signal", "traces")
 
     assert result.exit_code == ExitCode.UNREACHABLE
     assert "corrupt" in result.stderr
 
 
 @pytest.mark.medium
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 def test_send_fails_if_the_collector_rejects_items(run_cli: RunCli) -> None:
     # The responses of all three signals have the same encoding.
     response = ExportTraceServiceResponse(partial_success={"rejected_spans": 1})
@@ -340,7 +342,7 @@ def test_send_fails_if_the_collector_rejects_items(run_cli: RunCli) -> None:
     receiver.enqueue(Response(body=response.SerializeToString()))
 
     with serve_otlp_http(receiver=receiver):
-        result = run_cli("buffer", "send", "kept", receiver.endpoint(), "--journal", "memory")
+        result = run_cli("buffer", "send", "spool", receiver.endpoint(), "--journal", "memory")
 
     assert result.exit_code == ExitCode.UNREACHABLE
     assert "dropped: rejected" in result.stderr
@@ -348,12 +350,12 @@ def test_send_fails_if_the_collector_rejects_items(run_cli: RunCli) -> None:
 
 def test_export_prefixes_an_attribute_named_like_a_column(run_cli: RunCli, workdir: Path) -> None:
     catalog = PLANT_YAML.replace("brief: Tank", "brief: Tank, attribute: status")
-    disk_buffer = DiskBuffer(workdir / "kept", journal=workdir / "memory")
+    disk_buffer = DiskBuffer(workdir / "spool", journal=workdir / "memory")
     app = configure_app(unreachable_endpoint(), catalog, disk_buffer=disk_buffer)
     emit_numbered(app.telemetry, 7)
     app.bridge.shutdown(WAIT_TIMEOUT_S)
 
-    result = run_cli("buffer", "export", "kept", "--journal", "memory", "--signal", "traces")
+    result = run_cli("buffer", "export", "spool", "--journal", "memory", "--signal", "traces")
 
     (row,) = csv.DictReader(io.StringIO(result.stdout))
     assert (row["status"], row["attribute.status"]) == ("unset", "7")
@@ -379,12 +381,12 @@ def test_directory_without_a_store_is_not_called_an_empty_buffer(run_cli, workdi
     assert "the buffer is empty" not in result.stderr
 
 
-@pytest.mark.usefixtures("left")
+@pytest.mark.usefixtures("orphaned_store")
 @pytest.mark.parametrize("command", ["show", "export", "send"])
 def test_subdirectory_of_a_buffer_is_a_usage_error(run_cli, command):
     endpoint = [unreachable_endpoint()] if command == "send" else []
 
-    result = run_cli("buffer", command, "kept/1", *endpoint)
+    result = run_cli("buffer", command, "spool/1", *endpoint)
 
     assert result.exit_code == ExitCode.USAGE
     assert "parent directory" in result.stderr

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Files that a command writes at its end have their folder from its beginning on."""
+"""`NewFile` creates an output file's directory before the command runs."""
 
 from __future__ import annotations
 
@@ -13,21 +13,23 @@ from heliograph.cli.new_files import NewFile
 
 @click.command()
 @click.option("--report", type=NewFile(path_type=Path))
-def work(report: Path) -> None:
+def write_report(report: Path) -> None:
     report.write_text("done")
 
 
-def test_the_folder_is_made_before_the_work_begins(tmp_path: Path) -> None:
-    ended = CliRunner().invoke(work, ["--report", str(tmp_path / "build" / "ci" / "report.xml")])
+def test_parent_directory_is_created_before_the_command_runs(tmp_path: Path) -> None:
+    result = CliRunner().invoke(
+        write_report, ["--report", str(tmp_path / "build" / "ci" / "report.xml")]
+    )
 
-    assert ended.exit_code == 0, ended.output
+    assert result.exit_code == 0, result.output
     assert (tmp_path / "build" / "ci" / "report.xml").read_text() == "done"
 
 
-def test_a_folder_that_cannot_be_made_is_refused_before_the_work_begins(tmp_path: Path) -> None:
+def test_uncreatable_parent_directory_is_a_usage_error(tmp_path: Path) -> None:
     (tmp_path / "build").write_text("a file")
 
-    ended = CliRunner().invoke(work, ["--report", str(tmp_path / "build" / "report.xml")])
+    result = CliRunner().invoke(write_report, ["--report", str(tmp_path / "build" / "report.xml")])
 
-    assert ended.exit_code == 2
-    assert "cannot create the directory" in ended.output
+    assert result.exit_code == 2
+    assert "cannot create the directory" in result.output

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph collect --catalog ... -- COMMAND` with real programs."""
+"""`heliograph collect --catalog ... -- COMMAND` with real processes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ with otel.configure(service_name="web", catalogs="shop.yaml"):
         heliograph.execute("shop.order.placed", {"lines": 3}, {"order": "A-1", "customer": "Ada"})
 """
 
-# Starts at once, for tests of how a run ends. Its arguments are attributes that are too many.
+# This script starts quickly. It sends one span, with its arguments as additional attributes.
 SENDER = """
 import json, os, sys, urllib.request
 
@@ -61,7 +61,7 @@ def collect(directory: Path, *arguments: str, **variables: str) -> subprocess.Co
 
 
 @pytest.mark.thorough
-def test_a_right_program_passes_and_covers_its_catalog(shop: Path) -> None:
+def test_conforming_application_passes_with_full_coverage(shop: Path) -> None:
     command = [sys.executable, "program.py"]
     run = collect(
         shop,
@@ -79,7 +79,7 @@ def test_a_right_program_passes_and_covers_its_catalog(shop: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_events_without_a_catalog_stay_out_of_the_verdict(shop: Path) -> None:
+def test_undeclared_heliograph_events_are_not_findings(shop: Path) -> None:
     more = """
 with otel.configure(service_name="web"):
     heliograph.execute("mail.sent", {"count": 1})
@@ -96,22 +96,22 @@ with otel.configure(service_name="web"):
 def test_heliograph_over_grpc_with_gzip_has_no_finding(shop: Path) -> None:
     variables = {"OTEL_EXPORTER_OTLP_PROTOCOL": "grpc", "OTEL_EXPORTER_OTLP_COMPRESSION": "gzip"}
 
-    found = verdict(shop, sys.executable, "program.py", **variables)
+    report = validate(shop, sys.executable, "program.py", **variables)
 
-    assert (found["result"], found["findings"], found["spans"]) == ("passed", [], 1)
+    assert (report["result"], report["findings"], report["spans"]) == ("passed", [], 1)
 
 
 @pytest.mark.slow
-def test_a_run_of_pytest_without_mistakes_has_no_finding(shop: Path) -> None:
+def test_conforming_pytest_run_has_no_findings(shop: Path) -> None:
     (shop / "test_program.py").write_text("def test_it():\n    import program\n", "utf-8")
 
-    found = verdict(shop, sys.executable, "-m", "pytest", "-p", "no:cacheprovider")
+    report = validate(shop, sys.executable, "-m", "pytest", "-p", "no:cacheprovider")
 
-    assert (found["result"], found["findings"], found["spans"]) == ("passed", [], 1)
+    assert (report["result"], report["findings"], report["spans"]) == ("passed", [], 1)
 
 
 @pytest.mark.thorough
-def test_a_failed_command_fails_the_run(shop: Path) -> None:
+def test_failed_command_fails_the_run(shop: Path) -> None:
     (shop / "failing.py").write_text(
         "import sender\nsender.send()\nprint('said')\nraise SystemExit(3)\n", encoding="utf-8"
     )
@@ -119,16 +119,16 @@ def test_a_failed_command_fails_the_run(shop: Path) -> None:
 
     run = collect(shop, "--catalog", "shop.yaml", "--json", "--", *command)
 
-    listening, verdict = map(json.loads, run.stdout.splitlines())
+    listening, report = map(json.loads, run.stdout.splitlines())
     assert listening["kind"] == "listening"
-    assert verdict["result"] == "failed"
-    assert verdict["trouble"] == [f"`{sys.executable} failing.py` exited with status 3"]
+    assert report["result"] == "failed"
+    assert report["trouble"] == [f"`{sys.executable} failing.py` exited with status 3"]
     assert "said" in run.stderr
     assert run.returncode == ExitCode.FINDINGS
 
 
 @pytest.mark.medium
-def test_an_empty_run_is_no_success(shop: Path) -> None:
+def test_run_without_telemetry_does_not_pass(shop: Path) -> None:
     run = collect(shop, "--catalog", "shop.yaml", "--coverage", "--", sys.executable, "-c", "")
 
     assert "Nothing arrived" in run.stdout
@@ -150,35 +150,35 @@ MISTAKES = {
 }
 
 
-def verdict(directory: Path, *command: str, **variables: str) -> dict[str, object]:
+def validate(directory: Path, *command: str, **variables: str) -> dict[str, object]:
     run = collect(
         directory, "--catalog", "shop.yaml", "--strict", "--json", "--", *command, **variables
     )
-    found: dict[str, object] = json.loads(run.stdout.splitlines()[-1])
-    assert run.returncode == {"passed": 0, "failed": 1, "nothing": 6}[str(found["result"])]
-    return found
+    report: dict[str, object] = json.loads(run.stdout.splitlines()[-1])
+    assert run.returncode == {"passed": 0, "failed": 1, "nothing": 6}[str(report["result"])]
+    return report
 
 
 def check_mistakes(directory: Path, *command: str, **variables: str) -> None:
-    """A right program has no finding, and each mistake of a wrong one is found once."""
-    right = verdict(directory, *command, **variables)
-    wrong = verdict(directory, *command, *MISTAKES, **variables)
-    misnamed = verdict(directory, *command, "span", **variables)
+    """Assert that a conforming run has no findings, and that each mistake is reported once."""
+    conforming = validate(directory, *command, **variables)
+    violating = validate(directory, *command, *MISTAKES, **variables)
+    misnamed = validate(directory, *command, "span", **variables)
 
-    assert (right["result"], right["findings"], right["spans"]) == ("passed", [], 3)
-    assert faults(wrong) == Counter(MISTAKES.values())
-    assert faults(misnamed) == {("missing_span", "shop.chekout", None): 1}
+    assert (conforming["result"], conforming["findings"], conforming["spans"]) == ("passed", [], 3)
+    assert count_findings(violating) == Counter(MISTAKES.values())
+    assert count_findings(misnamed) == {("missing_span", "shop.chekout", None): 1}
 
 
-def faults(found: dict[str, object]) -> Counter[object]:
-    findings = found["findings"]
+def count_findings(report: dict[str, object]) -> Counter[object]:
+    findings = report["findings"]
     assert isinstance(findings, list)
-    assert {each["count"] for each in findings} <= {1, 3}
-    return Counter((each["id"], each["name"], each["attribute"]) for each in findings)
+    assert {finding["count"] for finding in findings} <= {1, 3}
+    return Counter((finding["id"], finding["name"], finding["attribute"]) for finding in findings)
 
 
 @pytest.mark.thorough
-def test_the_python_sdk_is_judged(shop: Path) -> None:
+def test_python_sdk_violations_are_reported(shop: Path) -> None:
     check_mistakes(shop, sys.executable, str(PROGRAMS / "sdk_shop.py"))
 
 
@@ -191,14 +191,16 @@ def test_the_python_sdk_is_judged(shop: Path) -> None:
     ],
     ids=["grpc", "json-gzip"],
 )
-def test_the_node_sdk_is_judged(shop: Path, node_modules: Path, variables: dict[str, str]) -> None:
+def test_node_sdk_violations_are_reported(
+    shop: Path, node_modules: Path, variables: dict[str, str]
+) -> None:
     check_mistakes(
         shop, "node", str(PROGRAMS / "sdk_shop.js"), NODE_PATH=str(node_modules), **variables
     )
 
 
 @pytest.mark.slow
-def test_the_example_of_a_node_program_passes(shop: Path, node_modules: Path) -> None:
+def test_node_example_passes(shop: Path, node_modules: Path) -> None:
     for name in ("orders.js", "package.json"):
         shutil.copy(EXAMPLES / "ci" / name, shop)
     options = ("--catalog", str(EXAMPLES / "shop" / "shop.yaml"), "--strict")
@@ -211,7 +213,7 @@ def test_the_example_of_a_node_program_passes(shop: Path, node_modules: Path) ->
 
 # -- How a run ends --------------------------------------------------------------------------------
 
-LATER = """
+SENDS_AFTER_PARENT_EXITS = """
 import subprocess, sys
 if sys.argv[1:] == ["later"]:
     while sys.stdin.read(1):
@@ -226,12 +228,12 @@ else:
 
 @pytest.mark.thorough
 def test_descendants_of_the_command_are_awaited(shop: Path) -> None:
-    """The child sends when its parent has ended."""
-    (shop / "later.py").write_text(LATER, encoding="utf-8")
+    """The child sends its span after its parent has exited."""
+    (shop / "later.py").write_text(SENDS_AFTER_PARENT_EXITS, encoding="utf-8")
 
-    found = verdict(shop, sys.executable, "later.py")
+    report = validate(shop, sys.executable, "later.py")
 
-    assert (found["result"], found["spans"]) == ("passed", 1)
+    assert (report["result"], report["spans"]) == ("passed", 1)
 
 
 SLEEPER = """
@@ -257,11 +259,11 @@ sys.exit(main())
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("everyone", [True, False])
-def test_an_interrupt_ends_the_command_and_is_reported(shop: Path, everyone: bool) -> None:
+@pytest.mark.parametrize("whole_group", [True, False])
+def test_interrupt_stops_the_command_and_is_reported(shop: Path, whole_group: bool) -> None:
     (shop / "sleeper.py").write_text(SLEEPER, encoding="utf-8")
     arguments = ("--catalog", "shop.yaml", "--", sys.executable, "sleeper.py")
-    cli = ("-m", "heliograph") if everyone else ("-c", CLI_WITH_SHORT_FORWARD_DELAY)
+    cli = ("-m", "heliograph") if whole_group else ("-c", CLI_WITH_SHORT_FORWARD_DELAY)
     with subprocess.Popen(
         [sys.executable, *cli, "collect", *arguments],
         stdout=subprocess.PIPE,
@@ -272,7 +274,7 @@ def test_an_interrupt_ends_the_command_and_is_reported(shop: Path, everyone: boo
     ) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
-        (os.killpg if everyone else os.kill)(process.pid, signal.SIGINT)
+        (os.killpg if whole_group else os.kill)(process.pid, signal.SIGINT)
         report, _ = process.communicate(timeout=WAIT_TIMEOUT_S)
 
     assert "sleeper.py` was interrupted" in report
@@ -281,7 +283,7 @@ def test_an_interrupt_ends_the_command_and_is_reported(shop: Path, everyone: boo
 
 
 @pytest.mark.medium
-def test_a_command_that_takes_too_long_is_ended(shop: Path) -> None:
+def test_command_is_terminated_after_the_duration(shop: Path) -> None:
     run = collect(
         shop,
         *("--catalog", "shop.yaml", "--duration", "0.5"),
@@ -304,7 +306,7 @@ def test_known_findings_do_not_fail(shop: Path) -> None:
 
     known = "missing_attribute span shop.checkout shop.coupon"
     assert (shop / "known.txt").read_text("utf-8").splitlines()[1:] == [known]
-    assert [each.returncode for each in (first, second, worse, better)] == [1, 0, 1, 0]
+    assert [run.returncode for run in (first, second, worse, better)] == [1, 0, 1, 0]
     assert "Wrote known.txt" in first.stderr
     assert "0 findings and 1 known" in second.stdout
     assert "shop.voucher" in worse.stdout
@@ -326,7 +328,7 @@ def test_failed_command_creates_no_baseline(shop: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_reports_of_exceptions_have_to_come_if_they_are_named(shop: Path) -> None:
+def test_coverage_requires_exception_events_selected_by_only(shop: Path) -> None:
     options = ("--catalog", "shop.yaml", "--coverage", "--only", "**", "--only", "**.exception")
 
     run = collect(shop, *options, "--", sys.executable, "sender.py")
@@ -335,7 +337,7 @@ def test_reports_of_exceptions_have_to_come_if_they_are_named(shop: Path) -> Non
 
 
 @pytest.mark.thorough
-def test_a_refused_request_fails_a_strict_run(shop: Path) -> None:
+def test_refused_request_fails_only_a_strict_run(shop: Path) -> None:
     program = """
 import sender, urllib.error
 sender.send()
@@ -348,13 +350,13 @@ except urllib.error.HTTPError as error:
     command = ("--", sys.executable, "odd.py")
 
     strict = collect(shop, "--catalog", "shop.yaml", "--strict", *command)
-    usual = collect(shop, "--catalog", "shop.yaml", *command)
+    lenient = collect(shop, "--catalog", "shop.yaml", *command)
 
     assert (
         "1 request was refused, so data is missing; the last one: POST /v1/wrong (404"
         in strict.stdout
     )
-    assert (strict.returncode, usual.returncode) == (ExitCode.FINDINGS, ExitCode.OK)
+    assert (strict.returncode, lenient.returncode) == (ExitCode.FINDINGS, ExitCode.OK)
 
 
 @pytest.mark.thorough
@@ -368,7 +370,7 @@ except urllib.error.HTTPError as error:
         (("--catalog", "shop.yaml", "--only", "shp.**"), 2, "did you mean 'shop'?"),
     ],
 )
-def test_wrong_use_has_one_clear_error(
+def test_invalid_arguments_are_reported(
     shop: Path, arguments: tuple[str, ...], code: int, message: str
 ) -> None:
     run = collect(shop, *arguments)
@@ -378,7 +380,7 @@ def test_wrong_use_has_one_clear_error(
 
 
 @pytest.mark.thorough
-def test_without_a_command_it_judges_what_others_send(shop: Path) -> None:
+def test_other_senders_are_validated_without_a_command(shop: Path) -> None:
     arguments = ("--catalog", "shop.yaml", "--http", "127.0.0.1:0", "--grpc", "off", "--json")
     with subprocess.Popen(
         [sys.executable, "-m", "heliograph", "collect", *arguments],
@@ -399,7 +401,7 @@ def test_without_a_command_it_judges_what_others_send(shop: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_without_a_catalog_a_command_is_shown(shop: Path) -> None:
+def test_telemetry_is_printed_without_a_catalog(shop: Path) -> None:
     run = collect(shop, "--", sys.executable, "program.py")
 
     assert "shop.checkout" in run.stdout

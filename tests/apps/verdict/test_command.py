@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The environment of a command."""
+"""The environment and terminal of the command that `collect` runs."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ import pytest
 from heliograph.apps.collect import Address
 from heliograph.apps.verdict.command import environment, suppressing_variables
 
-HERE = Address("127.0.0.1", 4000)
+RECEIVER_ADDRESS = Address("127.0.0.1", 4000)
 
 
-def test_only_the_receiver_gets_the_data() -> None:
-    given = {
+def test_environment_directs_all_exporters_to_the_receiver() -> None:
+    base_env = {
         "PATH": "/bin",
         "OTEL_EXPORTER_OTLP_ENDPOINT": "https://collector.example",
         "OTEL_EXPORTER_OTLP_HEADERS": "authorization=secret",
@@ -27,7 +27,7 @@ def test_only_the_receiver_gets_the_data() -> None:
         "no_proxy": "shop.example",
     }
 
-    assert environment(given, HERE, grpc=False) == {
+    assert environment(base_env, RECEIVER_ADDRESS, grpc=False) == {
         "PATH": "/bin",
         "OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4000",
         "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf",
@@ -41,30 +41,30 @@ def test_only_the_receiver_gets_the_data() -> None:
 
 
 def test_wildcard_address_is_reached_via_loopback() -> None:
-    made = environment({}, Address("::", 4000), grpc=True)
+    variables = environment({}, Address("::", 4000), grpc=True)
 
-    assert made["OTEL_EXPORTER_OTLP_ENDPOINT"] == "http://[::1]:4000"
-    assert made["OTEL_EXPORTER_OTLP_PROTOCOL"] == "grpc"
+    assert variables["OTEL_EXPORTER_OTLP_ENDPOINT"] == "http://[::1]:4000"
+    assert variables["OTEL_EXPORTER_OTLP_PROTOCOL"] == "grpc"
 
 
-def test_variables_that_hide_telemetry_are_found() -> None:
-    hidden = {
+def test_variables_that_suppress_telemetry_are_detected() -> None:
+    suppressing = {
         "OTEL_SDK_DISABLED": "True",
         "OTEL_TRACES_SAMPLER": "parentbased_always_off",
         "OTEL_LOGS_EXPORTER": "none",
     }
-    others = {
+    harmless = {
         "OTEL_TRACES_EXPORTER": "console,otlp",
         "OTEL_METRICS_EXPORTER": "otlp",
     }
 
-    assert suppressing_variables({**hidden, **others}) == [
-        f"{name}={value}" for name, value in hidden.items()
+    assert suppressing_variables({**suppressing, **harmless}) == [
+        f"{name}={value}" for name, value in suppressing.items()
     ]
     assert suppressing_variables({"OTEL_SDK_DISABLED": "false"}) == []
 
 
-ASKED = """
+FOREGROUND_SCRIPT = """
 import fcntl, termios
 from heliograph.apps.verdict.command import _in_foreground
 before = _in_foreground()
@@ -73,25 +73,25 @@ print(before, _in_foreground())
 """
 
 
-def test_a_terminal_is_known_though_the_input_is_a_file() -> None:
-    ours, theirs = pty.openpty()
+def test_foreground_is_detected_with_redirected_stdin() -> None:
+    controller, terminal = pty.openpty()
     subprocess.run(
-        [sys.executable, "-c", ASKED],
+        [sys.executable, "-c", FOREGROUND_SCRIPT],
         stdin=subprocess.DEVNULL,
-        stdout=theirs,
+        stdout=terminal,
         start_new_session=True,
         check=True,
     )
 
-    assert os.read(ours, 100).split() == [b"False", b"True"]
-    os.close(ours)
-    os.close(theirs)
+    assert os.read(controller, 100).split() == [b"False", b"True"]
+    os.close(controller)
+    os.close(terminal)
 
 
 @pytest.mark.parametrize(
     ("hosts", "expected"), [("shop.example", "shop.example,127.0.0.1"), ("*", "*")]
 )
 def test_proxy_exceptions_are_preserved(hosts, expected):
-    variables = environment({"NO_PROXY": hosts}, HERE, grpc=False)
+    variables = environment({"NO_PROXY": hosts}, RECEIVER_ADDRESS, grpc=False)
 
     assert variables["no_proxy"] == variables["NO_PROXY"] == expected

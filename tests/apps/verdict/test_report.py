@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The report for people, for programs and for CI services."""
+"""The validation report as text, JSON and JUnit XML."""
 
 from __future__ import annotations
 
@@ -27,26 +27,28 @@ from tests.support.otlp_samples import TRACE_ID
 
 
 def outcome(*batches: Batch, **options: Any) -> Outcome:
-    judge = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]))
+    validator = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]))
     for batch in batches:
-        judge.add(batch)
-    return conclude(judge, **options)
+        validator.add(batch)
+    return conclude(validator, **options)
 
 
-def text(made: Outcome) -> str:
-    return "\n".join("".join(part for part, _ in line) for line in lines(made))
+def text(concluded: Outcome) -> str:
+    return "\n".join("".join(part for part, _ in line) for line in lines(concluded))
 
 
-WRONG = span_batch(
+INVALID_SPAN = span_batch(
     "shop.checkout", ORDER_ATTRIBUTES | {"ordr.id": 1, "shop.coupon": 1, "shop.customer": "Ada"}
 )
 
 
-def test_a_report_says_what_where_and_the_fix() -> None:
-    made = outcome(WRONG, WRONG, log_batch("shop.order.made", PLACED_ATTRIBUTES), coverage=True)
+def test_report_has_problem_location_and_fix() -> None:
+    concluded = outcome(
+        INVALID_SPAN, INVALID_SPAN, log_batch("shop.order.made", PLACED_ATTRIBUTES), coverage=True
+    )
 
     assert (
-        text(made)
+        text(concluded)
         == f"""\
 shop.order.made  1 log event of web, first trace {TRACE_ID}, shop.yaml:15
   ! is deprecated; use `shop.order.placed`
@@ -69,7 +71,7 @@ def test_warnings_fail_only_a_strict_run() -> None:
 
 
 @pytest.mark.parametrize(
-    ("batches", "words"),
+    ("batches", "summary"),
     [
         ((), "Nothing arrived; does the application initialize OpenTelemetry"),
         (
@@ -82,47 +84,51 @@ def test_warnings_fail_only_a_strict_run() -> None:
         ),
     ],
 )
-def test_a_run_with_nothing_to_judge_is_no_success(batches: tuple[Batch, ...], words: str) -> None:
-    made = outcome(*batches, strict=True, coverage=True)
+def test_run_without_covered_telemetry_does_not_pass(
+    batches: tuple[Batch, ...], summary: str
+) -> None:
+    concluded = outcome(*batches, strict=True, coverage=True)
 
-    assert made.result == "nothing"
-    assert text(made).startswith(words)
+    assert concluded.result == "nothing"
+    assert text(concluded).startswith(summary)
 
 
-def test_reports_of_exceptions_are_asked_for_only_on_demand() -> None:
-    right = (
+def test_coverage_requires_exception_events_only_on_request() -> None:
+    valid_batches = (
         span_batch("shop.checkout", ORDER_ATTRIBUTES),
         counter_batch("shop.orders", {}),
         log_batch("shop.order.placed", PLACED_ATTRIBUTES),
     )
 
-    assert outcome(*right, coverage=True).result == "passed"
-    asked = outcome(*right, coverage=True, exceptions=True)
-    assert [each.name for each in asked.findings] == ["shop.checkout.exception"]
+    assert outcome(*valid_batches, coverage=True).result == "passed"
+    with_exceptions = outcome(*valid_batches, coverage=True, exceptions=True)
+    assert [finding.name for finding in with_exceptions.findings] == ["shop.checkout.exception"]
 
 
-def test_a_report_stays_below_1_mb() -> None:
-    """It does not grow any more after 500 findings."""
-    judge = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]))
+def test_report_stays_below_1_mb() -> None:
+    """The report is limited to 500 findings."""
+    validator = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]))
     letters = str.maketrans("0123456789", "klmnopqrst")
     for number in range(1000):
         name = str(number).translate(letters) * 100
-        (made,) = span_batch("shop.checkout", ORDER_ATTRIBUTES | {name: 1}).spans
+        (first,) = span_batch("shop.checkout", ORDER_ATTRIBUTES | {name: 1}).spans
         (other,) = span_batch(name).spans
-        judge.add(Batch(spans=(made, other)))
+        validator.add(Batch(spans=(first, other)))
 
-    made = conclude(judge, coverage=True)
+    concluded = conclude(validator, coverage=True)
 
-    assert made.omitted_count == 1500
-    assert len(json.dumps(outcome_to_json(made))) < 1_000_000
-    assert len(junit(made)) < 1_000_000
-    assert len(text(made)) < 1_000_000
+    assert concluded.omitted_count == 1500
+    assert len(json.dumps(outcome_to_json(concluded))) < 1_000_000
+    assert len(junit(concluded)) < 1_000_000
+    assert len(text(concluded)) < 1_000_000
 
 
 def test_junit_has_a_case_for_each_signal() -> None:
-    made = outcome(WRONG, span_batch("a\x00b"), run_errors=["`npm test` exited with status 1"])
+    concluded = outcome(
+        INVALID_SPAN, span_batch("a\x00b"), run_errors=["`npm test` exited with status 1"]
+    )
 
-    suite = ElementTree.fromstring(junit(made))[0]
+    suite = ElementTree.fromstring(junit(concluded))[0]
 
     cases = {case.get("name"): case for case in suite}
     assert list(cases) == ["shop.checkout", "shop.order.placed", "shop.orders", "a\ufffdb", "run"]

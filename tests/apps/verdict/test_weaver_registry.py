@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Registries of Weaver are read as catalogs."""
+"""Validation against OpenTelemetry Weaver registries."""
 
 from __future__ import annotations
 
@@ -95,51 +95,63 @@ groups:
 """
 
 
-def judged(path: Path, *batches: Batch) -> Validator:
+def validate(path: Path, *batches: Batch) -> Validator:
     assert is_registry(str(path))
-    judge = Validator(read_registry(str(path)))
+    validator = Validator(read_registry(str(path)))
     for batch in batches:
-        judge.add(batch)
-    return judge
+        validator.add(batch)
+    return validator
 
 
-def rules(judge: Validator) -> list[tuple[str, str]]:
-    return [(each.rule, each.detail) for each in judge.findings.all()]
+def rules(validator: Validator) -> list[tuple[str, str]]:
+    return [(finding.rule, finding.detail) for finding in validator.findings.all()]
 
 
 def test_generated_registry_matches_its_catalog(tmp_path: Path) -> None:
     document = load_text(SHOP_CATALOG, "shop.yaml")
     for name, text in weaver.render(document).items():
         (tmp_path / name).write_text(text, encoding="utf-8")
-    own = of_documents([document])
+    from_catalog = of_documents([document])
 
-    read = read_registry(str(tmp_path))
+    from_registry = read_registry(str(tmp_path))
 
     for signal in ("span", "metric", "event"):
-        assert read.of(signal).keys() == own.of(signal).keys()
-        for name, each in read.of(signal).items():
-            other = own.of(signal)[name]
-            assert each.attributes == other.attributes, name
-            assert (each.unit, each.instrument, each.is_integer, each.limit, each.kind) == (
-                *(other.unit, other.instrument, other.is_integer, other.limit, other.kind),
+        assert from_registry.of(signal).keys() == from_catalog.of(signal).keys()
+        for name, actual in from_registry.of(signal).items():
+            expected = from_catalog.of(signal)[name]
+            assert actual.attributes == expected.attributes, name
+            assert (
+                actual.unit,
+                actual.instrument,
+                actual.is_integer,
+                actual.limit,
+                actual.kind,
+            ) == (
+                *(
+                    expected.unit,
+                    expected.instrument,
+                    expected.is_integer,
+                    expected.limit,
+                    expected.kind,
+                ),
             )
-    right = (
+    valid_batches = (
         span_batch("shop.checkout", ORDER_ATTRIBUTES),
         counter_batch("shop.orders", {}),
         log_batch("shop.order.placed", PLACED_ATTRIBUTES),
     )
-    assert rules(judged(tmp_path, *right)) == []
+    assert rules(validate(tmp_path, *valid_batches)) == []
 
 
-def test_a_span_whose_name_is_prose_is_known_by_its_attributes(tmp_path: Path) -> None:
+def test_span_without_a_literal_name_is_matched_by_its_attributes(tmp_path: Path) -> None:
     file = tmp_path / "bakery.yaml"
     file.write_text(DEFINITION, encoding="utf-8")
     loaf = {"bakery.loaf": "rye"}
 
-    judge = judged(
+    validator = validate(
         file,
         span_batch("rye in 3", loaf | {"bakery.note.taste": ["sour"]}, kind="internal"),
-        # Enumerations of OpenTelemetry may grow, and refinements add attributes.
+        # OpenTelemetry enums are open, and refinements add attributes.
         span_batch(
             "rye in 4", loaf | {"bakery.size": "huge", "thing.elsewhere": 1}, kind="internal"
         ),
@@ -151,9 +163,9 @@ def test_a_span_whose_name_is_prose_is_known_by_its_attributes(tmp_path: Path) -
         span_batch("bakery.bakin", {}),
     )
 
-    assert judge.expected.spans["bakery.baking"].count == 4
-    assert judge.unidentified == 1
-    assert sorted(rules(judge)) == [
+    assert validator.expected.spans["bakery.baking"].count == 4
+    assert validator.unidentified == 1
+    assert sorted(rules(validator)) == [
         ("missing_span", ""),
         ("sensitive", "bakery.note.password"),
         ("type_mismatch", "bakery.note.taste"),
@@ -161,70 +173,70 @@ def test_a_span_whose_name_is_prose_is_known_by_its_attributes(tmp_path: Path) -
     ]
 
 
-def test_the_older_format_is_read(tmp_path: Path) -> None:
+def test_groups_format_is_supported(tmp_path: Path) -> None:
     file = tmp_path / "bakery.yaml"
     file.write_text(GROUPS, encoding="utf-8")
 
-    judge = judged(
+    validator = validate(
         file,
         span_batch("rye", {"bakery.loaf": "rye", "bakery.oven": "left"}, kind="internal"),
         counter_batch("bakery.loaves", {"bakery.oven": 3}, unit="{loaf}"),
         log_batch("bakery.burnt", {}),
     )
 
-    assert [each.count for each in judge.expected] == [1, 1, 1]
-    assert rules(judge) == [("type_mismatch", "bakery.oven")]
+    assert [signal.count for signal in validator.expected] == [1, 1, 1]
+    assert rules(validator) == [("type_mismatch", "bakery.oven")]
 
 
-def test_a_registry_adds_to_a_catalog(tmp_path: Path) -> None:
+def test_registry_is_merged_with_a_catalog(tmp_path: Path) -> None:
     file = tmp_path / "bakery.yaml"
     file.write_text(GROUPS, encoding="utf-8")
-    both = of_documents([load_text(SHOP_CATALOG, "shop.yaml")])
+    expectations = of_documents([load_text(SHOP_CATALOG, "shop.yaml")])
 
-    both.add(read_registry(str(file)))
+    expectations.add(read_registry(str(file)))
 
-    assert {"shop.checkout", "bakery.baking"} <= both.spans.keys()
-    assert {"shop.orders", "bakery.loaves"} == both.metrics.keys()
+    assert {"shop.checkout", "bakery.baking"} <= expectations.spans.keys()
+    assert {"shop.orders", "bakery.loaves"} == expectations.metrics.keys()
 
 
-def test_undeclared_spans_are_reported_beside_a_registry(tmp_path: Path) -> None:
+def test_undeclared_spans_are_reported_with_a_catalog_and_a_registry(tmp_path: Path) -> None:
     file = tmp_path / "bakery.yaml"
     file.write_text(DEFINITION, encoding="utf-8")
-    both = of_documents([load_text(SHOP_CATALOG, "shop.yaml")])
-    both.add(read_registry(str(file)))
-    judge = Validator(both)
+    expectations = of_documents([load_text(SHOP_CATALOG, "shop.yaml")])
+    expectations.add(read_registry(str(file)))
+    validator = Validator(expectations)
     loaf = {"bakery.loaf": "rye"}
 
-    judge.add(span_batch("rye in 3", loaf, kind="internal"))  # one of the registry's
-    judge.add(span_batch("shop.refund", loaf, kind="internal"))  # the shop's catalog lacks it
-    judge.add(span_batch("stocktaking", {}))
+    validator.add(span_batch("rye in 3", loaf, kind="internal"))  # declared in the registry
+    validator.add(span_batch("shop.refund", loaf, kind="internal"))  # in the catalog's namespace
+    validator.add(span_batch("stocktaking", {}))
 
-    found = [(each.rule, each.name) for each in judge.findings.all()]
-    assert found == [("missing_span", "shop.refund"), ("missing_span", "stocktaking")]
+    findings = [(finding.rule, finding.name) for finding in validator.findings.all()]
+    assert findings == [("missing_span", "shop.refund"), ("missing_span", "stocktaking")]
 
 
-def test_names_that_are_made_of_fields_survive_the_registry(tmp_path: Path) -> None:
+def test_generated_registry_preserves_span_name_templates(tmp_path: Path) -> None:
     text = SHOP_CATALOG.replace(
         "kind: server\n", 'kind: server\n    span_name: "check out {method}"\n'
     )
     for name, written in weaver.render(load_text(text, "shop.yaml")).items():
         (tmp_path / name).write_text(written, encoding="utf-8")
 
-    judge = judged(
+    validator = validate(
         tmp_path, span_batch("check out card", {}), span_batch("shop.refund", ORDER_ATTRIBUTES)
     )
 
-    assert rules(judge) == [
+    assert rules(validator) == [
         ("required_attribute_not_present", "shop.order.id"),
         ("missing_span", ""),
     ]
 
 
-def test_a_packaged_registry_is_read(tmp_path: Path) -> None:
+def test_packaged_registry_is_supported(tmp_path: Path) -> None:
     (tmp_path / "manifest.yaml").write_text("file_format: manifest/2.0\n", encoding="utf-8")
     (tmp_path / "resolved.yaml").write_text(RESOLVED, encoding="utf-8")
 
-    judge = judged(
+    validator = validate(
         tmp_path,
         counter_batch("bakery.loaves", {"bakery.loaf": "rye"}, unit="{loaf}"),
         counter_batch(
@@ -233,7 +245,7 @@ def test_a_packaged_registry_is_read(tmp_path: Path) -> None:
         counter_batch("bakery.loaves", {}, unit="kg", origin=build_source("third")),
     )
 
-    assert sorted(rules(judge)) == [
+    assert sorted(rules(validator)) == [
         ("required_attribute_not_present", "bakery.loaf"),
         ("type_mismatch", "bakery.loaf"),
         ("unit_mismatch", ""),
@@ -255,7 +267,9 @@ def test_a_packaged_registry_is_read(tmp_path: Path) -> None:
         ("file_format: [\n", ""),
     ],
 )
-def test_a_faulty_registry_has_one_clear_error(tmp_path: Path, text: str, problem: str) -> None:
+def test_invalid_registry_error_names_the_file_and_problem(
+    tmp_path: Path, text: str, problem: str
+) -> None:
     (tmp_path / "metrics.yaml").write_text(text, encoding="utf-8")
 
     with pytest.raises(CatalogError) as raised:
@@ -265,7 +279,7 @@ def test_a_faulty_registry_has_one_clear_error(tmp_path: Path, text: str, proble
     assert str(tmp_path) in str(raised.value)
 
 
-def test_a_catalog_is_no_registry(tmp_path: Path) -> None:
+def test_catalog_is_not_mistaken_for_a_registry(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").write_text(SHOP_CATALOG, encoding="utf-8")
 
     assert not is_registry(str(tmp_path / "shop.yaml"))
@@ -304,7 +318,7 @@ def test_key_of_a_template_attribute_may_contain_dots(tmp_path):
     (tmp_path / "bakery.yaml").write_text(DEFINITION)
     attributes = {"bakery.loaf": "rye", "bakery.note.example.org/taste": ["sour"]}
 
-    assert rules(judged(tmp_path, span_batch("rye", attributes, kind="internal"))) == []
+    assert rules(validate(tmp_path, span_batch("rye", attributes, kind="internal"))) == []
 
 
 def test_older_format_supports_prefixes_and_deprecation_notes(tmp_path):
@@ -316,7 +330,7 @@ groups:
     attributes: [{id: oven, type: int, deprecated: There is only one.}]
 """)
 
-    validator = judged(tmp_path, log_batch("bakery.burnt", {"bakery.oven": 1}))
+    validator = validate(tmp_path, log_batch("bakery.burnt", {"bakery.oven": 1}))
 
     assert rules(validator) == [("deprecated", "bakery.oven")]
 

@@ -14,7 +14,7 @@ CallJson = Callable[..., Any]
 
 @pytest.fixture
 def edit(workdir: Path) -> Callable[..., Path]:
-    """Writes shop.yaml under another name, with pairs of words replaced."""
+    """Return a function that copies shop.yaml to another name, with replacements."""
 
     def write(name: str, *pairs: tuple[str, str]) -> Path:
         text = (workdir / "shop.yaml").read_text("utf-8")
@@ -32,14 +32,14 @@ Edit = Callable[..., Path]
 
 
 class TestCheck:
-    def test_a_sound_catalog(self, run_cli: RunCli) -> None:
+    def test_valid_catalog_has_no_problems(self, run_cli: RunCli) -> None:
         result = run_cli("catalog", "check", "shop.yaml")
 
         assert result.exit_code == 0
         assert result.stdout == ""
         assert result.stderr == "1 catalog: no problems found\n"
 
-    def test_five_faults_are_told_at_once_each_with_its_place_and_mend(
+    def test_all_errors_are_reported_with_their_locations(
         self, run_cli: RunCli, edit: Edit
     ) -> None:
         edit(
@@ -60,7 +60,7 @@ class TestCheck:
         assert lines[1].startswith("bad.yaml:6:11: error: unknown type 'strng'")
         assert result.stderr == "1 catalog: 5 errors\n"
 
-    def test_two_versions_side_by_side_are_a_fault(self, run_cli: RunCli, edit: Edit) -> None:
+    def test_two_versions_of_a_catalog_conflict(self, run_cli: RunCli, edit: Edit) -> None:
         edit("shop-1.1.yaml", ("version: 1.0.0", "version: 1.1.0"))
 
         result = run_cli("catalog", "check", "shop.yaml", "shop-1.1.yaml")
@@ -102,14 +102,14 @@ class TestCheck:
 
         assert run_cli("catalog", "check", "odd.yaml", *options).exit_code == code
 
-    def test_an_unknown_rule_is_wrong_usage(self, run_cli: RunCli) -> None:
+    def test_unknown_rule_is_a_usage_error(self, run_cli: RunCli) -> None:
         result = run_cli("catalog", "check", "shop.yaml", "--ignore", "metric-toatl")
 
         assert result.exit_code == 2
         assert "did you mean 'metric-total'" in result.stderr
 
     @pytest.mark.thorough
-    def test_several_catalogs(self, run_cli: RunCli, edit: Edit) -> None:
+    def test_summary_counts_the_problems_of_all_catalogs(self, run_cli: RunCli, edit: Edit) -> None:
         edit("bad.yaml", ("type: string", "type: strng"))
         edit("odd.yaml", ("shop.order.id", "server.rack"))
 
@@ -118,13 +118,13 @@ class TestCheck:
         assert result.exit_code == 3
         assert result.stderr == "3 catalogs: 1 error, 1 warning\n"
 
-    def test_installed_catalogs_go_by_name(self, run_cli: RunCli) -> None:
+    def test_installed_catalogs_are_checked_by_name(self, run_cli: RunCli) -> None:
         assert run_cli("catalog", "check", "heliograph", "partisan", "--strict").exit_code == 0
 
-    def test_a_missing_file_is_no_fault_of_a_catalog(self, run_cli: RunCli) -> None:
+    def test_missing_file_is_an_io_error(self, run_cli: RunCli) -> None:
         assert run_cli("catalog", "check", "nowhere.yaml").exit_code == 4
 
-    def test_a_folder_is_no_fault_of_a_catalog(self, run_cli: RunCli, workdir: Path) -> None:
+    def test_directory_is_an_io_error(self, run_cli: RunCli, workdir: Path) -> None:
         (workdir / "dir.yaml").mkdir()
 
         result = run_cli("catalog", "check", "dir.yaml")
@@ -132,7 +132,7 @@ class TestCheck:
         assert result.exit_code == 4
         assert result.stderr == "heliograph: Is a directory: dir.yaml\n"
 
-    def test_an_unreadable_file_is_no_fault_of_a_catalog(
+    def test_unreadable_file_is_an_io_error(
         self, run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr("os.access", lambda *_: False)
@@ -142,14 +142,14 @@ class TestCheck:
         assert result.exit_code == 4
         assert result.stderr == "heliograph: Permission denied: shop.yaml\n"
 
-    def test_without_a_catalog_there_must_be_a_project(self, run_cli: RunCli) -> None:
+    def test_catalog_is_required_outside_a_project(self, run_cli: RunCli) -> None:
         result = run_cli("catalog", "check")
 
         assert result.exit_code == 2
         assert "specify a catalog to check" in result.stderr
 
     @pytest.mark.thorough
-    def test_the_projects_catalogs_and_exceptions_are_the_default(
+    def test_project_catalogs_and_ignore_setting_are_the_default(
         self, run_cli: RunCli, edit: Edit, workdir: Path
     ) -> None:
         edit("odd.yaml", ("shop.order.id", "server.rack"))
@@ -163,7 +163,7 @@ class TestCheck:
         assert result.exit_code == 0
         assert result.stderr == "1 catalog: no problems found\n"
 
-    def test_a_projects_catalogs_must_not_contradict_each_other(
+    def test_conflicting_project_catalogs_are_an_error(
         self, run_cli: RunCli, edit: Edit, workdir: Path
     ) -> None:
         edit("other.yaml")
@@ -175,14 +175,16 @@ class TestCheck:
         assert run_cli("catalog", "check").exit_code == 3
         assert run_cli("catalog", "check", "shop.yaml", "other.yaml").exit_code == 3
 
-    def test_json(self, run_cli_json: CallJson, edit: Edit) -> None:
+    def test_json_output_has_catalogs_errors_and_findings(
+        self, run_cli_json: CallJson, edit: Edit
+    ) -> None:
         edit("bad.yaml", ("type: string", "type: strng"))
         edit("odd.yaml", ("shop.order.id", "Bad.Name"))
 
         document = run_cli_json("catalog", "check", "bad.yaml", "odd.yaml", code=3)
 
         assert document["command"] == "catalog check"
-        assert [each["name"] for each in document["catalogs"]] == ["shop"]
+        assert [catalog["name"] for catalog in document["catalogs"]] == ["shop"]
         [fault] = document["faults"]
         assert (fault["file"], fault["line"], fault["column"]) == ("bad.yaml", 6, 11)
         assert fault["message"].startswith("unknown type 'strng'")
@@ -199,17 +201,17 @@ class TestCheck:
             "column": 3,
         }
 
-    def test_json_of_a_fault_that_lies_in_no_file(self, run_cli_json: CallJson) -> None:
+    def test_error_without_a_file_has_a_null_location_in_json(self, run_cli_json: CallJson) -> None:
         [fault] = run_cli_json("catalog", "check", "uninstalled", code=3)["faults"]
 
         assert (fault["file"], fault["line"], fault["column"]) == (None, None, None)
 
-    def test_a_fault_that_lies_in_no_file(self, run_cli: RunCli) -> None:
+    def test_error_without_a_file_is_printed_without_a_location(self, run_cli: RunCli) -> None:
         result = run_cli("catalog", "check", "uninstalled")
 
         assert result.stdout.startswith("error: no catalog 'uninstalled' is installed; ")
 
-    def test_for_people_levels_are_coloured(
+    def test_levels_are_colored_in_a_terminal(
         self, run_cli: RunCli, edit: Edit, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setenv("FORCE_COLOR", "1")
@@ -228,7 +230,7 @@ class TestDiff:
 
     @pytest.mark.thorough
     @pytest.mark.parametrize(
-        ("change", "version", "options", "code", "verdict"),
+        ("change", "version", "options", "code", "summary"),
         [
             (
                 ("metadata: [order]", "metadata: []"),
@@ -279,7 +281,7 @@ class TestDiff:
             ),
         ],
     )
-    def test_the_verdict(
+    def test_summary_and_exit_code_reflect_impact_and_version(
         self,
         run_cli: RunCli,
         edit: Edit,
@@ -287,14 +289,14 @@ class TestDiff:
         version: str,
         options: list[str],
         code: int,
-        verdict: str,
+        summary: str,
     ) -> None:
         edit("new.yaml", change, ("version: 1.0.0", f"version: {version}"))
 
         result = run_cli("catalog", "diff", "shop.yaml", "new.yaml", *options)
 
         assert result.exit_code == code
-        assert result.stderr == verdict
+        assert result.stderr == summary
 
     @pytest.mark.parametrize(("version", "code"), [("2.0.0", 0), ("1.1.0", 1), ("1.0.0", 1)])
     def test_allow_versioned_breaks_requires_a_major_version(
@@ -322,7 +324,9 @@ class TestDiff:
         assert additive == "additive: events.shop.x: added"
         assert patch == "patch: brief: reworded"
 
-    def test_json(self, run_cli_json: CallJson, edit: Edit) -> None:
+    def test_json_output_has_the_impact_versions_and_changes(
+        self, run_cli_json: CallJson, edit: Edit
+    ) -> None:
         edit("new.yaml", ("brief: A shop", "brief: Shop"))
 
         assert run_cli_json("catalog", "diff", "shop.yaml", "new.yaml") == {
@@ -336,7 +340,7 @@ class TestDiff:
             "changes": [{"impact": "patch", "path": "brief", "reason": "reworded"}],
         }
 
-    def test_a_faulty_catalog_cannot_be_compared(self, run_cli: RunCli, edit: Edit) -> None:
+    def test_invalid_catalog_is_an_error(self, run_cli: RunCli, edit: Edit) -> None:
         edit("bad.yaml", ("type: string", "type: strng"))
 
         result = run_cli("catalog", "diff", "shop.yaml", "bad.yaml")
@@ -370,7 +374,7 @@ class TestScan:
         assert result.stderr == "1 file: 1 error\n"
 
     @pytest.mark.medium
-    def test_events_that_nothing_executes_are_warned_of(self, run_cli: RunCli) -> None:
+    def test_event_that_is_never_emitted_is_a_warning(self, run_cli: RunCli) -> None:
         result = run_cli("catalog", "scan", "src", "--catalog", "shop.yaml")
 
         assert result.exit_code == 0
@@ -389,7 +393,7 @@ class TestScan:
         assert "modboss" not in result.stdout
 
     @pytest.mark.thorough
-    def test_the_projects_catalogs_are_at_hand(self, run_cli: RunCli, workdir: Path) -> None:
+    def test_project_catalogs_are_used_by_default(self, run_cli: RunCli, workdir: Path) -> None:
         (workdir / "pyproject.toml").write_text(
             '[[tool.heliograph.catalogs]]\ncatalog = "shop.yaml"\n'
         )
@@ -397,7 +401,7 @@ class TestScan:
         assert run_cli("catalog", "scan", "src").exit_code == 0
         assert run_cli("catalog", "scan", "src", "--catalog", "shop.yaml").exit_code == 0
 
-    def test_json(self, run_cli_json: CallJson) -> None:
+    def test_json_output_has_files_executions_and_findings(self, run_cli_json: CallJson) -> None:
         document = run_cli_json("catalog", "scan", "src", "--catalog", "shop.yaml")
 
         assert document["files"] == ["src/shop.py"]
@@ -413,10 +417,10 @@ class TestScan:
                 "column": 1,
             }
         ]
-        assert [each["rule"] for each in document["findings"]] == ["unexecuted-event"]
+        assert [finding["rule"] for finding in document["findings"]] == ["unexecuted-event"]
 
     @pytest.mark.medium
-    def test_exceptions_of_the_command_line_and_of_the_project(
+    def test_rules_are_ignored_by_option_or_project_setting(
         self, run_cli: RunCli, workdir: Path
     ) -> None:
         assert run_cli("catalog", "scan", "src", "--ignore", "unknown-event").exit_code == 0
@@ -429,10 +433,10 @@ class TestScan:
         assert run_cli("catalog", "scan", "src").exit_code == 0
         assert run_cli("catalog", "check", "shop.yaml").exit_code == 0
 
-    def test_a_missing_folder(self, run_cli: RunCli) -> None:
+    def test_missing_directory_is_an_io_error(self, run_cli: RunCli) -> None:
         assert run_cli("catalog", "scan", "nowhere").exit_code == 4
 
-    def test_a_source_is_needed(self, run_cli: RunCli) -> None:
+    def test_source_is_required(self, run_cli: RunCli) -> None:
         assert run_cli("catalog", "scan").exit_code == 2
 
     @pytest.mark.thorough

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph catalog draft`, in processes of its own: it writes when the process ends."""
+"""`heliograph catalog draft`, in subprocesses, because it writes the drafts at exit."""
 
 from __future__ import annotations
 
@@ -43,21 +43,21 @@ DRAFT = ("-m", "heliograph", "catalog", "draft")
 
 
 @pytest.mark.thorough
-def test_the_program_exports_with_its_draft_what_it_could_not_export_before(run, tmp_path):
-    made = run(*DRAFT, "first.py", "--all")
+def test_application_exports_its_events_with_the_draft(run, tmp_path):
+    drafted = run(*DRAFT, "first.py", "--all")
 
-    assert (made.returncode, made.stderr.splitlines()[0]) == (0, "Wrote shop.yaml mail.yaml")
+    assert (drafted.returncode, drafted.stderr.splitlines()[0]) == (0, "Wrote shop.yaml mail.yaml")
     with FakeCollector() as collector:
-        alone = run("first.py", "--all", OTEL_EXPORTER_OTLP_ENDPOINT=collector.http)
+        direct = run("first.py", "--all", OTEL_EXPORTER_OTLP_ENDPOINT=collector.http)
         span, log = collector.span("shop.checkout"), collector.log("shop.order.placed")
-    assert made.stdout == alone.stdout
+    assert drafted.stdout == direct.stdout
     assert span.attributes == {"shop.order_id": "A-17", "shop.lines": 3}
     assert log.attributes == {"shop.order_id": "A-17", "shop.count": 1}
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(
-    ("end", "code", "said"),
+    ("end", "code", "stderr"),
     [
         ("sys.exit()", 0, ""),
         ("sys.exit(7)", 7, ""),
@@ -65,29 +65,29 @@ def test_the_program_exports_with_its_draft_what_it_could_not_export_before(run,
         ("open('missing')", 1, "FileNotFoundError: [Errno 2] No such file or directory: 'missing'"),
     ],
 )
-def test_the_program_ends_as_it_does_alone(run, tmp_path, end, code, said):
+def test_exit_code_and_stderr_match_a_direct_run(run, tmp_path, end, code, stderr):
     (tmp_path / "ends.py").write_text(
         f"import heliograph, sys\nheliograph.execute('a.b', {{}})\n{end}"
     )
 
-    made, alone = run(*DRAFT, "ends.py"), run("ends.py")
+    drafted, direct = run(*DRAFT, "ends.py"), run("ends.py")
 
-    assert made.returncode == alone.returncode == code
-    assert said in alone.stderr
-    assert made.stderr.startswith(f"{alone.stderr}Wrote a.yaml\n")
+    assert drafted.returncode == direct.returncode == code
+    assert stderr in direct.stderr
+    assert drafted.stderr.startswith(f"{direct.stderr}Wrote a.yaml\n")
 
 
 @pytest.mark.thorough
-def test_modules_and_json(run, tmp_path):
-    made = run(*DRAFT, "--json", "--output", "drafts", "-m", "first", "-x")
+def test_module_is_run_and_paths_are_printed_as_json(run, tmp_path):
+    drafted = run(*DRAFT, "--json", "--output", "drafts", "-m", "first", "-x")
 
-    first, _, document = made.stdout.partition("\n")
+    first, _, document = drafted.stdout.partition("\n")
     assert first.startswith("['-x'] __main__ ")
     assert json.loads(document)["paths"] == ["drafts/shop.yaml", "drafts/mail.yaml"]
 
 
 @pytest.mark.thorough
-def test_no_file_is_overwritten_and_declared_events_are_left_out(run, tmp_path):
+def test_existing_files_and_declared_events_are_skipped(run, tmp_path):
     shop = "{catalog: shop, version: 1.0.0, brief: A, events: {shop.order.placed: {brief: B}}}"
     (tmp_path / "shop.yaml").write_text(shop)
     (tmp_path / "own.yaml").write_text(shop.replace("shop.order.placed", "mail.sent"))
@@ -103,20 +103,20 @@ def test_no_file_is_overwritten_and_declared_events_are_left_out(run, tmp_path):
 
 
 @pytest.mark.thorough
-def test_the_program_may_be_a_strict_run_of_pytest(run, tmp_path):
+def test_pytest_runs_without_warnings(run, tmp_path):
     (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error\n")
     (tmp_path / "test_shop.py").write_text(
         "import heliograph\ndef test(telemetry_events):\n    heliograph.execute('shop.a', {})"
     )
 
-    made = run(*DRAFT, "-m", "pytest", "-q", "test_shop.py")
+    drafted = run(*DRAFT, "-m", "pytest", "-q", "test_shop.py")
 
-    assert "1 passed" in made.stdout
-    assert made.stderr.startswith("Wrote shop.yaml\n")
+    assert "1 passed" in drafted.stdout
+    assert drafted.stderr.startswith("Wrote shop.yaml\n")
 
 
 @pytest.mark.medium
-def test_a_server_that_is_terminated_leaves_its_draft(run, tmp_path):
+def test_draft_is_written_on_sigterm(run, tmp_path):
     (tmp_path / "server.py").write_text(
         "import heliograph, os, signal\n"
         "heliograph.execute('mail.sent', {'count': 1})\n"
@@ -129,29 +129,29 @@ def test_a_server_that_is_terminated_leaves_its_draft(run, tmp_path):
 
 
 @pytest.mark.medium
-def test_events_that_no_catalog_can_declare_are_named(run, tmp_path):
+def test_invalid_event_names_are_reported(run, tmp_path):
     (tmp_path / "odd.py").write_text(
         "import heliograph\n"
         "for name in ('mail.Sent', 'mail.user.17', 'mail.sent', 'mail.Sent'):\n"
         "    heliograph.execute(name, {'count': 1})\n"
     )
 
-    said = run(*DRAFT, "odd.py").stderr
+    stderr = run(*DRAFT, "odd.py").stderr
 
-    assert "Wrote mail.yaml" in said
-    assert "Skipped: mail.Sent, mail.user.17. Each segment of an event name must" in said
+    assert "Wrote mail.yaml" in stderr
+    assert "Skipped: mail.Sent, mail.user.17. Each segment of an event name must" in stderr
 
 
 @pytest.mark.medium
-def test_a_program_without_events(run, tmp_path):
+def test_application_without_events_is_reported(run, tmp_path):
     (tmp_path / "nothing.py").write_text("")
 
     assert "emitted no undeclared events" in run(*DRAFT, "nothing.py").stderr
 
 
-@pytest.mark.parametrize(("program", "words"), [((), "specify a script"), (("first",), "use -m")])
-def test_a_program_that_is_not_there(run_cli, program, words):
+@pytest.mark.parametrize(("program", "message"), [((), "specify a script"), (("first",), "use -m")])
+def test_missing_program_is_a_usage_error(run_cli, program, message):
     result = run_cli("catalog", "draft", *program)
 
     assert result.exit_code == 2
-    assert words in result.stderr
+    assert message in result.stderr

@@ -11,7 +11,7 @@ import heliograph.catalog
 from tests.support.cli import RunCli
 
 
-def test_rows_in_a_pipe(run_cli: RunCli) -> None:
+def test_piped_output_is_tab_separated(run_cli: RunCli) -> None:
     result = run_cli("catalog", "list", "shop.yaml")
 
     assert result.stdout.splitlines() == [
@@ -24,7 +24,9 @@ def test_rows_in_a_pipe(run_cli: RunCli) -> None:
     assert result.stderr == ""
 
 
-def test_a_table_for_people(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_terminal_output_has_a_header_and_summary(
+    run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
     monkeypatch.setenv("COLUMNS", "120")
 
@@ -35,7 +37,7 @@ def test_a_table_for_people(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) ->
     assert result.stderr == "5 events in shop 1.0.0\n"
 
 
-def test_deprecated_events_say_so(run_cli: RunCli, workdir: Path) -> None:
+def test_deprecated_event_is_marked(run_cli: RunCli, workdir: Path) -> None:
     (workdir / "old.yaml").write_text(
         "{catalog: old, version: 1.0.0, brief: O,"
         " events: {old.x: {brief: Rare, deprecated: {note: Gone}}}}"
@@ -50,7 +52,7 @@ def test_every_installed_event_is_listed_by_its_full_name(run_cli_json: Callable
     names = [event["name"] for event in document["events"]]
     assert names == list(heliograph.catalog.load().events)
     assert {"modboss.read.stop", "partisan.socket.open", "telemetry.handler.failure"} <= {*names}
-    assert [each["name"] for each in document["catalogs"]] == [
+    assert [catalog["name"] for catalog in document["catalogs"]] == [
         "gateway",
         "heliograph",
         "hw",
@@ -59,7 +61,7 @@ def test_every_installed_event_is_listed_by_its_full_name(run_cli_json: Callable
     ]
 
 
-def test_json_of_an_event(run_cli_json: Callable[..., Any]) -> None:
+def test_json_output_has_all_event_properties(run_cli_json: Callable[..., Any]) -> None:
     document = run_cli_json("catalog", "list", "shop.yaml")
 
     events = {event["name"]: event for event in document["events"]}
@@ -129,7 +131,7 @@ def test_json_of_an_event(run_cli_json: Callable[..., Any]) -> None:
     ]
 
 
-def test_the_catalogs_of_the_project_are_at_hand(
+def test_project_catalogs_are_listed_by_default(
     run_cli_json: Callable[..., Any], workdir: Path
 ) -> None:
     (workdir / "pyproject.toml").write_text(
@@ -138,11 +140,11 @@ def test_the_catalogs_of_the_project_are_at_hand(
 
     document = run_cli_json("catalog", "list")
 
-    names = [each["name"] for each in document["catalogs"]]
+    names = [catalog["name"] for catalog in document["catalogs"]]
     assert names == ["shop", "gateway", "heliograph", "hw", "modboss", "partisan"]
 
 
-def test_the_projects_own_file_comes_before_an_installed_catalog_of_that_name(
+def test_project_catalog_overrides_an_installed_one(
     run_cli_json: Callable[..., Any], workdir: Path
 ) -> None:
     (workdir / "modboss.yaml").write_text("{catalog: modboss, version: 9.0.0, brief: Mine}")
@@ -152,12 +154,12 @@ def test_the_projects_own_file_comes_before_an_installed_catalog_of_that_name(
 
     document = run_cli_json("catalog", "list")
 
-    versions = {each["name"]: each["version"] for each in document["catalogs"]}
+    versions = {catalog["name"]: catalog["version"] for catalog in document["catalogs"]}
     assert versions["modboss"] == "9.0.0"
 
 
 @pytest.mark.parametrize(
-    ("arguments", "code", "words"),
+    ("arguments", "code", "message"),
     [
         (["nowhere.yaml"], 4, "No such file or directory: nowhere.yaml"),
         (["shpo"], 3, "no catalog 'shpo' is installed"),
@@ -165,12 +167,12 @@ def test_the_projects_own_file_comes_before_an_installed_catalog_of_that_name(
     ],
 )
 def test_missing_catalog_is_an_error(
-    run_cli: RunCli, workdir: Path, arguments: list[str], code: int, words: str
+    run_cli: RunCli, workdir: Path, arguments: list[str], code: int, message: str
 ) -> None:
     (workdir / "broken.yaml").write_text("[]")
 
     result = run_cli("catalog", "list", *arguments)
 
     assert result.exit_code == code
-    assert words in result.stderr
+    assert message in result.stderr
     assert result.stdout == ""

@@ -11,7 +11,7 @@ from heliograph.catalog.new.starter import render
 from tests.support.cli import RunCli
 
 
-def test_a_starter_catalog_is_written_and_checks_well(run_cli: RunCli, workdir: Path) -> None:
+def test_starter_catalog_passes_a_strict_check(run_cli: RunCli, workdir: Path) -> None:
     result = run_cli("catalog", "new", "store")
 
     assert (result.exit_code, result.stdout) == (0, "store.yaml\n")
@@ -26,7 +26,7 @@ def test_starter_is_written_to_the_output_directory(run_cli: RunCli, workdir: Pa
     assert (workdir / "catalogs" / "store.yaml").exists()
 
 
-def test_json(run_cli_json: Callable[..., Any]) -> None:
+def test_json_output_has_the_path(run_cli_json: Callable[..., Any]) -> None:
     assert run_cli_json("catalog", "new", "store") == {
         "version": 1,
         "command": "catalog new",
@@ -45,14 +45,14 @@ def test_existing_file_is_not_overwritten(run_cli: RunCli, workdir: Path) -> Non
 
 
 @pytest.mark.parametrize("name", ["Shop", "http", "modboss", "../shop"])
-def test_bad_names_are_wrong_usage(run_cli: RunCli, name: str) -> None:
+def test_invalid_name_is_a_usage_error(run_cli: RunCli, name: str) -> None:
     result = run_cli("catalog", "new", name)
 
     assert result.exit_code == 2
     assert "invalid catalog name" in result.stderr
 
 
-def test_a_folder_that_cannot_be_made(run_cli: RunCli) -> None:
+def test_uncreatable_directory_is_an_error(run_cli: RunCli) -> None:
     result = run_cli("catalog", "new", "store", "--output", "shop.yaml/x")
 
     assert result.exit_code == 4

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One command for all projects of a repository."""
+"""The catalog commands in a repository with several projects."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ SOURCE = 'import heliograph\nheliograph.execute("NAME.sent", {}, {"order": "A-17
 
 @pytest.fixture
 def repository(workdir: Path) -> Path:
-    """Two services that share a catalog of fields, as git has them."""
+    """A Git repository with two services that share a catalog of fields."""
     (workdir / "shop.yaml").unlink()
     (workdir / "common").mkdir()
     (workdir / "common" / "common.yaml").write_text(COMMON)
@@ -64,8 +64,8 @@ def repository(workdir: Path) -> Path:
 
 
 def git(workdir: Path, *arguments: str) -> None:
-    who = ("-c", "user.name=A", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false")
-    subprocess.run(["git", "-C", workdir, *who, *arguments], check=True)
+    identity = ("-c", "user.name=A", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false")
+    subprocess.run(["git", "-C", workdir, *identity, *arguments], check=True)
 
 
 def commit(workdir: Path) -> None:
@@ -96,11 +96,11 @@ def test_every_project_is_generated_checked_and_scanned(run_cli: RunCli, reposit
 def test_two_dashboards_of_one_catalog_do_not_collide(run_cli: RunCli, repository: Path) -> None:
     run_cli("catalog", "generate", "--below", ".")
 
-    found = [
+    dashboards = [
         json.loads((repository / name / "common.json").read_text()) for name in ("bills", "orders")
     ]
 
-    assert [(each["uid"], each["title"]) for each in found] == [
+    assert [(dashboard["uid"], dashboard["title"]) for dashboard in dashboards] == [
         ("heliograph-common-bills", "common of bills (heliograph)"),
         ("heliograph-common-orders", "common of orders (heliograph)"),
     ]
@@ -118,8 +118,10 @@ def test_two_projects_cannot_write_one_file(run_cli: RunCli, repository: Path) -
 def test_catalogs_of_different_projects_are_cross_checked(
     run_cli: RunCli, repository: Path
 ) -> None:
-    own = "fields: {order: {type: int, brief: Order, attribute: common.order, cardinality: high}}"
-    edit(repository / "bills" / "bills.yaml", "fields: {from: ../common/common.yaml}", own)
+    local_fields = (
+        "fields: {order: {type: int, brief: Order, attribute: common.order, cardinality: high}}"
+    )
+    edit(repository / "bills" / "bills.yaml", "fields: {from: ../common/common.yaml}", local_fields)
 
     result = run_cli("catalog", "check", "--below", ".")
 
@@ -127,10 +129,10 @@ def test_catalogs_of_different_projects_are_cross_checked(
     assert "attribute 'common.order' is of type " in result.stdout
 
 
-def test_a_catalog_that_contradicts_what_it_takes_is_an_error(
+def test_conflict_with_an_imported_catalog_is_an_error(
     run_cli: RunCli, repository: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Even if it is the only one that is checked."""
+    """The conflict is reported even if only the importing catalog is checked."""
     common = repository / "common" / "common.yaml"
     edit(common, "cardinality: high,", "cardinality: high, sensitivity: sensitive,")
     field = "buyer: {type: string, brief: Buyer, attribute: common.order, cardinality: high}"
@@ -144,7 +146,7 @@ def test_a_catalog_that_contradicts_what_it_takes_is_an_error(
     assert caplog.messages == []
 
 
-def test_an_exception_counts_for_its_own_project(run_cli: RunCli, repository: Path) -> None:
+def test_ignore_setting_applies_only_to_its_project(run_cli: RunCli, repository: Path) -> None:
     for name in ("bills", "orders"):
         edit(
             repository / name / f"{name}.yaml",
@@ -167,7 +169,7 @@ def test_every_project_is_compared_with_a_branch(
     assert (same.exit_code, same.stdout) == (0, "")
     assert same.stderr == "3 catalogs compared with HEAD\n"
 
-    # A catalog is added, another one is removed, and the fields of all change.
+    # A catalog is added, another one is removed, and a shared field changes.
     (repository / "orders" / "orders.yaml").unlink()
     edit(repository / "orders" / "pyproject.toml", "orders.yaml", "more.yaml")
     (repository / "orders" / "more.yaml").write_text(SERVICE.replace("NAME", "more"))
@@ -182,8 +184,8 @@ def test_every_project_is_compared_with_a_branch(
     assert "common: breaking: fields.order: type string is now int" in lines
     assert "more: additive: events.more.sent: added" in lines
     assert "orders: breaking: events.orders.sent: removed: its handlers are never called" in lines
-    found = run_cli_json("catalog", "diff", "--against", "HEAD", "--below", ".", code=1)
-    assert {each["catalog"]: each["impact"] for each in found["catalogs"]} == {
+    document = run_cli_json("catalog", "diff", "--against", "HEAD", "--below", ".", code=1)
+    assert {entry["catalog"]: entry["impact"] for entry in document["catalogs"]} == {
         "bills": "breaking",
         "common": "breaking",
         "more": "additive",
@@ -213,7 +215,7 @@ def changes(run_cli: RunCli, *arguments: str) -> list[str]:
     return result.stdout.splitlines()
 
 
-def test_a_project_that_is_gone_is_a_change(run_cli: RunCli, repository: Path) -> None:
+def test_removed_project_is_a_breaking_change(run_cli: RunCli, repository: Path) -> None:
     shutil.rmtree(repository / "orders")
 
     assert "orders: breaking: events.orders.sent: removed: its handlers are never called" in (
@@ -224,7 +226,7 @@ def test_a_project_that_is_gone_is_a_change(run_cli: RunCli, repository: Path) -
     )
 
 
-def test_a_project_that_moves_is_compared_with_itself(run_cli: RunCli, repository: Path) -> None:
+def test_moved_project_has_no_changes(run_cli: RunCli, repository: Path) -> None:
     (repository / "orders").rename(repository / "sales")
 
     assert changes(run_cli, "HEAD") == []
@@ -242,7 +244,7 @@ def test_commits_after_the_merge_base_are_ignored(run_cli: RunCli, repository: P
 
     assert (result.exit_code, result.stdout) == (0, "")
     assert "at the merge base" in result.stderr
-    # A commit is compared as it is.
+    # The merge base is only used for a branch, not for a commit.
     assert len(changes(run_cli, "theirs~0")) == 1
 
 
@@ -278,7 +280,7 @@ def test_fields_may_come_from_another_repository(
         assert "bills: breaking: fields.order: type string is now int" in changes(run_cli, "HEAD")
 
 
-def test_new_words_for_a_shared_field_are_a_change_of_its_own_catalog(
+def test_reworded_shared_field_is_reported_only_for_its_catalog(
     run_cli: RunCli, repository: Path
 ) -> None:
     edit(repository / "common" / "common.yaml", "brief: Order", "brief: Number of the order")
@@ -301,7 +303,7 @@ def test_new_words_for_a_shared_field_are_a_change_of_its_own_catalog(
         (["diff", "--against", "origin/nowhere", "--below", "."], "run `git fetch origin nowhere`"),
     ],
 )
-def test_wrong_use_has_one_clear_error(
+def test_invalid_arguments_are_usage_errors(
     arguments: list[str], problem: str, run_cli: RunCli, repository: Path
 ) -> None:
     result = run_cli("catalog", *arguments)
@@ -310,7 +312,7 @@ def test_wrong_use_has_one_clear_error(
     assert problem in " ".join(result.stderr.split())
 
 
-def test_a_new_catalog_is_compared_with_nothing(run_cli: RunCli, workdir: Path) -> None:
+def test_empty_file_stands_for_a_missing_catalog(run_cli: RunCli, workdir: Path) -> None:
     (workdir / "empty.yaml").write_text("")
 
     result = run_cli("catalog", "diff", "--strict", "empty.yaml", "shop.yaml")
@@ -321,7 +323,7 @@ def test_a_new_catalog_is_compared_with_nothing(run_cli: RunCli, workdir: Path) 
     assert "empty.yaml and empty.yaml are both empty" in both.stderr
 
 
-def test_a_version_that_went_down_is_named(run_cli: RunCli, workdir: Path) -> None:
+def test_lowered_version_fails_a_strict_diff(run_cli: RunCli, workdir: Path) -> None:
     (workdir / "older.yaml").write_text(
         (workdir / "shop.yaml").read_text().replace("1.0.0", "0.9.0")
     )
@@ -332,7 +334,9 @@ def test_a_version_that_went_down_is_named(run_cli: RunCli, workdir: Path) -> No
     assert result.stderr == "nothing changed, but 0.9.0 is lower than 1.0.0\n"
 
 
-def test_a_shared_field_is_renamed_in_steps(run_cli: RunCli, repository: Path) -> None:
+def test_deprecated_shared_field_warns_until_its_replacement_is_added(
+    run_cli: RunCli, repository: Path
+) -> None:
     common = repository / "common" / "common.yaml"
     edit(common, "fields: {", "fields: {number: {type: string, brief: Number, examples: [A-17]}, ")
     edit(common, "brief: Order,", "brief: Order, deprecated: {renamed_to: number},")
@@ -348,7 +352,7 @@ def test_a_shared_field_is_renamed_in_steps(run_cli: RunCli, repository: Path) -
     assert "no problems found" in run_cli("catalog", "check", "--below", ".").stderr
 
 
-def test_a_finding_about_shared_fields_comes_once(run_cli: RunCli, repository: Path) -> None:
+def test_finding_about_shared_fields_is_reported_once(run_cli: RunCli, repository: Path) -> None:
     second = "number: {type: int, brief: Number, attribute: common.order}"
     edit(repository / "common" / "common.yaml", "fields: {", f"fields: {{{second}, ")
 

@@ -12,7 +12,7 @@ import heliograph.catalog
 from tests.support.cli import RunCli
 
 
-def test_everything_about_an_event(run_cli: RunCli) -> None:
+def test_event_is_shown_with_fields_metrics_and_examples(run_cli: RunCli) -> None:
     result = run_cli("catalog", "show", "shop.order.placed", "shop.yaml")
 
     assert (
@@ -46,7 +46,7 @@ listen
     )
 
 
-def test_everything_about_one_event_of_a_span(run_cli: RunCli) -> None:
+def test_span_event_is_shown_with_its_span(run_cli: RunCli) -> None:
     lines = run_cli("catalog", "show", "shop.payment.stop", "shop.yaml").stdout.splitlines()
 
     names = "shop.payment.start, shop.payment.stop, shop.payment.exception"
@@ -56,7 +56,7 @@ def test_everything_about_one_event_of_a_span(run_cli: RunCli) -> None:
     assert '  heliograph.attach("mine", "shop.payment.stop", handle)' in lines
 
 
-def test_everything_about_a_span(run_cli: RunCli) -> None:
+def test_span_is_shown_with_all_of_its_events(run_cli: RunCli) -> None:
     lines = run_cli("catalog", "show", "shop.payment", "shop.yaml").stdout.splitlines()
 
     assert lines[:2] == ["shop.payment", "  An order is paid"]
@@ -73,7 +73,7 @@ def test_installed_catalogs_are_loaded_by_name(run_cli: RunCli) -> None:
     assert '  heliograph.catalog.load("modboss").attach("mine", "modboss.read.*", handle)' in lines
 
 
-def test_an_old_name_leads_to_the_new_one(run_cli: RunCli) -> None:
+def test_old_event_name_resolves_to_the_current_one(run_cli: RunCli) -> None:
     lines = run_cli("catalog", "show", "shop.order.made", "shop.yaml").stdout.splitlines()
 
     assert lines[:3] == [
@@ -83,7 +83,7 @@ def test_an_old_name_leads_to_the_new_one(run_cli: RunCli) -> None:
     ]
 
 
-def test_the_old_name_of_a_span_leads_to_the_new_one(run_cli: RunCli, workdir: Path) -> None:
+def test_old_span_name_resolves_to_the_current_one(run_cli: RunCli, workdir: Path) -> None:
     text = (
         (workdir / "shop.yaml")
         .read_text()
@@ -153,7 +153,7 @@ def test_field_properties_are_shown(run_cli: RunCli, workdir: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["all.happened", "all.quiet", "all.work", "all.rest"])
-def test_the_examples_run_and_conform(
+def test_examples_run_and_conform_to_the_catalog(
     run_cli_json: Callable[..., Any], workdir: Path, capsys: pytest.CaptureFixture[str], name: str
 ) -> None:
     (workdir / "all.yaml").write_text(ALL)
@@ -169,7 +169,7 @@ def test_the_examples_run_and_conform(
     assert capsys.readouterr().out.startswith(name)
 
 
-def test_for_people_headings_stand_out(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_headings_are_bold_in_a_terminal(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
 
     result = run_cli("catalog", "show", "shop.order.placed", "shop.yaml")
@@ -177,13 +177,13 @@ def test_for_people_headings_stand_out(run_cli: RunCli, monkeypatch: pytest.Monk
     assert "\x1b[1mshop.order.placed\x1b[0m" in result.stdout
 
 
-def test_json(run_cli_json: Callable[..., Any]) -> None:
+def test_json_output_describes_an_event(run_cli_json: Callable[..., Any]) -> None:
     document = run_cli_json("catalog", "show", "shop.order.made", "shop.yaml")
 
     assert document["asked"] == "shop.order.made"
     assert document["name"] == "shop.order.placed"
     assert document["aliases"] == ["shop.order.made"]
-    assert [each["name"] for each in document["events"]] == ["shop.order.placed"]
+    assert [event["name"] for event in document["events"]] == ["shop.order.placed"]
     assert document["span"] is None
     assert document["metrics"] == [
         {
@@ -202,10 +202,10 @@ def test_json(run_cli_json: Callable[..., Any]) -> None:
     ]
 
 
-def test_json_of_a_span(run_cli_json: Callable[..., Any]) -> None:
+def test_json_output_describes_a_span(run_cli_json: Callable[..., Any]) -> None:
     document = run_cli_json("catalog", "show", "shop.payment", "shop.yaml")
 
-    assert [each["kind"] for each in document["events"]] == ["start", "stop", "exception"]
+    assert [event["kind"] for event in document["events"]] == ["start", "stop", "exception"]
     assert document["span"] == {
         "name": "shop.payment",
         "catalog": "shop",
@@ -220,7 +220,7 @@ def test_json_of_a_span(run_cli_json: Callable[..., Any]) -> None:
     }
 
 
-def test_an_unknown_event_is_a_negative_answer_with_suggestions(run_cli: RunCli) -> None:
+def test_misspelled_event_fails_with_suggestions(run_cli: RunCli) -> None:
     result = run_cli("catalog", "show", "shop.order.plaecd", "shop.yaml")
 
     assert result.exit_code == 1
@@ -231,7 +231,7 @@ def test_an_unknown_event_is_a_negative_answer_with_suggestions(run_cli: RunCli)
     )
 
 
-def test_a_metric_leads_to_its_event(run_cli: RunCli) -> None:
+def test_error_for_a_metric_names_its_event(run_cli: RunCli) -> None:
     result = run_cli("catalog", "show", "shop.orders", "shop.yaml")
 
     assert result.stderr == (
@@ -239,7 +239,7 @@ def test_a_metric_leads_to_its_event(run_cli: RunCli) -> None:
     )
 
 
-def test_an_unknown_event_unlike_any(run_cli: RunCli) -> None:
+def test_dissimilar_name_fails_without_suggestions(run_cli: RunCli) -> None:
     result = run_cli("catalog", "show", "zzz", "shop.yaml")
 
     assert result.stderr == "heliograph: no event 'zzz' in shop\n"

@@ -9,7 +9,7 @@ NAMES = ("shop.order.id", "shop.order.placed", "shop.count", "shop.customer.id",
 
 
 @pytest.mark.parametrize(
-    ("name", "meant"),
+    ("name", "intended"),
     [
         ("custommer.id", "shop.customer.id"),
         ("shop.custommer.id", "shop.customer.id"),
@@ -24,5 +24,5 @@ NAMES = ("shop.order.id", "shop.order.placed", "shop.count", "shop.customer.id",
         ("x" * 100_000, None),
     ],
 )
-def test_a_slip_is_recognised(name: str, meant: str | None) -> None:
-    assert nearest(name, NAMES) == meant
+def test_nearest_suggests_only_likely_misspellings(name: str, intended: str | None) -> None:
+    assert nearest(name, NAMES) == intended

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each difference between telemetry and its catalog is found once; what is right is no finding."""
+"""The validator reports each violation of a catalog once, and accepts valid telemetry."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ from tests.support.conformance_samples import (
 from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, traces_request
 
 
-def judge(*batches: Batch, **options: Any) -> Validator:
-    made = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]), **options)
+def validate(*batches: Batch, **options: Any) -> Validator:
+    validator = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]), **options)
     for batch in batches:
-        made.add(batch)
-    return made
+        validator.add(batch)
+    return validator
 
 
-def found(*batches: Batch, **options: Any) -> list[VerdictFinding]:
-    return judge(*batches, **options).findings.all()
+def findings_for(*batches: Batch, **options: Any) -> list[VerdictFinding]:
+    return validate(*batches, **options).findings.all()
 
 
 @pytest.mark.parametrize(
@@ -55,9 +55,9 @@ def found(*batches: Batch, **options: Any) -> list[VerdictFinding]:
         log_batch("shop.order.placed", PLACED_ATTRIBUTES),
         log_batch("", {"event.name": "shop.order.placed", **PLACED_ATTRIBUTES}),
         log_batch("", {"any": "text"}),
-        # The headers are there, but not what they hold.
+        # The header's value is redacted.
         log_batch("", {"http.request.header.cookie": ["[REDACTED]"]}),
-        # A library's span is none of the program's doing.
+        # The application is not responsible for the spans of a library.
         span_batch(
             "GET /",
             {"http.route": "/"},
@@ -66,11 +66,11 @@ def found(*batches: Batch, **options: Any) -> list[VerdictFinding]:
     ],
 )
 def test_valid_telemetry_has_no_findings(batch: Batch) -> None:
-    assert found(batch) == []
+    assert findings_for(batch) == []
 
 
 @pytest.mark.parametrize(
-    ("batch", "rule", "name", "detail", "words"),
+    ("batch", "rule", "name", "detail", "fix"),
     [
         (span_batch("shop.chekout"), "missing_span", "shop.chekout", "", "mean `shop.checkout`?"),
         (span_batch("stocktaking"), "missing_span", "stocktaking", "", "declare it"),
@@ -215,22 +215,22 @@ def test_valid_telemetry_has_no_findings(batch: Batch) -> None:
     ],
 )
 def test_violations_produce_one_finding_each(
-    batch: Batch, rule: str, name: str, detail: str, words: str
+    batch: Batch, rule: str, name: str, detail: str, fix: str
 ) -> None:
-    (finding,) = found(batch, batch)
+    (finding,) = findings_for(batch, batch)
 
     assert (finding.rule, finding.name, finding.detail) == (rule, name, detail)
-    assert words in finding.fix
+    assert fix in finding.fix
     assert finding.services == ["web"]
     assert finding.trace == (None if batch.metrics else TRACE_ID)
 
 
-def test_series_are_counted_not_how_often_they_are_sent() -> None:
+def test_resent_series_are_counted_once() -> None:
     batch = counter_batch("shop.orders", {"shop.till": 1}, {"shop.till": 2}, unit="s")
 
-    findings = found(batch, batch, batch)
+    findings = findings_for(batch, batch, batch)
 
-    assert [(each.rule, each.count) for each in findings] == [
+    assert [(finding.rule, finding.count) for finding in findings] == [
         ("missing_attribute", 2),
         ("unit_mismatch", 2),
     ]
@@ -242,88 +242,99 @@ def test_series_are_counted_per_process() -> None:
     ]
     few = counter_batch("shop.orders", {}, origin=build_source("web"))
 
-    varied = [each for each in found(few, *many, few) if each.rule == "too_varied"]
-
-    assert [(each.name, each.services, each.count, each.fix) for each in varied] == [
-        ("shop.orders", ["crawler"], 1, "remove `a`, which has the most values")
+    cardinality_findings = [
+        finding for finding in findings_for(few, *many, few) if finding.rule == "too_varied"
     ]
 
+    assert [
+        (finding.name, finding.services, finding.count, finding.fix)
+        for finding in cardinality_findings
+    ] == [("shop.orders", ["crawler"], 1, "remove `a`, which has the most values")]
 
-def test_an_sdk_that_gave_up_on_series_is_reported() -> None:
-    findings = found(counter_batch("shop.orders", {"otel.metric.overflow": True}))
 
-    assert [each.rule for each in findings] == ["too_varied"]
+def test_sdk_cardinality_overflow_is_reported() -> None:
+    findings = findings_for(counter_batch("shop.orders", {"otel.metric.overflow": True}))
+
+    assert [finding.rule for finding in findings] == ["too_varied"]
 
 
-def test_only_names_that_a_pattern_matches_are_judged() -> None:
-    seen = judge(
+def test_only_option_skips_other_names() -> None:
+    validator = validate(
         span_batch("other.thing"),
         span_batch("shop.chekout"),
         counter_batch("shop.orders", {}),
         only=["shop.c*"],
     )
 
-    assert [each.name for each in seen.findings.all()] == ["shop.chekout"]
-    assert seen.validated_count == 1
-    assert [each.name for each in seen.expected] == ["shop.checkout"]
+    assert [finding.name for finding in validator.findings.all()] == ["shop.chekout"]
+    assert validator.validated_count == 1
+    assert [signal.name for signal in validator.expected] == ["shop.checkout"]
 
 
-def test_the_text_of_an_exception_is_sensitive_if_only_its_class_may_leave() -> None:
+def test_exception_message_is_sensitive_if_only_the_class_is_allowed() -> None:
     text = SHOP_CATALOG.replace("brief: A shop\n", "brief: A shop\nexceptions: class\n")
-    judge = Validator(of_documents([load_text(text, "shop.yaml")]))
+    validator = Validator(of_documents([load_text(text, "shop.yaml")]))
     raised = {"exception.type": "ValueError", "exception.message": "Ada has no money"}
 
-    judge.add(
+    validator.add(
         span_batch("shop.checkout", ORDER_ATTRIBUTES, events=(SpanEvent(1, "exception", raised),))
     )
-    judge.add(log_batch("shop.checkout.exception", ORDER_ATTRIBUTES | raised))
+    validator.add(log_batch("shop.checkout.exception", ORDER_ATTRIBUTES | raised))
 
-    assert [(each.rule, each.name, each.detail) for each in judge.findings.all()] == [
+    assert [
+        (finding.rule, finding.name, finding.detail) for finding in validator.findings.all()
+    ] == [
         ("sensitive", "shop.checkout.exception", "exception.message"),
         ("sensitive", "shop.checkout", "exception.message"),
     ]
 
 
-def test_an_event_of_a_span_is_judged_as_the_log_event() -> None:
+def test_span_event_is_validated_as_a_log_event() -> None:
     event = SpanEvent(1, "shop.order.placed", PLACED_ATTRIBUTES | {"shop.coupon": "X"})
 
-    seen = judge(span_batch("shop.checkout", ORDER_ATTRIBUTES, events=(event,)))
+    validator = validate(span_batch("shop.checkout", ORDER_ATTRIBUTES, events=(event,)))
 
-    assert seen.expected.events["shop.order.placed"].count == 1
-    assert [(each.name, each.detail) for each in seen.findings.all()] == [
+    assert validator.expected.events["shop.order.placed"].count == 1
+    assert [(finding.name, finding.detail) for finding in validator.findings.all()] == [
         ("shop.order.placed", "shop.coupon")
     ]
 
 
-def test_every_kind_of_value_and_point_is_taken() -> None:
+def test_all_value_and_point_types_are_handled() -> None:
     requests = {"traces": traces_request(), "metrics": metrics_request(), "logs": logs_request()}
 
-    seen = judge(
-        *(decode(signal, each.SerializeToString(), "protobuf") for signal, each in requests.items())
+    validator = validate(
+        *(
+            decode(signal, request.SerializeToString(), "protobuf")
+            for signal, request in requests.items()
+        )
     )
 
-    assert seen.received == {"spans": 1, "points": 8, "logs": 1}
-    assert {each.rule for each in seen.findings.all()} >= {"missing_span", "missing_metric"}
+    assert validator.received == {"spans": 1, "points": 8, "logs": 1}
+    assert {finding.rule for finding in validator.findings.all()} >= {
+        "missing_span",
+        "missing_metric",
+    }
 
 
-def test_a_misspelt_attribute_is_not_reported_as_absent_too() -> None:
-    findings = found(span_batch("shop.checkout", {"shop.ordr.id": "A-1"}))
+def test_misspelled_attribute_is_not_also_reported_as_absent() -> None:
+    findings = findings_for(span_batch("shop.checkout", {"shop.ordr.id": "A-1"}))
 
-    assert [each.detail for each in findings] == ["shop.ordr.id"]
+    assert [finding.detail for finding in findings] == ["shop.ordr.id"]
 
 
 def test_names_with_numbers_are_one_finding() -> None:
     names = ["order 17", "order 18", "order 2f1e7a0c-77aa", "other"]
 
-    findings = found(*(span_batch(name) for name in names))
+    findings = findings_for(*(span_batch(name) for name in names))
 
-    assert [(each.name, each.count, each.fix) for each in findings] == [
+    assert [(finding.name, finding.count, finding.fix) for finding in findings] == [
         ("order 17", 3, "put the number in its name into an attribute"),
         ("other", 1, "declare it, or exclude it with --only"),
     ]
 
 
-PAID = """
+TILL_CATALOG = """
 catalog: till
 version: 1.0.0
 brief: A till
@@ -338,22 +349,22 @@ spans:
   till.request:
     {brief: A request, kind: server, metadata: [verb, "route?"], span_name: "{verb} {route}"}
 """
-PAY = {"till.desk": "north", "till.payment": "card"}
+PAYMENT_ATTRIBUTES = {"till.desk": "north", "till.payment": "card"}
 
 
-def paid(batch: Batch) -> list[tuple[str, str, str]]:
-    judge = Validator(of_documents([load_text(PAID, "till.yaml")]))
-    judge.add(batch)
-    return [(each.rule, each.name, each.detail) for each in judge.findings.all()]
+def till_findings(batch: Batch) -> list[tuple[str, str, str]]:
+    validator = Validator(of_documents([load_text(TILL_CATALOG, "till.yaml")]))
+    validator.add(batch)
+    return [(finding.rule, finding.name, finding.detail) for finding in validator.findings.all()]
 
 
 @pytest.mark.parametrize(
     ("batch", "findings"),
     [
-        (span_batch("pay by card", PAY, kind="internal"), []),
+        (span_batch("pay by card", PAYMENT_ATTRIBUTES, kind="internal"), []),
         (span_batch("GET /bills", {"till.verb": "GET", "till.route": "/bills"}), []),
         (span_batch("GET", {"till.verb": "GET"}), []),
-        # It fits the name, so it is that span, whatever it lacks.
+        # The name matches the template, so missing attributes are violations.
         (
             span_batch("pay by card", {"till.payment": "card"}, kind="internal"),
             [("required_attribute_not_present", "till.pay", "till.desk")],
@@ -365,19 +376,27 @@ def paid(batch: Batch) -> list[tuple[str, str, str]]:
             [("missing_attribute", "till.pay", "till.dsk")],
         ),
         (
-            span_batch("pay by cheque", PAY | {"till.payment": "cheque"}, kind="internal"),
+            span_batch(
+                "pay by cheque", PAYMENT_ATTRIBUTES | {"till.payment": "cheque"}, kind="internal"
+            ),
             [("undefined_enum_variant", "till.pay", "till.payment")],
         ),
-        (span_batch("pay by card", PAY, kind="client"), [("span_kind", "till.pay", "")]),
+        (
+            span_batch("pay by card", PAYMENT_ATTRIBUTES, kind="client"),
+            [("span_kind", "till.pay", "")],
+        ),
         (
             span_batch("PUT /bills", {"till.route": "/bills"}),
             [("required_attribute_not_present", "till.request", "till.verb")],
         ),
-        # Nothing else is that span, even with all its attributes.
-        (span_batch("till.refund", PAY, kind="internal"), [("missing_span", "till.refund", "")]),
+        # Another name doesn't match, even with all of the span's attributes.
+        (
+            span_batch("till.refund", PAYMENT_ATTRIBUTES, kind="internal"),
+            [("missing_span", "till.refund", "")],
+        ),
         (span_batch("refund", {"till.verb": "GET"}), [("missing_span", "refund", "")]),
         (span_batch("till.request.count", {}), [("missing_span", "till.request.count", "")]),
-        # What OpenTelemetry's instrumentation makes may have such a name by chance.
+        # A span of an instrumentation library may match the template by chance.
         (
             span_batch(
                 "GET /", {"http.route": "/"}, origin=build_source(scope="opentelemetry.http")
@@ -386,37 +405,37 @@ def paid(batch: Batch) -> list[tuple[str, str, str]]:
         ),
     ],
 )
-def test_a_span_whose_name_is_made_of_fields_is_known_by_it(
+def test_span_is_matched_by_its_name_template(
     batch: Batch, findings: list[tuple[str, str, str]]
 ) -> None:
-    assert paid(batch) == findings
+    assert till_findings(batch) == findings
 
 
-def test_the_severity_of_a_log_event_is_judged() -> None:
-    late = SHOP_CATALOG.replace("An order came in,", "An order came in, severity: warn,")
-    judge = Validator(of_documents([load_text(late, "shop.yaml")]))
+def test_wrong_severity_is_a_warning() -> None:
+    catalog = SHOP_CATALOG.replace("An order came in,", "An order came in, severity: warn,")
+    validator = Validator(of_documents([load_text(catalog, "shop.yaml")]))
 
-    judge.add(log_batch("shop.order.placed", PLACED_ATTRIBUTES))
+    validator.add(log_batch("shop.order.placed", PLACED_ATTRIBUTES))
 
-    [finding] = judge.findings.all()
+    [finding] = validator.findings.all()
     assert (finding.rule, finding.level) == ("severity", "warning")
     assert finding.problem == "has the severity info, not warn"
 
 
-def test_a_renamed_attribute_is_reported_with_its_new_name() -> None:
+def test_renamed_attribute_is_reported_with_its_new_name() -> None:
     fields = "fields:\n  place: {type: string, brief: Place, deprecated: {renamed_to: order}}\n"
-    judge = Validator(
+    validator = Validator(
         of_documents([load_text(SHOP_CATALOG.replace("fields:\n", fields), "shop.yaml")])
     )
 
-    judge.add(span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.place": "A-1"}))
+    validator.add(span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.place": "A-1"}))
 
-    [finding] = judge.findings.all()
+    [finding] = validator.findings.all()
     assert (finding.rule, finding.detail) == ("deprecated", "shop.place")
     assert finding.fix == "use `shop.order.id`"
 
 
-MOVING = """
+RENAMED_FIELD_CATALOG = """
 catalog: shop
 version: 1.0.0
 brief: A shop
@@ -429,49 +448,53 @@ events:
 """
 
 
-def test_an_event_may_carry_an_old_attribute_beside_the_new_one() -> None:
-    judge = Validator(of_documents([load_text(MOVING, "shop.yaml")]))
+def test_deprecated_attribute_is_allowed_with_its_replacement() -> None:
+    validator = Validator(of_documents([load_text(RENAMED_FIELD_CATALOG, "shop.yaml")]))
 
-    judge.add(log_batch("shop.both", {"shop.region": "north", "shop.area": "north"}))
+    validator.add(log_batch("shop.both", {"shop.region": "north", "shop.area": "north"}))
 
-    assert judge.findings.all() == []
-
-
-def test_a_wrong_value_hides_no_deprecation() -> None:
-    """Otherwise, a line of the file of known findings would seem to be done with."""
-    judge = Validator(of_documents([load_text(MOVING, "shop.yaml")]))
-
-    judge.add(log_batch("shop.old", {"shop.region": "west"}))
-
-    found = sorted(each.rule for each in judge.findings.all())
-    assert found == ["deprecated", "undefined_enum_variant"]
+    assert validator.findings.all() == []
 
 
-def test_events_of_other_catalogs_may_have_what_programs_bind() -> None:
-    bound = MOVING.replace("brief: Where, values: [north]}", "brief: Where, context: local}")
+def test_invalid_value_does_not_hide_a_deprecation() -> None:
+    """Otherwise, the deprecation's line in a baseline would appear to be stale."""
+    validator = Validator(of_documents([load_text(RENAMED_FIELD_CATALOG, "shop.yaml")]))
+
+    validator.add(log_batch("shop.old", {"shop.region": "west"}))
+
+    rules = sorted(finding.rule for finding in validator.findings.all())
+    assert rules == ["deprecated", "undefined_enum_variant"]
+
+
+def test_bound_fields_are_allowed_on_events_of_other_catalogs() -> None:
+    bound = RENAMED_FIELD_CATALOG.replace(
+        "brief: Where, values: [north]}", "brief: Where, context: local}"
+    )
     other = "catalog: depot\nversion: 1.0.0\nbrief: Depot\nevents: {depot.opened: {brief: Opened}}"
-    judge = Validator(of_documents([load_text(bound, "shop.yaml"), load_text(other, "depot.yaml")]))
+    validator = Validator(
+        of_documents([load_text(bound, "shop.yaml"), load_text(other, "depot.yaml")])
+    )
 
-    judge.add(log_batch("depot.opened", {"shop.area": "x"}))
+    validator.add(log_batch("depot.opened", {"shop.area": "x"}))
 
-    assert judge.findings.all() == []
+    assert validator.findings.all() == []
 
 
 @pytest.mark.parametrize(("version", "expected"), [("1.0.0", []), ("", ["deprecated"])])
-def test_a_program_does_not_answer_for_the_old_metrics_of_its_catalog(
+def test_deprecated_metric_derived_from_the_catalog_is_not_reported(
     version: str, expected: list[str]
 ) -> None:
-    """heliograph exports them beside the new ones, until they are removed there."""
+    """heliograph exports it along with its replacement until the catalog removes it."""
     old = "  shop.orders:\n    deprecated: {renamed_to: shop.sales}\n"
     new = "  shop.sales: {brief: Orders, instrument: counter, event: shop.order.placed}\n"
     text = SHOP_CATALOG.replace("  shop.orders:\n", new + old)
-    judge = Validator(of_documents([load_text(text, "shop.yaml")]))
-    by = build_source()
-    origin = replace(by, scope=replace(by.scope, version=version))
+    validator = Validator(of_documents([load_text(text, "shop.yaml")]))
+    source = build_source()
+    origin = replace(source, scope=replace(source.scope, version=version))
 
-    judge.add(counter_batch("shop.orders", {}, origin=origin))
+    validator.add(counter_batch("shop.orders", {}, origin=origin))
 
-    assert [each.rule for each in judge.findings.all()] == expected
+    assert [finding.rule for finding in validator.findings.all()] == expected
 
 
 @pytest.mark.parametrize(
@@ -485,12 +508,12 @@ def test_a_program_does_not_answer_for_the_old_metrics_of_its_catalog(
     ],
 )
 def test_secret_names_come_from_the_shared_list(name, value, reported) -> None:
-    assert bool(found(log_batch("", {name: value}))) is reported
+    assert bool(findings_for(log_batch("", {name: value}))) is reported
 
 
 @pytest.mark.parametrize("first_name", ["till.open", "till.unlock"])
 def test_spans_that_share_a_name_are_told_apart_by_their_attributes(first_name):
-    catalog = PAID.replace(
+    catalog = TILL_CATALOG.replace(
         "till.open: {brief: The till is opened}",
         f"{first_name}: {{brief: A, span_name: till.open, metadata: [desk]}}\n"
         "  till.reopen: {brief: B, span_name: till.open, metadata: [desk, payment]}",
@@ -498,14 +521,14 @@ def test_spans_that_share_a_name_are_told_apart_by_their_attributes(first_name):
     validator = Validator(of_documents([load_text(catalog, "till.yaml")]))
 
     validator.add(span_batch("till.open", {"till.desk": "north"}, kind="internal"))
-    validator.add(span_batch("till.open", PAY, kind="internal"))
+    validator.add(span_batch("till.open", PAYMENT_ATTRIBUTES, kind="internal"))
 
     assert validator.findings.all() == []
     assert [span.name for span in validator.expected if span.count] == [first_name, "till.reopen"]
 
 
 def test_exact_span_name_takes_precedence_over_a_template():
-    catalog = PAID.replace("is opened}", "is opened, span_name: pay by hand}")
+    catalog = TILL_CATALOG.replace("is opened}", "is opened, span_name: pay by hand}")
     validator = Validator(of_documents([load_text(catalog, "till.yaml")]))
 
     validator.add(span_batch("pay by hand", kind="internal"))
@@ -515,7 +538,7 @@ def test_exact_span_name_takes_precedence_over_a_template():
 
 @pytest.mark.parametrize(("value", "type_name"), [(["A"], "string[]"), ([], "an empty array")])
 def test_type_mismatch_names_the_array_type(value, type_name):
-    [finding] = found(span_batch("shop.checkout", {"shop.order.id": value}))
+    [finding] = findings_for(span_batch("shop.checkout", {"shop.order.id": value}))
 
     assert f"is {type_name}," in finding.problem
 
@@ -530,7 +553,9 @@ def test_sdk_attribute_does_not_stand_in_for_a_required_one():
 
 
 def test_second_instrument_with_the_same_name_is_validated():
-    findings = found(counter_batch("shop.orders", {}), counter_batch("shop.orders", {}, unit="s"))
+    findings = findings_for(
+        counter_batch("shop.orders", {}), counter_batch("shop.orders", {}, unit="s")
+    )
 
     assert [finding.rule for finding in findings] == ["unit_mismatch"]
 
@@ -539,4 +564,4 @@ def test_second_instrument_with_the_same_name_is_validated():
     ("value", "reported"), [(["***"], False), (["[REDACTED]", "id=1"], True), ([], False)]
 )
 def test_array_is_redacted_only_if_every_item_is(value, reported):
-    assert bool(found(log_batch("", {"http.request.header.cookie": value}))) is reported
+    assert bool(findings_for(log_batch("", {"http.request.header.cookie": value}))) is reported
