@@ -147,3 +147,24 @@ def test_truncation_does_not_defeat_the_redaction_of_other_text(text):
     log = build_log(body=text)
 
     assert "hunter2" not in str([Secrets().cleaned(span), Secrets().cleaned(log)])
+
+
+def url_cut_inside_its_password(length):
+    return f"{'x' * (length - 30)} postgres://shop:hunter2{'0' * 20}@db/shop"
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"name": url_cut_inside_its_password(120)},
+        {"attributes": {"db.query.text": url_cut_inside_its_password(1000)}},
+        {"attributes": {"replicas": [url_cut_inside_its_password(400)]}},
+        {"attributes": {"settings": {"database": url_cut_inside_its_password(400)}}},
+    ],
+    ids=["name", "statement", "list", "mapping"],
+)
+def test_names_statements_and_nested_strings_are_redacted_before_truncation(fields):
+    span = Secrets().cleaned(build_span("a", **fields))
+
+    assert "postgres://" in str(span)
+    assert "hunter2" not in str(span)

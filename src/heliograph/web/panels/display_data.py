@@ -34,11 +34,9 @@ if TYPE_CHECKING:
     _SpanEvent: TypeAlias = tuple[int, str, Mapping[str, Any]]
     """The time, name and attributes of a span event."""
 
-# OpenTelemetry's default is 128 attributes too. Fewer would lose a request's status, which is last.
-_LIMITS: Final = Limits(depth=3, items=128, text=400, nodes=256)
-_STATEMENT_LIMITS: Final = Limits(text=MAX_STATEMENT_LENGTH)
 # Long strings are searched for secrets up to this length before they are truncated.
 _MAX_REDACTED_LENGTH: Final = 8192
+_MAX_NAME_LENGTH: Final = 120
 _MAX_SPANS: Final = 200
 _MAX_SPAN_EVENTS: Final = 8
 _MAX_EXACT_JS_INTEGER: Final = 2**53
@@ -47,6 +45,20 @@ _MAX_KEY_LENGTH: Final = 400
 # Attributes that count attempts, each with the lowest value that indicates a retry. The second is
 # from OpenTelemetry's semantic conventions.
 _RETRY_THRESHOLDS: Final = {"modboss.attempt.number": 2, "http.request.resend_count": 1}
+
+
+def _redact_head(text: str) -> str:
+    """Redact the start of a string that is about to be truncated, and discard the rest.
+
+    The cut could otherwise remove the text by which a secret is recognized, such as the `@` after
+    the password in a URL. All strings are redacted again when they are stored.
+    """
+    return redact_text(text[:_MAX_REDACTED_LENGTH])
+
+
+# OpenTelemetry's default is 128 attributes too. Fewer would lose a request's status, which is last.
+_LIMITS: Final = Limits(depth=3, items=128, text=400, nodes=256, before_truncation=_redact_head)
+_STATEMENT_LIMITS: Final = Limits(text=MAX_STATEMENT_LENGTH, before_truncation=_redact_head)
 
 
 def span(
@@ -68,19 +80,23 @@ def span(
     return {
         "id": span_id,
         "parent": parent_id,
-        "name": name[:120],
+        "name": _shorten_name(name),
         "kind": kind,
         "from": sender[:80],
         "start": start,
         "took": end - start,
         "status": status,
-        "message": _shorten(message),
+        "message": plain(message, _LIMITS),
         "retry": any(
             _is_at_least(attributes.get(key), minimum) for key, minimum in _RETRY_THRESHOLDS.items()
         ),
         "attributes": _attributes(attributes),
         "events": [
-            {"at": time, "name": event_name[:120], "attributes": _attributes(event_attributes)}
+            {
+                "at": time,
+                "name": _shorten_name(event_name),
+                "attributes": _attributes(event_attributes),
+            }
             for time, event_name, event_attributes in _select_events(list(events))
         ],
         "links": links,
@@ -260,8 +276,8 @@ def log(
     return {
         "at": time // 1_000_000,
         "severity": severity,
-        "name": name[:120],
-        "body": _shorten(body) if isinstance(body, str) else _json_safe(plain(body, _LIMITS)),
+        "name": _shorten_name(name),
+        "body": _json_safe(plain(body, _LIMITS)),
         "from": sender[:80],
         "attributes": _attributes(attributes),
         "trace": trace_id,
@@ -298,27 +314,21 @@ def attributes(values: Mapping[str, Any]) -> dict[str, Plain]:
             converted[key] = prepare_stack_trace(value)
         elif key in STATEMENT_ATTRIBUTES:
             converted[key] = plain(shorten_statement(value), _STATEMENT_LIMITS)
-        elif len(value) > _LIMITS.text and key in converted:
-            converted[key] = _shorten(value)
     stack_trace = values.get(_STACKTRACE)
     if isinstance(stack_trace, str) and (member := sole_group_member(stack_trace)):
-        converted["exception.type"], converted["exception.message"] = map(_shorten, member)
+        exception_type, message = member
+        converted["exception.type"] = plain(exception_type, _LIMITS)
+        converted["exception.message"] = plain(message, _LIMITS)
     return converted
 
 
 _attributes: Final = attributes
 
 
-def _shorten(text: str) -> Plain:
-    """Truncate a string like `plain`, but redact a long one first.
-
-    The cut could otherwise remove the text by which a secret is recognized, such as the `@` after
-    the password in a URL. All strings are redacted again when they are stored.
-    """
-    if len(text) <= _LIMITS.text:
-        return plain(text)
-    head = redact_text(text[:_MAX_REDACTED_LENGTH])[: _LIMITS.text]
-    return plain(f"{head}… ({len(text)} characters)")
+def _shorten_name(name: str) -> str:
+    if len(name) <= _MAX_NAME_LENGTH:
+        return name
+    return _redact_head(name)[:_MAX_NAME_LENGTH]
 
 
 def _is_at_least(value: object, minimum: int) -> bool:
