@@ -32,7 +32,7 @@ from heliograph.partisan.protocol import effects as out
 from heliograph.partisan.protocol.base_core import MEMBERSHIP, RETRANSMIT, BaseCore
 from heliograph.partisan.protocol.broadcast_trees import TREE
 from heliograph.partisan.protocol.counter_changes import Tally
-from heliograph.partisan.protocol.heliograph_marks import new_epoch, read_tag
+from heliograph.partisan.protocol.heliograph_marks import mark_tag, new_epoch, read_tag
 from heliograph.partisan.protocol.inputs import TimerKey
 from heliograph.partisan.protocol.node_states import announced, manager_of, other_channels, run_of
 from heliograph.partisan.protocol.overlay import interface as on
@@ -181,6 +181,8 @@ class OverlayCore(BaseCore):
             Footing(spec, random, self.identity.actor, epoch, system_offset, self._distance)
         )
         self.tag: Atom = getattr(self.overlay, "tag", UNDEFINED)
+        if run_of(self.state()) is None:
+            self.tag = mark_tag(self.tag, self.identity.actor)
         self._kind = manager_of(self.overlay.state())
         self.trees.raw = self._kind == "hyparview"
         self._joins: dict[Atom, _PendingJoin] = {}

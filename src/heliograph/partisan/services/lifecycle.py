@@ -16,6 +16,7 @@ import anyio.lowlevel
 from heliograph.erlang.errors import reason_of
 from heliograph.partisan.addresses import check_node_name, resolve
 from heliograph.partisan.errors import JoinError, MismatchError
+from heliograph.partisan.managers import CustomOverlay
 from heliograph.partisan.own_addresses import advertised_addresses
 from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.core import NodeCore
@@ -249,6 +250,7 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
         return True
     incoming_counts = Counter(link.peer for link in driver.links.values() if link.side == "server")
     parallelism = sum(channel.parallelism for channel in driver.channels)
+    is_custom_overlay = isinstance(driver.manager, CustomOverlay)
     for spec in core.specs():
         peer = core.peers.get(spec.name)
         # In a full mesh, only the contact node matters.
@@ -256,8 +258,9 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
             continue
         # Replies travel over the peer's outgoing connections, so wait for those too. An Erlang node
         # needs a second for each connection of a channel, and one is enough for it to reply.
-        is_heliograph = core.delivery.run(spec.name) is not None
-        expected_links = parallelism if is_heliograph else 1
+        # In a custom overlay, a neighbor may only have a temporary connection to this node.
+        opens_all_channels = core.is_heliograph(spec.name) and not is_custom_overlay
+        expected_links = parallelism if opens_all_channels else 1
         if not peer.up or incoming_counts[spec.name] < expected_links:
             return False
     return True
