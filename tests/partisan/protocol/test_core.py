@@ -286,12 +286,12 @@ class TestReceiving:
 
         assert written_messages(effects) == [Ack(odd.clock)]
 
-    def test_streams_beyond_the_limit_are_not_acknowledged(self) -> None:
-        node = connected(ProtocolConfig(delivery=DeliveryConfig(incoming_streams=1)))
-        number = node.accept(N2)
-        node.receive(number, acked(make_identity(7).stream(1) + 1))
+    def test_senders_beyond_the_limit_are_not_acknowledged(self) -> None:
+        node = connected(ProtocolConfig(delivery=DeliveryConfig(incoming_sources=1)))
+        node.receive(node.accept(N2), acked(make_identity(7).stream(1) + 1))
+        message = AckedForward(N3, clock(make_identity(8).stream(1) + 1, N3), SINK, 1)
 
-        assert node.receive(number, acked(make_identity(7).stream(2) + 1)) == []
+        assert node.receive(node.accept(N3), message) == []
 
 
 class TestUnexpectedInput:

@@ -408,6 +408,15 @@ class TestJoining:
         node.handle(inputs.DialFailed(node.dials.pop().connection))
         assert node.handle(inputs.Leave(N2)) == []
 
+    def test_abandoned_join_cancels_its_dial(self) -> None:
+        node = OverlayCoreDriver()
+        self.join(node)
+        dial = node.pop_dial(N2)
+
+        assert Hangup(dial.connection, "leave") in node.handle(inputs.AbandonJoin(N2))
+        assert N2 not in node.core.peers
+        assert node.handle(inputs.AbandonJoin(N2)) == []
+
     def test_only_neighbors_can_be_removed(self) -> None:
         node = OverlayCoreDriver()
         node.add_neighbor()
