@@ -52,6 +52,9 @@ _CONTEXT: Final = Atom("heliograph_context")
 """Marks trace context, which travels in the field that Erlang's Partisan uses for padding."""
 _STALL_WARNING_S: Final = 5.0
 """How long a sender may be blocked before a warning names the peer."""
+_SUPERSEDED_PER_CHECKPOINT: Final = 256
+"""How often a sender on a monotonic channel yields. Its link never fills up, so a loop of sends
+would otherwise block the event loop, and nothing would be written."""
 _UNRETAINED_SEQUENCE_LIMIT: Final = 2**31
 """The numbers of unretained messages wrap around at this value."""
 
@@ -68,6 +71,7 @@ class Sender:
         self._max_frame = messaging.limits.frame
         self._traced = traced
         self._unretained_sequence = 0
+        self._superseded_count = 0
 
     async def send(
         self,
@@ -179,7 +183,11 @@ class Sender:
         while inbox is not None and inbox._is_full:
             capacity_available = anyio.Event()
             inbox._capacity_callbacks.append(capacity_available.set)
-            await self._wait_for_capacity(self._name, to, deadline, capacity_available.wait)
+            try:
+                await self._wait_for_capacity(self._name, to, deadline, capacity_available.wait)
+            finally:
+                if not capacity_available.is_set():
+                    inbox._capacity_callbacks.remove(capacity_available.set)
 
     def _send_local(self, to: Term, message: Term, *, ack: bool) -> None:
         """Deliver a message locally. It is encoded and decoded, as if a peer had sent it."""
@@ -285,9 +293,12 @@ class Sender:
         """Queue a plain message, and return whether the caller should yield to the event loop."""
         messaging = self._messaging
         should_yield, superseded = messaging.driver.routes.write(route, link, to, message)
-        if superseded and MESSAGE_DROPPED.handlers:
+        if not superseded:
+            return should_yield
+        if MESSAGE_DROPPED.handlers:
             messaging.reporter.dropped("superseded", peer=route.peer, channel=route.channel)
-        return should_yield
+        self._superseded_count += 1
+        return self._superseded_count % _SUPERSEDED_PER_CHECKPOINT == 0
 
     def _write_unretained(self, link: Link, to: Term, message: Term) -> bool:
         """Queue a message that requests an acknowledgment in Erlang's format.
