@@ -499,11 +499,13 @@ def test_invalid_earlier_project_file_is_named_by_its_commit(run_cli, repository
     assert "HEAD:bills/pyproject.toml" in result.stderr
 
 
-def test_scan_fails_without_python_files(run_cli, repository):
-    result = run_cli("catalog", "scan", "common")
+@pytest.mark.parametrize(("options", "code"), [([], 0), (["--strict"], 1)])
+def test_scan_warns_if_there_are_no_python_files(run_cli, repository, options, code):
+    result = run_cli("catalog", "scan", "common", *options)
 
-    assert result.exit_code == ExitCode.USAGE
+    assert result.exit_code == code
     assert "no Python files" in result.stderr
+    assert "no problems" not in result.stderr
 
 
 @pytest.mark.parametrize("command", [["generate"], ["weaver", "bills.yaml", "-o", "registry"]])
