@@ -187,7 +187,7 @@ class Relays:
         if node in connected:
             self.statistics.passed += 1
             return Sent(node, message)
-        next_hops = [each for each in eager if each != peer] if ttl else []
+        next_hops = [neighbor for neighbor in eager if neighbor != peer] if ttl else []
         return self._forward(node, message, ttl - 1, next_hops)
 
     def _forward(self, node: Atom, message: Term, ttl: int, to: Sequence[Atom]) -> Step | None:

@@ -45,6 +45,8 @@ class Delivery(Generic[_T]):
     Attributes:
         name_of: Returns the destination name of a payload. Drivers must set it if their payloads
             are not `(target, message)` pairs.
+        undelivered: The number of messages that `forget` has dropped, by peer and channel.
+        undelivered_bytes: The total size of those messages.
     """
 
     __slots__ = (
@@ -73,10 +75,10 @@ class Delivery(Generic[_T]):
         self._per_name: list[OutgoingStream[_T]] = []
         self.name_of: Callable[[Any], Hashable] = itemgetter(0)
         self._lane_counts: dict[tuple[Atom, Atom], int] = {}
-        self._by_key: dict[int, OutgoingStream[_T]] = {}
+        self._by_key: dict[int, OutgoingStream[_T]] = {}  # all outgoing streams, by `stream_key`
         self._incarnations: dict[Atom, int | None] = {}  # peer -> heliograph incarnation
         self._incoming: dict[int, IncomingStream[_T]] = {}
-        self._sources: dict[Atom, list[int]] = {}
+        self._sources: dict[Atom, list[int]] = {}  # the keys of each peer's incoming streams
         self._departed: dict[Atom, None] = {}  # sources that have left, in order
         self._pending_acks: dict[int, IncomingStream[_T]] = {}
         self.undelivered: dict[tuple[Atom, Atom], int] = {}
@@ -140,19 +142,36 @@ class Delivery(Generic[_T]):
         if stream is None or not stream.refuse(number, now) or stream.shared is not None:
             return [], 0
         name = self.name_of(stream.oldest)
-        split = stream.apart.get(name)
-        if split is None and stream.spare:
-            split = stream.apart[name] = stream.spare.pop()
-        elif split is None and len(stream.apart) < self._config.names_apart:
-            split = stream.apart[name] = self._new_per_name_stream(stream)
-        count = stream.part(lambda payload: self.name_of(payload) == name, split, now)
-        if split is not None:
-            split.refused = split.refused or split.name is None  # send only the first message
-            split.name = name
+        per_name = self._per_name_stream(stream, name)
+        moved_count = stream.part(lambda payload: self.name_of(payload) == name, per_name, now)
+        self._renumber(stream, cumulative=True)
+        if per_name is None:
+            return [stream], moved_count
+        return [stream, per_name], 0
+
+    def _per_name_stream(
+        self, shared: OutgoingStream[_T], name: Hashable
+    ) -> OutgoingStream[_T] | None:
+        """Get, reuse or create the stream for a refused name. Return None at the limit."""
+        if name in shared.apart:
+            return shared.apart[name]
+        if shared.spare:
+            stream = shared.spare.pop()
+        elif len(shared.apart) < self._config.names_apart:
+            stream = self._new_per_name_stream(shared)
+        else:
+            return None
+        stream.name = name
+        stream.refused = True  # only the first message is sent, until the peer accepts it
+        shared.apart[name] = stream
+        return stream
+
+    def _renumber(self, stream: OutgoingStream[_T], *, cumulative: bool) -> None:
+        """Give a stream new message numbers, so that the peer treats it as a new one."""
+        base = self._new_base(apart=stream.shared is not None)
         del self._by_key[stream_key(stream.base)]
-        stream.renumber(self._new_base(), cumulative=True)
-        self._by_key[stream_key(stream.base)] = stream
-        return ([stream], count) if split is None else ([stream, split], 0)
+        stream.renumber(base, cumulative=cumulative)
+        self._by_key[stream_key(base)] = stream
 
     def _new_per_name_stream(self, shared: OutgoingStream[_T]) -> OutgoingStream[_T]:
         base = self._new_base(apart=True)
@@ -185,19 +204,16 @@ class Delivery(Generic[_T]):
             True if the incarnation has changed. The peer's streams have then been renumbered, and
             all their messages must be resent.
         """
-        known = self._incarnations.get(peer)
+        previous = self._incarnations.get(peer)
         self._incarnations[peer] = incarnation
-        if known == incarnation:
+        if previous == incarnation:
             return False
         streams = self.streams_to(peer)
         for stream in streams:
             if stream.shared is None:
                 stream.recover(self.name_of)
         for stream in streams:
-            del self._by_key[stream_key(stream.base)]
-            base = self._new_base(apart=stream.shared is not None)
-            stream.renumber(base, cumulative=incarnation is not None)
-            self._by_key[stream_key(stream.base)] = stream
+            self._renumber(stream, cumulative=incarnation is not None)
         return True
 
     def run(self, peer: Atom) -> int | None:
@@ -272,9 +288,9 @@ class Delivery(Generic[_T]):
 
         Call this once per socket read, after all its messages have been handled.
         """
-        due = [each for each in self._pending_acks.values() if each.last]
+        due = [stream for stream in self._pending_acks.values() if stream.last]
         self._pending_acks.clear()
-        return [(each.source, each.channel, each.acknowledgement) for each in due]
+        return [(stream.source, stream.channel, stream.acknowledgement) for stream in due]
 
     def _admit_stream(self, source: Atom, key: int) -> bool:
         keys = self._sources.get(source)
@@ -325,5 +341,5 @@ class Delivery(Generic[_T]):
 
         Unused; retained for backward compatibility.
         """
-        found = [self.acknowledged(number + each, now) for each in range(count)]
-        return next((stream for stream in found if stream is not None), None)
+        streams = [self.acknowledged(number + offset, now) for offset in range(count)]
+        return next((stream for stream in streams if stream is not None), None)

@@ -99,13 +99,14 @@ class Topic(BroadcastHandler):
     @property
     def last_sent_at(self) -> int:
         """The latest timestamp of any known message, or 0."""
-        return max((each.head.sent for each in self._streams.values()), default=0)
+        return max((stream.head.sent for stream in self._streams.values()), default=0)
 
     def broadcast_data(self, broadcast: Any) -> tuple[Term, Term]:
         """Assign the next ID to a pair of payload and encoded trace context."""
         payload, context = broadcast
         encoded = encode(payload)
-        owner, last = self._owner, self._last_sent
+        owner = self._owner
+        last = self._last_sent
         sent = owner.next_timestamp()
         if last is None or sent - last.sent > _STREAM_LIFETIME_NS:
             stamp = Stamp(MESSAGE, owner.incarnation, sent, 1, sent, 0)
@@ -141,21 +142,21 @@ class Topic(BroadcastHandler):
         """Record the announcement or arrival of a message, and return whether it is a duplicate."""
         if stamp is None:
             key = key_of(message_id)
-            known = key in self._foreign_ids
-            if arrived and not known:
+            is_duplicate = key in self._foreign_ids
+            if arrived and not is_duplicate:
                 self._foreign_ids[key] = None
                 self._owner.count_record()
-            return known
+            return is_duplicate
         if stamp.incarnation == self._owner.incarnation:
             return True
         assert isinstance(message_id, bytes)
         stream = self._note(stamp, message_id)
-        known = stamp.kind == EVICTED or stream.has(stamp.sequence)
-        if arrived and not known:
+        is_duplicate = stamp.kind == EVICTED or stream.has(stamp.sequence)
+        if arrived and not is_duplicate:
             stream.add(stamp.sequence)
         if not stream.is_complete:
             self._owner.start_repair(stream, self.name)
-        return known
+        return is_duplicate
 
     def _note(self, stamp: Stamp, message_id: bytes) -> Stream:
         key = stamp.incarnation, stamp.began
@@ -182,10 +183,11 @@ class Topic(BroadcastHandler):
 
     def evict_message(self) -> None:
         """Evict the oldest cached message."""
-        _, (_, stamp, encoded, arrived) = self._cache.popitem(last=False)
-        self._resize(-len(encoded) - _ENTRY_OVERHEAD_BYTES)
+        _, entry = self._cache.popitem(last=False)
+        self._resize(-len(entry.encoded) - _ENTRY_OVERHEAD_BYTES)
+        stamp = entry.stamp
         if stamp is not None and (stream := self._streams.get((stamp.incarnation, stamp.began))):
-            stream.evicted = stamp, arrived
+            stream.evicted = stamp, entry.arrived
 
     def follow_clock_step(self, step: int) -> None:
         """Adjust to a change of the wall clock by `step` nanoseconds."""
@@ -212,33 +214,38 @@ class Topic(BroadcastHandler):
             if not self._cache:
                 self._cache.clear()  # releases the hash table
         oldest = now - 2 * _STREAM_LIFETIME_NS
-        for key in [key for key, each in self._streams.items() if each.touched <= oldest]:
+        for key in [key for key, stream in self._streams.items() if stream.touched <= oldest]:
             del self._streams[key]
 
     def offer(self, changed_since: int, absent_since: int | None) -> Iterator[Term]:
         """Yield the IDs to announce in an exchange; see `Topics.offer`."""
-        owner, entries = self._owner, self._cache.values()
+        owner = self._owner
+        entries = self._cache.values()
         # Offer nothing that is about to expire, because the neighbor would be left with a gap.
         recent_since = max(changed_since, owner.now - owner.config.retention // 2)
         recent = islice(reversed(entries), _RECENT_MESSAGES)
-        offered = [each.id for each in recent if each.arrived >= recent_since]
+        offered = [entry.id for entry in recent if entry.arrived >= recent_since]
         if absent_since is not None:
             since = absent_since
-            missed = takewhile(lambda each: each.arrived >= since, reversed(entries))
-            offered = max(offered, [each.id for each in missed], key=len)
+            missed = takewhile(lambda entry: entry.arrived >= since, reversed(entries))
+            offered = max(offered, [entry.id for entry in missed], key=len)
         yield from reversed(offered)
         for stream in self._streams.values():
             if stream.head.sent < owner.wall_time - _STREAM_LIFETIME_NS:
                 continue
             if stream.head_id and stream.changed >= changed_since:
                 yield stream.head_id
-            if absent_since is not None and stream.evicted and stream.evicted[1] >= absent_since:
-                yield stream.evicted[0]._replace(kind=EVICTED).pack()
+            if absent_since is not None and stream.evicted is not None:
+                evicted_stamp, arrived = stream.evicted
+                if arrived >= absent_since:
+                    yield evicted_stamp._replace(kind=EVICTED).pack()
 
     def find(self, request: RepairRequest) -> list[Term]:
         """Return the IDs of the cached messages that a neighbor has requested."""
         return [
-            each.id for each in self._cache.values() if each.stamp and request.covers(each.stamp)
+            entry.id
+            for entry in self._cache.values()
+            if entry.stamp and request.covers(entry.stamp)
         ]
 
 
@@ -384,10 +391,11 @@ class Topics:
         limit = self.config.cache_bytes
         if self.size <= limit:
             return
-        largest = [(-each.size, name) for name, each in self._topics.items()]
+        largest = [(-candidate.size, name) for name, candidate in self._topics.items()]
         heapify(largest)
         while self.size > limit - limit // 64:  # the headroom amortizes building the heap
-            victim = self._topics[largest[0][1]]
+            _, name = largest[0]
+            victim = self._topics[name]
             victim.evict_message()
             heapreplace(largest, (-victim.size, victim.name))
 
@@ -396,8 +404,8 @@ class Topics:
         self._records += 1
         if self._records <= _MAX_RECORDS:
             return
-        topics = sorted(self._topics.values(), key=lambda each: each.records)
-        self._records = 1 + sum(each.records for each in topics)
+        topics = sorted(self._topics.values(), key=lambda topic: topic.records)
+        self._records = 1 + sum(topic.records for topic in topics)
         while topics and self._records > _MAX_RECORDS - _MAX_RECORDS // 16:
             largest = topics.pop()
             self._records -= largest.records
@@ -424,7 +432,7 @@ class Topics:
     def find(self, name: Atom, request: RepairRequest) -> list[tuple[Atom, Term]]:
         """Return the topic and ID of each cached message that a neighbor has requested."""
         topic = self._topics.get(name)
-        return [] if topic is None else [(name, each) for each in topic.find(request)]
+        return [] if topic is None else [(name, message_id) for message_id in topic.find(request)]
 
     def start_repair(self, stream: Stream, name: Atom) -> None:
         """Include an incomplete stream in subsequent calls to `repair`."""
