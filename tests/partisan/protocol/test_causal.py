@@ -1,4 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
+"""Causal ordering with vector clocks, including timeouts and restarts."""
+
 from __future__ import annotations
 
 import random
@@ -17,7 +19,7 @@ A, B, C = Atom("a"), Atom("b"), Atom("c")
 LABEL, SINK = Atom("label"), Atom("sink")
 
 
-def order(node: Atom, **options: Any) -> CausalOrder:
+def make_order(node: Atom, **options: Any) -> CausalOrder:
     return CausalOrder(node, LABEL, CausalConfig(**options))
 
 
@@ -25,8 +27,8 @@ def contents(messages: list[Causal]) -> list[Any]:
     return [message.message for message in messages]
 
 
-def test_the_first_message_waits_for_nothing_and_the_next_for_it() -> None:
-    sender = order(A)
+def test_each_message_depends_on_its_predecessor() -> None:
+    sender = make_order(A)
 
     first, second = sender.emit(B, SINK, 1), sender.emit(B, SINK, 2)
 
@@ -36,8 +38,8 @@ def test_the_first_message_waits_for_nothing_and_the_next_for_it() -> None:
 
 
 def test_early_message_is_held_back() -> None:
-    sender, receiver = order(A), order(B)
-    first, second, third = (sender.emit(B, SINK, each) for each in (1, 2, 3))
+    sender, receiver = make_order(A), make_order(B)
+    first, second, third = (sender.emit(B, SINK, number) for number in (1, 2, 3))
 
     assert receiver.received(third, 0) == []
     assert receiver.received(second, 0) == []
@@ -46,7 +48,7 @@ def test_early_message_is_held_back() -> None:
 
 
 def test_dependency_through_a_third_node_is_awaited() -> None:
-    a, b, c = order(A), order(B), order(C)
+    a, b, c = make_order(A), make_order(B), make_order(C)
     cause = a.emit(C, SINK, "cause")
     b.received(a.emit(B, SINK, "go"), 0)
     effect = b.emit(C, SINK, "effect")
@@ -55,9 +57,9 @@ def test_dependency_through_a_third_node_is_awaited() -> None:
     assert contents(c.received(cause, 0)) == ["cause", "effect"]
 
 
-def test_a_cause_that_does_not_come_is_not_waited_for_for_ever() -> None:
-    sender, receiver = order(A), order(B)
-    _, second, third = (sender.emit(B, SINK, each) for each in (1, 2, 3))
+def test_overdue_messages_are_forced_in_causal_order() -> None:
+    sender, receiver = make_order(A), make_order(B)
+    _, second, third = (sender.emit(B, SINK, number) for number in (1, 2, 3))
     receiver.received(third, 0)
     receiver.received(second, SECOND)
 
@@ -66,29 +68,29 @@ def test_a_cause_that_does_not_come_is_not_waited_for_for_ever() -> None:
     assert receiver.statistics.forced == 1
 
 
-def test_messages_held_back_are_bounded() -> None:
-    sender, receiver = order(A), order(B, held=2)
-    messages = [sender.emit(B, SINK, each) for each in range(6)]
+def test_pending_messages_are_bounded() -> None:
+    sender, receiver = make_order(A), make_order(B, held=2)
+    messages = [sender.emit(B, SINK, number) for number in range(6)]
 
-    delivered = [each for message in messages[3:] for each in receiver.received(message, 0)]
+    delivered = [ready for message in messages[3:] for ready in receiver.received(message, 0)]
 
     assert contents(delivered) == [3, 4, 5]
     assert len(receiver) == 0
 
 
-def test_a_node_that_has_restarted_is_not_expected_to_remember() -> None:
-    sender = order(A)
+def test_message_to_a_forgotten_receiver_has_no_dependencies() -> None:
+    sender = make_order(A)
     sender.emit(B, SINK, 1)
     sender.forget(B)
     sender.forget(C)
 
-    assert contents(order(B).received(sender.emit(B, SINK, 2), 0)) == [2]
+    assert contents(make_order(B).received(sender.emit(B, SINK, 2), 0)) == [2]
 
 
 def test_restarted_sender_does_not_reuse_its_counts() -> None:
-    receiver = order(B)
-    receiver.received(order(A).emit(B, SINK, "before", timestamp=1_000), 0)
-    restarted = order(A)
+    receiver = make_order(B)
+    receiver.received(make_order(A).emit(B, SINK, "before", timestamp=1_000), 0)
+    restarted = make_order(A)
     first, second = (restarted.emit(B, SINK, number, timestamp=2_000) for number in (1, 2))
 
     assert receiver.received(second, 0) == []
@@ -96,7 +98,7 @@ def test_restarted_sender_does_not_reuse_its_counts() -> None:
 
 
 def test_baseline_only_covers_the_messages_that_are_not_resent() -> None:
-    sender, restarted = order(A), order(B)
+    sender, restarted = make_order(A), make_order(B)
     _, second, third = (sender.emit(B, SINK, number) for number in (1, 2, 3))
     sender.receiver_down(B)
     baseline = sender.baseline(B, SINK, [second, third])
@@ -107,7 +109,7 @@ def test_baseline_only_covers_the_messages_that_are_not_resent() -> None:
 
 
 def test_baseline_covers_earlier_messages_of_other_senders() -> None:
-    a, c, restarted = order(A), order(C), order(B)
+    a, c, restarted = make_order(A), make_order(C), make_order(B)
     c.emit(B, SINK, "received by the previous incarnation")
     a.received(c.emit(A, SINK, "go"), 0)
     a.receiver_down(B)
@@ -118,14 +120,14 @@ def test_baseline_covers_earlier_messages_of_other_senders() -> None:
 
 
 def test_receiver_without_earlier_messages_needs_no_baseline() -> None:
-    sender = order(A)
+    sender = make_order(A)
     sender.receiver_down(B)
 
     assert sender.baseline(B, SINK, [sender.emit(B, SINK, 1)]) is None
 
 
-def test_receivers_are_remembered_within_bounds() -> None:
-    sender = order(A, receivers=2)
+def test_order_buffer_evicts_the_oldest_receivers() -> None:
+    sender = make_order(A, receivers=2)
     for number in range(5):
         sender.emit(Atom(f"n{number}"), SINK, 1)
 
@@ -135,7 +137,7 @@ def test_receivers_are_remembered_within_bounds() -> None:
 
 
 @pytest.mark.parametrize(
-    "given_order",
+    "order_buffer",
     [
         [1],
         [(1, [])],
@@ -146,15 +148,15 @@ def test_receivers_are_remembered_within_bounds() -> None:
     ],
     ids=["number", "node", "count", "name", "no counts", "many"],
 )
-def test_an_order_that_is_none_is_counted_and_dropped(given_order: list[Any]) -> None:
-    receiver = order(B, counts=3)
+def test_malformed_order_buffer_is_counted_and_dropped(order_buffer: list[Any]) -> None:
+    receiver = make_order(B, counts=3)
 
-    assert receiver.received(Causal(LABEL, B, SINK, given_order, (), 1), 0) == []
+    assert receiver.received(Causal(LABEL, B, SINK, order_buffer, (), 1), 0) == []
     assert receiver.statistics.malformed == 1
 
 
-def test_a_clock_of_too_many_is_dropped() -> None:
-    receiver = order(B, counts=1)
+def test_message_with_an_oversized_clock_is_dropped() -> None:
+    receiver = make_order(B, counts=1)
 
     assert receiver.received(Causal(LABEL, B, SINK, [], ((A, 1), (C, 1)), 1), 0) == []
 
@@ -162,31 +164,33 @@ def test_a_clock_of_too_many_is_dropped() -> None:
 @settings(max_examples=100, deadline=None)
 @given(seed=st.integers(0, 100_000))
 def test_causal_order_holds_for_any_arrival_order(seed: int) -> None:
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     names = [Atom(f"n{number}") for number in range(4)]
-    orders = {name: order(name) for name in names}
+    orders = {name: make_order(name) for name in names}
     past: dict[Atom, set[tuple[Atom, int]]] = {name: set() for name in names}
     causes: dict[tuple[Atom, int], set[tuple[Atom, int]]] = {}
     delivered: dict[Atom, list[tuple[Atom, int]]] = {name: [] for name in names}
-    way: list[Causal] = []
+    in_flight: list[Causal] = []
     for number in range(40):
-        sender, receiver = chance.sample(names, 2)
+        sender, receiver = rng.sample(names, 2)
         key = (receiver, number)
         causes[key] = set(past[sender])
         past[sender].add(key)
-        way.append(orders[sender].emit(receiver, SINK, number))
-        while way and chance.random() < 0.6:
-            message = way.pop(chance.randrange(len(way)))
-            for each in orders[message.node].received(message, 0):
-                got = (each.node, each.message)
-                delivered[each.node].append(got)  # type: ignore[arg-type]
-                past[each.node] |= causes[got] | {got}  # type: ignore[arg-type, index]
-    for message in way:
-        for each in orders[message.node].received(message, 0):
-            delivered[each.node].append((each.node, each.message))  # type: ignore[arg-type]
+        in_flight.append(orders[sender].emit(receiver, SINK, number))
+        while in_flight and rng.random() < 0.6:
+            message = in_flight.pop(rng.randrange(len(in_flight)))
+            for ready in orders[message.node].received(message, 0):
+                delivered_key = (ready.node, ready.message)
+                delivered[ready.node].append(delivered_key)
+                past[ready.node] |= causes[delivered_key] | {delivered_key}
+    for message in in_flight:
+        for ready in orders[message.node].received(message, 0):
+            delivered[ready.node].append((ready.node, ready.message))
 
     assert sum(map(len, delivered.values())) == 40
     for name, keys in delivered.items():
-        for at, key in enumerate(keys):
-            assert {each for each in causes[key] if each[0] == name} <= set(keys[:at])
-    assert all(not each.statistics.forced for each in orders.values())
+        for index, key in enumerate(keys):
+            assert {(node, number) for node, number in causes[key] if node == name} <= set(
+                keys[:index]
+            )
+    assert all(not order.statistics.forced for order in orders.values())

@@ -1,4 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
+"""Process monitors in both directions, and the formats of remote calls."""
+
 from __future__ import annotations
 
 from random import Random
@@ -41,14 +43,14 @@ from tests.partisan.protocol.support import (
 )
 
 BOTH = make_members(S1, S2)
-HERE = RemoteRef(N1, "pid", "0.9.0")
-THERE = RemoteRef(N2, "pid", "0.8.0")
+LOCAL_PID = RemoteRef(N1, "pid", "0.9.0")
+REMOTE_PID = RemoteRef(N2, "pid", "0.8.0")
 TAG = RemoteRef(N2, "ref", "0.1.2.3", alias=True).term()
-FROM = (THERE.term(), TAG)
+FROM = (REMOTE_PID.term(), TAG)
 KILLED = Atom("killed")
 
 
-def play(config: ProtocolConfig | None = None) -> CoreDriver:
+def make_connected_node(config: ProtocolConfig | None = None) -> CoreDriver:
     node = CoreDriver(members=BOTH, config=config)
     node.connect_all(N2)
     node.core.remote.processes.add("0.9.0")
@@ -56,43 +58,45 @@ def play(config: ProtocolConfig | None = None) -> CoreDriver:
 
 
 def replies(node: CoreDriver, message: Message) -> list[Any]:
-    """Return what a node answers to a call of the process there."""
+    """Pass a request from the remote process to a node, and return the replies."""
     effects = node.receive(node.accept(N2), message)
     answers = []
-    for each in written_messages(effects):
-        if isinstance(each, Forward):
-            assert each.to == THERE.target.term()
-            assert isinstance(each.message, tuple)
-            tag, answer = each.message
+    for written in written_messages(effects):
+        if isinstance(written, Forward):
+            assert written.to == REMOTE_PID.target.term()
+            assert isinstance(written.message, tuple)
+            tag, answer = written.message
             assert tag == TAG
             answers.append(answer)
     return answers
 
 
-class TestMonitorsOfOthers:
-    def test_the_end_of_a_process_is_told_where_the_monitor_asked_for(self) -> None:
-        node = play()
+class TestInboundMonitors:
+    def test_down_is_sent_once_on_the_requested_channel(self) -> None:
+        node = make_connected_node()
         options: list[Term] = [Atom("odd"), (Atom("channel"), DATA_CHANNEL)]
 
-        ((ok, reference),) = replies(node, Monitor(FROM, HERE.term(), options))
+        ((ok, reference),) = replies(node, Monitor(FROM, LOCAL_PID.term(), options))
         assert ok == "ok"
         assert len(node.core.remote) == 1
         effects = node.handle(inputs.EndProcess("0.9.0", KILLED))
 
-        down = Down(reference, Atom("process"), HERE.term(), KILLED)
+        down = Down(reference, Atom("process"), LOCAL_PID.term(), KILLED)
         assert written_messages(effects, node.core.route(N2, DATA_CHANNEL)[0]) == [down]
         assert node.handle(inputs.EndProcess("0.9.0", KILLED)) == []
 
-    def test_a_monitor_can_be_ended(self) -> None:
-        node = play()
-        ((_, reference),) = replies(node, Monitor(FROM, HERE.term(), []))
+    def test_demonitor_removes_the_monitor(self) -> None:
+        node = make_connected_node()
+        ((_, reference),) = replies(node, Monitor(FROM, LOCAL_PID.term(), []))
 
         assert replies(node, Demonitor(FROM, reference, [])) == [(Atom("ok"), True)]
         assert node.handle(inputs.EndProcess("0.9.0", KILLED)) == []
 
     @pytest.mark.parametrize("form", ["improper_list", "tuple", "uri"])
-    def test_names_are_monitored_too_in_any_format(self, form: RefFormat) -> None:
-        node = play(ProtocolConfig(reference_format=form))
+    def test_registered_name_can_be_monitored_in_each_reference_format(
+        self, form: RefFormat
+    ) -> None:
+        node = make_connected_node(ProtocolConfig(reference_format=form))
         node.core.remote.processes.add("sink")
         target = RemoteRef(N1, "name", "sink").term(form)
 
@@ -110,10 +114,12 @@ class TestMonitorsOfOthers:
         ],
     )
     def test_monitoring_an_invalid_target_returns_badarg(self, target: Term) -> None:
-        assert replies(play(), Monitor(FROM, target, [])) == [(Atom("error"), Atom("badarg"))]
+        assert replies(make_connected_node(), Monitor(FROM, target, [])) == [
+            (Atom("error"), Atom("badarg"))
+        ]
 
-    def test_a_process_that_has_ended_is_told_at_once(self) -> None:
-        node = play()
+    def test_monitoring_an_exited_process_sends_noproc_immediately(self) -> None:
+        node = make_connected_node()
         target = RemoteRef(N1, "pid", "0.7.0").term()
 
         effects = node.receive(node.accept(N2), Monitor(FROM, target, []))
@@ -125,15 +131,15 @@ class TestMonitorsOfOthers:
         assert down.reason == "noproc"
 
     def test_inbound_monitors_are_limited(self) -> None:
-        node = play(ProtocolConfig(monitors=1))
-        replies(node, Monitor(FROM, HERE.term(), []))
+        node = make_connected_node(ProtocolConfig(monitors=1))
+        replies(node, Monitor(FROM, LOCAL_PID.term(), []))
 
         limit = (Atom("error"), Atom("system_limit"))
-        assert replies(node, Monitor(FROM, HERE.term(), [])) == [limit]
+        assert replies(node, Monitor(FROM, LOCAL_PID.term(), [])) == [limit]
 
     def test_inbound_monitors_are_removed_with_the_connection(self) -> None:
-        node = play()
-        replies(node, Monitor(FROM, HERE.term(), []))
+        node = make_connected_node()
+        replies(node, Monitor(FROM, LOCAL_PID.term(), []))
         for numbers in list(node.core.routes.values()):
             for number in numbers:
                 node.handle(inputs.Disconnected(number, "failure"))
@@ -143,134 +149,142 @@ class TestMonitorsOfOthers:
     @pytest.mark.parametrize(
         "message",
         [
-            Monitor(Atom("nobody"), HERE.term(), []),
-            Monitor((Atom("nobody"), TAG), HERE.term(), []),
+            Monitor(Atom("nobody"), LOCAL_PID.term(), []),
+            Monitor((Atom("nobody"), TAG), LOCAL_PID.term(), []),
             Demonitor((Atom("nobody"), TAG), TAG, []),
             RpcCall(Atom("m"), Atom("f"), [], 5_000, Atom("nobody")),
             RpcCall(Atom("m"), Atom("f"), [], 5_000, (Atom("origin"), Atom("nobody"))),
-            Down(TAG, Atom("process"), HERE.term(), KILLED),
+            Down(TAG, Atom("process"), LOCAL_PID.term(), KILLED),
         ],
     )
     def test_request_with_an_invalid_caller_gets_no_reply(self, message: Message) -> None:
-        node = play()
+        node = make_connected_node()
 
         assert node.receive(node.accept(N2), message) == []
 
 
-class TestOwnMonitors:
-    def ask(self, node: CoreDriver, channel: Atom | None = None) -> Term:
-        """Ask for a monitor and return the tag that the answer needs."""
-        (asked,) = written_messages(
-            node.handle(inputs.Monitor(N2, HERE.term(), THERE.term(), channel))
+class TestOutboundMonitors:
+    def request_monitor(self, node: CoreDriver, channel: Atom | None = None) -> Term:
+        """Request a monitor, and return the tag that the reply must carry."""
+        (request,) = written_messages(
+            node.handle(inputs.Monitor(N2, LOCAL_PID.term(), REMOTE_PID.term(), channel))
         )
-        assert isinstance(asked, Monitor)
-        assert asked.target == THERE.term()
-        assert asked.options == ([] if channel is None else [(Atom("channel"), channel)])
-        assert isinstance(asked.caller, tuple)
-        caller, tag = asked.caller
-        assert caller == HERE.term()
+        assert isinstance(request, Monitor)
+        assert request.target == REMOTE_PID.term()
+        assert request.options == ([] if channel is None else [(Atom("channel"), channel)])
+        assert isinstance(request.caller, tuple)
+        caller, tag = request.caller
+        assert caller == LOCAL_PID.term()
         return tag
 
-    def answer(self, node: CoreDriver, tag: Term, answer: Term) -> list[Monitored]:
-        reply = Forward(HERE.target.term(), Reply(tag, answer).term())
+    def receive_reply(self, node: CoreDriver, tag: Term, answer: Term) -> list[Monitored]:
+        reply = Forward(LOCAL_PID.target.term(), Reply(tag, answer).term())
         return of_type(Monitored, node.receive(node.accept(N2), reply))
 
-    def test_the_end_of_the_process_is_told(self) -> None:
-        node = play()
-        tag = self.ask(node, DATA_CHANNEL)
+    def test_down_is_delivered_to_the_monitoring_process(self) -> None:
+        node = make_connected_node()
+        tag = self.request_monitor(node, DATA_CHANNEL)
 
-        held = Monitored(N2, HERE.term(), THERE.term(), TAG)
-        assert self.answer(node, tag, (Atom("ok"), TAG)) == [held]
-        effects = node.receive(node.accept(N2), Down(TAG, Atom("process"), THERE.term(), KILLED))
+        confirmed = Monitored(N2, LOCAL_PID.term(), REMOTE_PID.term(), TAG)
+        assert self.receive_reply(node, tag, (Atom("ok"), TAG)) == [confirmed]
+        effects = node.receive(
+            node.accept(N2), Down(TAG, Atom("process"), REMOTE_PID.term(), KILLED)
+        )
 
-        notice = (Atom("DOWN"), TAG, Atom("process"), THERE.term(), KILLED)
-        assert effects == [Deliver(HERE.term(), notice, N2)]
+        down = (Atom("DOWN"), TAG, Atom("process"), REMOTE_PID.term(), KILLED)
+        assert effects == [Deliver(LOCAL_PID.term(), down, N2)]
         assert len(node.core.remote) == 0
 
     def test_partisan_6_cleanup_releases_the_monitor_without_a_drop(self) -> None:
-        node = play()
-        self.answer(node, self.ask(node), (Atom("ok"), TAG))
+        node = make_connected_node()
+        self.receive_reply(node, self.request_monitor(node), (Atom("ok"), TAG))
 
         assert node.receive(node.accept(N2), MonitorEnded(TAG)) == []
         assert len(node.core.remote) == 0
 
     def test_monitored_process_may_not_exist(self) -> None:
-        node = play()
+        node = make_connected_node()
 
-        answered = self.answer(node, self.ask(node), (Atom("error"), Atom("badarg")))
+        answered = self.receive_reply(
+            node, self.request_monitor(node), (Atom("error"), Atom("badarg"))
+        )
 
-        assert answered == [Monitored(N2, HERE.term(), THERE.term(), None)]
+        assert answered == [Monitored(N2, LOCAL_PID.term(), REMOTE_PID.term(), None)]
 
-    def test_a_monitor_can_be_ended(self) -> None:
-        node = play()
-        self.answer(node, self.ask(node), (Atom("ok"), TAG))
+    def test_demonitor_removes_the_monitor(self) -> None:
+        node = make_connected_node()
+        self.receive_reply(node, self.request_monitor(node), (Atom("ok"), TAG))
 
-        (asked,) = written_messages(node.handle(inputs.Demonitor(N2, HERE.term(), TAG)))
+        (request,) = written_messages(node.handle(inputs.Demonitor(N2, LOCAL_PID.term(), TAG)))
 
-        assert isinstance(asked, Demonitor)
-        assert (asked.reference, asked.options) == (TAG, [Atom("flush")])
+        assert isinstance(request, Demonitor)
+        assert (request.reference, request.options) == (TAG, [Atom("flush")])
         assert len(node.core.remote) == 0
 
-    def test_with_the_last_connection_all_end(self) -> None:
-        node = play()
-        self.answer(node, self.ask(node), (Atom("ok"), TAG))
-        self.ask(node)
+    def test_losing_the_last_connection_fires_all_monitors(self) -> None:
+        node = make_connected_node()
+        self.receive_reply(node, self.request_monitor(node), (Atom("ok"), TAG))
+        self.request_monitor(node)
         effects = []
         for numbers in list(node.core.routes.values()):
             for number in numbers:
                 effects += node.handle(inputs.Disconnected(number, "failure"))
 
-        notice = (Atom("DOWN"), TAG, Atom("process"), THERE.term(), Atom("noconnection"))
-        assert of_type(Deliver, effects) == [Deliver(HERE.term(), notice, N2)]
-        assert of_type(Monitored, effects) == [Monitored(N2, HERE.term(), THERE.term(), None)]
+        down = (Atom("DOWN"), TAG, Atom("process"), REMOTE_PID.term(), Atom("noconnection"))
+        assert of_type(Deliver, effects) == [Deliver(LOCAL_PID.term(), down, N2)]
+        assert of_type(Monitored, effects) == [
+            Monitored(N2, LOCAL_PID.term(), REMOTE_PID.term(), None)
+        ]
 
-    def test_another_message_of_two_elements_is_for_its_process(self) -> None:
-        node = play()
-        self.ask(node)
+    def test_unrelated_pair_is_not_taken_for_a_monitor_reply(self) -> None:
+        node = make_connected_node()
+        self.request_monitor(node)
 
-        effects = node.receive(node.accept(N2), Forward(HERE.target.term(), (1, 2)))
+        effects = node.receive(node.accept(N2), Forward(LOCAL_PID.target.term(), (1, 2)))
 
-        assert effects == [Deliver(HERE.target.term(), (1, 2), N2)]
+        assert effects == [Deliver(LOCAL_PID.target.term(), (1, 2), N2)]
 
 
 class TestCalls:
-    def test_a_call_says_whom_to_answer(self) -> None:
-        node = play()
-        call = inputs.Call(N2, HERE.term(), Atom("erlang"), Atom("abs"), [-5], 1_000)
+    def test_call_names_the_process_that_receives_the_response(self) -> None:
+        node = make_connected_node()
+        call = inputs.Call(N2, LOCAL_PID.term(), Atom("erlang"), Atom("abs"), [-5], 1_000)
 
-        (asked,) = written_messages(node.handle(call))
+        (request,) = written_messages(node.handle(call))
 
-        origin = (Atom("origin"), HERE.term())
-        assert asked == RpcCall(Atom("erlang"), Atom("abs"), [-5], 1_000, origin)
+        origin = (Atom("origin"), LOCAL_PID.term())
+        assert request == RpcCall(Atom("erlang"), Atom("abs"), [-5], 1_000, origin)
         response = RpcResponse(5).term()
-        effects = node.receive(node.accept(N2), Forward(HERE.target.term(), response))
-        assert effects == [Deliver(HERE.target.term(), response, N2)]
+        effects = node.receive(node.accept(N2), Forward(LOCAL_PID.target.term(), response))
+        assert effects == [Deliver(LOCAL_PID.target.term(), response, N2)]
 
-    def test_a_call_of_another_is_answered_by_the_application(self) -> None:
-        node = play()
-        call = RpcCall(Atom("m"), Atom("f"), [1], 5_000, (Atom("origin"), THERE.term()))
+    def test_incoming_call_is_answered_by_the_application(self) -> None:
+        node = make_connected_node()
+        call = RpcCall(Atom("m"), Atom("f"), [1], 5_000, (Atom("origin"), REMOTE_PID.term()))
 
-        (asked,) = of_type(CallRequested, node.receive(node.accept(N2), call))
-        assert (asked.peer, asked.module, asked.function) == (N2, "m", "f")
-        assert (asked.arguments, asked.timeout_ms, asked.channel) == ([1], 5_000, UNDEFINED)
-        effects = node.handle(inputs.AnswerCall(asked.peer, asked.caller, 2, asked.channel))
+        (request,) = of_type(CallRequested, node.receive(node.accept(N2), call))
+        assert (request.peer, request.module, request.function) == (N2, "m", "f")
+        assert (request.arguments, request.timeout_ms, request.channel) == ([1], 5_000, UNDEFINED)
+        effects = node.handle(inputs.AnswerCall(request.peer, request.caller, 2, request.channel))
 
-        assert written_messages(effects) == [Forward(THERE.target.term(), RpcResponse(2).term())]
+        assert written_messages(effects) == [
+            Forward(REMOTE_PID.target.term(), RpcResponse(2).term())
+        ]
 
     def test_call_fails_without_a_connection(self) -> None:
         node = CoreDriver(members=BOTH)
 
         with pytest.raises(NotConnectedError):
-            node.handle(inputs.Call(N2, HERE.term(), Atom("m"), Atom("f"), []))
+            node.handle(inputs.Call(N2, LOCAL_PID.term(), Atom("m"), Atom("f"), []))
         with pytest.raises(NotConnectedError):
-            node.handle(inputs.Monitor(N2, HERE.term(), THERE.term()))
+            node.handle(inputs.Monitor(N2, LOCAL_PID.term(), REMOTE_PID.term()))
 
 
-def test_no_reference_is_made_twice() -> None:
-    node = play()
-    made = [RemoteRef.parse(node.core.reference()).id for _ in range(100)]
+def test_references_are_unique() -> None:
+    node = make_connected_node()
+    references = [RemoteRef.parse(node.core.reference()).id for _ in range(100)]
 
-    assert len(set(made)) == 100
+    assert len(set(references)) == 100
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
+"""Forwarding and deduplication of relayed messages."""
+
 from __future__ import annotations
 
 import random
@@ -12,17 +14,17 @@ from heliograph.partisan.wire.messages import Forward, Relay, parse
 from heliograph.partisan.wire.refs import Target, target
 
 SECOND = 1_000_000_000
-A, B, C, D = (Atom(each) for each in "abcd")
+A, B, C, D = (Atom(name) for name in "abcd")
 SINK = Atom("sink")
 FRAME = Forward(SINK, b"x").term()
 
 
-def relays(name: Atom = A, **options: Any) -> Relays:
+def make_relays(name: Atom = A, **options: Any) -> Relays:
     return Relays(name, random=random.Random(1), config=RelayConfig(**options))
 
 
-def test_a_message_goes_to_the_eager_neighbors() -> None:
-    step = relays().send(D, SINK, b"x", [B, C], 0)
+def test_message_is_sent_to_all_given_neighbors() -> None:
+    step = make_relays().send(D, SINK, b"x", [B, C], 0)
 
     assert isinstance(step, Passed)
     assert step.to == (B, C)
@@ -35,8 +37,8 @@ def test_a_message_goes_to_the_eager_neighbors() -> None:
             pytest.fail(str(other))
 
 
-def test_two_equal_messages_are_two() -> None:
-    sender, middle = relays(), relays(B)
+def test_identical_messages_are_both_forwarded() -> None:
+    sender, middle = make_relays(), make_relays(B)
 
     steps = [sender.send(D, SINK, b"x", [B], 0) for _ in range(2)]
 
@@ -46,12 +48,12 @@ def test_two_equal_messages_are_two() -> None:
         if isinstance(step, Passed)
     ]
     assert len(passed) == 2
-    assert all(isinstance(each, Passed) for each in passed)
+    assert all(isinstance(step, Passed) for step in passed)
 
 
 def test_nonce_can_go_in_the_process_reference() -> None:
-    """So whoever gets it from an Erlang node that does not take a padding away gets it whole."""
-    sender, middle = relays(), relays(B)
+    """The payload then arrives unchanged, even through Erlang nodes that don't strip padding."""
+    sender, middle = make_relays(), make_relays(B)
     node = Atom("d@127.0.0.1")
 
     steps = [sender.send(node, SINK, b"x", [B], 0, by_reference=True) for _ in range(2)]
@@ -69,7 +71,7 @@ def test_nonce_can_go_in_the_process_reference() -> None:
 
 
 def test_non_process_destination_gets_no_reference() -> None:
-    step = relays().send(D, 7, b"x", [B], 0, by_reference=True)
+    step = make_relays().send(D, 7, b"x", [B], 0, by_reference=True)
 
     assert isinstance(step, Passed)
     match step.relay.message:
@@ -80,27 +82,29 @@ def test_non_process_destination_gets_no_reference() -> None:
 
 
 def test_node_without_neighbors_cannot_relay() -> None:
-    alone = relays()
+    isolated = make_relays()
 
-    assert alone.send(D, SINK, b"x", [], 0) is None
-    assert alone.statistics.expired == 1
+    assert isolated.send(D, SINK, b"x", [], 0) is None
+    assert isolated.statistics.expired == 1
 
 
 def test_relayed_message_is_delivered_sent_or_forwarded() -> None:
-    assert relays(D).received(B, D, FRAME, 0, (), [], 0) == Delivered(FRAME)
-    assert relays().received(B, D, FRAME, 0, {D}, [C], 0) == Sent(D, FRAME)
-    assert relays().received(B, D, FRAME, 2, {B, C}, [B, C], 0) == Passed((C,), Relay(D, FRAME, 1))
+    assert make_relays(D).received(B, D, FRAME, 0, (), [], 0) == Delivered(FRAME)
+    assert make_relays().received(B, D, FRAME, 0, {D}, [C], 0) == Sent(D, FRAME)
+    assert make_relays().received(B, D, FRAME, 2, {B, C}, [B, C], 0) == Passed(
+        (C,), Relay(D, FRAME, 1)
+    )
 
 
 def test_relayed_message_expires() -> None:
-    middle = relays()
+    middle = make_relays()
 
     assert middle.received(B, D, FRAME, 0, (), [C], 0) is None
     assert middle.statistics.expired == 1
 
 
 def test_relayed_message_is_forwarded_once() -> None:
-    middle = relays()
+    middle = make_relays()
     middle.received(B, D, FRAME, 3, (), [C], 0)
 
     assert middle.received(C, D, FRAME, 2, (), [B], SECOND) is None
@@ -109,7 +113,7 @@ def test_relayed_message_is_forwarded_once() -> None:
 
 
 def test_message_that_returns_to_its_sender_is_dropped() -> None:
-    sender = relays()
+    sender = make_relays()
     step = sender.send(D, SINK, b"x", [B], 0)
 
     assert isinstance(step, Passed)
@@ -117,15 +121,15 @@ def test_message_that_returns_to_its_sender_is_dropped() -> None:
 
 
 @pytest.mark.parametrize("ttl", [-1, 65])
-def test_impossible_numbers_of_hops_are_counted_and_dropped(ttl: int) -> None:
-    middle = relays()
+def test_message_with_an_invalid_ttl_is_counted_and_dropped(ttl: int) -> None:
+    middle = make_relays()
 
     assert middle.received(B, D, FRAME, ttl, (), [C], 0) is None
     assert middle.statistics.malformed == 1
 
 
-def test_memory_is_bounded() -> None:
-    middle = relays(remembered=2)
+def test_deduplication_cache_is_bounded() -> None:
+    middle = make_relays(remembered=2)
     for number in range(5):
         middle.received(B, D, Forward(SINK, number).term(), 3, (), [C], 0)
 
@@ -134,7 +138,7 @@ def test_memory_is_bounded() -> None:
 
 def test_repeated_message_from_an_erlang_node_is_not_suppressed_forever() -> None:
     """Erlang nodes add no nonce, so their periodic messages look like duplicates."""
-    receiver = relays(D)
+    receiver = make_relays(D)
 
     steps = [receiver.received(B, D, FRAME, 0, (), [], second * SECOND) for second in (0, 3, 6)]
 
@@ -142,7 +146,7 @@ def test_repeated_message_from_an_erlang_node_is_not_suppressed_forever() -> Non
 
 
 def test_copy_with_more_hops_left_is_forwarded_again() -> None:
-    middle = relays()
+    middle = make_relays()
     assert middle.received(B, D, FRAME, 0, (), [C], 0) is None  # it took a detour
 
     assert middle.received(B, D, FRAME, 2, (), [C], 0) == Passed((C,), Relay(D, FRAME, 1))
@@ -150,8 +154,8 @@ def test_copy_with_more_hops_left_is_forwarded_again() -> None:
 
 
 def test_copy_with_more_hops_left_is_not_delivered_again() -> None:
-    receiver = relays(D)
-    last_hop = relays()
+    receiver = make_relays(D)
+    last_hop = make_relays()
 
     assert receiver.received(B, D, FRAME, 0, (), [], 0) == Delivered(FRAME)
     assert receiver.received(C, D, FRAME, 2, (), [], 0) is None
@@ -160,7 +164,7 @@ def test_copy_with_more_hops_left_is_not_delivered_again() -> None:
 
 
 def test_deduplication_does_not_retain_payloads() -> None:
-    middle = relays()
+    middle = make_relays()
 
     middle.received(B, D, Forward(SINK, bytes(1_000_000)).term(), 3, (), [C], 0)
 
@@ -168,8 +172,8 @@ def test_deduplication_does_not_retain_payloads() -> None:
 
 
 def test_ttl_above_the_limit_is_lowered_to_it() -> None:
-    step = relays().send(D, SINK, b"x", [B], 0, ttl=1_000)
+    step = make_relays().send(D, SINK, b"x", [B], 0, ttl=1_000)
 
     assert isinstance(
-        relays(B).received(A, D, step.relay.message, step.relay.ttl, (), [C], 0), Passed
+        make_relays(B).received(A, D, step.relay.message, step.relay.ttl, (), [C], 0), Passed
     )

@@ -31,7 +31,7 @@ def stamp(sequence, sender=b"sender"):
     return Stamp(MESSAGE, sender, 1, sequence, sequence, sequence - 1)
 
 
-class Relay(TreesDriver, topics.Listener):
+class RecordingNode(TreesDriver, topics.Listener):
     """A node with two neighbors that records what its topics deliver."""
 
     def __init__(self, **settings):
@@ -55,23 +55,23 @@ class Relay(TreesDriver, topics.Listener):
     def receiving_channels(self):
         return self.receiving
 
-    def hear(self, message_id, payload=0, topic=CHAT, now=0):
+    def receive(self, message_id, payload=0, topic=CHAT, now=0):
         message = Broadcast(message_id, payload, topic, 0, N2, N2)
         return self.trees.received(N2, message, UNDEFINED, now)
 
     def fire(self, kind, now=0, times=1):
-        return [each for _ in range(times) for each in self.trees.fired(TimerKey(kind), now)]
+        return [effect for _ in range(times) for effect in self.trees.fired(TimerKey(kind), now)]
 
 
 @given(st.lists(st.integers(1, 30), min_size=1, unique=True))
 def test_stream_reports_exactly_the_missing_messages(sequences):
     stream = Stream(stamp(1), 0)
-    for each in sequences:
-        stream.note(stamp(each), b"id", 0)
-        stream.add(each)
+    for sequence in sequences:
+        stream.note(stamp(sequence), b"id", 0)
+        stream.add(sequence)
     missing = max(sequences) - len(sequences)
 
-    assert [each for each in range(32) if stream.has(each)] == sorted(sequences)
+    assert [number for number in range(32) if stream.has(number)] == sorted(sequences)
     assert stream.is_complete == (not missing)
     assert [stream.repair(1), stream.repair(1)] == [
         None,
@@ -82,9 +82,9 @@ def test_stream_reports_exactly_the_missing_messages(sequences):
 
 def test_stream_with_too_many_holes_reports_the_oldest(monkeypatch):
     monkeypatch.setattr(broadcast_streams, "_MAX_RANGES", 2)
-    node = Relay()
-    for each in (1, 4, 6, 5):
-        node.hear(stamp(each).pack())
+    node = RecordingNode()
+    for sequence in (1, 4, 6, 5):
+        node.receive(stamp(sequence).pack())
     node.fire("repair")
 
     assert node.gaps == [2]
@@ -92,19 +92,19 @@ def test_stream_with_too_many_holes_reports_the_oldest(monkeypatch):
 
 
 def test_missing_message_is_requested_from_heliograph_nodes_and_delivered_even_after_the_gap():
-    node = Relay()
+    node = RecordingNode()
     node.heliograph_peers = {N3}
-    node.hear(stamp(3).pack(), 3)
+    node.receive(stamp(3).pack(), 3)
     node.paused = {UNDEFINED}
     assert not of_type(Write, node.fire("repair", times=10))
     node.paused = set()
 
     requests = of_type(Write, node.fire("repair", times=2))
-    node.hear(stamp(1).pack(), 1)
+    node.receive(stamp(1).pack(), 1)
     node.fire("repair", times=5)
     assert node.gaps == []
     node.fire("repair")
-    node.hear(stamp(2).pack(), 2)
+    node.receive(stamp(2).pack(), 2)
 
     assert requests == [
         Write(3, Graft(RepairRequest(b"sender", 1, 1, 2, 0).pack(), CHAT, 0, N1, N1))
@@ -113,9 +113,9 @@ def test_missing_message_is_requested_from_heliograph_nodes_and_delivered_even_a
 
 
 def test_gap_is_not_reported_while_a_frame_is_arriving():
-    node = Relay()
+    node = RecordingNode()
     node.heliograph_peers = {N3}
-    node.hear(stamp(2).pack())
+    node.receive(stamp(2).pack())
     node.receiving = {UNDEFINED}
 
     requests = of_type(Write, node.fire("repair", times=60))
@@ -128,9 +128,9 @@ def test_gap_is_not_reported_while_a_frame_is_arriving():
 
 
 def test_repair_times_out_on_a_node_without_a_listener():
-    node = Relay()
+    node = RecordingNode()
     node.topics.listener = topics.Listener()
-    node.hear(stamp(2).pack())
+    node.receive(stamp(2).pack())
     assert node.topics.is_repairing
 
     node.fire("repair", times=6)
@@ -139,8 +139,8 @@ def test_repair_times_out_on_a_node_without_a_listener():
 
 
 def test_saturated_link_delays_a_gap_for_at_most_the_retention():
-    node = Relay(retention=30 * SECOND_NS)
-    node.hear(stamp(2).pack())
+    node = RecordingNode(retention=30 * SECOND_NS)
+    node.receive(stamp(2).pack())
     node.receiving = {UNDEFINED}
 
     node.fire("repair", times=35)
@@ -150,8 +150,8 @@ def test_saturated_link_delays_a_gap_for_at_most_the_retention():
 
 
 def test_busy_or_paused_channel_does_not_delay_gaps_on_other_channels():
-    node = Relay()
-    node.hear(stamp(2).pack())
+    node = RecordingNode()
+    node.receive(stamp(2).pack())
     node.paused = {DATA}
     node.receiving = {DATA}
 
@@ -161,9 +161,9 @@ def test_busy_or_paused_channel_does_not_delay_gaps_on_other_channels():
 
 
 def test_paused_channel_delays_gaps_even_if_the_subscriber_chose_another_one():
-    node = Relay()
+    node = RecordingNode()
     node.topics.subscribe(CHAT, DATA)
-    node.hear(stamp(2).pack())  # on the default channel
+    node.receive(stamp(2).pack())  # on the default channel
     node.paused = {UNDEFINED}
 
     node.fire("repair", times=60)
@@ -173,60 +173,60 @@ def test_paused_channel_delays_gaps_even_if_the_subscriber_chose_another_one():
 
 @pytest.mark.parametrize(("peer", "topic"), [(Atom("stranger"), CHAT), (N3, OTHER)])
 def test_request_from_a_stranger_or_for_an_unknown_topic_is_ignored(peer, topic):
-    node = Relay()
-    node.hear(stamp(1).pack())
+    node = RecordingNode()
+    node.receive(stamp(1).pack())
     graft = Graft(RepairRequest(b"sender", 1, 1, 1, 0).pack(), topic, 0, peer, peer)
 
     assert node.trees.received(peer, graft, UNDEFINED, 0) == []
 
 
 def test_cached_message_is_not_affected_by_changes_to_the_original():
-    node = Relay()
+    node = RecordingNode()
     message = {"text": ["hello"]}
     [pushed] = of_type(WriteAll, node.trees.broadcast(CHAT, message, 0, b"context"))
     message["text"].clear()
     graft = Graft(pushed.message.id, CHAT, 0, N1, N2)
-    [again] = node.trees.received(N2, graft, UNDEFINED, 0)
+    [resent] = node.trees.received(N2, graft, UNDEFINED, 0)
 
-    assert again.message.payload == {"text": ["hello"]}
-    assert context_of(again.message.id) == b"context"
+    assert resent.message.payload == {"text": ["hello"]}
+    assert context_of(resent.message.id) == b"context"
 
 
 @pytest.mark.parametrize(
     "message_id", [7, (N2, [1]), b"hgm", stamp(0).pack(), stamp(1).pack(bytes(513))]
 )
 def test_foreign_id_is_deduplicated_after_its_message_has_expired(message_id):
-    node = Relay()
+    node = RecordingNode()
     assert parse_stamp(message_id) is None
-    node.hear(message_id)
+    node.receive(message_id)
     node.fire("topics", HOUR)
-    node.hear(message_id, now=HOUR)
+    node.receive(message_id, now=HOUR)
 
     assert (node.delivered, node.topics.size) == ([0], 0)
 
 
-@pytest.mark.parametrize("new_id", [int, lambda each: stamp(1, b"%6d" % each).pack()])
+@pytest.mark.parametrize("new_id", [int, lambda number: stamp(1, b"%6d" % number).pack()])
 def test_records_are_evicted_from_the_largest_topic(monkeypatch, new_id):
     monkeypatch.setattr(topics, "_MAX_RECORDS", 16)
-    node = Relay()
-    node.hear(new_id(0), "quiet", OTHER)
+    node = RecordingNode()
+    node.receive(new_id(0), "quiet", OTHER)
     for number in range(100):
-        node.hear(new_id(number))
+        node.receive(new_id(number))
     size = node.topics.size
     for topic in (OTHER, CHAT):
-        node.hear(new_id(0), "again", topic)
+        node.receive(new_id(0), "again", topic)
 
     assert node.trees.plumtree.handlers[CHAT].records <= 16
     assert (node.delivered.count("again"), node.topics.size) == (1, size)
 
 
 def test_idle_stream_is_replaced_and_idle_topic_is_released():
-    node = Relay()
+    node = RecordingNode()
     sent = [
         of_type(WriteAll, node.trees.broadcast(CHAT, 0, at))[0] for at in (0, SECOND_NS, 2 * HOUR)
     ]
-    assert [parse_stamp(each.message.id).sequence for each in sent] == [1, 2, 1]
-    assert {each for _, each in node.topics.offer(0, None)} == {sent[2].message.id}
+    assert [parse_stamp(write.message.id).sequence for write in sent] == [1, 2, 1]
+    assert {message_id for _, message_id in node.topics.offer(0, None)} == {sent[2].message.id}
     node.fire("topics", 3 * HOUR)
     assert node.trees.plumtree.handlers[CHAT].records == 1
 
@@ -235,23 +235,23 @@ def test_idle_stream_is_replaced_and_idle_topic_is_released():
 
 
 def test_subscribed_topic_keeps_its_channel_and_is_not_evicted():
-    node = Relay(topics=1)
+    node = RecordingNode(topics=1)
     handlers = node.trees.plumtree.handlers
-    node.hear(1)
+    node.receive(1)
     node.topics.subscribe(CHAT, DATA)
     node.topics.subscribe(OTHER, DATA)
-    node.hear(1, topic=OTHER)
+    node.receive(1, topic=OTHER)
     assert handlers[CHAT].channel == handlers[OTHER].channel == DATA
     node.topics.unsubscribe(OTHER)
-    node.hear(1, topic=Atom("third"))
+    node.receive(1, topic=Atom("third"))
 
     assert (CHAT in handlers, OTHER in handlers) == (True, False)
 
 
 def test_graft_for_an_evicted_topic_ends_its_announcement():
-    node = Relay(topics=1)
+    node = RecordingNode(topics=1)
     node.trees.received(N3, Prune(N2, N3), UNDEFINED, 0)
-    node.hear(1)
+    node.receive(1)
     node.trees.broadcast(OTHER, 0, 0)
     node.trees.received(N3, Graft(1, CHAT, 1, N2, N3), UNDEFINED, 0)
 
@@ -259,7 +259,7 @@ def test_graft_for_an_evicted_topic_ends_its_announcement():
 
 
 def test_heads_are_offered_again_after_announcements_were_evicted():
-    node = Relay(announcements=4)
+    node = RecordingNode(announcements=4)
     node.trees.lost(N2)
     node.trees.congested = lambda _: True
     node.trees.broadcast(CHAT, 0, 0)
@@ -271,23 +271,26 @@ def test_heads_are_offered_again_after_announcements_were_evicted():
 
     announced = set()
     for _ in range(3):
-        for each in of_type(WriteAll, node.fire("lazy", 4 * SECOND_NS)):
-            header = each.message
+        for write in of_type(WriteAll, node.fire("lazy", 4 * SECOND_NS)):
+            header = write.message
             announced.add(header.module)
             node.trees.received(N3, IHave(header.id, header.module, 0, N1, N3), UNDEFINED, 0)
     assert announced == {CHAT, OTHER}
 
 
 def test_absences_are_bounded():
-    node = Relay(trees=1)
+    node = RecordingNode(trees=1)
     for _ in range(20):
         node.trees.broadcast(CHAT, 0, 0)
     node.trees.lost(N2, 0)
     node.trees.lost(N3, 0)
     node.connect_neighbors()
 
-    announced = [each.connections for each in of_type(WriteAll, node.fire("lazy"))]
-    assert [sum(number in each for each in announced) for number in (2, 3)] == [16, 20]
+    announced = [write.connections for write in of_type(WriteAll, node.fire("lazy"))]
+    assert [sum(number in connections for connections in announced) for number in (2, 3)] == [
+        16,
+        20,
+    ]
 
 
 def test_partisan_6_address_is_accepted_for_plumtree_messages_only():

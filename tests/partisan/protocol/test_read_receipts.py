@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a peer has acknowledged is kept until its program has read it."""
+"""A sender retains acknowledged messages until the peer's application has read them."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ from heliograph.partisan.protocol.acknowledged_messages import _UnreadBatch, _Un
 from heliograph.partisan.wire import Atom
 
 PEER, CHANNEL = Atom("n2@127.0.0.1"), Atom("undefined")
-STREAM = 1 << 48  # two numbers of this distance are of different streams
+STREAM = 1 << 48  # the distance between the message numbers of two streams
 
 
-def start() -> tuple[Delivery[int], OutgoingStream[int]]:
-    """Return delivery to a peer that has received five messages."""
+def send_five_messages() -> tuple[Delivery[int], OutgoingStream[int]]:
+    """Send five messages to a peer that reports what it has read."""
     delivery: Delivery[int] = Delivery(new_identity(random.Random(1).randbytes))
     delivery.met(PEER, 7)
     stream = delivery.outgoing(PEER, CHANNEL, 0)
-    delivery.read(PEER, stream.base)  # the first report announces others
-    for each in range(5):
-        stream.offer(each, 10, 0)
+    delivery.read(PEER, stream.base)  # the first receipt only announces later ones
+    for number in range(5):
+        stream.offer(number, 10, 0)
     return delivery, stream
 
 
 def test_unread_messages_are_resent_to_the_next_incarnation() -> None:
-    delivery, stream = start()
+    delivery, stream = send_five_messages()
     delivery.acknowledged(stream.base + 4, 1)
     delivery.read(PEER, stream.base + 2)
 
@@ -34,13 +34,13 @@ def test_unread_messages_are_resent_to_the_next_incarnation() -> None:
 
     assert [payload for _, payload in stream.unacknowledged()] == [2, 3, 4]
     assert (stream.bytes, stream.accepted, stream.recovered) == (30, 5, 2)
-    assert stream.unread is None  # the new run has not reported yet
+    assert stream.unread is None  # the new incarnation has sent no receipt yet
 
 
-def test_a_peer_that_reports_nothing_gets_nothing_again() -> None:
+def test_acknowledged_messages_are_not_retained_without_read_receipts() -> None:
     delivery: Delivery[int] = Delivery(new_identity(random.Random(1).randbytes))
     stream = delivery.outgoing(PEER, CHANNEL, 0)
-    delivery.read(PEER, stream.base)  # no node that acknowledges one by one says so
+    delivery.read(PEER, stream.base)  # ignored, because Erlang nodes send no receipts
 
     assert stream.unread is None
     delivery.met(PEER, 7)
