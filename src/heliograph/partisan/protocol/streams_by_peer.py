@@ -204,6 +204,7 @@ class Delivery(Generic[_T]):
             True if the incarnation has changed. The peer's streams have then been renumbered, and
             all their messages must be resent.
         """
+        self._departed.pop(peer, None)
         previous = self._incarnations.get(peer)
         self._incarnations[peer] = incarnation
         if previous == incarnation:
