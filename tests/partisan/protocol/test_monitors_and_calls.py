@@ -236,6 +236,21 @@ class TestOutboundMonitors:
             Monitored(N2, LOCAL_PID.term(), REMOTE_PID.term(), None)
         ]
 
+    def test_monitor_fires_when_the_peer_loses_its_connections_to_this_node(self) -> None:
+        """The peer discards its monitors then, although this node's connections stay open."""
+        node = make_connected_node()
+        self.receive_reply(node, self.request_monitor(node), (Atom("ok"), TAG))
+        node.accept(N2, DATA_CHANNEL)
+        first, last = [
+            number for number, connection in node.core.connections.items() if not connection.dialled
+        ]
+
+        assert of_type(Deliver, node.handle(inputs.Disconnected(first, "failure"))) == []
+        effects = node.handle(inputs.Disconnected(last, "failure"))
+
+        down = (Atom("DOWN"), TAG, Atom("process"), REMOTE_PID.term(), Atom("noconnection"))
+        assert of_type(Deliver, effects) == [Deliver(LOCAL_PID.term(), down, N2)]
+
     def test_unrelated_pair_is_not_taken_for_a_monitor_reply(self) -> None:
         node = make_connected_node()
         self.request_monitor(node)
