@@ -21,16 +21,33 @@
 -module(heliograph_tap).
 -export([event/4, start/6, count/4, counting/1, exporters/0, sweep/0, dead/1, prefixes/0, handled/0, seen/1]).
 
-%% Size limits in bytes for: all values of an event, one value, one string, one message, data in flight to the
-%% observer, events queued for the relay, and the metrics table. The limit for the relay's heap is in words.
-limit(event) -> 16384;
-limit(value) -> 8192;
-limit(text) -> 2048;
-limit(message) -> 32768;
-limit(in_flight) -> 262144;
-limit(queue) -> 2097152;
-limit(metrics) -> 8388608;
-limit(heap) -> 2097152.
+%% Size limits for all values of an event, for one value and for one string.
+-define(MAX_EVENT_BYTES, 16384).
+-define(MAX_VALUE_BYTES, 8192).
+-define(MAX_TEXT_BYTES, 2048).
+%% Size limits for one message to the observer, for all unacknowledged messages and for the relay's mailbox.
+-define(MAX_MESSAGE_BYTES, 32768).
+-define(MAX_IN_FLIGHT_BYTES, 262144).
+-define(MAX_QUEUE_BYTES, 2097152).
+-define(MAX_METRICS_TABLE_BYTES, 8388608).
+-define(MAX_RELAY_HEAP_WORDS, 2097152).
+-define(MAX_TRACER_HEAP_WORDS, 2000000).
+%% What a queued event costs in addition to its values.
+-define(EVENT_OVERHEAD_BYTES, 256).
+
+%% Limits on how much of a term a handler inspects.
+-define(MAX_CALLERS, 4).
+-define(MAX_HEADERS, 128).
+-define(MAX_MAP_KEYS, 64).
+-define(MAX_FRAMES, 20).
+-define(MAX_REASON_DEPTH, 8).
+%% The maximum number of open spans per process whose start tags the metrics handler saves.
+-define(MAX_SAVED_SPANS, 16).
+%% The maximum number of events that `seen` counts.
+-define(MAX_TRACED_CALLS, 100000).
+
+%% Stands for a value that is missing or too large to send.
+-define(ABSENT, '').
 
 %% Indexes into a relay's atomics: the event credit, the number of events that the observer would lose if it
 %% were killed, the byte credit, and the number of events dropped for lack of byte credit.
@@ -38,6 +55,14 @@ limit(heap) -> 2097152.
 -define(UNEXPORTED, 2).
 -define(BYTES, 3).
 -define(OVER_BUDGET, 4).
+
+%% Indexes into a plan's atomics, in which a relay leaves its losses for the next observer.
+-define(LEFT_UNHANDLED, 1).
+-define(LEFT_UNEXPORTED, 2).
+
+%% The position of the modification time in a row of the metrics table.
+-define(MODIFIED_AT, 2).
+-define(ROWS_PER_MESSAGE, 200).
 
 %% The batching delay in milliseconds. A message costs both sides more than an event does, and evicts the
 %% application's data from the CPU cache. If the node is killed, the pending batch is lost.
@@ -51,23 +76,57 @@ limit(heap) -> 2097152.
 %% The maximum number of processes with open spans that the relay monitors.
 -define(MAX_MONITORED, 10000).
 
+%% The arguments of telemetry:attach_many, and the system time at which the handler was last known to be attached.
+-record(handler, {id, events, function, config, attached_at}).
+
+-record(relay, {
+    observer,           % a pid, or {Node, Name} for a member of a Partisan cluster
+    id,                 % identifies this relay in messages to the observer
+    handler,            % a #handler{}, or `stopped`
+    credit,             % the atomics that the relay shares with its handler
+    in_flight = 0,      % bytes that the observer hasn't acknowledged
+    lost = 0,           % dropped events, except those that a negative event credit still counts
+    reported = 0,       % dropped events that the observer knows about
+    unsent_notes = []
+}).
+
+-record(batch, {
+    deadline,           % monotonic time in milliseconds
+    max_size,           % bytes that may be sent without exceeding MAX_IN_FLIGHT_BYTES
+    events = [],        % encoded events, newest first
+    size = 0,           % their total size in bytes
+    rejected = 0        % events that didn't fit
+}).
+
+-record(keeper, {
+    handler,
+    table,
+    started_at,         % system time
+    polled_at,          % monotonic time in seconds
+    last_request        % the latest `counts` message, or `undefined`
+}).
+
 %% -- Event handler (runs in application processes) -------------------------------------------------------------
 
+%% Tap modules of other heliograph versions read the config's last two elements, so its shape must not change.
 event(Event, Measurements, Metadata, {Plan, Credit, Relay, RelayTable}) ->
     case atomics:sub_get(Credit, ?EVENTS, 1) of
         Remaining when Remaining >= 0 ->
             case atomics:get(Credit, ?BYTES) > 0 of
                 true ->
                     #{Event := {Route, Step, MeasurementFields, MetadataFields}} = persistent_term:get(Plan),
-                    {Budget, MeasurementValues} = extract(MeasurementFields, Measurements, limit(event), []),
+                    {Budget, MeasurementValues} = extract(MeasurementFields, Measurements, ?MAX_EVENT_BYTES, []),
                     {Unused, Values} = extract(MetadataFields, Metadata, Budget, MeasurementValues),
-                    Size = 256 + limit(event) - Unused, % 256 bytes of overhead per event
+                    Size = ?EVENT_OVERHEAD_BYTES + ?MAX_EVENT_BYTES - Unused,
                     atomics:sub(Credit, ?BYTES, Size),
-                    Relay ! {event, Route, Step, [self() | callers(get('$callers'), 4)], Size, Values};
-                false -> atomics:add(Credit, ?OVER_BUDGET, 1)
+                    Pids = [self() | callers(get('$callers'), ?MAX_CALLERS)],
+                    Relay ! {event, Route, Step, Pids, Size, Values};
+                false ->
+                    atomics:add(Credit, ?OVER_BUDGET, 1)
             end;
-        Dropped -> % a negative credit counts the drops until `grant` resets it
-            % The relay's table is deleted when it exits. Calling is_process_alive on the relay could block.
+        Dropped ->
+            % A negative credit counts the drops until `grant` resets it. Every 64th drop crashes the handler if the
+            % relay has exited, which deletes its table. Calling is_process_alive on the relay could block.
             true = Dropped band 63 =/= 0 orelse ets:member(RelayTable, title)
     end.
 
@@ -75,99 +134,146 @@ event(Event, Measurements, Metadata, {Plan, Credit, Relay, RelayTable}) ->
 callers([Pid | Rest], Limit) when is_pid(Pid), Limit > 0 -> [Pid | callers(Rest, Limit - 1)];
 callers(_, _) -> [].
 
-%% Extracts fields, each described by {Kind, Key, Path}. The atom '' marks a value that is missing or exceeds the
-%% byte budget `Budget`. Returns the remaining budget, and the values prepended to `Acc`.
+%% Extracts fields, each described by {Kind, Key, Path}. A value that exceeds the byte budget `Budget` is
+%% absent. Returns the remaining budget, and the values prepended to `Acc`.
 %% The first clauses handle the most common values inline, because the instruction cache is usually cold when
 %% an event arrives, and fetching code then takes longer than running it.
 extract([{Kind, Key, Path} | Rest], Map, Budget, Acc) ->
     case Map of
-        #{Key := Value} when Path =:= [], is_integer(Value), Value >= 0, Value < 1 bsl 64, Kind =:= text orelse Kind =:= system_time ->
+        #{Key := Value} when
+            Path =:= [], is_integer(Value), Value >= 0, Value < 1 bsl 64, Kind =:= text orelse Kind =:= system_time
+        ->
             extract(Rest, Map, Budget, [Value | Acc]);
         #{Key := Value} when Path =:= [], is_reference(Value), Kind =:= raw ->
             extract(Rest, Map, Budget, [Value | Acc]);
-        #{Key := Value} when Path =:= [] -> add_value(Kind, Value, Rest, Map, Budget, Acc);
-        #{Key := Value} -> add_value(Kind, find(Path, Value), Rest, Map, Budget, Acc);
-        #{} when Kind =:= system_time -> extract(Rest, Map, Budget, [erlang:system_time() | Acc]);
-        #{} when Kind =:= monotonic_time -> extract(Rest, Map, Budget, [erlang:monotonic_time() | Acc]);
-        #{conn := #{req_headers := Headers}} when Kind =:= headers -> % Plug's and Phoenix's
-            add_value(Kind, [header(Name, Headers, 128) || Name <- Path], Rest, Map, Budget, Acc);
-        #{req := #{headers := Headers}} when Kind =:= headers -> % Cowboy's
+        #{Key := Value} when Path =:= [] ->
+            add_value(Kind, Value, Rest, Map, Budget, Acc);
+        #{Key := Value} ->
+            add_value(Kind, find(Path, Value), Rest, Map, Budget, Acc);
+
+        % The node's clock supplies the times that the emitter omits.
+        #{} when Kind =:= system_time ->
+            extract(Rest, Map, Budget, [erlang:system_time() | Acc]);
+        #{} when Kind =:= monotonic_time ->
+            extract(Rest, Map, Budget, [erlang:monotonic_time() | Acc]);
+
+        % For headers, `Path` lists their names. Plug and Phoenix have a `conn`, and Cowboy has a `req`.
+        #{conn := #{req_headers := Headers}} when Kind =:= headers ->
+            add_value(Kind, [header(Name, Headers, ?MAX_HEADERS) || Name <- Path], Rest, Map, Budget, Acc);
+        #{req := #{headers := Headers}} when Kind =:= headers ->
             add_value(Kind, [find([Name], Headers) || Name <- Path], Rest, Map, Budget, Acc);
-        #{} when Kind =:= numbers; Kind =:= keys; Kind =:= samples -> add_value(Kind, Map, Rest, Map, Budget, Acc);
-        #{} -> extract(Rest, Map, Budget, ['' | Acc])
+
+        % These kinds summarize the whole map of an undeclared event.
+        #{} when Kind =:= numbers; Kind =:= keys; Kind =:= samples ->
+            add_value(Kind, Map, Rest, Map, Budget, Acc);
+        #{} ->
+            extract(Rest, Map, Budget, [?ABSENT | Acc])
     end;
 extract([], _, Budget, Acc) -> {Budget, Acc}.
 
+%% Adds a value to `Acc` if its reduced form fits into the budget, and continues with the fields in `Rest`.
 add_value(Kind, Value, Rest, Map, Budget, Acc) ->
-    View = reduce(Kind, Value, Budget),
+    Reduced = reduce(Kind, Value, Budget),
     Size = if
-        is_binary(View) -> 16 + byte_size(View);
-        is_tuple(View); is_list(View) -> erlang:external_size(View);
+        is_binary(Reduced) -> 16 + byte_size(Reduced);
+        is_tuple(Reduced); is_list(Reduced) -> erlang:external_size(Reduced);
         true -> 0
     end,
     if
-        Size =< Budget -> extract(Rest, Map, Budget - Size, [View | Acc]);
-        true -> extract(Rest, Map, Budget, ['' | Acc])
+        Size =< Budget -> extract(Rest, Map, Budget - Size, [Reduced | Acc]);
+        true -> extract(Rest, Map, Budget, [?ABSENT | Acc])
     end.
 
 find([Key | Rest], Map) when is_map_key(Key, Map) -> find(Rest, map_get(Key, Map));
 find([], Value) -> Value;
-find(_, _) -> ''.
+find(_, _) -> ?ABSENT.
 
 header(Name, [{Name, Value} | _], _) -> Value;
 header(Name, [_ | Rest], Limit) when Limit > 0 -> header(Name, Rest, Limit - 1);
-header(_, _, _) -> ''.
+header(_, _, _) -> ?ABSENT.
 
 %% Reduces a value to the small form that is sent. An oversized value is omitted, but a result keeps its outcome.
-reduce(Kind, Value, _) when is_integer(Value), Value >= 0, Value < 1 bsl 58, Kind =:= text orelse Kind =:= raw -> Value;
-reduce(raw, Value, _) when is_reference(Value); is_atom(Value); is_float(Value) -> Value;
+reduce(Kind, Value, _) when is_integer(Value), Value >= 0, Value < 1 bsl 58, Kind =:= text orelse Kind =:= raw ->
+    Value;
+
+%% `raw`: any term, encoded unless it is a scalar.
+reduce(raw, Value, _) when is_reference(Value); is_atom(Value); is_float(Value) ->
+    Value;
 reduce(raw, Value, Budget) when not is_function(Value) ->
-    case subtract_size(Value, min(Budget, limit(value))) of
+    case subtract_size(Value, min(Budget, ?MAX_VALUE_BYTES)) of
         Remaining when Remaining >= 0 -> term_to_binary(Value); % a copy, so sub-binaries don't retain their parents
         _ -> reduce(result, Value, Budget)
     end;
-reduce(text, Value, _) when is_binary(Value) -> copy_text(Value);
+
+%% `text`: a scalar or a string. A struct without a useful string form is reduced to its name.
+reduce(text, Value, _) when is_binary(Value) ->
+    copy_text(Value);
 reduce(text, Value, _) when is_atom(Value); is_float(Value); is_pid(Value); is_reference(Value); is_port(Value) ->
     Value;
-reduce(text, Value, _) when is_integer(Value), Value < 1 bsl 1024, Value > -(1 bsl 1024) -> Value;
+reduce(text, Value, _) when is_integer(Value), Value < 1 bsl 1024, Value > -(1 bsl 1024) ->
+    Value;
 reduce(text, #{'__struct__' := Name} = Struct, _) when
     Name =:= 'Elixir.DateTime'; Name =:= 'Elixir.NaiveDateTime'; Name =:= 'Elixir.Date'; Name =:= 'Elixir.Time';
-    Name =:= 'Elixir.Decimal'; Name =:= 'Elixir.URI'; Name =:= 'Elixir.Version' ->
+    Name =:= 'Elixir.Decimal'; Name =:= 'Elixir.URI'; Name =:= 'Elixir.Version'
+->
     format_if_small('Elixir.String.Chars', to_string, Struct);
-reduce(text, #{'__struct__' := Name}, _) when is_atom(Name) -> Name;
+reduce(text, #{'__struct__' := Name}, _) when is_atom(Name) ->
+    Name;
 reduce(text, [_ | _] = Text, _) ->
-    try chardata_prefix(Text, limit(text) div 4) of
+    try chardata_prefix(Text, ?MAX_TEXT_BYTES div 4) of % a character takes up to four bytes
         Prefix -> try_format(unicode, characters_to_binary, Prefix)
-    catch error:function_clause -> '' end; % not chardata
-reduce(text, [], _) -> [];
-reduce(Kind, Value, Budget) when Kind =:= system_time; Kind =:= monotonic_time -> reduce(text, Value, Budget);
-reduce(headers, Values, Budget) -> [reduce(text, Value, Budget) || Value <- Values];
-reduce(result, ok, _) -> ok;
-reduce(result, {ok, _}, _) -> ok;
+    catch
+        error:function_clause -> ?ABSENT % not chardata
+    end;
+reduce(text, [], _) ->
+    [];
+reduce(Kind, Value, Budget) when Kind =:= system_time; Kind =:= monotonic_time ->
+    reduce(text, Value, Budget);
+reduce(headers, Values, Budget) ->
+    [reduce(text, Value, Budget) || Value <- Values];
+
+%% `result`: only the outcome, and the class of an error.
+reduce(result, ok, _) ->
+    ok;
+reduce(result, {ok, _}, _) ->
+    ok;
 reduce(result, Tuple, _) when element(1, Tuple) =:= error, tuple_size(Tuple) >= 2 ->
-    {error, class(element(2, Tuple), 8)};
-reduce(result, error, _) -> error;
-reduce(result, #{'__exception__' := true} = Reason, _) -> {error, class(Reason, 8)};
-reduce(class, Value, _) -> class(Value, 8);
+    {error, class(element(2, Tuple), ?MAX_REASON_DEPTH)};
+reduce(result, error, _) ->
+    error;
+reduce(result, #{'__exception__' := true} = Reason, _) ->
+    {error, class(Reason, ?MAX_REASON_DEPTH)};
+
+%% `class` and `reason`: an exception, without and with its message.
+reduce(class, Value, _) ->
+    class(Value, ?MAX_REASON_DEPTH);
 reduce(reason, #{'__struct__' := 'Elixir.Plug.Conn.WrapperError', reason := Reason}, Budget) ->
     reduce(reason, Reason, Budget); % Phoenix wraps what a controller raises
 reduce(reason, #{'__exception__' := true, '__struct__' := Name, message := Text}, _) when is_binary(Text) ->
     {Name, copy_text(Text)};
 reduce(reason, #{'__exception__' := true, '__struct__' := Name} = Value, _) ->
     {Name, format_if_small('Elixir.Exception', message, Value)};
-reduce(reason, Text, _) when is_binary(Text) -> {'', copy_text(Text)};
-reduce(reason, Value, _) -> class(Value, 8);
-reduce(numbers, Map, Budget) when map_size(Map) =< 64 ->
+reduce(reason, Text, _) when is_binary(Text) ->
+    {?ABSENT, copy_text(Text)};
+reduce(reason, Value, _) ->
+    class(Value, ?MAX_REASON_DEPTH);
+
+%% `numbers`, `keys` and `samples`: the measurements or metadata of an undeclared event.
+reduce(numbers, Map, Budget) when map_size(Map) =< ?MAX_MAP_KEYS ->
     reduce(raw, maps:filter(fun(_, Value) -> is_number(Value) end, Map), Budget);
-reduce(keys, Map, Budget) when map_size(Map) =< 64 -> reduce(raw, maps:keys(Map), Budget);
-reduce(samples, Map, Budget) when map_size(Map) =< 64 ->
+reduce(keys, Map, Budget) when map_size(Map) =< ?MAX_MAP_KEYS ->
+    reduce(raw, maps:keys(Map), Budget);
+reduce(samples, Map, Budget) when map_size(Map) =< ?MAX_MAP_KEYS ->
     reduce(raw, maps:map(fun(_, Value) -> sample(Value) end, Map), Budget);
-reduce(frames, Frames, _) when is_list(Frames) -> frames(Frames, 20);
-reduce(_, _, _) -> ''.
+
+reduce(frames, Frames, _) when is_list(Frames) ->
+    frames(Frames, ?MAX_FRAMES);
+reduce(_, _, _) ->
+    ?ABSENT.
 
 %% Reduces a value to what a catalog draft needs: its type, and whether it repeats. Strings are hashed.
 sample(Text) when is_binary(Text) -> list_to_binary([$#, integer_to_list(erlang:phash2(copy_text(Text)), 36)]);
-sample({Outcome, _}) when Outcome =:= ok; Outcome =:= error -> {Outcome, ''};
+sample({Outcome, _}) when Outcome =:= ok; Outcome =:= error -> {Outcome, ?ABSENT};
 sample(#{'__struct__' := Name}) when is_atom(Name) -> Name;
 sample(Map) when is_map(Map) -> #{};
 sample([First | _]) -> [sample(First)];
@@ -178,7 +284,7 @@ sample(Value) -> scalar(Value).
 
 %% Omits any value that could contain a string.
 scalar(Value) when is_number(Value); is_atom(Value); is_pid(Value); is_reference(Value); is_port(Value) -> Value;
-scalar(_) -> ''.
+scalar(_) -> ?ABSENT.
 
 %% Subtracts a term's estimated size from a byte budget. Stops early, with a negative result, if it doesn't fit.
 subtract_size(_, Budget) when Budget < 0 -> Budget;
@@ -197,7 +303,8 @@ subtract_size(Term, _) when is_tuple(Term); is_map(Term); is_integer(Term) -> -1
 subtract_size(_, Budget) -> Budget.
 
 %% Truncates a binary, and copies a sub-binary that would otherwise keep a much larger binary in memory.
-copy_text(Text) when byte_size(Text) > 2048 -> binary:copy(binary:part(Text, 0, limit(text)));
+copy_text(Text) when byte_size(Text) > ?MAX_TEXT_BYTES ->
+    binary:copy(binary:part(Text, 0, ?MAX_TEXT_BYTES));
 copy_text(Text) ->
     case binary:referenced_byte_size(Text) > 2 * byte_size(Text) + 64 of
         true -> binary:copy(Text);
@@ -214,7 +321,9 @@ chardata_prefix(Text, Budget) -> chardata_prefix(Text, [], Budget, []).
 chardata_prefix([Character | Tail], Tails, Budget, Acc) when is_integer(Character), Budget > 0 ->
     chardata_prefix(Tail, Tails, Budget - 1, [Character | Acc]);
 chardata_prefix([Text | Tail], Tails, Budget, Acc) when is_binary(Text), Budget > 0 ->
-    chardata_prefix(Tail, Tails, Budget - 1 - byte_size(Text), [binary:part(Text, 0, min(byte_size(Text), Budget)) | Acc]);
+    Remaining = Budget - 1 - byte_size(Text),
+    Prefix = binary:part(Text, 0, min(byte_size(Text), Budget)),
+    chardata_prefix(Tail, Tails, Remaining, [Prefix | Acc]);
 chardata_prefix([List | Tail], Tails, Budget, Acc) when is_list(List), Budget > 0 ->
     chardata_prefix(List, [Tail | Tails], Budget - 1, Acc);
 chardata_prefix(Text, Tails, Budget, Acc) when is_binary(Text), Budget > 0 ->
@@ -224,29 +333,35 @@ chardata_prefix(Rest, _, Budget, Acc) when Rest =:= []; Budget =< 0 -> lists:rev
 
 %% Converts a value to a string with one of the application's functions, unless the value is large.
 format_if_small(Module, Function, Value) ->
-    case subtract_size(Value, 2 * limit(text)) of
+    case subtract_size(Value, 2 * ?MAX_TEXT_BYTES) of
         Remaining when Remaining >= 0 -> try_format(Module, Function, Value);
-        _ -> ''
+        _ -> ?ABSENT
     end.
 
-%% Returns '' if the conversion fails, because telemetry would detach a handler that crashes.
+%% The result is absent if the conversion fails, because telemetry would detach a handler that crashes.
 try_format(Module, Function, Value) ->
     try Module:Function(Value) of
         Text when is_binary(Text) -> copy_text(Text);
         {incomplete, Text, _} -> copy_text(Text); % truncated in the middle of a character
-        _ -> ''
-    catch _:_ -> '' end.
+        _ -> ?ABSENT
+    catch
+        _:_ -> ?ABSENT
+    end.
 
+%% Returns the class of an error: the name of an exception struct, or the atom that an Erlang reason starts with.
 class(#{'__struct__' := 'Elixir.Plug.Conn.WrapperError', reason := Reason}, Limit) when Limit > 0 ->
     class(Reason, Limit - 1);
-class(#{'__exception__' := true, '__struct__' := Name}, _) when is_atom(Name) -> {Name, ''};
+class(#{'__exception__' := true, '__struct__' := Name}, _) when is_atom(Name) -> {Name, ?ABSENT};
 class(Value, _) when is_atom(Value) -> Value;
 class(Value, Limit) when is_tuple(Value), tuple_size(Value) > 0, Limit > 0 -> class(element(1, Value), Limit - 1);
-class(_, _) -> ''.
+class(_, _) -> ?ABSENT.
 
 %% A frame may contain the arguments instead of the arity. Only their count is sent.
 frames([{Module, Function, Arity, Location} | Rest], Limit) when Limit > 0, is_atom(Module), is_atom(Function) ->
-    ArgumentCount = if is_integer(Arity) -> Arity band 255; true -> count_arguments(Arity, 0) end,
+    ArgumentCount = if
+        is_integer(Arity) -> Arity band 255;
+        true -> count_arguments(Arity, 0)
+    end,
     [{Module, Function, ArgumentCount, line(Location, 8)} | frames(Rest, Limit - 1)];
 frames(_, _) -> [].
 
@@ -266,67 +381,94 @@ count(Event, Measurements, Metadata, {Plan, Table, _}) ->
     try
         StartValues = track_span(Step, Plan, Metadata),
         [record_group(Group, Measurements, Metadata, StartValues, Table) || Group <- Groups]
-    catch _:_ -> true = is_integer(ets:info(Table, size)) end. % crash, and so detach, if the table is gone
+    catch
+        _:_ -> true = is_integer(ets:info(Table, size)) % crash, and so detach, if the table is gone
+    end.
 
 %% An end event may omit metadata of its start event, so the tag values are saved in the process dictionary.
 %% Each entry names its plan, because the handlers of several observers may save different fields of one span.
 track_span({start, Span, Fields}, Plan, Metadata) ->
-    {_, Values} = extract(Fields, Metadata, limit(event), []),
-    put(heliograph, lists:sublist([{{Plan, Span}, context(Metadata), lists:reverse(Values)} | open_spans()], 16)),
+    {_, Values} = extract(Fields, Metadata, ?MAX_EVENT_BYTES, []),
+    Entry = {{Plan, Span}, context(Metadata), lists:reverse(Values)},
+    put(heliograph, lists:sublist([Entry | open_spans()], ?MAX_SAVED_SPANS)),
     [];
 track_span({stop, Span}, Plan, Metadata) ->
     {Values, Others} = pop_span({Plan, Span}, context(Metadata), open_spans()),
     put(heliograph, Others),
     Values;
-track_span('', _, _) -> [].
+track_span(?ABSENT, _, _) -> [].
 
-open_spans() -> case get(heliograph) of undefined -> []; Spans -> Spans end.
+open_spans() ->
+    case get(heliograph) of
+        undefined -> [];
+        Spans -> Spans
+    end.
 
 context(#{telemetry_span_context := Context}) -> Context;
-context(_) -> ''.
+context(_) -> ?ABSENT.
 
-pop_span(Span, Context, [{Span, StartContext, Values} | Rest]) when Context =:= StartContext; Context =:= '' ->
+%% Returns the saved values of the newest matching span, and the other open spans.
+pop_span(Span, Context, [{Span, StartContext, Values} | Rest]) when Context =:= StartContext; Context =:= ?ABSENT ->
     {Values, Rest};
 pop_span(Span, Context, [Other | Rest]) ->
     {Values, Others} = pop_span(Span, Context, Rest),
     {Values, [Other | Others]};
 pop_span(_, _, []) -> {[], []}.
 
-record_group({GroupId, Tags, Filters, Inverted, Metrics, EmptyRow, MaxRows}, Measurements, Metadata, StartValues, Table) ->
-    case matches(Filters, Metadata, StartValues) =/= Inverted andalso updates(Metrics, Measurements) of
+%% Records an event in a group's row if it matches the filters, or, with `Inverted`, if it doesn't.
+record_group(Group, Measurements, Metadata, StartValues, Table) ->
+    {GroupId, Tags, Filters, Inverted, Metrics, EmptyRow, MaxRows} = Group,
+    IsSelected = matches(Filters, Metadata, StartValues) =/= Inverted,
+    case IsSelected andalso updates(Metrics, Measurements) of
         [_ | _] = Updates ->
             Key = [GroupId | [tag(Field, StartIndex, Metadata, StartValues) || {Field, StartIndex} <- Tags]],
-            update_row(Table, Key, [set(2, erlang:monotonic_time(millisecond)) | Updates], EmptyRow, MaxRows);
-        _ -> none
+            SetTime = set(?MODIFIED_AT, erlang:monotonic_time(millisecond)),
+            update_row(Table, Key, [SetTime | Updates], EmptyRow, MaxRows);
+        _ ->
+            none
     end.
 
 matches([{Field, StartIndex, Values} | Rest], Metadata, StartValues) ->
     lists:member(tag(Field, StartIndex, Metadata, StartValues), Values) andalso matches(Rest, Metadata, StartValues);
 matches([], _, _) -> true.
 
+%% Returns a tag's value. If the event has none, `StartIndex` is its position in the start event's values, or 0.
 tag({text, Key, []}, _, Metadata, _) when is_binary(map_get(Key, Metadata)), byte_size(map_get(Key, Metadata)) =< 64 ->
     map_get(Key, Metadata); % fast path for short strings
 tag(Field, StartIndex, Metadata, StartValues) ->
-    case extract([Field], Metadata, 2 * limit(text), []) of
-        {_, [Absent]} when StartIndex > 0, StartValues =/= [], Absent =:= '' orelse Absent =:= nil orelse Absent =:= undefined ->
+    case extract([Field], Metadata, 2 * ?MAX_TEXT_BYTES, []) of
+        {_, [Value]} when
+            StartIndex > 0, StartValues =/= [], Value =:= ?ABSENT orelse Value =:= nil orelse Value =:= undefined
+        ->
             lists:nth(StartIndex, StartValues);
-        {_, [Value]} -> Value
+        {_, [Value]} ->
+            Value
     end.
 
-%% Returns the ets:update_counter operations that record the measurements in a row.
-updates([{counter, Position, [], _, _} | Rest], Measurements) -> [{Position, 1} | updates(Rest, Measurements)];
+%% Returns the ets:update_counter operations that record the measurements in a row. A metric's cells start at
+%% `Position` with its count. {Position, N} adds N to a cell, and {Position, 0, N, N} lowers it to at most N.
+updates([{counter, Position, [], _, _} | Rest], Measurements) ->
+    [{Position, 1} | updates(Rest, Measurements)];
 updates([{Kind, Position, Path, FractionBits, Bounds} | Rest], Measurements) ->
     case to_fixed_point(find(Path, Measurements), FractionBits) of
         Value when not is_integer(Value); Value < 0, Kind =/= sum, Kind =/= last, Kind =/= counter ->
-            updates(Rest, Measurements);
-        _ when Kind =:= counter -> [{Position, 1} | updates(Rest, Measurements)];
-        Value when Kind =:= last -> [{Position, 1}, set(Position + 1, Value) | updates(Rest, Measurements)];
-        Value when Kind =:= sum; Kind =:= total -> [{Position, 1}, {Position + 1, Value} | updates(Rest, Measurements)];
+            updates(Rest, Measurements); % not a number, or negative for a monotonic sum or a histogram
+        _ when Kind =:= counter ->
+            [{Position, 1} | updates(Rest, Measurements)];
+        Value when Kind =:= last ->
+            [{Position, 1}, set(Position + 1, Value) | updates(Rest, Measurements)];
+        Value when Kind =:= sum; Kind =:= total ->
+            [{Position, 1}, {Position + 1, Value} | updates(Rest, Measurements)];
         Value ->
             Bucket = bucket(Value, Bounds, 0, tuple_size(Bounds)),
-            % Update the count, the sum, the minimum, the negated maximum and the bucket.
-            [{Position, 1}, {Position + 1, Value}, {Position + 2, 0, Value, Value}, {Position + 3, 0, -Value, -Value},
-             {Position + 4 + Bucket, 1} | updates(Rest, Measurements)]
+            [
+                {Position, 1},                          % count
+                {Position + 1, Value},                  % sum
+                {Position + 2, 0, Value, Value},        % minimum
+                {Position + 3, 0, -Value, -Value},      % negated maximum
+                {Position + 4 + Bucket, 1}
+                | updates(Rest, Measurements)
+            ]
     end;
 updates([], _) -> [].
 
@@ -350,241 +492,352 @@ bucket(Value, Bounds, Low, High) when Low < High ->
     end;
 bucket(_, _, Low, _) -> Low.
 
-update_row(Table, [GroupId | Tags] = Key, Updates, EmptyRow, MaxRows) ->
-    try ets:update_counter(Table, Key, Updates)
-    catch error:badarg ->
-        RowCount = ets:update_counter(Table, {rows, GroupId}, {2, 1}, {{rows, GroupId}, 0}),
-        RowKey = case RowCount =< MaxRows andalso ets:info(Table, memory) * erlang:system_info(wordsize) < limit(metrics) of
-            true -> [GroupId | [if is_binary(Tag) -> binary:copy(Tag); true -> Tag end || Tag <- Tags]];
-            false -> {beyond, GroupId}
-        end,
-        ets:update_counter(Table, RowKey, Updates, setelement(1, EmptyRow, RowKey))
+update_row(Table, Key, Updates, EmptyRow, MaxRows) ->
+    try
+        ets:update_counter(Table, Key, Updates)
+    catch
+        error:badarg ->
+            RowKey = new_row_key(Table, Key, MaxRows),
+            ets:update_counter(Table, RowKey, Updates, setelement(1, EmptyRow, RowKey))
+    end.
+
+%% Counts a new row and returns its key, or that of the group's overflow row if the group or the table is full.
+new_row_key(Table, [GroupId | Tags], MaxRows) ->
+    RowCount = ets:update_counter(Table, {rows, GroupId}, {2, 1}, {{rows, GroupId}, 0}),
+    case RowCount =< MaxRows andalso table_bytes(Table) < ?MAX_METRICS_TABLE_BYTES of
+        true -> [GroupId | [copy_tag(Tag) || Tag <- Tags]];
+        false -> {beyond, GroupId}
+    end.
+
+table_bytes(Table) -> ets:info(Table, memory) * erlang:system_info(wordsize).
+
+copy_tag(Tag) when is_binary(Tag) -> binary:copy(Tag);
+copy_tag(Tag) -> Tag.
+
+%% -- Attaching handlers (used by the relay and the keeper) -----------------------------------------------------
+
+%% Stores the instructions for each event and returns their key. The plan is a persistent term, so handlers read it
+%% without copying. It is never erased, because that would make the node scan all of its processes. The next
+%% observer with the same catalogs reuses it.
+store_plan(Events) ->
+    Digest = binary:decode_unsigned(erlang:md5(term_to_binary({?MODULE, Events}))),
+    Plan = {heliograph, Digest band (1 bsl 56 - 1)},
+    case persistent_term:get(Plan, none) of
+        none ->
+            Instructions = maps:from_list(Events),
+            persistent_term:put(Plan, Instructions#{left => atomics:new(2, [])});
+        _ ->
+            ok
+    end,
+    Plan.
+
+%% Attaches a handler and schedules the first `check` message. Exits if telemetry is unavailable.
+attach(Function, Events, Config) ->
+    Handler = #handler{
+        id = {heliograph, self()},
+        events = [?MARKER_EVENT | [Event || {Event, _} <- Events]],
+        function = Function,
+        config = Config
+    },
+    case try_attach(Handler) of
+        ok ->
+            schedule_check(),
+            Handler#handler{attached_at = erlang:system_time()};
+        {error, Reason} ->
+            exit(Reason)
+    end.
+
+try_attach(#handler{id = Id, events = Events, function = Function, config = Config}) ->
+    try telemetry:attach_many(Id, Events, Function, Config) of
+        ok -> ok;
+        {error, already_exists} -> ok
+    catch
+        error:undef -> {error, no_telemetry};
+        _:_ -> {error, telemetry_not_started}
+    end.
+
+detach(#handler{id = Id}) -> catch telemetry:detach(Id);
+detach(stopped) -> ok.
+
+schedule_check() -> erlang:send_after(?CHECK_INTERVAL_MS, self(), check).
+
+%% A restart of telemetry or its table removes all handlers, so reattach this one if necessary. Returns the handler
+%% and a list with the period during which it may have been detached, if any. The period has no end while
+%% reattaching fails.
+check_attached(#handler{id = Id, attached_at = AttachedAt} = Handler) ->
+    schedule_check(),
+    Now = erlang:system_time(),
+    case lists:member(Id, [HandlerId || #{id := HandlerId} <- tap_handlers()]) of
+        true ->
+            {Handler#handler{attached_at = Now}, []};
+        false ->
+            case try_attach(Handler) of
+                ok -> {Handler#handler{attached_at = Now}, [{unseen, AttachedAt, Now}]};
+                {error, _} -> {Handler, [{unseen, AttachedAt, ?ABSENT}]}
+            end
+    end;
+check_attached(stopped) ->
+    {stopped, []}.
+
+tap_handlers() ->
+    try
+        telemetry:list_handlers(?MARKER_EVENT)
+    catch
+        _:_ -> []
     end.
 
 %% -- The relay -------------------------------------------------------------------------------------------------
 
 %% Starts a relay. `Events` is a list of {Event, {Route, Step, MeasurementFields, MetadataFields}}, where `Step` is 1
-%% for the start of a span and -1 for its end. `Exporter` is '', or a label and whether the exporter must be the only
-%% one. Also returns how many events earlier observers had not handled, and how many they had not exported.
+%% for the start of a span and -1 for its end. `Exporter` is absent, or a label and whether the exporter must be the
+%% only one. Also returns how many events earlier observers had not handled, and how many they had not exported.
 start(Observer, Id, Name, Events, Credit, Exporter) ->
     Starter = self(),
-    {Relay, Monitor} = spawn_monitor(fun() -> relay(Starter, Observer, Id, Name, Events, Credit, Exporter) end),
+    {Relay, Monitor} = spawn_monitor(fun() -> run_relay(Starter, Observer, Id, Name, Events, Credit, Exporter) end),
     receive
         {Relay, attached, Unhandled, Unexported} ->
             demonitor(Monitor, [flush]),
             {ok, Relay, Unhandled, Unexported};
-        {'DOWN', Monitor, _, _, Reason} -> {error, Reason}
+        {'DOWN', Monitor, _, _, Reason} ->
+            {error, Reason}
     end.
 
-relay(Starter, Observer, Id, Name, Events, Granted, Exporter) ->
-    process_flag(max_heap_size, #{size => limit(heap), kill => true, error_logger => false}),
-    put(notes, []),
+run_relay(Starter, Observer, Id, Name, Events, Granted, Exporter) ->
+    limit_heap(?MAX_RELAY_HEAP_WORDS),
     put(monitored, 0),
     monitor_observer(Observer),
-    Name =:= '' orelse whereis(Name) =:= undefined orelse exit(observed),
-    Name =:= '' orelse register(Name, self()),
+    register_relay(Name),
     RelayTable = ets:new(heliograph, []),
     ets:insert(RelayTable, {title, register_exporter(Exporter)}),
+
     Credit = atomics:new(4, []),
     atomics:put(Credit, ?EVENTS, Granted),
-    atomics:put(Credit, ?BYTES, limit(queue)),
-    Plan = plan(Events),
-    #{left := Losses} = persistent_term:get(Plan),
+    atomics:put(Credit, ?BYTES, ?MAX_QUEUE_BYTES),
+    Plan = store_plan(Events),
     Handler = attach(fun heliograph_tap:event/4, Events, {Plan, Credit, self(), RelayTable}),
-    {Unhandled, Unexported} = {atomics:exchange(Losses, 1, 0), atomics:exchange(Losses, 2, 0)},
+
+    #{left := Losses} = persistent_term:get(Plan),
+    Unhandled = atomics:exchange(Losses, ?LEFT_UNHANDLED, 0),
+    Unexported = atomics:exchange(Losses, ?LEFT_UNEXPORTED, 0),
     atomics:put(Credit, ?UNEXPORTED, Unhandled + Unexported), % until the observer has reported them
     Starter ! {self(), attached, Unhandled, Unexported},
-    Unreported = loop(Observer, Id, Handler, Credit, 0, 0, 0),
+
+    #relay{lost = Lost, reported = Reported} =
+        relay_loop(#relay{observer = Observer, id = Id, handler = Handler, credit = Credit}),
+
     detach(Handler),
     % Credit is returned for each handled event, so the missing credit is for events in flight or dropped.
-    atomics:add(Losses, 1, Granted - atomics:get(Credit, ?EVENTS) + Unreported),
-    atomics:add(Losses, 2, atomics:get(Credit, ?UNEXPORTED)).
+    MissingCredit = Granted - atomics:get(Credit, ?EVENTS),
+    atomics:add(Losses, ?LEFT_UNHANDLED, MissingCredit + Lost - Reported),
+    atomics:add(Losses, ?LEFT_UNEXPORTED, atomics:get(Credit, ?UNEXPORTED)).
 
-%% The registered name acts as a lock, so that only one of two exclusive exporters can start.
-register_exporter('') -> '';
+limit_heap(Words) -> process_flag(max_heap_size, #{size => Words, kill => true, error_logger => false}).
+
+monitor_observer(Observer) when is_pid(Observer) -> monitor(process, Observer);
+monitor_observer({Node, _}) -> partisan:monitor_node(Node, true).
+
+register_relay(?ABSENT) ->
+    true;
+register_relay(Name) ->
+    case whereis(Name) of
+        undefined -> register(Name, self());
+        _ -> exit(observed)
+    end.
+
+%% Returns the exporter's label. The registered name acts as a lock, so that only one of two exclusive exporters
+%% can start.
+register_exporter(?ABSENT) ->
+    ?ABSENT;
 register_exporter({Label, Exclusive}) ->
-    HasLock = try register(heliograph_exporter, self()) catch error:badarg -> false end,
-    Exclusive =:= false orelse HasLock andalso exporters() =:= [] orelse exit(observed),
-    Label.
+    HasLock = try_register(heliograph_exporter),
+    MayStart = Exclusive =:= false orelse (HasLock andalso exporters() =:= []),
+    case MayStart of
+        true -> Label;
+        false -> exit(observed)
+    end.
+
+try_register(Name) ->
+    try
+        register(Name, self())
+    catch
+        error:badarg -> false
+    end.
 
 %% Returns the relay and the label of each exporter that observes this node.
 exporters() ->
-    Handlers = tap_handlers(),
-    lists:usort([{Relay, Label}
-         || #{config := {_, _, Relay, RelayTable}} <- Handlers, Label <- label(RelayTable), Label =/= '']).
+    Relays = [{Relay, label(RelayTable)} || #{config := {_, _, Relay, RelayTable}} <- tap_handlers()],
+    lists:usort([{Relay, Label} || {Relay, Label} <- Relays, Label =/= ?ABSENT]).
 
-tap_handlers() -> try telemetry:list_handlers(?MARKER_EVENT) catch _:_ -> [] end.
-
-label(RelayTable) -> try [ets:lookup_element(RelayTable, title, 2)] catch error:badarg -> [] end.
-
-%% The plan is a persistent term, so handlers read it without copying. It is never erased, because that would
-%% make the node scan all of its processes. The next observer with the same catalogs reuses it.
-plan(Events) ->
-    Plan = {heliograph, binary:decode_unsigned(erlang:md5(term_to_binary({?MODULE, Events}))) band (1 bsl 56 - 1)},
-    persistent_term:get(Plan, none) =:= none
-        andalso persistent_term:put(Plan, (maps:from_list(Events))#{left => atomics:new(2, [])}),
-    Plan.
-
-%% Attaches a handler and schedules the first `check`, which checks that it is still attached.
-attach(Function, Events, Config) ->
-    Handler = {{heliograph, self()}, [?MARKER_EVENT | [Event || {Event, _} <- Events]], Function, Config},
-    case try_attach(Handler) of
-        true -> erlang:send_after(?CHECK_INTERVAL_MS, self(), check), put(attached, erlang:system_time()), Handler;
-        Reason -> exit(Reason)
-    end.
-
-try_attach({Id, Names, Function, Config}) ->
-    try telemetry:attach_many(Id, Names, Function, Config) of
-        ok -> true;
-        {error, already_exists} -> true
+label(RelayTable) ->
+    try
+        ets:lookup_element(RelayTable, title, 2)
     catch
-        error:undef -> no_telemetry;
-        _:_ -> telemetry_not_started
+        error:badarg -> ?ABSENT % the relay has exited
     end.
 
-detach({Id, _, _, _}) -> catch telemetry:detach(Id);
-detach(stopped) -> ok.
-
-%% A restart of telemetry or its table removes all handlers, so reattach this one if necessary. Returns the period
-%% during which it may have been detached, or [] if it wasn't. The period's end is '' while reattaching fails.
-check_attached({Id, _, _, _} = Handler) ->
-    erlang:send_after(?CHECK_INTERVAL_MS, self(), check),
-    Now = erlang:system_time(),
-    Matches = [Id || #{id := HandlerId} <- tap_handlers(), HandlerId =:= Id],
-    case Matches =/= [] orelse try_attach(Handler) of
-        true when Matches =/= [] -> put(attached, Now), [];
-        true -> [{unseen, put(attached, Now), Now}];
-        _ -> [{unseen, get(attached), ''}]
-    end;
-check_attached(stopped) -> [].
-
-%% `InFlight` is the number of unacknowledged bytes, `Lost` the number of dropped events, and `Reported` the number of
-%% drops that the observer knows about. Drops are sent as totals, because a busy connection may reject a message.
-%% When the observer disconnects, returns the number of drops that it wasn't told about.
-loop(Observer, Id, Handler, Credit, InFlight, Lost, Reported) ->
+%% Handles messages until the observer disconnects, and returns the final state.
+relay_loop(#relay{observer = Observer, credit = Credit} = Relay) ->
     receive
         {event, _, _, _, _, _} = Event ->
-            Deadline = erlang:monotonic_time(millisecond) + ?BATCH_DELAY_MS,
-            {Events, Size, Oversized} = batch(Event, Credit, limit(in_flight) - InFlight, Deadline, [], 0, 0),
-            Refused = Oversized + atomics:exchange(Credit, ?OVER_BUDGET, 0),
-            Drops = total_drops(Credit, Lost + Refused),
-            case send(Observer, Id, Drops, Events) of
-                ok ->
-                    loop(Observer, Id, Handler, Credit, InFlight + Size, Lost + Refused + grant(Credit, Refused), Drops);
-                _ ->
-                    Unsent = Refused + length(Events),
-                    loop(Observer, Id, Handler, Credit, InFlight, Lost + Unsent + grant(Credit, Unsent), Reported)
-            end;
+            relay_loop(forward_events(Event, Relay));
         {credit, Count, Bytes, Unexported} ->
             atomics:put(Credit, ?UNEXPORTED, Unexported),
-            NewLost = Lost + grant(Credit, Count),
-            loop(Observer, Id, Handler, Credit, InFlight - Bytes, NewLost,
-                 report_drops(Observer, Id, total_drops(Credit, NewLost), Reported));
-        {'DOWN', _, _, Observer, _} -> Lost - Reported;
-        {nodedown, _} -> Lost - Reported;
+            Acknowledged = Relay#relay{in_flight = Relay#relay.in_flight - Bytes},
+            relay_loop(report_drops(grant(Count, Acknowledged)));
+        {'DOWN', _, _, Observer, _} ->
+            Relay;
+        {nodedown, _} ->
+            Relay;
         {'DOWN', _, _, Pid, Reason} ->
-            put(monitored, get(monitored) - 1),
-            send_notes(Observer, Id, Reported, [{ended, name(Pid), erlang:system_time(), class(Reason, 8)}
-                 || erase(Pid) =/= undefined]),
-            loop(Observer, Id, Handler, Credit, InFlight, Lost, Reported);
+            relay_loop(send_notes(untrack_exited_process(Pid, Reason), Relay));
         check ->
-            send_notes(Observer, Id, Reported, check_attached(Handler)),
-            Refused = atomics:exchange(Credit, ?OVER_BUDGET, 0),
-            NewLost = Lost + Refused + grant(Credit, Refused),
-            % An empty batch prompts the observer to report its export progress.
-            atomics:get(Credit, ?UNEXPORTED) =:= 0 orelse send(Observer, Id, Reported, []),
-            garbage_collect(), % release the memory used by a burst
-            loop(Observer, Id, Handler, Credit, InFlight, NewLost,
-                 report_drops(Observer, Id, total_drops(Credit, NewLost), Reported));
-        stop -> detach(Handler), self() ! stopped, loop(Observer, Id, stopped, Credit, InFlight, Lost, Reported);
-        stopped -> send(Observer, Id, total_drops(Credit, Lost), stopped), exit(normal); % after all queued events
-        _ -> loop(Observer, Id, Handler, Credit, InFlight, Lost, Reported)
+            relay_loop(check_relay(Relay));
+        stop ->
+            detach(Relay#relay.handler),
+            self() ! stopped, % arrives after all queued events
+            relay_loop(Relay#relay{handler = stopped});
+        stopped ->
+            send(Relay, total_drops(Relay), stopped),
+            exit(normal);
+        _ ->
+            relay_loop(Relay)
     end.
 
-%% Grants credit for `Count` events, and returns how many events were dropped since the credit ran out.
-grant(Credit, Count) ->
+%% Sends a batch that starts with `Event`. Events that don't fit, or that the connection rejects, are dropped.
+forward_events(Event, #relay{credit = Credit, in_flight = InFlight, lost = Lost} = Relay) ->
+    EmptyBatch = #batch{
+        deadline = erlang:monotonic_time(millisecond) + ?BATCH_DELAY_MS,
+        max_size = ?MAX_IN_FLIGHT_BYTES - InFlight
+    },
+    #batch{events = Events, size = Size, rejected = Oversized} = add_to_batch(Event, EmptyBatch, Credit),
+    Rejected = Oversized + atomics:exchange(Credit, ?OVER_BUDGET, 0),
+    Drops = total_drops(Relay#relay{lost = Lost + Rejected}),
+    case send(Relay, Drops, lists:reverse(Events)) of
+        ok -> drop(Rejected, Relay#relay{in_flight = InFlight + Size, reported = Drops});
+        _ -> drop(Rejected + length(Events), Relay)
+    end.
+
+%% Adds an event to a batch, and then further events until the batch is full or its deadline has passed.
+add_to_batch({event, Route, Step, Pids, QueuedBytes, Values}, #batch{} = Batch, Credit) ->
+    atomics:add(Credit, ?BYTES, QueuedBytes),
+    track_process(Step, hd(Pids)),
+    Event = term_to_binary({Route, encode_pids(Pids), lists:reverse(Values)}),
+    Size = Batch#batch.size + byte_size(Event),
+    Extended = Batch#batch{events = [Event | Batch#batch.events], size = Size},
+    if
+        Size > Batch#batch.max_size -> await_event(Batch#batch{rejected = Batch#batch.rejected + 1}, Credit);
+        Size >= ?MAX_MESSAGE_BYTES -> Extended;
+        true -> await_event(Extended, Credit)
+    end.
+
+await_event(#batch{deadline = Deadline} = Batch, Credit) ->
+    receive
+        {event, _, _, _, _, _} = Event -> add_to_batch(Event, Batch, Credit)
+    after max(0, Deadline - erlang:monotonic_time(millisecond)) ->
+        Batch
+    end.
+
+encode_pids([Pid]) -> encode_pid(Pid);
+encode_pids(Pids) -> [encode_pid(Pid) || Pid <- Pids].
+
+encode_pid(Pid) -> list_to_binary(pid_to_list(Pid)).
+
+%% The periodic check: reattaches the handler if necessary, and reports the drops that no batch has reported.
+check_relay(#relay{credit = Credit} = Relay0) ->
+    {Handler, Gaps} = check_attached(Relay0#relay.handler),
+    Relay1 = send_notes(Gaps, Relay0#relay{handler = Handler}),
+    Relay2 = drop(atomics:exchange(Credit, ?OVER_BUDGET, 0), Relay1),
+    case atomics:get(Credit, ?UNEXPORTED) of
+        0 -> ok;
+        _ -> send(Relay2, Relay2#relay.reported, []) % prompts the observer to report its export progress
+    end,
+    garbage_collect(), % release the memory used by a burst
+    report_drops(Relay2).
+
+%% Counts events as lost and returns their credit, because the observer will never do so.
+drop(Count, #relay{lost = Lost} = Relay) -> grant(Count, Relay#relay{lost = Lost + Count}).
+
+%% Grants credit for `Count` events. A negative credit is the number of events that the handler has dropped.
+grant(Count, #relay{credit = Credit, lost = Lost} = Relay) ->
     Remaining = atomics:get(Credit, ?EVENTS),
     case atomics:compare_exchange(Credit, ?EVENTS, Remaining, max(Remaining, 0) + Count) of
-        ok -> max(-Remaining, 0);
-        _ -> grant(Credit, Count)
+        ok -> Relay#relay{lost = Lost + max(-Remaining, 0)};
+        _ -> grant(Count, Relay)
     end.
 
-total_drops(Credit, Lost) -> Lost + max(-atomics:get(Credit, ?EVENTS), 0).
+total_drops(#relay{credit = Credit, lost = Lost}) -> Lost + max(-atomics:get(Credit, ?EVENTS), 0).
 
-report_drops(_, _, Reported, Reported) -> Reported;
-report_drops(Observer, Id, Drops, Reported) ->
-    case send(Observer, Id, Drops, []) of
-        ok -> Drops;
-        _ -> Reported
+%% Drops are sent as totals, because a busy connection may reject a message.
+report_drops(#relay{reported = Reported} = Relay) ->
+    Drops = total_drops(Relay),
+    case Drops =/= Reported andalso send(Relay, Drops, []) =:= ok of
+        true -> Relay#relay{reported = Drops};
+        false -> Relay
     end.
 
-%% Sends notices other than events. Those that the connection rejects are retried with the next call.
-send_notes(Observer, Id, Reported, NewNotes) ->
-    Notes = get(notes) ++ NewNotes,
-    put(notes, case Notes =:= [] orelse send(Observer, Id, Reported, {notes, Notes}) of
-        true -> [];
-        ok -> [];
-        _ -> [Note || Note <- Notes, element(3, Note) =/= '']
-    end).
-
-%% Batches events until the message is full or the batching delay has passed.
-batch({event, Route, Step, Pids, Cost, Values}, Credit, Budget, Deadline, Events, Size, Refused) ->
-    atomics:add(Credit, ?BYTES, Cost),
-    track_process(Step, hd(Pids)),
-    Event = term_to_binary({Route, names(Pids), lists:reverse(Values)}),
-    NewSize = Size + byte_size(Event),
-    Full = NewSize >= limit(message),
-    if
-        NewSize > Budget -> batch_next(Credit, Budget, Deadline, Events, Size, Refused + 1);
-        Full -> {lists:reverse(Events, [Event]), NewSize, Refused};
-        true -> batch_next(Credit, Budget, Deadline, [Event | Events], NewSize, Refused)
+%% Sends notices other than events. Those that the connection rejects are retried with the next call, except for a
+%% gap without an end, which the next check reports again.
+send_notes([], #relay{unsent_notes = []} = Relay) ->
+    Relay;
+send_notes(NewNotes, #relay{unsent_notes = UnsentNotes, reported = Reported} = Relay) ->
+    Notes = UnsentNotes ++ NewNotes,
+    case send(Relay, Reported, {notes, Notes}) of
+        ok -> Relay#relay{unsent_notes = []};
+        _ -> Relay#relay{unsent_notes = [Note || Note <- Notes, not is_open_gap(Note)]}
     end.
 
-batch_next(Credit, Budget, Deadline, Events, Size, Refused) ->
-    receive {event, _, _, _, _, _} = Event -> batch(Event, Credit, Budget, Deadline, Events, Size, Refused)
-    after max(0, Deadline - erlang:monotonic_time(millisecond)) -> {lists:reverse(Events), Size, Refused} end.
+is_open_gap({unseen, _, ?ABSENT}) -> true;
+is_open_gap(_) -> false.
 
-names([Pid]) -> name(Pid);
-names(Pids) -> [name(Pid) || Pid <- Pids].
-
-name(Pid) -> list_to_binary(pid_to_list(Pid)).
-
-%% Monitors a process while it has open spans, because they will never end if it exits.
-track_process(0, _) -> none;
+%% Monitors a process while it has open spans, because they will never end if it exits. The process dictionary maps
+%% each such pid to its monitor and its number of open spans, and `monitored` to the number of these pids.
+track_process(0, _) ->
+    none;
 track_process(Step, Pid) ->
     case {get(Pid), get(monitored)} of
         {undefined, Monitored} when Step =:= 1, Monitored < ?MAX_MONITORED ->
             put(monitored, Monitored + 1),
             put(Pid, {monitor(process, Pid), 1});
-        {undefined, _} -> none;
+        {undefined, _} ->
+            none;
         {{Monitor, Open}, Monitored} when Open + Step =:= 0 ->
             demonitor(Monitor, [flush]),
             put(monitored, Monitored - 1),
             erase(Pid);
-        {{Monitor, Open}, _} -> put(Pid, {Monitor, Open + Step})
+        {{Monitor, Open}, _} ->
+            put(Pid, {Monitor, Open + Step})
     end.
 
-monitor_observer(Observer) when is_pid(Observer) -> monitor(process, Observer);
-monitor_observer({Node, _}) -> partisan:monitor_node(Node, true).
+%% Returns a list with a note about the exit if the process had open spans.
+untrack_exited_process(Pid, Reason) ->
+    put(monitored, get(monitored) - 1),
+    case erase(Pid) of
+        undefined -> [];
+        _ -> [{ended, encode_pid(Pid), erlang:system_time(), class(Reason, ?MAX_REASON_DEPTH)}]
+    end.
 
-send(Observer, Id, Drops, Events) -> send(Observer, Id, Drops, Events, [nosuspend, noconnect]).
+%% Sends a message from the relay. Returns `ok` unless the connection is busy or closed.
+send(#relay{observer = Observer, id = Id}, Drops, Payload) ->
+    send(Observer, Id, Drops, Payload, [nosuspend, noconnect]).
 
-send(Observer, Id, Drops, Events, Options) when is_pid(Observer) ->
-    erlang:send(Observer, {heliograph, Id, Drops, Events}, Options);
-send({Node, Name}, Id, Drops, Events, _) ->
-    partisan:forward_message(Node, Name, {heliograph, Id, Drops, Events}, #{}).
+send(Observer, Id, Drops, Payload, Options) when is_pid(Observer) ->
+    erlang:send(Observer, {heliograph, Id, Drops, Payload}, Options);
+send({Node, Name}, Id, Drops, Payload, _) ->
+    partisan:forward_message(Node, Name, {heliograph, Id, Drops, Payload}, #{}).
 
 %% -- The keeper ------------------------------------------------------------------------------------------------
 
 %% Starts a keeper, or reuses that of an earlier observer, and returns its registered name. Send it
 %% `{counts, Observer, Id, Since}` to request the rows that have changed since a given time.
 counting(Events) ->
-    {_, Digest} = Plan = plan(Events),
+    {_, Digest} = Plan = store_plan(Events),
     Name = list_to_atom("heliograph_" ++ integer_to_list(Digest, 36)),
     Starter = self(),
     {Keeper, Monitor} = spawn_monitor(fun() ->
-        whereis(Name) =:= undefined andalso (catch register(Name, self())) =:= true
-            andalso keeper(Starter, Plan, Events)
+        case try_register(Name) of
+            true -> run_keeper(Starter, Plan, Events);
+            false -> ok % a keeper for this plan is already running
+        end
     end),
     receive
         {Keeper, counting} -> demonitor(Monitor, [flush]);
@@ -592,46 +845,69 @@ counting(Events) ->
     end,
     Name.
 
-keeper(Starter, Plan, Events) ->
+run_keeper(Starter, Plan, Events) ->
     Table = ets:new(heliograph, [public, {write_concurrency, true}]),
     Handler = attach(fun heliograph_tap:count/4, Events, {Plan, Table, self()}),
     % Keepers for other catalogs are probably obsolete if no observer has polled them recently.
-    [Keeper ! unneeded
-         || #{config := {_, _, Keeper}, id := {heliograph, Keeper}} <- telemetry:list_handlers(?MARKER_EVENT), Keeper =/= self()],
+    Handlers = telemetry:list_handlers(?MARKER_EVENT),
+    Keepers = [Keeper || #{config := {_, _, Keeper}, id := {heliograph, Keeper}} <- Handlers],
+    [Keeper ! unneeded || Keeper <- Keepers, Keeper =/= self()],
     monitor(process, telemetry_handler_table),
     Starter ! {self(), counting},
-    keeper_loop(Handler, Table, erlang:system_time(), erlang:monotonic_time(second)).
+    keeper_loop(#keeper{
+        handler = Handler,
+        table = Table,
+        started_at = erlang:system_time(),
+        polled_at = erlang:monotonic_time(second)
+    }).
 
-keeper_loop(Handler, Table, StartedAt, PolledAt) ->
-    receive Message ->
-        Now = erlang:monotonic_time(second),
-        case Message of
-            {counts, _, _, _} ->
-                put(last_request, Message),
-                send_changes(Table, StartedAt, Message),
-                keeper_loop(Handler, Table, StartedAt, Now);
-            {'DOWN', _, _, _, _} -> % telemetry has stopped and the node may be next, so push the final counts
-                catch send_changes(Table, StartedAt, get(last_request)),
-                keeper_loop(Handler, Table, StartedAt, PolledAt);
-            {exported, Rows} -> % a delta exporter's checkpoint, from which the next exporter continues
-                ets:insert(Table, Rows),
-                keeper_loop(Handler, Table, StartedAt, PolledAt);
-            check when Now - PolledAt < ?RETENTION_S ->
-                check_attached(Handler) =:= [] orelse monitor(process, telemetry_handler_table),
-                keeper_loop(Handler, Table, StartedAt, PolledAt);
-            unneeded when Now - PolledAt < ?RETENTION_S div 10 -> keeper_loop(Handler, Table, StartedAt, PolledAt);
-            _ when Message =:= check; Message =:= unneeded ->
-                detach(Handler),
-                timer:sleep(?CHECK_INTERVAL_MS); % let handlers finish
-            _ -> keeper_loop(Handler, Table, StartedAt, PolledAt)
-        end
+keeper_loop(#keeper{} = Keeper) ->
+    receive
+        {counts, _, _, _} = Request ->
+            Polled = Keeper#keeper{last_request = Request, polled_at = erlang:monotonic_time(second)},
+            send_changes(Polled),
+            keeper_loop(Polled);
+        {'DOWN', _, _, _, _} -> % telemetry has stopped and the node may be next, so push the final counts
+            catch send_changes(Keeper),
+            keeper_loop(Keeper);
+        {exported, Rows} -> % a delta exporter's checkpoint, from which the next exporter continues
+            ets:insert(Keeper#keeper.table, Rows),
+            keeper_loop(Keeper);
+        check ->
+            case idle_seconds(Keeper) < ?RETENTION_S of
+                true -> keeper_loop(check_keeper(Keeper));
+                false -> stop_keeper(Keeper)
+            end;
+        unneeded ->
+            case idle_seconds(Keeper) < ?RETENTION_S div 10 of
+                true -> keeper_loop(Keeper);
+                false -> stop_keeper(Keeper)
+            end;
+        _ ->
+            keeper_loop(Keeper)
     end.
 
-%% Sends the rows that have changed since a given time.
-send_changes(_, _, undefined) -> ok;
-send_changes(Table, StartedAt, {counts, Observer, Id, Since}) ->
+idle_seconds(#keeper{polled_at = PolledAt}) -> erlang:monotonic_time(second) - PolledAt.
+
+check_keeper(Keeper) ->
+    {Handler, Gaps} = check_attached(Keeper#keeper.handler),
+    case Gaps of
+        [] -> ok;
+        _ -> monitor(process, telemetry_handler_table) % a restarted telemetry has a new process
+    end,
+    Keeper#keeper{handler = Handler}.
+
+stop_keeper(#keeper{handler = Handler}) ->
+    detach(Handler),
+    timer:sleep(?CHECK_INTERVAL_MS). % let running handlers finish before the table is deleted
+
+%% Sends the rows that have changed since the time in the last request.
+send_changes(#keeper{last_request = undefined}) ->
+    ok;
+send_changes(#keeper{last_request = {counts, Observer, Id, Since}, table = Table, started_at = StartedAt}) ->
     Until = erlang:monotonic_time(millisecond),
-    send_pages(ets:select(Table, [{'$1', [{'>=', {element, 2, '$1'}, Since}], ['$1']}], 200), Observer, Id),
+    ChangedRows = [{'$1', [{'>=', {element, ?MODIFIED_AT, '$1'}, Since}], ['$1']}],
+    send_pages(ets:select(Table, ChangedRows, ?ROWS_PER_MESSAGE), Observer, Id),
     send(Observer, Id, 0, {counted, StartedAt, Until}, [noconnect]).
 
 send_pages({Rows, Continuation}, Observer, Id) ->
@@ -643,8 +919,8 @@ send_pages('$end_of_table', _, _) -> ok.
 
 %% Detaches the handlers of relays that were killed.
 sweep() ->
-    [telemetry:detach(Id)
-         || #{id := {heliograph, Relay} = Id} <- telemetry:list_handlers([]), not is_process_alive(Relay)].
+    Handlers = telemetry:list_handlers([]),
+    [telemetry:detach(Id) || #{id := {heliograph, Relay} = Id} <- Handlers, not is_process_alive(Relay)].
 
 %% Returns the processes that have exited. Pids are encoded as binaries, as in events.
 dead(Pids) -> [Pid || Pid <- Pids, not is_process_alive(list_to_pid(binary_to_list(Pid)))].
@@ -670,11 +946,12 @@ seen(DurationMs) ->
     end.
 
 trace(Function, DurationMs) ->
-    process_flag(max_heap_size, #{size => 2000000, kill => true, error_logger => false}),
+    limit_heap(?MAX_TRACER_HEAP_WORDS),
     erlang:trace(all, true, [call, arity]),
     erlang:trace_pattern(Function, [{['$1', '_', '_'], [], [{message, '$1'}]}], [local]),
-    erlang:send_after(DurationMs, self(), sampling_done), % started last, because setting the pattern is slow on a busy node
-    exit({seen, maps:to_list(count_calls(#{}, 100000))}).
+    % The timer starts last, because setting the pattern is slow on a busy node.
+    erlang:send_after(DurationMs, self(), sampling_done),
+    exit({seen, maps:to_list(count_calls(#{}, ?MAX_TRACED_CALLS))}).
 
 count_calls(Counts, 0) -> Counts;
 count_calls(Counts, Remaining) ->
@@ -687,7 +964,17 @@ count_calls(Counts, Remaining) ->
 %% Returns the telemetry prefixes of the running Ecto repositories, which are application-specific.
 prefixes() ->
     % Without Ecto, the call would search the whole code path, which takes seconds on a busy node.
-    HasEcto = erlang:module_loaded('Elixir.Ecto.Repo') orelse lists:keymember(ecto, 1, application:which_applications()),
-    try [Prefix || HasEcto, Repo <- 'Elixir.Ecto.Repo':all_running(), is_atom(Repo),
-                   {telemetry_prefix, Prefix} <- Repo:config()]
-    catch _:_ -> [] end.
+    HasEcto =
+        erlang:module_loaded('Elixir.Ecto.Repo') orelse lists:keymember(ecto, 1, application:which_applications()),
+    case HasEcto of
+        true -> repository_prefixes();
+        false -> []
+    end.
+
+repository_prefixes() ->
+    try
+        Repos = [Repo || Repo <- 'Elixir.Ecto.Repo':all_running(), is_atom(Repo)],
+        [Prefix || Repo <- Repos, {telemetry_prefix, Prefix} <- Repo:config()]
+    catch
+        _:_ -> []
+    end.
