@@ -91,6 +91,13 @@ class Process:
         self.ended_parents: set[str] = set()
         self.drop_epoch: int = drop_epoch
 
+    def find_span(self, span: str | None, span_context: Hashable) -> OpenSpan | None:
+        """Return the newest open span with this name and, unless it is None, this context."""
+        for open_span in reversed(self.open):
+            if open_span.span == span and span_context in {None, open_span.context}:
+                return open_span
+        return None
+
     def exclude_as_parent(self, span: str) -> bool:
         """Exclude spans with this name as parents, and return whether another parent remains."""
         enclosing = [context for (name, _), context in self.span_contexts.items() if name != span]
@@ -152,8 +159,9 @@ class EventReceiver:
         if kind == "undeclared":
             measurements = {**measurements.pop("numbers", {}), **measurements}
             metadata = metadata.get("samples", metadata)
-        # A task's pid is followed by the pids of its callers.
-        pid, *callers = [pids] if isinstance(pids, bytes) else pids
+        if isinstance(pids, bytes):
+            pids = [pids]
+        pid, *callers = pids  # only a task has callers
         if kind in {"point", "undeclared"}:
             context = self._context_for(pid, *callers) or self._default_context
             context.run(self._execute, route.names[0], measurements, metadata)
@@ -193,49 +201,72 @@ class EventReceiver:
         metadata: dict[str, Any],
         headers: Mapping[str, str],
     ) -> None:
+        """Emit a start event in its process's context, and track the span until it ends."""
         assert route.span is not None, "a start belongs to a span"
-        process = self.processes.get(pid)
-        handed_off = route.span in self._handed_off
-        if handed_off and process is not None and len(process.open) >= _MAX_OPEN_SPANS_PER_PROCESS:
-            # A request can hand off any number of jobs. An evicted job's end still finds its span.
-            job = next((other for other in process.open if other.span == route.span), None)
-            if job is not None:
-                self._close(pid, job)
-        if process is None or len(process.open) >= _MAX_OPEN_SPANS_PER_PROCESS:
-            if process is not None:
-                self.forget(pid)
-            elif len(self.processes) >= _MAX_PROCESSES:
-                self.forget(next(iter(self.processes)))
-            # A task's spans are children of its caller's current span.
-            caller = self._context_for(*callers)
-            context = Context() if caller is None else caller.copy()
-            process = self.processes[pid] = Process(self._drop_epoch, context)
-        elif process.drop_epoch != self._drop_epoch or route.span in process.ended_parents:
-            # The current span may never end, and would wrongly become the parent of all others.
-            process.reset_context(self._drop_epoch, Context())
+        span = route.span
+        process = self._prepare_process(pid, callers, span)
         if SPAN_CONTEXT in metadata:
-            self._owners[route.span, metadata[SPAN_CONTEXT]] = pid
+            self._owners[span, metadata[SPAN_CONTEXT]] = pid
         else:
             metadata[SPAN_CONTEXT] = next(_span_ids)
-        # Jobs that a process hands off run concurrently, so they are siblings rather than nested.
-        has_parent = (
-            process.exclude_as_parent(route.span) if handed_off else bool(process.span_contexts)
-        )
+        span_context = metadata[SPAN_CONTEXT]
+
+        if span in self._handed_off:
+            # Jobs that a process hands off run concurrently, so they are siblings, not nested.
+            has_parent = process.exclude_as_parent(span)
+        else:
+            has_parent = bool(process.span_contexts)
         carrier = {} if has_parent else headers  # a local parent takes precedence over the headers
-        time = measurements.get("system_time")
-        started_ns = time if type(time) is int else 0
-        process.open.append(OpenSpan(route.span, metadata[SPAN_CONTEXT], metadata, started_ns))
+
+        system_time = measurements.get("system_time")
+        started_ns = system_time if type(system_time) is int else 0
+        process.open.append(OpenSpan(span, span_context, metadata, started_ns))
         process.context.run(self._emit_start, carrier, route.names[0], measurements, metadata)
-        process.span_contexts[route.span, metadata[SPAN_CONTEXT]] = process.context.copy()
+        process.span_contexts[span, span_context] = process.context.copy()
+
+    def _prepare_process(self, pid: bytes, callers: Iterable[bytes], span: str) -> Process:
+        """Return the process that is starting a span, with the capacity and context for it."""
+        self._enforce_limits(pid, span)
+        process = self.processes.get(pid)
+        if process is None:
+            # A task's spans are children of its caller's current span.
+            caller_context = self._context_for(*callers)
+            context = Context() if caller_context is None else caller_context.copy()
+            process = Process(self._drop_epoch, context)
+            self.processes[pid] = process
+        elif process.drop_epoch != self._drop_epoch or span in process.ended_parents:
+            # The current span may never end, and would wrongly become the parent of all others.
+            process.reset_context(self._drop_epoch, Context())
+        return process
+
+    def _enforce_limits(self, pid: bytes, span: str) -> None:
+        """Evict a span or a process if tracking another span of `pid` would exceed a limit."""
+        process = self.processes.get(pid)
+        if process is None:
+            if len(self.processes) >= _MAX_PROCESSES:
+                oldest_pid = next(iter(self.processes))
+                self.forget(oldest_pid)
+        elif len(process.open) >= _MAX_OPEN_SPANS_PER_PROCESS:
+            siblings = [open_span for open_span in process.open if open_span.span == span]
+            if span in self._handed_off and siblings:
+                # A request can hand off any number of jobs. An evicted job's end finds its span.
+                self._close(pid, siblings[0])
+            else:
+                self.forget(pid)
 
     def _emit_start(
-        self, headers: Mapping[str, str], event: str, *arguments: Mapping[str, Any]
+        self,
+        headers: Mapping[str, str],
+        event: str,
+        measurements: Mapping[str, Any],
+        metadata: Mapping[str, Any],
     ) -> None:
+        """Emit a start event as a child of the remote span that `headers` identify, if any."""
         if not headers:
-            self._execute(event, *arguments)
+            self._execute(event, measurements, metadata)
             return
         with self._telemetry.propagator.extract(headers):
-            self._execute(event, *arguments)
+            self._execute(event, measurements, metadata)
 
     def record_crash(self, pid: bytes, time: int, reason: BaseException) -> None:
         """Record that a process crashed while it had open spans.
@@ -260,20 +291,20 @@ class EventReceiver:
                 self._fail(pid, lambda _: True)
                 self._crashed.pop(pid, None)
 
-    def _fail(self, pid: bytes, lost: Callable[[OpenSpan], bool]) -> None:
-        """Emit an exception event, dated at the process's exit, for each span `lost` selects."""
+    def _fail(self, pid: bytes, is_lost: Callable[[OpenSpan], bool]) -> None:
+        """Emit an exception event, dated at the process's exit, for each of its lost spans."""
         process = self.processes[pid]
         if process.drop_epoch != self._drop_epoch:
             return  # the spans may have ended in events that were dropped
         crash = self._crashed[pid]
-        for open_span in reversed([*filter(lost, process.open)]):
+        lost_spans = [open_span for open_span in process.open if is_lost(open_span)]
+        for open_span in reversed(lost_spans):
+            declared_keys = self._failures.get(open_span.span, ())
             metadata = {
-                key: value
-                for key, value in open_span.metadata.items()
-                if key in self._failures.get(open_span.span, ())
+                key: value for key, value in open_span.metadata.items() if key in declared_keys
             }
-            failure = {"kind": "exit", "reason": crash.reason, "stacktrace": StackSummary()}
-            metadata |= {SPAN_CONTEXT: open_span.context, **failure}
+            metadata[SPAN_CONTEXT] = open_span.context
+            metadata.update(kind="exit", reason=crash.reason, stacktrace=StackSummary())
             duration = max(crash.time_ns - open_span.started_ns, 0)
             measurements = {"duration": duration, "system_time": crash.time_ns}
             process.context.run(
@@ -333,40 +364,25 @@ class EventReceiver:
     def _end(
         self, pid: bytes, route: Route, measurements: Mapping[str, Any], metadata: dict[str, Any]
     ) -> None:
+        """Emit a stop or exception event in the context of the process that started its span."""
         if route.kind == "exception":
-            reason = metadata.get("reason")
-            if reason is None:  # a span only counts as failed if it has a reason
-                reason = metadata["reason"] = unknown_exception()
-            frames = metadata.setdefault("stacktrace", StackSummary())
-            if frames:
-                # The exception has no Python traceback, so attach the node's stack trace as a note.
-                text = "".join(frames.format()).rstrip()
-                reason.add_note(f"On the node (most recent call last):\n{text}")
-        span_context = metadata.get(SPAN_CONTEXT)
+            _complete_exception(metadata)
+        span_context = metadata.setdefault(SPAN_CONTEXT, None)
         # A span may be ended by another process, even after the one that started it has exited.
-        ending_pid = pid
-        pid = self._owners.get((route.span, span_context), pid)
-        process = self.processes.get(pid)
-        if process is None:
-            metadata.setdefault(SPAN_CONTEXT, None)  # the start event wasn't observed
+        owner_pid = self._owners.get((route.span, span_context), pid)
+        owner = self.processes.get(owner_pid)
+        if owner is None:  # the start event wasn't observed
             self._default_context.run(self._execute, route.names[0], measurements, metadata)
             return
-        for open_span in reversed(process.open):
-            if open_span.span == route.span and span_context in {None, open_span.context}:
-                metadata[SPAN_CONTEXT] = open_span.context
-                # Emitters don't have to repeat the start event's metadata in the end event.
-                for key, _, _ in route.metadata:
-                    if key in open_span.metadata and key not in metadata:
-                        metadata[key] = open_span.metadata[key]
-                if ending_pid != pid:
-                    self._handed_off.add(open_span.span)
-                elif open_span is not process.open[-1]:
-                    process.ended_parents.add(open_span.span)
-                self._close(pid, open_span)
-                break
-        else:
-            metadata.setdefault(SPAN_CONTEXT, None)
-        process.context.run(self._execute, route.names[0], measurements, metadata)
+        open_span = owner.find_span(route.span, span_context)
+        if open_span is not None:
+            _inherit_start_metadata(metadata, route.metadata, open_span)
+            if pid != owner_pid:
+                self._handed_off.add(open_span.span)
+            elif open_span is not owner.open[-1]:
+                owner.ended_parents.add(open_span.span)
+            self._close(owner_pid, open_span)
+        owner.context.run(self._execute, route.names[0], measurements, metadata)
 
     def _emit_completed_span(
         self,
@@ -385,6 +401,27 @@ class EventReceiver:
         start_metadata = {key: value for key, value in metadata.items() if key in route.at_start}
         context.run(self._execute, route.names[0], start, start_metadata)
         context.run(self._execute, route.names[1], measurements, metadata)
+
+
+def _complete_exception(metadata: dict[str, Any]) -> None:
+    """Ensure that an exception event has a reason and a stack trace."""
+    if metadata.get("reason") is None:  # a span only counts as failed if it has a reason
+        metadata["reason"] = unknown_exception()
+    frames = metadata.setdefault("stacktrace", StackSummary())
+    if frames:
+        # The exception has no Python traceback, so attach the node's stack trace as a note.
+        text = "".join(frames.format()).rstrip()
+        metadata["reason"].add_note(f"On the node (most recent call last):\n{text}")
+
+
+def _inherit_start_metadata(
+    metadata: dict[str, Any], fields: Iterable[Field], open_span: OpenSpan
+) -> None:
+    """Copy the fields that an end event omits from its start event."""
+    metadata[SPAN_CONTEXT] = open_span.context
+    for field in fields:
+        if field.key in open_span.metadata:
+            metadata.setdefault(field.key, open_span.metadata[field.key])
 
 
 def _parse_headers(values: Term) -> dict[str, str]:
