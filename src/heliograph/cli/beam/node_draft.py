@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from heliograph.apps.beam import NodeConfig
+    from heliograph.beam import Node
+    from heliograph.catalog import Catalog
     from heliograph.cli.output import Output
 
 _EPILOG: Final = """\b
@@ -68,82 +71,113 @@ async def _draft(
     config: NodeConfig, seconds: float, catalogs: tuple[str, ...], directory: Path, output: Output
 ) -> None:
     from heliograph.apps.beam import open_config
-    from heliograph.beam import ObserveError
     from heliograph.beam.catalogs import APPLICATIONS
-    from heliograph.catalog.new.draft import Draft
     from heliograph.cli.catalog.draft import write_drafts
-    from heliograph.spans import SPAN_CONTEXT
 
     async with open_config(config) as node:
         catalog = await node.catalog({*APPLICATIONS.values(), *catalogs})
-        declared = {*catalog.events, *await node.libraries()}
-        names: set[str] = set()  # the undeclared events that have been discovered
-        renamed: dict[str, str] = {}  # their catalog names, where these differ
-        watched: set[str] = set()  # those that have been sampled
-        # A map, such as a request, may contain anything that a client has sent.
-        drafter = Draft(declared, sensitive={"map", "any"}, exceptions="text")
-
-        def record_event(
-            event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
-        ) -> None:
-            events = _events_of(event, names)
-            watched.update(events)
-            if len(events) > 1:
-                # The draft recognizes spans by this key, which not all emitters set.
-                metadata = {SPAN_CONTEXT: None, **metadata}
-            # `system_time` is always present, so it says nothing about the event.
-            reported_measurements = {
-                key: value for key, value in measurements.items() if key != "system_time"
-            }
-            drafter.record(renamed.get(event, event), reported_measurements, metadata)
-
+        sampler = _EventSampler(node, catalog, declared={*catalog.events, *await node.libraries()})
         output.note(f"Discovering the events of {config.name}")
-        new = {*await node.seen(_DISCOVERY_WINDOW_S)} - declared
+        new_events = await sampler.discover(_DISCOVERY_WINDOW_S)
         output.note(f"Watching them for {seconds:g} s")
-        clock = asyncio.get_running_loop().time
-        end = clock() + seconds
-        with node.telemetry.observe(record_event):
-            while clock() < end:
-                names |= new
-                _rename(sorted(new), names, renamed)
-                async with node.events(catalog, "beam.**", undeclared=sorted(names), sampled=True):
-                    new = set()
-                    while not new and (remaining_s := end - clock()) > 0:
-                        try:
-                            seen_events = await node.seen(min(remaining_s, _DISCOVERY_WINDOW_S))
-                            new = seen_events.keys() - names - declared
-                        except ObserveError:  # too many events; settle for the known ones
-                            await asyncio.sleep(remaining_s)
+        await sampler.sample(new_events, seconds)
     empty_message = (
         f"heliograph: {config.name} emitted no undeclared events; to list the declared ones, "
         f"run: heliograph beam events {config.name}"
     )
-    sampled_renames = {
-        node_name: catalog_name
-        for node_name, catalog_name in renamed.items()
-        if node_name in watched
-    }
-    drafts = {
-        name: f"{_name_mapping_comment(name, sampled_renames)}{text}"
-        for name, text in drafter.catalogs().items()
-    }
-    write_drafts(drafts, directory, output, empty_message)
+    write_drafts(sampler.drafts(), directory, output, empty_message)
 
 
-def _rename(new: Iterable[str], names: Iterable[str], renamed: dict[str, str]) -> None:
-    """Assign catalog names to new events whose own names are invalid or already taken."""
-    from heliograph.beam.event_names import for_catalog
+class _EventSampler:
+    """Discovers a node's undeclared events, and drafts catalogs from samples of them."""
 
-    assigned = {*renamed.values()}
-    taken = {*names, *assigned}
-    for name in new:
-        for node_name in _events_of(name, names):
-            catalog_name = for_catalog(node_name)
-            if (catalog_name != node_name or catalog_name in assigned) and node_name not in renamed:
+    def __init__(self, node: Node, catalog: Catalog, declared: set[str]) -> None:
+        from heliograph.catalog.new.draft import Draft
+
+        self._node = node
+        self._catalog = catalog
+        self._declared = declared
+        self._discovered: set[str] = set()
+        self._sampled: set[str] = set()
+        # The name in the catalog of each event whose name on the node can't be used.
+        self._catalog_names: dict[str, str] = {}
+        # A map, such as a request, may contain anything that a client has sent.
+        self._draft = Draft(declared, sensitive={"map", "any"}, exceptions="text")
+
+    async def discover(self, seconds: float) -> set[str]:
+        """Trace the node for a while, and return the undeclared events that are new."""
+        event_counts = await self._node.seen(seconds)
+        return event_counts.keys() - self._declared - self._discovered
+
+    async def sample(self, new_events: set[str], seconds: float) -> None:
+        """Sample these events, and resubscribe whenever the node emits further undeclared ones."""
+        deadline = time.monotonic() + seconds
+        with self._node.telemetry.observe(self._record):
+            while time.monotonic() < deadline:
+                self._discovered |= new_events
+                self._assign_catalog_names(new_events)
+                async with self._node.events(
+                    self._catalog, "beam.**", undeclared=sorted(self._discovered), sampled=True
+                ):
+                    new_events = await self._wait_for_new_events(deadline)
+
+    def drafts(self) -> dict[str, str]:
+        """Return the YAML text of each drafted catalog, by name."""
+        renamed = {
+            node_name: catalog_name
+            for node_name, catalog_name in self._catalog_names.items()
+            if node_name in self._sampled
+        }
+        return {
+            name: _name_mapping_comment(name, renamed) + text
+            for name, text in self._draft.catalogs().items()
+        }
+
+    async def _wait_for_new_events(self, deadline: float) -> set[str]:
+        """Return the next undeclared events that are discovered, or none at the deadline."""
+        from heliograph.beam import ObserveError
+
+        while (remaining_s := deadline - time.monotonic()) > 0:
+            try:
+                new_events = await self.discover(min(remaining_s, _DISCOVERY_WINDOW_S))
+            except ObserveError:  # too many events to trace, so settle for the known ones
+                await asyncio.sleep(remaining_s)
+                continue
+            if new_events:
+                return new_events
+        return set()
+
+    def _record(
+        self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+    ) -> None:
+        from heliograph.spans import SPAN_CONTEXT
+
+        related_events = _events_of(event, self._discovered)
+        self._sampled.update(related_events)
+        is_span = len(related_events) > 1
+        if is_span:
+            # The draft recognizes spans by this key, which not all emitters set.
+            metadata = {SPAN_CONTEXT: None, **metadata}
+        # `system_time` is always present, so it says nothing about the event.
+        measurements = {key: value for key, value in measurements.items() if key != "system_time"}
+        self._draft.record(self._catalog_names.get(event, event), measurements, metadata)
+
+    def _assign_catalog_names(self, new_events: set[str]) -> None:
+        """Assign catalog names to new events whose own names are invalid or already taken."""
+        from heliograph.beam.event_names import for_catalog
+
+        assigned_earlier = set(self._catalog_names.values())
+        taken = self._discovered | assigned_earlier
+        for event in sorted(new_events):
+            for node_name in _events_of(event, self._discovered):
+                catalog_name = for_catalog(node_name)
+                can_keep_name = catalog_name == node_name and node_name not in assigned_earlier
+                if can_keep_name or node_name in self._catalog_names:
+                    continue
                 while catalog_name in taken:
                     catalog_name += "_2"
                 taken.add(catalog_name)
-                renamed[node_name] = catalog_name
+                self._catalog_names[node_name] = catalog_name
 
 
 def _events_of(name: str, names: Iterable[str]) -> list[str]:
@@ -166,5 +200,5 @@ def _name_mapping_comment(catalog: str, renamed: Mapping[str, str]) -> str:
     ]
     if not lines:
         return ""
-    first = "# These events have other names on the node. Add this to the `beam export` file:"
-    return "".join([f"{first}\n#   names:\n", *lines])
+    heading = "# These events have other names on the node. Add this to the `beam export` file:"
+    return f"{heading}\n#   names:\n" + "".join(lines)
