@@ -93,7 +93,7 @@ class Process:
 
     def find_span(self, span: str | None, span_context: Hashable) -> OpenSpan | None:
         """Return the newest open span with this name and, unless it is None, this context."""
-        for open_span in reversed(self.open):
+        for open_span in self.open[::-1]:
             if open_span.span == span and span_context in {None, open_span.context}:
                 return open_span
         return None
