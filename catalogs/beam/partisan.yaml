@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../catalog.schema.json
 # The events that Erlang's Partisan emits. For an observed node, this catalog takes the place of ../partisan.yaml, which describes Python nodes.
 # Both have the same name, so that a metric that measures the same thing has one instrumentation scope, dashboard panel and alert rule.
-# Version 5.0.3 emits only channel.configured and the two heartbeats. The rest follows version 6's source and documentation.
+# Version 5.0.3 emits only channel.configured and the two heartbeats. The rest follows version 6's source, which in places differs from its documentation.
 catalog: partisan
 version: 1.0.0
 brief: "An Erlang node that runs Partisan 5 or 6. Version 6 is untested with a running node."
@@ -14,6 +14,10 @@ fields:
   # --- identity ---
   node: {type: string, brief: Name of the local node, attribute: partisan.node.name, examples: [n1@127.0.0.1]}
   peer: {type: string, brief: Name of the remote node, attribute: partisan.peer.name, examples: [n2@127.0.0.1], erlang: {key: peer_node}}
+  # Partisan documents this `peer_node` as a name, but passes a node spec.
+  neighbor:
+    {key: peer, type: string, brief: Name of the remote node, attribute: partisan.peer.name, examples: [n2@127.0.0.1],
+     erlang: {key: peer_node__name}}
   listen_addr: {type: map, brief: "The peer's `ip` and `port`", attribute: partisan.peer.listen_addr, cardinality: high}
 
   # --- channels ---
@@ -58,7 +62,7 @@ fields:
   removed: {type: int, unit: "{node}", brief: Members that were removed, attribute: partisan.membership.removed}
   total: {type: int, unit: "{node}", brief: Members after the change, attribute: partisan.membership.total}
   version: {type: int, brief: Version of the membership after the change, attribute: partisan.membership.version, cardinality: high}
-  active: {type: int, unit: "{node}", brief: Size of the active view, attribute: none}
+  active: {type: int, unit: "{node}", brief: "Size of the active view, excluding the node itself", attribute: none}
   passive: {type: int, unit: "{node}", brief: Size of the passive view, attribute: none}
 
   # --- broadcasts and causal delivery ---
@@ -145,6 +149,7 @@ events:
     brief: Members were added or removed
     measurements: [added, removed, total]
     metadata: [node, version]
+    note: With HyParView, the members are the node itself and its active view, not the whole cluster
   partisan.hyparview.view.size:
     brief: The sizes of HyParView's views were polled
     measurements: [active, passive]
@@ -154,7 +159,8 @@ events:
   partisan.hyparview.active_view.peer_added:
     brief: A peer's neighbor message added it to the active view
     measurements: [occurrences]
-    metadata: [node, peer]
+    metadata: [node, neighbor]
+    note: Partisan also emits it if the view is full and the peer is rejected
 
   # --- version 6: broadcasts and causal delivery ---
   partisan.broadcast.interior_load:
@@ -203,12 +209,19 @@ metrics:
     event: partisan.membership.changed
     measurement: added
     tags: [node]
-    note: Shared with Python nodes
+    note: Shared with Python nodes. With HyParView, Erlang counts changes of the active view instead
   partisan.membership.peer.leaves:
     brief: Nodes that left the cluster
     instrument: sum
     event: partisan.membership.changed
     measurement: removed
+    tags: [node]
+    note: Shared with Python nodes. With HyParView, Erlang counts changes of the active view instead
+  partisan.membership.neighbor.count:
+    brief: Nodes in the active view
+    instrument: last_value
+    event: partisan.hyparview.view.size
+    measurement: active
     tags: [node]
     note: Shared with Python nodes
   partisan.membership.replacement.count:
@@ -223,9 +236,6 @@ metrics:
   partisan.membership.size:
     {brief: "Members, whether or not they are reachable", instrument: last_value, event: partisan.membership.changed, measurement: total,
      tags: [node]}
-  # Partisan's active view can contain the node itself, so its size is not Python's partisan.membership.neighbor.count.
-  partisan.hyparview.active_view.size:
-    {brief: Size of the active view, instrument: last_value, event: partisan.hyparview.view.size, measurement: active, tags: [node]}
   # Python's partisan.connection.opened also counts incoming connections.
   partisan.connection.ups:
     {brief: Outgoing connections opened, instrument: counter, event: partisan.connection.up, unit: "{connection}", tags: [node, peer, channel]}

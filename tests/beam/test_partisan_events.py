@@ -14,6 +14,7 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 
 PEER = "peer_node => 'n2@host', channel => undefined"
 ADDRESS = "listen_addr => #{ip => {127,0,0,1}, port => 10200}"
+NODE_SPEC = "#{name => 'n2@host', listen_addrs => [], channels => #{}}"
 SOCKET = "socket => {partisan_peer_socket, port, gen_tcp, inet, false}"
 SOCKET_STATISTICS = (
     "recv_cnt => 8, recv_oct => 729, send_cnt => 9, send_oct => 1339, send_pend => 0"
@@ -34,7 +35,7 @@ VERSION_6_EVENTS = {
     "rpc.overload": ("inflight => 5", "max => 5"),
     "membership.changed": ("added => 2, removed => 1, total => 4", "version => 7"),
     "hyparview.view.size": ("active => 5, passive => 24", ""),
-    "hyparview.active_view.peer_added": ("count => 1", "peer_node => 'n2@host'"),
+    "hyparview.active_view.peer_added": ("count => 1", f"peer_node => {NODE_SPEC}"),
     "broadcast.interior_load": ("value => 2", "group => news, engine => partisan_thicket_engine"),
     "causal.backlog": ("buffered => 6, order_buffer_size => 3, max_attempts => 1", "label => orders"),
 }  # fmt: skip
@@ -84,6 +85,7 @@ async def test_version_6_events_conform_to_the_catalog_and_feed_its_metrics(shop
         del event.measurements["system_time"]  # the observer adds it to every point event
         assert catalog.check(event.event, event.measurements, event.metadata) == []
     assert by_name["partisan.connection.client.connect"].metadata["result"] == Error(None)
+    assert by_name["partisan.hyparview.active_view.peer_added"].metadata["peer"] == "n2@host"
     points = {
         metric.name.removeprefix("partisan."): metric.points[0] for metric in aggregate.collect()
     }
@@ -98,6 +100,7 @@ async def test_version_6_events_conform_to_the_catalog_and_feed_its_metrics(shop
     assert "error.type" in points["socket.connect.duration"].attributes
     assert points["socket.handshake.duration"].attributes["error.type"] == "tls_alert"
     assert points["membership.channel.sockets"].value == 3
+    assert points["membership.neighbor.count"].value == 5
     assert points["membership.peer.joins"].value == 2
     assert points["membership.peer.leaves"].value == 1
 
