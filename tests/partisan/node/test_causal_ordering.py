@@ -158,6 +158,30 @@ def test_restarted_receiver_does_not_wait_for_earlier_messages(run: Run) -> None
     run(main)
 
 
+@pytest.mark.parametrize("new_address", [False, True])
+def test_restarted_erlang_receiver_does_not_wait_for_earlier_messages(
+    run: Run, new_address: bool
+) -> None:
+    async def main() -> None:
+        async with cluster("a", causal_labels=["talk"]) as nodes:
+            (a,) = nodes
+            b = await nodes.start("b", join=a, causal_labels=["talk"], emulate_erlang=True)
+            inbox = b.register("sink")
+            await wait_until_connected(nodes)
+            await a.send(b.name, "sink", 1, ack=True, causal="talk")
+            assert await inbox.receive() == 1
+            await a.flush()
+
+            b = await nodes.restart(b, crash=True, new_address=new_address, join=a)
+            inbox = b.register("sink")
+            await wait_until_connected(nodes)
+            await a.send(b.name, "sink", 2, ack=True, causal="talk")
+            with assert_elapsed(0):
+                assert await inbox.receive() == 2
+
+    run(main)
+
+
 def test_causal_message_carries_trace_context(run: Run) -> None:
     propagator = RecordingPropagator()
 
