@@ -300,3 +300,14 @@ def test_partisan_6_address_is_accepted_for_plumtree_messages_only():
 
     assert parse((tag, address, cast)) == message
     assert parse((tag, address, (cast[0], 1))).to == address
+
+
+@pytest.mark.parametrize(("absent_since", "expected"), [(0, [1]), (SECOND_NS, [])])
+def test_evicted_message_is_only_announced_if_it_arrived_during_the_absence(absent_since, expected):
+    node = RecordingNode(memory=1)
+    node.receive(stamp(1).pack())
+    node.receive(stamp(2).pack())
+
+    offered = [parse_stamp(message_id) for _, message_id in node.topics.offer(0, absent_since)]
+
+    assert [offer.sequence for offer in offered if offer.kind != MESSAGE] == expected
