@@ -25,16 +25,19 @@ SCHEMA = "holding_registers: {speed: {address: 0}, limit: {address: 1, mode: rw}
 
 @pytest.mark.medium
 @real_time
-async def test_value_with_a_slash_in_its_name_can_be_set(tmp_path: Path, broker: Broker) -> None:
-    schema = "holding_registers: {Min/Max: {address: 0, mode: rw}}"
-    async with serve_device(tmp_path, schema, writes={"Min/Max": {}}) as (device, config):
+@pytest.mark.parametrize("name", ["Min/Max", "Température max (°C)"])
+async def test_value_with_special_characters_in_its_name_can_be_set(
+    tmp_path: Path, broker: Broker, name: str
+) -> None:
+    schema = f"holding_registers: {{{name}: {{address: 0, mode: rw}}}}"
+    async with serve_device(tmp_path, schema, writes={name: {}}) as (device, config):
         config["mqtt"] = {"broker": broker.url, "home_assistant": True}
         with Subscriber(broker) as subscriber:
             async with run_gateway(tmp_path, config):
                 payload = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
                 [entity] = payload["cmps"].values()
                 subscriber.client.publish(entity["command_topic"], "70", qos=1)
-                await async_wait_until(lambda: device["Min/Max"] == 70)
+                await async_wait_until(lambda: device[name] == 70)
 
 
 @pytest.mark.medium
