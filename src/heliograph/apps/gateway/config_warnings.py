@@ -274,12 +274,12 @@ def _check_group(config: GatewayConfig, device: DeviceConfig, group: Group) -> I
                     f"{name} of {device.name} has a dead band in group {group.name}, but group "
                     f"{other.name} exports every change that it reads; add the dead band there too"
                 )
+    if group.dead_bands and group.repeat <= group.every:
+        yield (
+            f"the dead bands in {subject} have no effect, because `repeat` exports every "
+            f"reading; set `repeat` to {2 * group.every:g} s or more"
+        )
     if group.repeat < group.every:
-        if group.dead_bands:
-            yield (
-                f"the dead bands in {subject} have no effect, because `repeat` exports every "
-                f"reading; set `repeat` to more than {group.every:g} s"
-            )
         # With a shorter interval, a short `repeat` is a way to export every reading.
         has_repeat = config.specifies("devices", device.name, "groups", group.name, "repeat")
         if has_repeat and group.every > GROUP.defaults["repeat"]:
