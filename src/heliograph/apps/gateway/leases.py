@@ -10,11 +10,16 @@ import asyncio
 import math
 import time
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph import modboss
 from heliograph.apps.gateway import write_state
-from heliograph.apps.gateway.config.written_values import to_codec_value, to_codec_values
+from heliograph.apps.gateway.config.written_values import (
+    plain_value,
+    to_codec_value,
+    to_codec_values,
+)
 from heliograph.apps.gateway.device_writer import (
     DeviceWriter,
     is_readable,
@@ -259,18 +264,25 @@ class LeaseKeeper:
         """End a lease by writing the safe value to a device that holds `current`."""
         rule = self._store.find_rule(point)
         needs_write = write_state.needs_safe_write(point, rule, current, self._store.now())
+        stored = point.safe
         if needs_write:
-            await self._write_for_lease(device, point, point.safe, 0.0)
+            schema = await self._write_for_lease(device, point, point.safe, 0.0)
+            if device.finds_names:  # loading the file couldn't normalize a SunSpec point's value
+                mapping = schema.mappings[point.mapping]
+                stored = plain_value(mapping.decode(mapping.encode(point.safe)))
             self._verified_at_ns[point.key] = time.monotonic_ns()
         read_back = needs_write and is_readable(device, point.mapping)
-        await self._store.record(
-            write_state.mark_reverted(point, rule, current, self._store.now(), read_back=read_back)
-        )
+        now = self._store.now()
+        reverted = write_state.mark_reverted(point, rule, current, now, read_back=read_back)
+        if stored != point.safe:
+            reverted = replace(reverted, rounded=stored)
+        await self._store.record(reverted)
         report_revert(point, current)
 
     async def _write_for_lease(
         self, device: AsyncDevice[Any], point: SetPoint, value: Any, timer_s: float
-    ) -> None:
+    ) -> type[modboss.Schema]:
+        """Write a value and its timer, and return the schema that encoded them."""
         config = self._config().devices[point.device]
         output = await DeviceWriter.create(device, config, [point.mapping])
         values = {point.mapping: value, **timer_values(self._store.find_rule(point), timer_s)}
@@ -279,6 +291,7 @@ class LeaseKeeper:
         output.settling = self.settling_values(output, values)
         await output.write(values)
         self._reporter.note_success(*point.key, _lease_writer(point))
+        return output.schema
 
     async def end_orphaned_leases(self, new_config: GatewayConfig) -> None:
         """Before a reload, end the leases whose registers `new_config` removes or redefines.

@@ -203,15 +203,15 @@ class SetPoint:
 
     def matches(self, current: Any) -> bool:
         """Return whether `current` is the value, as written or as the device rounded it."""
-        return current is not None and current in (self.value, self.rounded)
+        return _is_one_of(current, self.value, self.rounded)
 
     def is_rounding(self, current: Any) -> bool:
         """Return whether the device is known to round the value to `current`."""
-        return current is not None and bool(current == self.rounded)
+        return _is_one_of(current, self.rounded)
 
     def is_fallback(self, current: Any) -> bool:
         """Return whether `current` is a previous value or the safe one."""
-        return current is not None and current in (self.before, self.replaced, self.safe)
+        return _is_one_of(current, self.before, self.replaced, self.safe)
 
     def shift_clock(self, offset_s: float) -> SetPoint:
         """Convert the timestamps to a clock that is `offset_s` ahead, ignoring small offsets."""
@@ -223,6 +223,13 @@ class SetPoint:
             settles_at=self.settles_at + offset_s if self.settles_at else 0.0,
             at=self.at + offset_s,
         )
+
+
+def _is_one_of(current: Any, *values: Any) -> bool:
+    """Return whether a reading equals one of `values`, counting NaN, a common default, as equal."""
+    if isinstance(current, float) and math.isnan(current):
+        return any(isinstance(value, float) and math.isnan(value) for value in values)
+    return current is not None and current in values
 
 
 @dataclass(frozen=True, slots=True)
@@ -479,7 +486,8 @@ def check(
         return step
     if _is_revert_due(point, rule, now):
         return replace(step, action=Action.REVERT)
-    watch_ended = phase is Phase.REVERTED and now >= point.until
+    lease_removed = rule is None or rule.lease is None
+    watch_ended = phase is Phase.REVERTED and (now >= point.until or lease_removed)
     if not watch_ended:
         step = _correct_rounding(step, current)
     elif not step.point.settling and step.adjustment is None:
