@@ -816,6 +816,50 @@ class TestRunningInAsyncio:
         run_in_virtual_time(main)
         assert emitted == []
 
+    @pytest.mark.parametrize("cause", ["timeout", "removal"])
+    def test_exit_does_not_interrupt_the_cleanup_of_a_canceled_coroutine(
+        self, virtual_poller: Poller, clock: VirtualPollerClock, cause: str
+    ) -> None:
+        cleanups: list[str] = []
+
+        async def measure() -> None:
+            try:
+                await clock.sleep(100)
+            finally:
+                await clock.sleep(0.02)
+                cleanups.append("finished")
+
+        async def main() -> None:
+            virtual_poller.add("a.b", measure, timeout=0.5 if cause == "timeout" else math.inf)
+            async with virtual_poller:
+                await clock.sleep(0.5)
+                if cause == "removal":
+                    virtual_poller.remove("a.b")
+                await clock.sleep(0.01)
+
+        run_in_virtual_time(main)
+        assert cleanups == ["finished"]
+
+    def test_poll_cancels_a_timed_out_coroutine_again_after_the_grace_period(
+        self, virtual_poller: Poller, clock: VirtualPollerClock
+    ) -> None:
+        canceled_at: list[float] = []
+
+        async def measure() -> None:
+            for _ in range(2):
+                try:
+                    await clock.sleep(100)
+                except asyncio.CancelledError:
+                    canceled_at.append(clock.now() / SECOND)
+
+        async def main() -> None:
+            virtual_poller.add("a.b", measure, timeout=0.5)
+            assert await virtual_poller.poll_async() == {"a.b": "timeout"}
+            await clock.sleep(1)
+
+        run_in_virtual_time(main)
+        assert canceled_at == pytest.approx([0.5, 0.55], abs=0.005)
+
     def test_exit_abandons_a_thread_after_the_grace_period(
         self, virtual_poller: Poller, clock: VirtualPollerClock, caplog: pytest.LogCaptureFixture
     ) -> None:
@@ -831,7 +875,7 @@ class TestRunningInAsyncio:
 
         run_in_virtual_time(main)
         assert [record.message for record in caplog.records] == [
-            "measurements still running in their threads after 0.05 s: a.b"
+            "measurements still running after 0.05 s: a.b"
         ]
         # The thread returns after its loop has closed, which must not raise.
         release.set()

@@ -370,12 +370,14 @@ class Poller:
         pending: set[asyncio.Future[Any]] = {*session.tasks.values(), *session.calls}
         if pending:
             _, pending = await asyncio.wait(pending, timeout=self._grace_s)
-        abandoned = [call.name for future, call in session.calls.items() if future in pending]
+        abandoned = [call for future, call in session.calls.items() if future in pending]
+        for call in abandoned:
+            call.interrupt()
         if abandoned:
             _log.warning(
-                "measurements still running in their threads after %g s: %s",
+                "measurements still running after %g s: %s",
                 self._grace_s,
-                ", ".join(abandoned),
+                ", ".join(call.name for call in abandoned),
             )
 
     def _start_task(self, session: Session, measurement: Measurement) -> None:

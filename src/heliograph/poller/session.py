@@ -21,16 +21,23 @@ THREAD_NAME: Final = "heliograph-poller"
 """The prefix of the names of the poller's threads."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Call:
     """A call of a measurement function that is in progress."""
 
     name: str
     task: asyncio.Task[CallResult] | None
     """None if the function runs in a thread."""
+    is_canceled: bool = False
 
     def cancel(self) -> None:
-        """Cancel the call if it runs in a task. Threads can't be canceled."""
+        """Cancel the call unless it is already canceled, which would interrupt its cleanup."""
+        if not self.is_canceled:
+            self.is_canceled = True
+            self.interrupt()
+
+    def interrupt(self) -> None:
+        """Cancel the call's task, even if it is cleaning up. Threads can't be interrupted."""
         if self.task is not None:
             self.task.cancel()
 
