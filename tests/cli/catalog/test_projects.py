@@ -226,6 +226,26 @@ def test_removed_project_is_a_breaking_change(run_cli: RunCli, repository: Path)
     )
 
 
+@pytest.mark.parametrize(("directory", "is_new"), [("sales", True), ("bills", False)])
+def test_project_without_an_earlier_version_causes_a_warning(
+    run_cli: RunCli, repository: Path, monkeypatch: pytest.MonkeyPatch, directory: str, is_new: bool
+) -> None:
+    (repository / "orders").rename(repository / "sales")
+    monkeypatch.chdir(repository / directory)
+
+    result = run_cli("catalog", "diff", "--against", "HEAD", "--json")
+
+    assert result.exit_code == 0
+    assert ("--below" in result.stderr) == is_new
+
+
+def test_missing_commit_error_mentions_shallow_clones(run_cli: RunCli, repository: Path) -> None:
+    result = run_cli("catalog", "diff", "--below", ".", "--against", "HEAD~1")
+
+    assert result.exit_code == ExitCode.USAGE
+    assert "--unshallow" in result.stderr
+
+
 def test_moved_project_has_no_changes(run_cli: RunCli, repository: Path) -> None:
     (repository / "orders").rename(repository / "sales")
 
@@ -319,6 +339,7 @@ def test_empty_file_stands_for_a_missing_catalog(run_cli: RunCli, workdir: Path)
 
     assert result.exit_code == 0
     assert "additive: events.shop.order.placed: added" in result.stdout
+    assert "warning: empty.yaml is empty" in result.stderr
     both = run_cli("catalog", "diff", "empty.yaml", "empty.yaml")
     assert "empty.yaml and empty.yaml are both empty" in both.stderr
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _EPILOG: Final = """\b
 Examples:
   heliograph catalog diff published.yaml shop.yaml
-  heliograph catalog diff <(git show v1.0:shop.yaml) shop.yaml
+  heliograph catalog diff --against v1.0
   heliograph catalog diff --against main --below .
   heliograph catalog diff --against main --allow-versioned-breaks
 """
@@ -86,7 +86,7 @@ def diff(
     if against is not None and old is None:
         comparison = _diff_against(chosen_projects(ctx, below), below, against)
     elif against is None and below is None and old is not None and new is not None:
-        comparison = _Comparison([("", _diff_files(ctx, old, new))])
+        comparison = _diff_files(ctx, old, new)
     else:
         msg = "specify either OLD and NEW, or --against COMMIT (optionally with --below)"
         raise click.UsageError(msg, ctx)
@@ -162,14 +162,21 @@ def _summary(result: Diff) -> str:
 # --- two files ---
 
 
-def _diff_files(ctx: click.Context, old: str, new: str) -> Diff:
+def _diff_files(ctx: click.Context, old: str, new: str) -> _Comparison:
     from heliograph.catalog.checks import diff as differ
 
     before = _load_version(old, beside=new)
     after = _load_version(new, beside=old)
     if before is None and after is None:
         raise click.UsageError(f"{old} and {new} are both empty", ctx)
-    return differ.compare(before, after)
+    comparison = _Comparison([("", differ.compare(before, after))])
+    if before is None:
+        # A failed `git show` yields an empty file too, as for a tag that a shallow clone lacks.
+        comparison.warnings.append(
+            f"warning: {old} is empty, so the catalog counts as new and no change can be breaking; "
+            "to compare with a commit, use --against"
+        )
+    return comparison
 
 
 def _load_version(location: str, beside: str) -> Document | None:
@@ -218,6 +225,11 @@ def _diff_against(projects: Sequence[Project], below: Path | None, commit: str) 
             for file, document in now.items()
             if checkout.map_path(file) not in errors
         }
+    if below is None and not earlier_projects:
+        comparison.warnings.append(
+            f"warning: {commit} has no project in this directory, so the project counts as new; if "
+            "it was moved, pass --below with the repository's root"
+        )
     if checkout.lacks_merge_base:
         comparison.warnings.append(
             f"warning: HEAD and {commit} have no merge base, so later changes to {commit} appear "

@@ -69,7 +69,8 @@ def checkout_catalogs(commit: str, directory: Path) -> Iterator[Checkout]:
         "--end-of-options",
         f"{commit}^{{commit}}",
         problem=f"commit {commit!r} not found in {root}; if it is a remote branch, run "
-        f"`git fetch origin {commit.removeprefix('origin/')}` and use FETCH_HEAD",
+        f"`git fetch origin {commit.removeprefix('origin/')}` and use FETCH_HEAD; for an "
+        "earlier commit or a tag in a shallow clone, run `git fetch --unshallow --tags`",
     )
     merge_base = _merge_base(root, commit) if _is_branch(root, commit) else tip
     base = merge_base or tip
