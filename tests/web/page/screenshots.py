@@ -20,6 +20,7 @@ from unittest import mock
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History, Series, Worker
+from heliograph.web.page.page_routes import page_routes
 from tests.apps.demo.browser import Browser
 from tests.support.history_samples import build_log, build_span
 
@@ -28,7 +29,14 @@ RANDOM = random.Random(7)
 # The names have no PIDs, because the page would check whether those processes are running.
 WORKERS = {
     version: [
-        Worker(f"{version}{letter}", f"shop:web-{letter}", 0, version=version) for letter in "abcd"
+        Worker(
+            f"{version}{letter}",
+            f"shop:web-{letter}",
+            0,
+            ended=version == "2.13.0",
+            version=version,
+        )
+        for letter in "abcd"
     ]
     for version in ("2.13.0", "2.14.0")
 }
@@ -167,20 +175,35 @@ def fill_history(history: History) -> None:
                 history.write(spans, logs, worker, [Series(data, float(len(spans)))])
 
 
+def write_heartbeats(history: History) -> None:
+    """Mark the current workers as alive, so that the page doesn't call them unresponsive."""
+    for worker in WORKERS["2.14.0"]:
+        history.write([], [], worker, [])
+
+
+def build_service_routes(history: History, catalogs: Any, **_options: Any) -> Any:
+    """Return the routes of a service's page, which names its host, unlike that of `collect`."""
+    with mock.patch("socket.gethostname", return_value="web-1"):
+        return page_routes(history, catalogs)
+
+
 def main(directory: Path) -> None:
     """Generate the telemetry, and save the screenshots in `directory`."""
     executable = shutil.which("chromium")
     assert executable is not None, "Chromium is not installed (Debian package chromium)"
     with (
         tempfile.TemporaryDirectory() as profile,
+        mock.patch("heliograph.apps.page.received_page.page_routes", build_service_routes),
         ReceivedPage(Address("127.0.0.1", 0)) as page,
     ):
         fill_history(page.history)
         browser = Browser(Path(executable), Path(profile))
+        write_heartbeats(page.history)
         wide = browser.page(page.url, width=1440, height=900)
         wide.wait("document.querySelector('#waterfall .span.failed')")
         save_png(wide.picture(), directory / "live-page.png")
-        narrow = browser.page(page.url, width=390, height=760)
+        write_heartbeats(page.history)
+        narrow = browser.page(page.url, width=430, height=760)
         narrow.wait("document.querySelector('#waterfall .span')")
         narrow.write("#search-text", "4093")
         narrow.wait("document.querySelector('#search-status').textContent.includes('found')")
@@ -191,9 +214,9 @@ def main(directory: Path) -> None:
 
 
 def save_png(png: bytes, file: Path) -> None:
-    """Save an image, reduced to 64 colors to keep the file small."""
+    """Save an image, reduced to 96 colors to keep the file small."""
     file.write_bytes(png)
-    command = ["pngquant", "--force", "--speed=1", "--strip", "--ext=.png", "64", str(file)]
+    command = ["pngquant", "--force", "--speed=1", "--strip", "--ext=.png", "96", str(file)]
     subprocess.run(command, check=True)
 
 
