@@ -242,3 +242,77 @@ def test_scale_factor_of_another_object_type_is_reported(imported):
 def test_default_in_a_name_does_not_make_flags_alarms(imported, name, is_alarm):
     proposal = imported("Address,Name,Type,Description", f"0,{name},U16,Bit0: Pump; Bit1: Fan")
     assert ("alarm_above" in proposal.mappings[0]) == is_alarm
+
+
+@pytest.mark.parametrize("note", ["max 100", "Min 0 Max 1000", "MAX10", "Index 10", "Lux 100"])
+def test_word_that_ends_in_x_is_not_a_scale(imported, note):
+    proposal = imported("Address,Name,Type,Notes", f"0,Level,U16,{note}")
+    assert not proposal.mappings[0].keys() & {"scale", "unit"}
+    assert not proposal.review_notes
+
+
+@pytest.mark.parametrize("note", ["V x 10", "V x10", "Vx10", "Volt*10", "V × 10"])
+def test_unit_times_ten_in_a_note_is_a_scale(imported, note):
+    [mapping] = imported("Address,Name,Type,Notes", f"0,Cell,U16,{note}").mappings
+    assert (mapping["unit"], mapping["scale"]) == ("V", 0.1)
+
+
+def test_resolution_in_another_unit_is_reported_instead_of_applied(imported):
+    proposal = imported("Address,Name,Type,Unit,Notes", "0,Heat,U32,kWh,Unit: 0.1Wh")
+    assert "scale" not in proposal.mappings[0]
+    assert "0.1Wh" in proposal.review_notes["heat"]
+
+
+def test_note_that_contradicts_the_scale_column_is_reported(imported):
+    proposal = imported(
+        "Address,Name,Type,Unit,Multiplier,Notes",
+        "0,Flow,S16,°C,0.01,in 0.1 °C",
+        "1,Back,S16,°C,0.1,in 0.1 °C",
+    )
+    assert proposal.mappings[0]["scale"] == 0.01
+    assert list(proposal.review_notes) == ["flow"]
+
+
+@pytest.mark.parametrize("note", ["in kW", "divide by 10", "offset -40"])
+def test_unapplied_scale_or_offset_of_a_float_is_reported(imported, note):
+    proposal = imported("Address,Name,Type,Unit,Notes", f"0,Heat,Float32,W,{note}")
+    assert note in proposal.review_notes["heat"]
+
+
+def test_order_in_a_note_overrides_the_title(imported):
+    proposal = imported(
+        "All values are big endian", "Address,Name,Type,Notes", "0,Heat,U32,CDAB", "2,Flow,U32,"
+    )
+    mappings = proposal.schema().mappings
+    assert (mappings["heat"].decode([1, 0]), mappings["flow"].decode([0, 1])) == (1, 1)
+
+
+def test_bit_position_in_a_type_column_is_reported(imported):
+    proposal = imported("Address,Name,Type", "0,Pump,Bit 3", "1,Status,Bit16", "2,Level,U16")
+    assert list(proposal.review_notes) == ["pump"]
+
+
+def test_same_row_under_another_register_type_is_not_a_continuation(imported):
+    proposal = imported(
+        "Address,Name,Type", "Input registers", "0,Level,U16", "Holding registers", "0,Level,U16"
+    )
+    assert [row["type"] for row in proposal.mappings] == ["input_register", "holding_register"]
+
+
+def test_measurement_at_a_modicon_coil_address_is_reported(imported):
+    proposal = imported("Address,Name,Type,Unit", "1,Cell,U16,V", "2,Pump,,", "30001,Grid,U16,V")
+    assert "register type" in proposal.review_notes["cell"]
+    assert "register type" not in proposal.review_notes["pump"]
+
+
+@pytest.mark.parametrize(("access", "mode"), [("Not writable", None), ("W/O", "w"), ("R/W", "rw")])
+def test_access_cell_sets_the_mode(imported, access, mode):
+    proposal = imported(
+        "Address,Name,Type,Access", f"0,Level,U16,{access}", "1,A,U16,R", "2,B,U16,R"
+    )
+    assert proposal.mappings[0].get("mode") == mode
+
+
+def test_resolution_with_a_compound_unit_is_applied(imported):
+    [mapping] = imported("Address,Name,Type,Unit,Notes", "0,Wind,U16,m/s,Unit: 0.1m/s").mappings
+    assert (mapping["unit"], mapping["scale"]) == ("m/s", 0.1)

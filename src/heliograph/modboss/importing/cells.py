@@ -215,7 +215,13 @@ def scale_of(text: str, scaling: Scaling = "multiplier") -> Fraction | None:
 
 
 _WORD: Final = r"([^\W\d][\w°]*|[%°℃]C?)"
-_STEPS: Final = re.compile(rf"(?:\bin |[\[(x*×] ?)(0[.,]0*[125]) ?{_WORD}")
+_UNIT_LABEL: Final = r"\b(?i:unit|单位|einheit): ?"
+# The letter x as a multiplication sign, as in `V x 10` or `Vx10`, but not in `Index 10` or `max10`.
+_TIMES_LETTER: Final = r"(?:(?<![^\W\d])x|(?<!(?-i:[Mm]a|MA))x(?! ))"
+# After a label, a unit such as `m/s` is skipped, because only its `m` would match.
+_STEPS: Final = re.compile(
+    rf"(?:\bin |{_UNIT_LABEL}(?![^;]*/)|(?:[\[(*×]|{_TIMES_LETTER}) ?)(0[.,]0*[125]) ?{_WORD}"
+)
 _EXAMPLES: Final = re.compile(rf"([0-9]+) ?(?:=|-+>) ?\+?({NUMERAL}) ?{_WORD}")
 
 
@@ -229,9 +235,9 @@ def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
             return match[0].strip("( "), parse_fraction(match[1]), unit
     if bare_scale := re.search(r"[\[(](0\.0*1|0,0+1)[\])]", text):  # `[0,1]` is a range
         return bare_scale[0], parse_fraction(bare_scale[1]), None
-    if step := re.search(r"\b(?:unit|单位|einheit): ?(0[.,]0*[125])", text, re.IGNORECASE):
+    if step := re.search(rf"{_UNIT_LABEL}(0[.,]0*[125])", text):
         return step[0], parse_fraction(step[1]), None
-    if weight := re.search(r"([^\W\d]+) ?[*×x] ?(10+)\b(?!\^)", text):
+    if weight := re.search(rf"([^\W\d]+) ?(?:[*×]|{_TIMES_LETTER}) ?(10+)\b(?!\^)", text):
         return weight[0], Fraction(1, int(weight[2])), ucum(weight[1])
     return None
 
@@ -249,8 +255,9 @@ def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
 
 # Phrases that hint at a scale factor, although they are too vague to apply one.
 _SCALE_HINT: Final = re.compile(
-    r"d[ei]vided? by|multipl\w+ by|\b10+ times|10\^|(?:[*×/÷]|(?<!\b0)x) ?10+\b(?!/)"
-    r"|[*x×] ?0[.,]0*[125]|\bfa[ck]tor:? ?-?[0-9]|\b(?:tenths|hundredths|thousandths)\b"
+    r"d[ei]vided? by|multipl\w+ by|\b10+ times|10\^"
+    rf"|(?:[*×/÷]|(?<!\b0){_TIMES_LETTER}) ?10+\b(?!/)|(?:[*×]|{_TIMES_LETTER}) ?0[.,]0*[125]"
+    r"|\bfa[ck]tor:? ?-?[0-9]|\b(?:tenths|hundredths|thousandths)\b"
     r"|\b(?:scal(?:e|ing)|gain|resolution)[:=]? ?(?:0[.,]0*[125]|10+)\b",
     re.IGNORECASE,
 )

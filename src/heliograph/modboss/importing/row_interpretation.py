@@ -59,9 +59,9 @@ if TYPE_CHECKING:
     from heliograph.modboss.object_types import ObjectType
 
 _WRITABLE: Final = re.compile(
-    r"r ?/? ?w|(?:w ?/? ?r|^w)(?!r?ite.?protect)|schreib(?!gesch)", re.IGNORECASE
+    r"r ?/? ?w|(?<!not )(?:w ?/? ?r|^w)(?!r?ite.?protect)|schreib(?!gesch)", re.IGNORECASE
 )
-_WRITE_ONLY: Final = re.compile(r"w[o0]|write[ -]only", re.IGNORECASE)
+_WRITE_ONLY: Final = re.compile(r"w/?[o0]|write[ -]only", re.IGNORECASE)
 _YES: Final = re.compile(r"y|yes|x|true|ja|oui|r/?w|w", re.IGNORECASE)
 _RESERVED: Final = re.compile(
     r"reserved\b|reserve\b(?! (?!for\b)[^\W\d])|spare|unused|reserviert", re.IGNORECASE
@@ -73,6 +73,8 @@ _ACCESS_AND_TYPE: Final = re.compile(r"(r|w|r ?/? ?w) ?/ ?(\w{3}.*)", re.IGNOREC
 # Letters in brackets that look like the units hours, amperes and degrees Celsius.
 _HALF_OR_PHASE: Final = re.compile(r"(?:[\[(]H|(?i:phase) ?[\[(][AC])[\])]\s*$")
 _BIT: Final = re.compile(r"bit ?([0-9]{1,2})", re.IGNORECASE)
+# In a type column, `Bit16` is a width, whereas `Bit 3` is a position.
+_BIT_POSITION: Final = re.compile(r"bit ?(?!(?:8|16|32|64)$)[0-9]{1,2}", re.IGNORECASE)
 _IDENTIFYING_ROLES: Final[tuple[Role, ...]] = ("name", "address", "type")
 # How the cells of each role scale a value. Later roles take precedence, except for `decimals`.
 _SCALINGS: Final[dict[Role, Scaling]] = {
@@ -96,6 +98,8 @@ _TYPE_MODIFIER: Final = re.compile(
     re.IGNORECASE,
 )
 _ORDER_MODIFIER: Final = re.compile(r"swap|inver[st]|revers|lsw|lsb", re.IGNORECASE)
+# A cell that holds nothing but one of these specifies the order, whichever column it is in.
+_ORDER_LETTERS: Final = frozenset({"ABCD", "CDAB", "BADC", "DCBA"})
 # Phrases in prose that hint at an offset.
 _OFFSET_HINT: Final = re.compile(r"represent|= ?\[|\boffset:? ?-?[0-9]", re.IGNORECASE)
 
@@ -273,7 +277,9 @@ class _RowParser:
         bit = _BIT.fullmatch(self._table.cell(row, "count"))
         function = self._table.cell(row, "function")
         object_type = parse_object_type(function)
-        if bit is None and self._is_continuation(name, kind, address, addresses, object_type):
+        default_type = parse_object_type(kind) if is_object_type(kind) else self._type
+        row_type = object_type or default_type
+        if bit is None and self._is_continuation(name, kind, address, addresses, row_type):
             self._parsed.entries[-1].notes += f" ; {name} ; {notes}"
             return
         if addresses is None:
@@ -290,9 +296,7 @@ class _RowParser:
                 self._parsed.reserved_rows += 1
             self._skip_row(number, name or text, "is reserved" if name else "has no name")
             return
-        entry = TableEntry(number, name, object_type, addresses[0], None, None, notes=notes)
-        if entry.object_type is None:
-            entry.object_type = parse_object_type(kind) if is_object_type(kind) else self._type
+        entry = TableEntry(number, name, row_type, addresses[0], None, None, notes=notes)
         if entry.object_type is None and re.search("[0-9]", function):
             entry.add_review_note(f"the function {function!r}")
         self._parsed.entries.append(entry)
@@ -421,7 +425,10 @@ class _RowParser:
             entry.codec = f"{entry.codec}[]"
         elif _is_array(entry, text):
             entry.add_review_note("its other elements, since only the first one is imported")
-        if (order := self._table.cell(row, "word_order")) and "word_order" not in entry.options:
+        order = self._table.cell(row, "word_order")
+        if not order and entry.registers > 1 and entry.codec != "text":
+            order = next((cell for cell in row if cell in _ORDER_LETTERS), "")
+        if order and "word_order" not in entry.options:
             declared = encoding_of(order, None)
             if word_order := "little" if _YES.fullmatch(order) else declared.word_order:
                 entry.options["word_order"] = word_order
@@ -439,6 +446,8 @@ class _RowParser:
             entry.add_review_note(f"the type {text!r}")
         if entry.codec == "float64" and encoding_of(text, None).codec == "float32":
             entry.add_review_note("the size, which may be 4 bytes instead of 4 registers")
+        for cell in filter(_BIT_POSITION.fullmatch, self._table.cells(row, "type")):
+            entry.add_review_note(f"whether it is only {cell!r} of its register")
         opposite_sign = "signed" if entry.codec.startswith("uint") else "unsigned"
         if opposite_sign in map(str.lower, self._table.cells(row, "type")):
             entry.add_review_note("the sign, on which two columns disagree")
@@ -546,6 +555,8 @@ class _RowParser:
         if codec.startswith("float") and scale_in_prose(f"{entry.title} ; {entry.notes}"):
             self._parse_prose_scale(entry)
             entry.add_review_note("the scale, which floats seldom have")
+        elif codec.startswith("float"):
+            _review_hints(entry)
         if not codec.startswith(("int", "uint")):
             return
         if (
@@ -569,7 +580,8 @@ class _RowParser:
         if (prose_scale := scale_in_prose(text)) is not None:
             words, scale, unit = prose_scale
             if options.setdefault("unit", unit) in {unit, None} or unit is None:
-                options.setdefault("scale", to_number(scale))
+                if options.setdefault("scale", to_number(scale)) != to_number(scale):
+                    entry.add_review_note(f"the scale, which contradicts the text: {words!r}")
                 self._example = self._example or words
                 self._parsed.guess(f"scales mentioned in the text, such as {self._example!r}")
             elif "scale" not in options:
