@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from heliograph.modboss import EncodeError
+from heliograph.modboss import EncodeError, Schema, holding_register
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import Script, VirtualDevice, ramp, sine, steps
 
@@ -91,3 +91,18 @@ def test_rejected_value_leaves_the_script_running() -> None:
     with pytest.raises(EncodeError):
         device["setpoint"] = 1e9
     assert device["setpoint"] == 20
+
+
+def test_rejected_raw_value_leaves_the_script_running() -> None:
+    device = VirtualDevice(Boiler, {"setpoint": steps(20, 21)})
+    with pytest.raises(ValueError, match="out of range"):
+        device.set_raw("holding_register", 0, 70_000)
+    assert device["setpoint"] == 20
+
+
+def test_bit_follows_the_script_of_its_register() -> None:
+    class Pump(Schema):
+        status = holding_register(0, "uint16")
+        alarm = holding_register(0, "uint16", bit=0, shared=True)
+
+    assert VirtualDevice(Pump, {"status": steps(1, 0)})["alarm"] is True
