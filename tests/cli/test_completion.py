@@ -28,7 +28,10 @@ def test_script_is_printed_for_each_shell(run_cli: RunCli, shell: str) -> None:
     assert result.stderr == ""
 
 
-def test_bash_script_completes_a_subcommand(run_cli: RunCli, workdir: Path) -> None:
+@pytest.mark.parametrize(
+    ("words", "expected"), [("catalog che", "check"), ("catalog check modb", "modboss")]
+)
+def test_bash_script_completes_a_word(run_cli, workdir, words, expected):
     bash = shutil.which("bash")
     assert bash is not None
     (workdir / "heliograph").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m heliograph "$@"\n')
@@ -36,13 +39,14 @@ def test_bash_script_completes_a_subcommand(run_cli: RunCli, workdir: Path) -> N
     script = run_cli("completion", "bash").stdout
     session = (
         f"PATH={workdir}:$PATH\n{script}\n"
-        "COMP_WORDS=(heliograph catalog che)\nCOMP_CWORD=2\n"
+        "compopt() { :; }\n"  # the builtin fails unless Bash itself is completing
+        f"COMP_WORDS=(heliograph {words})\nCOMP_CWORD={len(words.split())}\n"
         'COMPREPLY=()\n_heliograph_completion heliograph\necho "${COMPREPLY[@]}"\n'
     )
 
     result = run_process(bash, "-c", session)
 
-    assert (result.stdout, result.stderr) == ("check\n", "")
+    assert (result.stdout, result.stderr) == (f"{expected}\n", "")
 
 
 def test_unsupported_shell_is_a_usage_error(run_cli: RunCli) -> None:
@@ -58,7 +62,7 @@ def test_commands_are_completed(workdir: Path) -> None:
 
 
 def test_names_of_installed_catalogs_and_files_are_completed(workdir: Path) -> None:
-    assert complete("catalog", "check", "mod") == ["modboss", "mod"]
+    assert complete("catalog", "check", "mod") == ["mod", "modboss"]
 
 
 def test_names_of_events_and_spans_are_completed(workdir: Path) -> None:

@@ -51,7 +51,8 @@ def complete_catalog(
     from heliograph.catalog.find import installed
 
     names = _with_prefix(installed(), incomplete)
-    return [*map(CompletionItem, names), CompletionItem(incomplete, type="file")]
+    # click's Bash script discards the items before a file item, and lists files if no name follows.
+    return [CompletionItem(incomplete, type="file"), *map(CompletionItem, names)]
 
 
 def complete_event(
