@@ -56,6 +56,9 @@ CALL = failed_span("call", "order", 30, 60, 502, kind="client")
 DOWNSTREAM = failed_span("stock", "call", 40, 50, "KeyError: sku", kind="server", sender="stock:2")
 SEND = failed_span("http send", "order", 90, 95, 503)
 BACKGROUND = failed_span("mail", "order", 110, 120, "OSError: no mail server")
+# An undeclared span only reports the class of its exception.
+UNDECLARED = build_span("order", status="error", message="ValueError", end=NOW_NS + 100 * NS_PER_MS)
+TIMED_OUT = failed_span("cache", "order", 10, 20, "TimeoutError: ")
 
 
 def write(history, items):
@@ -87,6 +90,16 @@ def displayed_failure(history):
         ([HANDLED, logged(70, "OSError: full"), request()], ("OSError: full", "handler", True)),
         ([logged(5, "OSError: no cache"), CALL, request()], ("502", "", True)),
         ([logged(5, "OSError: no cache"), request("KeyError: a")], ("KeyError: a", "order", False)),
+        ([HANDLED, request("ValueError: ")], ("ValueError: ", "order", False)),
+        ([HANDLED, request("ValueError: a long")], ("ValueError: a long", "order", False)),
+        ([TIMED_OUT, request("TimeoutError: bank")], ("TimeoutError: bank", "order", False)),
+        ([TIMED_OUT, request("TimeoutError: ")], ("TimeoutError: ", "order", False)),
+        ([HANDLED, UNDECLARED], ("ValueError: a long text about a duplicate key", "insert", False)),
+        ([logged(5, "OSError: no cache"), UNDECLARED], ("ValueError", "", False)),
+        (
+            [logged(5, "ValueError: no"), logged(9, "OSError: no cache"), UNDECLARED],
+            ("ValueError: no", "handler", False),
+        ),
     ],
 )
 def test_own_exception_is_the_cause_and_the_last_error_is_a_guess(
@@ -106,10 +119,21 @@ def test_last_error_is_chosen_in_any_order_of_arrival(tmp_path):
         assert displayed_failure(history) == ("502", "", True)
 
 
-def test_stack_trace_of_an_earlier_error_is_not_shown_as_the_failed_code(history):
-    write(history, [HANDLED, CALL, request()])
+@pytest.mark.parametrize(
+    "items", [[HANDLED, CALL, request()], [logged(5, "OSError: no cache"), UNDECLARED]]
+)
+def test_stack_trace_of_an_earlier_error_is_not_shown_as_the_failed_code(history, items):
+    write(history, items)
     response = page_routes(history, dict)["trace"](WebRequest("GET", "/trace", query={"id": "t"}))
-    assert "code" not in json.loads(response.body)
+    assert not json.loads(response.body).get("code")
+
+
+@pytest.mark.parametrize("handled", [HANDLED, failed_span("a", "order", 10, 20, "ValueError: ")])
+def test_failed_code_is_that_of_an_exception_without_a_message(history, handled):
+    write(history, [handled, request("ValueError: ")])
+    response = page_routes(history, dict)["trace"](WebRequest("GET", "/trace", query={"id": "t"}))
+    (_, location), *_ = json.loads(response.body)["code"]
+    assert location.endswith("in order")
 
 
 def test_new_failure_after_a_deploy_is_labeled_as_a_guess(history):
@@ -123,6 +147,7 @@ def test_common_values_come_from_the_request_span_despite_background_work(histor
     for number in range(8):
         has_failed = number % 2 == 1
         attributes = {"http.request.method": "POST", "tenant": "acme" if has_failed else "other"}
+        attributes["celery.state"] = "FAILURE" if has_failed else "SUCCESS"  # only the outcome
         span = build_span("order", status="error" if has_failed else "ok", attributes=attributes)
         history.write([(f"t{number}", span)], [], build_worker())
         if not has_failed:

@@ -162,6 +162,8 @@ def group(*members, cause=None):
         (group(caught(OSError("a: b\nc"), caught(KeyError()))), ("OSError", "a: b")),
         (group(OSError("new"), cause=group(KeyError("old"))), ("OSError", "new")),
         (group(group(KeyError(), OSError())), ("ExceptionGroup", "tasks (2 sub-exceptions)")),
+        (group(caught(OSError("new"), group(KeyError("old")))), ("OSError", "new")),
+        (caught(OSError("table:\n| a |"), group(KeyError())), None),
         (group(KeyError(), group(OSError())), None),
         (caught(OSError("outer"), group(KeyError())), None),
     ],

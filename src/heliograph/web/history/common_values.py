@@ -7,7 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.web.history.failure_overview import requests_with_same_failure
-from heliograph.web.history.outcomes import FAILED
+from heliograph.web.history.outcomes import FAILED, STATUS
 from heliograph.web.history.packing import expand_outline, outline_spans
 from heliograph.web.history.request_fields import is_request
 
@@ -24,7 +24,7 @@ _MAX_CHUNK_BYTES: Final = 65_536  # larger compressed chunks of spans are skippe
 _MAX_SPANS_READ: Final = 5000  # per group
 # These attributes indicate that a request failed, but not why.
 _OUTCOME_ATTRIBUTES: Final = frozenset(
-    {"error.type", "http.response.status_code", "http.status_code"}
+    {*STATUS, "error.type", "celery.state", "rpc.grpc.status_code", "rpc.response.status_code"}
 )
 
 

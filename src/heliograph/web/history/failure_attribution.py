@@ -13,11 +13,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.web.history.fingerprints import class_name, find_cause, is_bare_status, parse_cause
+from heliograph.web.history.fingerprints import (
+    class_name,
+    describes_exception,
+    find_cause,
+    is_bare_status,
+    parse_cause,
+)
 from heliograph.web.history.logged_exceptions import ERROR_SEVERITY
 from heliograph.web.history.packing import unpack_log
 from heliograph.web.history.request_fields import is_request
 from heliograph.web.history.summaries import describe_failure, format_exception
+from heliograph.web.panels.stack_traces import names_exception
 
 if TYPE_CHECKING:
     import sqlite3
@@ -67,7 +74,7 @@ def attribute_failure(
         "SELECT began, began + took FROM verdict WHERE trace = ?", (trace_id,)
     ).fetchone()
     chosen = _choose_error(errors, request_times)
-    if previous is not None and not chosen.text.startswith(previous.text):
+    if previous is not None and not describes_exception(previous.text, chosen.text):
         connection.execute("DELETE FROM cause WHERE trace = ?", (trace_id,))
     _store_chosen(connection, trace_id, chosen, find_cause(spans, chosen.text))
 
@@ -90,6 +97,8 @@ def adopt_logged_exception(connection: sqlite3.Connection, trace_id: str) -> Non
         text = format_exception(record["attributes"])
         if text and (cause := parse_cause(record["attributes"])):
             is_confirmed = chosen.on_request and class_name(text) == class_name(chosen.text)
+            if chosen.on_request and names_exception(chosen.text) and not is_confirmed:
+                continue  # the application handled this one, and then failed with another
             logged = chosen._replace(text=text, on_request=is_confirmed)
             _store_chosen(connection, trace_id, logged, cause)
             return
@@ -132,7 +141,7 @@ def _choose_error(errors: list[_SpanError], request_times: tuple[int, int] | Non
             overlaps = other.start <= chosen.end and other.end >= chosen.start
             if overlaps and other.text:
                 chosen = other
-        elif other.text.startswith(chosen.text):
+        elif describes_exception(chosen.text, other.text):
             # Some spans only report the class of the exception that passes through them.
             chosen = chosen._replace(text=other.text)
     return chosen

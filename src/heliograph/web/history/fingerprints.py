@@ -35,11 +35,12 @@ def find_cause(spans: Iterable[Mapping[str, Any]], failure: str) -> Cause | None
     """Return the cause of a failure, or None if no span has a stack trace for it."""
     with_application_frames = []
     on_request_span = []
-    for span in spans:
-        for event in span["events"]:
+    # The latest comes first, because the application may have handled an identical earlier error.
+    for span in sorted(spans, key=lambda span: span["start"] + span["took"], reverse=True):
+        for event in reversed(span["events"]):
             attributes = event["attributes"]
             text = format_exception(attributes)
-            if not text or not failure.startswith(text):
+            if not text or text != failure:
                 continue
             if has_own_frames(str(attributes.get(_STACKTRACE))):
                 with_application_frames.append(attributes)
@@ -63,6 +64,11 @@ def parse_cause(attributes: Mapping[str, Any]) -> Cause | None:
     fingerprint = f"{attributes['exception.type']} in {function} ({directory}{slash}{name})"
     location = f"{file}:{line} in {function}"
     return Cause(fingerprint[:MAX_FAILURE_LENGTH], location[:MAX_FAILURE_LENGTH])
+
+
+def describes_exception(failure: str, exception: str) -> bool:
+    """Return whether a failure is the same as a "type: message" text, or just its type."""
+    return failure in (exception, exception.partition(": ")[0])
 
 
 def is_bare_status(failure: str) -> bool:

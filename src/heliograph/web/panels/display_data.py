@@ -19,6 +19,7 @@ from heliograph.web.panels.calls import (
 from heliograph.web.panels.stack_traces import (
     failed_line_first,
     has_own_frames,
+    names_exception,
     prepare_stack_trace,
     sole_group_member,
 )
@@ -233,10 +234,12 @@ def failed_code(trace: Mapping[str, Any]) -> list[DisplayLine]:
     """Return the stack trace of a trace's failure, with the failed line first.
 
     If there are several, prefer the one that matches the failure best, then one with application
-    frames, then the innermost. A framework that handles the exception may only report it in a log
-    record.
+    frames, then the latest. A framework that handles the exception may only report it in a log
+    record. If the failure names an exception, the stack traces of other classes are ignored.
     """
-    spans = sorted(trace["spans"], key=lambda span: span["status"] == "error")
+    spans = sorted(
+        trace["spans"], key=lambda span: (span["status"] == "error", span["start"] + span["took"])
+    )
     records = [*trace["logs"], *(event for span in spans for event in span["events"])]
     failure = trace.get("failure") or trace.get("logged") or ""
     exceptions = [
@@ -247,6 +250,9 @@ def failed_code(trace: Mapping[str, Any]) -> list[DisplayLine]:
     if not exceptions:
         return []
     best = max(exceptions, key=lambda exception: _rank_exception(exception, failure))
+    has_same_class, _, _ = _rank_exception(best, failure)
+    if names_exception(failure) and not has_same_class:
+        return []
     return failed_line_first(best[_STACKTRACE])
 
 

@@ -52,6 +52,8 @@ _CHAIN_LABELS: Final = {
     "During handling of the above exception, another exception occurred:": "While handling ",
 }
 _SINGLE_MEMBER_SUFFIX: Final = " (1 sub-exception)"
+# A class name has several capitalized parts, unlike a status such as "Timeout" or "UNKNOWN".
+_EXCEPTION_CLASS: Final = re.compile(r"(?:\w+\.)*(?:_?[A-Z]\w*[A-Z][a-z]\w*|Exception)(?::|$)")
 
 # Captures the name of the third-party package that contains a file.
 _INSTALLED_PACKAGE: Final = re.compile(
@@ -335,11 +337,13 @@ def sole_group_member(text: str) -> tuple[str, str] | None:
 
     Returns None if the stack trace ends with any other exception.
     """
-    last_line = text.rstrip().rpartition("\n")[2]
-    if not _GROUP_RULE.fullmatch(last_line):
+    if _SINGLE_MEMBER_SUFFIX not in text:
+        return None
+    exceptions = _parse_exceptions(text)
+    if not exceptions or exceptions[-1].depth == 0:  # the group is only a cause
         return None
     # At each depth, the causes come first, so the last exception is the one that was raised.
-    headlines = {raised.depth: raised.headline for raised in _parse_exceptions(text)}
+    headlines = {raised.depth: raised.headline for raised in exceptions}
     depth = 1
     while headlines.get(depth, "").endswith(_SINGLE_MEMBER_SUFFIX) and depth + 1 in headlines:
         depth += 1
@@ -350,6 +354,11 @@ def sole_group_member(text: str) -> tuple[str, str] | None:
 
 
 # -- Reading a stored stack trace -----------------------------------------------------------------
+
+
+def names_exception(failure: str) -> bool:
+    """Return whether a failure starts with an exception class, rather than being a mere status."""
+    return _EXCEPTION_CLASS.match(failure) is not None
 
 
 def without_folded_frames(text: str) -> str:
