@@ -653,3 +653,13 @@ def test_blocking_redis_command_of_an_idle_worker_is_not_slow(history):
 
     assert trace_names(history, "kept") == ["BLPOP"]
     assert [row["name"] for row in history.latest(0, LIMITS)["overview"]["troubles"]] == ["BLPOP"]
+
+
+def test_search_matches_an_attribute_whose_value_has_several_words(history):
+    spans = [
+        (customer, build_span("a", attributes={"customer": customer}))
+        for customer in ("Acme Corp", "Acme Labs", "Acmex Corp")
+    ]
+    history.write(spans, [], build_worker())
+
+    assert search_ids(history, "customer=Acme Corp") == ["Acme Corp"]

@@ -94,6 +94,8 @@ def _parse_term(word: str) -> _Term:
     if name and value:
         # An attribute's value is either a JSON string, or a number followed by a comma or a brace.
         forms += [f'{name}":"{value}"', f'{name}":{value},', f'{name}":{value}}}']
+        # In `customer=Acme Corp`, this word only has the first word of the value.
+        forms.append(f'{name}":"{value} ')
     return tuple(form.encode("utf-8", "backslashreplace") for form in forms)
 
 
