@@ -10,6 +10,7 @@ import pytest
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import Worker
+from heliograph.web.history.database import connected
 from tests.apps.demo.browser import Browser, Page
 from tests.support.history_samples import NOW_NS, build_log
 
@@ -90,3 +91,18 @@ def test_catalog_can_be_searched_and_links_a_metric_to_its_event(page: Page) -> 
     page.choose("#catalog-of", "gateway")
     page.write("#catalog-search", "gateway.alarm.limit")
     assert listed_names(page, "entry") == ["gateway.alarm.raised", "gateway.alarm.cleared"]
+
+
+def test_new_record_is_shown_after_all_earlier_ones_have_expired(chromium):
+    worker = Worker("1", "shop:1", 0)
+    with ReceivedPage(Address("127.0.0.1", 0)) as received:
+        received.history.write([], [build_log(body="started")], worker)
+        with chromium.page(received.url) as page:
+            page.wait("document.querySelector('#event-list').textContent.includes('started')")
+            with connected(received.history.file) as connection:
+                connection.execute("UPDATE log SET changed = 0")
+            received.history.prune()
+            record = build_log(body="disk full", time=NOW_NS + 7200 * 10**9)
+            received.history.write([], [record], worker)
+
+            page.wait("document.querySelector('#event-list').textContent.includes('disk full')")

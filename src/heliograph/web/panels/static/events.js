@@ -80,7 +80,8 @@ export function eventsPanel(store, { catalog, showTrace, searchResults }) {
     const matching = logs.filter(([, log]) => log.severity >= minLevel && matches((log.name || plain(log.body)).toLowerCase(), searchTerms));
     const isPaused = !force && isInteracting(list) && list.children.length > 0;
     if (!isPaused) {
-      arrange(list, matching.slice(0, MAX_ROWS).map(([key, log]) => rows.get(`${databaseId} ${key}`, log)));
+      // The server reuses the keys of expired events, so the time is part of a row's identity.
+      arrange(list, matching.slice(0, MAX_ROWS).map(([key, log]) => rows.get(`${databaseId} ${key} ${log.at}`, log)));
       rows.sweep();
     }
     say(
