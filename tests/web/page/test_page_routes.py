@@ -9,6 +9,7 @@ import re
 import socket
 import subprocess
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -138,3 +139,23 @@ def test_setting_the_clock_back_does_not_make_a_worker_unresponsive(
     history.write([], [], build_worker(name))
     head = json.loads(get(routes, "latest").body)["items"][0][2]
     assert [worker["silent"] for worker in head["workers"] if worker["name"] == name] == [False]
+
+
+def test_overview_covers_the_last_hour_even_if_nothing_was_written_since(routes, monkeypatch):
+    next_morning_ns = time.time_ns() + 12 * 3600 * 10**9
+    monkeypatch.setattr(time, "time_ns", lambda: next_morning_ns)
+
+    items = {topic: item for topic, _, item in json.loads(get(routes, "latest").body)["items"]}
+
+    assert items["overview"]["minutes"] == []
+    assert items["head"]["now"] == next_morning_ns // 10**6
+
+
+def test_only_remote_process_counts_as_exited_once_it_stops_exporting(history, monkeypatch):
+    routes = page_routes(history, dict, received=True)
+    later_ns = time.time_ns() + 600 * 10**9
+    monkeypatch.setattr(time, "time_ns", lambda: later_ns)
+
+    items = {topic: item for topic, _, item in json.loads(get(routes, "latest").body)["items"]}
+
+    assert [worker["ended"] for worker in items["head"]["workers"]] == [True]

@@ -245,11 +245,14 @@ class History:
             ((oldest,),) = connection.execute(
                 "SELECT min(changed) FROM trace WHERE NOT kept AND changed > ?", (complete_since,)
             )
+            # Nothing may have been written for hours, as in a service that has just been started.
+            now = max(number, _now_ms())
             return {
                 "number": number,
+                "now": now,
                 "run": run,
                 "oldest": oldest,
-                "overview": overview(connection, number - RETENTION_MS, complete_since),
+                "overview": overview(connection, now - RETENTION_MS, complete_since),
                 "traces": traces[::-1],
                 "kept": kept[::-1],
                 "logs": [(row_id, unpack_log(data)) for row_id, data in reversed(logs)],

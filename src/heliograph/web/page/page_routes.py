@@ -168,12 +168,14 @@ def _build_update(
     result: Mapping[str, Any], diagnostics: Mapping[str, Any], *, reset: bool, received: bool
 ) -> dict[str, Any]:
     """Build an incremental update in the format of the client-side `Store`."""
-    # Change numbers are timestamps, but they stay ahead of a clock that has been set back.
-    now = min(result["number"], time.time_ns() // 1_000_000)
+    now = time.time_ns() // 1_000_000
+    if not received:
+        # Compare with the last write, because a full disk keeps every worker from writing.
+        now = min(result["number"], now)
     workers = [_add_worker_state(worker, now, received=received) for worker in result["workers"]]
     head = {
         "oldest": result["oldest"],
-        "now": result["number"],
+        "now": result["now"],
         "workers": workers,
         "dropped": sum(worker["dropped"] for worker in workers),
         **diagnostics,
