@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Backpressure on a channel whose connections are unevenly loaded."""
+"""Sending on a channel whose connections are unevenly loaded, or partly broken."""
 
 from __future__ import annotations
 
+import anyio
 import pytest
 
-from heliograph.partisan import NoReplyError
-from tests.partisan.node.support import assert_elapsed
+from heliograph.partisan import NoReplyError, ProtocolConfig
+from tests.partisan.node.support import assert_elapsed, receive_exactly
 from tests.support.cluster import cluster
 from tests.support.virtual_time import virtual_time
 
@@ -44,3 +45,18 @@ async def test_round_robin_send_does_not_overfill_a_blocked_connection(blocked_k
             await flood("unread", blocked_key)
         with pytest.raises(NoReplyError):
             await flood("other", None)
+
+
+@pytest.mark.parametrize("ack", [False, True])
+@virtual_time
+async def test_messages_use_the_remaining_connections_after_one_breaks(ack):
+    async with cluster("a", "b", protocol=ProtocolConfig()) as (a, b):
+        inbox = b.register("sink")
+        a._driver.link_to(b.name, "data").transport.abort()
+        await anyio.sleep(0.001)  # much shorter than the reconnect backoff
+
+        for number in range(8):
+            await a.send(b.name, "sink", number, channel="data", ack=ack)
+
+        with anyio.fail_after(0.01):
+            assert sorted(await receive_exactly(inbox, 8)) == list(range(8))
