@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import time
 from contextlib import nullcontext
+from enum import Enum
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
     from heliograph.partisan.services.messaging import Messaging
     from heliograph.partisan.transport.link import Link
+    from heliograph.partisan.transport.loops import Timer
     from heliograph.partisan.transport.routes import Retained, Route
     from heliograph.partisan.wire import Term
 
@@ -50,7 +52,7 @@ _CALL: Final = Atom("$gen_call")
 _PADDED: Final = Atom("$partisan_padded")
 _CONTEXT: Final = Atom("heliograph_context")
 """Marks trace context, which travels in the field that Erlang's Partisan uses for padding."""
-_STALL_WARNING_S: Final = 5.0
+_STALL_WARNING_NS: Final = 5_000_000_000
 """How long a sender may be blocked before a warning names the peer."""
 _SUPERSEDED_PER_CHECKPOINT: Final = 256
 """How often a sender on a monotonic channel yields. Its link never fills up, so a loop of sends
@@ -117,15 +119,16 @@ class Sender:
             await self._send_causal(
                 causal, route, to, message, key, deadline, ack=ack, retained=retained
             )
-        elif ack and not retained:
-            await self._send_unretained(route, to, message, key, deadline)
+            return
+        if ack:
+            send = self._send_retained if retained else self._send_unretained
         else:
-            send = self._send_retained if ack else self._send_plain
-            if not self._traced:  # the hot path, which saves entering a null context
-                await send(route, to, message, key, deadline)
-                return
-            with self._span(route, to, ack=ack):
-                await send(route, to, self._with_context(route, message), key, deadline)
+            send = self._send_plain
+        if not self._traced:  # the hot path, which saves entering a null context
+            await send(route, to, message, key, deadline)
+            return
+        with self._span(route, to, ack=ack):
+            await send(route, to, self._with_context(route, message), key, deadline)
 
     def try_send(
         self, node: str, to: Term, message: Term, channel: str | None, key: int | None, *, ack: bool
@@ -230,7 +233,7 @@ class Sender:
         link = _select_link(route, key)
         if link.full:
             route, link = await self._wait_for_link(route, link, to, deadline)
-        if self._write_unretained(link, to, message):
+        if self._write_unretained(route, link, to, message):
             await self._messaging.driver.loop.checkpoint()
 
     async def _send_causal(
@@ -268,7 +271,7 @@ class Sender:
             if retained:
                 should_yield = driver.routes.send_acked(route, lane, to, message) is not True
             elif ack:
-                should_yield = self._write_unretained(link, to, message)
+                should_yield = self._write_unretained(route, link, to, message)
             else:
                 should_yield = self._write_plain(route, link, to, message)
         if should_yield:
@@ -300,14 +303,15 @@ class Sender:
         self._superseded_count += 1
         return self._superseded_count % _SUPERSEDED_PER_CHECKPOINT == 0
 
-    def _write_unretained(self, link: Link, to: Term, message: Term) -> bool:
+    def _write_unretained(self, route: Route, link: Link, to: Term, message: Term) -> bool:
         """Queue a message that requests an acknowledgment in Erlang's format.
 
         Return whether the caller should yield to the event loop.
         """
         self._unretained_sequence = (self._unretained_sequence + 1) % _UNRETAINED_SEQUENCE_LIMIT
         clock = Clock(UNDEFINED, ((self._name, self._unretained_sequence),))
-        return link.write(build_frame(encode(AckedForward(self._name, clock, to, message).term())))
+        frame = build_frame(encode(AckedForward(self._name, clock, to, message).term()))
+        return link.write(route.compress(frame))
 
     # -- Backpressure -----------------------------------------------------------------------------
 
@@ -343,21 +347,33 @@ class Sender:
         deadline: float,
         capacity_available: Callable[[], Awaitable[object]],
     ) -> None:
-        """Wait for send capacity, and log a warning if the wait is long."""
-        self._messaging.driver.check_thread()
+        """Wait for send capacity, and log a warning if the wait is long.
+
+        The warning comes from a timer, because a sender that interrupted its wait would lose its
+        turn, and could miss the only notification.
+        """
+        driver = self._messaging.driver
+        driver.check_thread()
         started_at = time.monotonic()
-        while True:
-            remaining = deadline - time.monotonic()
-            with anyio.move_on_after(min(remaining, _STALL_WARNING_S)):
-                await capacity_available()
-                return
-            if remaining <= _STALL_WARNING_S:
-                raise NoReplyError(
-                    f"timed out sending to {_target_name(to)!r}: {node} is not consuming messages"
-                    " fast enough"
-                )
+        timer: Timer
+
+        def warn() -> None:
+            nonlocal timer
+            timer = driver.loop.call_at(driver.now() + _STALL_WARNING_NS, warn)
             waited = time.monotonic() - started_at
             self._messaging.reporter.sender_stalled(node, _target_name(to), waited)
+
+        timer = driver.loop.call_at(driver.now() + _STALL_WARNING_NS, warn)
+        try:
+            with anyio.move_on_after(deadline - started_at):
+                await capacity_available()
+                return
+        finally:
+            timer.cancel()
+        raise NoReplyError(
+            f"timed out sending to {_target_name(to)!r}: {node} is not consuming messages"
+            " fast enough"
+        )
 
     # -- Tracing ----------------------------------------------------------------------------------
 
@@ -400,6 +416,8 @@ def _wire_target(to: Term) -> Term:
         return to.target.term()
     if type(to) is str:
         return Atom(to)
+    if isinstance(to, Enum) and isinstance(to, str):
+        return Atom(to.value)
     return to
 
 
