@@ -336,3 +336,15 @@ otel.instrument(tracer_provider=TracerProvider(), signals=["traces", "logs"])
     completed = run_script(script, export_to=receiver)
 
     assert "ignores tracer_provider, signals" in completed.stderr
+
+
+@pytest.mark.thorough
+def test_instrument_keeps_catalogs_from_an_iterator_under_the_distro(receiver):
+    script = """
+from heliograph import otel
+
+otel.configure(auto_instrument=True, disabled_hooks=["instrumentations"]).launched = True
+names = {document.name for document in otel.instrument(iter(["modboss"])).catalog.documents}
+assert "modboss" in names and "partisan" not in names, names
+"""
+    assert run_script(script, export_to=receiver).returncode == 0
