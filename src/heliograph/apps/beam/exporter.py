@@ -5,30 +5,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import quote
 
 from heliograph.apps.beam.config import find_errors, load
 from heliograph.apps.health import HealthServer
 from heliograph.catalog.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from pathlib import Path
-
     from heliograph.apps.beam.config import ExportConfig
     from heliograph.apps.beam.observed_node import ObservedNode
 
 _log: Final = logging.getLogger("heliograph.beam")
-
-_CUMULATIVE: Final = "cumulative"
-_TEMPORALITY_ENV_VAR: Final = "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"
-_DELAY_ENV_VARS: Final = "OTEL_BSP_SCHEDULE_DELAY", "OTEL_BLRP_SCHEDULE_DELAY"
-# A killed process loses at most this many seconds of spans and log records.
-_DISK_FLUSH_DELAY_S: Final = 0.5
 
 
 class Exporter:
@@ -132,32 +121,7 @@ class Exporter:
                 # Imported lazily because it takes 1 MiB, and most gateways observe no nodes.
                 from heliograph.apps.beam.observed_node import ObservedNode
 
-                otlp = {**config.otlp}
-                if config.disk_buffer is not None:
-                    otlp = _with_disk_buffer(config.disk_buffer / name, node_config.service, otlp)
-                node = ObservedNode(
-                    node_config, config.endpoint, otlp, cumulative=_is_cumulative(otlp)
-                )
+                directory = None if config.disk_buffer is None else config.disk_buffer / name
+                node = ObservedNode(node_config, config.endpoint, config.otlp, directory)
                 task = asyncio.create_task(node.run(), name=name)
                 self._nodes[name] = node, task
-
-
-def _with_disk_buffer(directory: Path, service: str, otlp: Mapping[str, Any]) -> dict[str, Any]:
-    """Add the export settings that minimize data loss if the process is killed."""
-    defaults: dict[str, Any] = {}
-    # `otlp` overrides a default under its former name too, and `configure` rejects both names.
-    if "keep" not in otlp:
-        defaults["disk_buffer"] = directory
-    if not any(map(os.environ.get, _DELAY_ENV_VARS)):
-        defaults["delay"] = _DISK_FLUSH_DELAY_S
-    if _is_cumulative(otlp) and "workers" not in otlp:
-        # File-backed metrics let the next process continue this one's cumulative totals.
-        defaults["multiprocess_dir"] = directory / f"metrics-{quote(service, safe='')}"
-    return {**defaults, **otlp}
-
-
-def _is_cumulative(otlp: Mapping[str, Any]) -> bool:
-    """Return whether metrics use cumulative rather than delta temporality."""
-    return (
-        otlp.get("temporality") or os.environ.get(_TEMPORALITY_ENV_VAR) or _CUMULATIVE
-    ).lower() == _CUMULATIVE
