@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from tests.support.cli import RunCli
+from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
@@ -294,3 +295,30 @@ def test_commands_accept_tabs_quoted_topics_and_undecodable_bytes() -> None:
         two.process.stdin.buffer.flush()
 
         assert one.read_until("broadcast", name="odd name")["message"] == "<<129>>"
+
+
+@pytest.mark.slow
+def test_static_node_waits_for_a_peer_that_starts_late() -> None:
+    address = f"127.0.0.1:{free_port()}"
+    with node("py2", "--manager", "static", "--join", f"py1@127.0.0.1={address}") as two:
+        two.write_line("send py1@127.0.0.1 sink hello")
+        two.write_line("leave")
+        with node("py1", "--manager", "static", "--listen", address) as one:
+            two.read_until("sent")
+            assert one.read_until("message")["message"] == "hello"
+
+
+@pytest.mark.slow
+def test_static_node_keeps_running_without_its_peer() -> None:
+    join = f"py1@127.0.0.1=127.0.0.1:{free_port()}"
+    with node("py2", "--manager", "static", "--join", join) as two:
+        two.write_line("send py2@127.0.0.1 sink hello")
+        assert two.read_until("message")["message"] == "hello"
+
+
+@pytest.mark.slow
+def test_send_accepts_a_quoted_node_name() -> None:
+    with node("py1") as one:
+        one.write_line("send 'py1@127.0.0.1' sink hello")
+        one.write_line("leave")
+        assert one.read_until("sent")["node"] == "py1@127.0.0.1"
