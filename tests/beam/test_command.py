@@ -665,3 +665,36 @@ def test_node_options_are_reported_as_ignored_with_a_file(
 
     assert result.exit_code == 0
     assert "ignoring --standby, --tls-ca-file" in result.stderr
+
+
+@pytest.mark.thorough
+def test_watch_reports_the_gap_that_a_new_event_name_causes(start, shop) -> None:
+    watcher = start("beam", "watch", shop.name, "--cookie-file", str(shop.cookie_file), "till.**")
+    assert "missed" not in watcher.wait_for_stderr("Observing")
+
+    shop.evaluate("""
+        register(customer, spawn(fun Run() ->
+            telemetry:execute([till, opened], #{}, #{}), timer:sleep(20), Run() end))
+    """)
+    stderr = watcher.wait_for_stderr("Observing", count=2)
+    shop.evaluate("exit(whereis(customer), kill)")
+
+    assert watcher.terminate() == 0
+    assert "may be missed" in stderr
+
+
+@pytest.mark.thorough
+def test_watch_suggests_a_pattern_for_a_span_name(start, shop) -> None:
+    options = "--cookie-file", str(shop.cookie_file), "--catalog", "phoenix"
+    watcher = start("beam", "watch", shop.name, *options, "phoenix.router_dispatch")
+
+    assert "'phoenix.router_dispatch.*'" in watcher.wait_for_stderr("Observing")
+    assert watcher.terminate() == 0
+
+
+def test_health_port_out_of_range_is_rejected(tmp_path: Path) -> None:
+    path = tmp_path / "nodes.yaml"
+    path.write_text("health: 127.0.0.1:80890\nnodes: {shop@127.0.0.1: {}}")
+
+    with pytest.raises(ConfigError, match="invalid port 80890"):
+        load(path)

@@ -91,6 +91,9 @@ async def _watch(
 
     async with open_config(config) as node:
         catalog = await node.catalog(catalogs or None)
+        for name in patterns:
+            if name in catalog.spans:
+                output.note(f"heliograph: {name} is a span; use '{name}.*' to select its events")
         declared = [
             name for name in catalog.events if name not in catalog.aliases and is_selected(name)
         ]
@@ -116,6 +119,8 @@ async def _watch(
                     undeclared |= await _discover_events(
                         node, is_selected, undeclared | catalog.events.keys()
                     )
+                    # A second observation would avoid the gap, but could print events out of order.
+                    output.note("Restarting to add new event names; some events may be missed")
 
 
 async def _discover_events(
