@@ -125,7 +125,8 @@ class Scenario:
     """Number of membership cycles before the final measurement. For `healing`, this is the maximum.
     For `links`, it is the total, which is sampled about ten times."""
     interval: int = 2_500
-    """Milliseconds between two broadcasts."""
+    """Milliseconds between two broadcasts. For `failures` and `healing`, a delivery that takes
+    longer counts as missed."""
     latency: tuple[int, int] = (10, 10)
     """Minimum and maximum one-way latency in milliseconds."""
     detection: str = "send"
