@@ -663,3 +663,18 @@ def test_search_matches_an_attribute_whose_value_has_several_words(history):
     history.write(spans, [], build_worker())
 
     assert search_ids(history, "customer=Acme Corp") == ["Acme Corp"]
+
+
+@pytest.mark.parametrize(
+    "query", ['"connection refused"', 'customer="Acme Corp"', "/orders?page=2", '{"id":7}']
+)
+def test_search_accepts_quotes_and_a_path_with_its_query(history, query):
+    attributes = {"url.path": "/orders", "url.query": "page=2", "customer": "Acme Corp"}
+    other = {"url.path": "/orders", "url.query": "page=3", "customer": "Acme Labs"}
+    history.write(
+        [("t1", build_span("a", attributes=attributes)), ("t2", build_span("b", attributes=other))],
+        [build_log(trace_id="t1", body='connection refused for {"id":7}')],
+        build_worker(),
+    )
+
+    assert search_ids(history, query) == ["t1"]

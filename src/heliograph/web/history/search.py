@@ -71,7 +71,7 @@ class _Query:
     """A parsed query. Its `terms` start with the longest word, which is probably the rarest."""
 
     def __init__(self, text: str) -> None:
-        words = sorted(text.lower().split(), key=len, reverse=True)
+        words = sorted(_split_words(text.lower()), key=len, reverse=True)
         self.terms = [_parse_term(word) for word in words]
         self._is_ascii = text.isascii()
         self._may_contain_id = any(len(word) >= _SPAN_ID_LENGTH for word in words)
@@ -87,7 +87,24 @@ def _find_missing(terms: Sequence[_Term], text: bytes) -> list[_Term]:
     return [term for term in terms if not any(form in text for form in term)]
 
 
+def _split_words(text: str) -> list[str]:
+    words = []
+    for word in text.split():
+        if word.startswith("/"):
+            # The page displays `/orders?page=2`, but the path and the query may be two attributes.
+            words += filter(None, word.split("?", 1))
+        else:
+            words.append(word)
+    return words
+
+
 def _parse_term(word: str) -> _Term:
+    # Double quotes may be part of the text, or just enclose a phrase or a value.
+    spellings = {word, word.replace('"', "") or word}
+    return tuple(form for spelling in spellings for form in _stored_forms(spelling))
+
+
+def _stored_forms(word: str) -> _Term:
     escaped = json.dumps(word, ensure_ascii=False)[1:-1]
     forms = [escaped]
     name, _, value = escaped.partition("=")
