@@ -177,3 +177,14 @@ def test_field_named_like_a_built_in_filter_gets_its_own_filter(history, field):
     for name, values in choices.items():
         for value, count in values:
             assert len(filtered_ids(history, **{name: value})) == count
+
+
+def test_filtered_page_receives_logs_that_were_written_before_their_request_ended(history):
+    only = {"tenant": "albers"}
+    history.write([], [build_log(body="started", trace_id="t")], build_worker())
+    seen = history.latest(0, LIMITS, only)["number"]
+    history.write([("t", build_span("a", kind="server", attributes=only))], [], build_worker())
+
+    update = history.latest(seen, LIMITS, only)
+    assert [log["body"] for _, log in update["logs"]] == ["started"]
+    assert history.latest(update["number"], LIMITS, only)["logs"] == []

@@ -234,9 +234,7 @@ class History:
             ((number, run),) = connection.execute("SELECT number, run FROM state")
             traces = load_summaries(connection, f"{IS_LISTED} AND {newest}", since, most["traces"])
             kept = load_summaries(connection, f"kept AND {newest}", since, most["kept"])
-            logs = connection.execute(
-                f"SELECT id, data FROM log WHERE {newest}", (since, most["logs"])
-            ).fetchall()
+            logs = _load_new_logs(connection, since, most["logs"], is_filtered=bool(only))
             series = connection.execute(
                 f"SELECT key, data FROM series WHERE {newest}", (since, most["series"])
             ).fetchall()
@@ -366,6 +364,24 @@ class History:
 
 def _now_ms() -> int:
     return time.time_ns() // 1_000_000
+
+
+def _load_new_logs(
+    connection: sqlite3.Connection, since: int, limit: int, *, is_filtered: bool
+) -> list[tuple[int, str]]:
+    """Return the ID and data of the log records that a page hasn't received, newest first."""
+    selection = "changed > :since ORDER BY changed"
+    if is_filtered and since:
+        # A record only passes the filter once its request is stored, which may be much later.
+        # The unary plus keeps SQLite from scanning the whole table in the order of its index.
+        selection = (
+            "changed > :since OR trace IN (SELECT id FROM trace WHERE changed > :since)"
+            " ORDER BY +changed"
+        )
+    return connection.execute(
+        f"SELECT id, data FROM log WHERE {selection} DESC LIMIT :limit",
+        {"since": since, "limit": limit},
+    ).fetchall()
 
 
 def _load_chart_points(connection: sqlite3.Connection, series_id: int) -> list[float | None]:
