@@ -178,3 +178,19 @@ def test_higher_error_rate_links_to_a_failed_request(history):
     (change,) = history.changes()[0]["changes"]
     assert change["kind"] == "failing"
     assert history.trace(change["trace"])["failure"] == "Timeout"
+
+
+def test_two_failed_jobs_of_one_trace_count_as_different_failures(history):
+    def failed_job(name, exception_type):
+        stack = f'Traceback:\n  File "/srv/jobs.py", line 5, in {name}\n{exception_type}\n'
+        exception = {"exception.type": exception_type, "exception.stacktrace": stack}
+        events = [(NOW_NS, "exception", exception)]
+        start = NOW_NS + len(name)
+        return build_span(name, "a", kind="consumer", status="error", events=events, start=start)
+
+    mail = failed_job("mail", "OSError")
+    history.write([("t1", mail)], [], Worker("old", "shop:one", START_MS, version="1"))
+    new = Worker("new", "shop:two", START_MS + 1000, version="2")
+    history.write([("t2", mail), ("t2", failed_job("invoice", "KeyError"))], [], new)
+
+    assert list_changes(history) == [("new", "invoice")]

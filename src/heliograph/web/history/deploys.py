@@ -15,9 +15,10 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.web.history.fingerprints import mask_numbers
+from heliograph.web.history.fingerprints import find_cause, mask_numbers
 from heliograph.web.history.outcomes import counts_as_request
 from heliograph.web.history.route_statistics import is_unmatched_route
+from heliograph.web.history.summaries import describe_failure
 
 if TYPE_CHECKING:
     import sqlite3
@@ -126,7 +127,11 @@ def _tally_requests(
                 continue
             failure = ""
             if request["status"] == "error":
-                failure = fingerprint or mask_numbers(message) or "failed"
+                # The trace's failure may be that of another request or job in it.
+                if cause := find_cause(spans, describe_failure(request)):
+                    failure = cause.fingerprint
+                else:
+                    failure = fingerprint or mask_numbers(message) or "failed"
             bucket = round(BUCKETS_PER_DOUBLING * math.log2(max(1, request["took"])))
             tally = tallies[_TallyKey(request["name"], failure)]
             tally.latencies[bucket] += 1
