@@ -58,6 +58,7 @@ SEND = failed_span("http send", "order", 90, 95, 503)
 BACKGROUND = failed_span("mail", "order", 110, 120, "OSError: no mail server")
 # An undeclared span only reports the class of its exception.
 UNDECLARED = build_span("order", status="error", message="ValueError", end=NOW_NS + 100 * NS_PER_MS)
+CHARGE = failed_span("charge", "order", 10, 60, "TimeoutError: bank")
 TIMED_OUT = failed_span("cache", "order", 10, 20, "TimeoutError: ")
 
 
@@ -89,6 +90,12 @@ def displayed_failure(history):
         ([CALL, request(), BACKGROUND], ("502", "", True)),
         ([HANDLED, logged(70, "OSError: full"), request()], ("OSError: full", "handler", True)),
         ([logged(5, "OSError: no cache"), CALL, request()], ("502", "", True)),
+        ([logged(20, "OSError: full"), CHARGE, request()], ("TimeoutError: bank", "charge", True)),
+        (
+            [request(), logged(20, "OSError: full"), logged(30, "KeyError: a")],
+            ("KeyError: a", "handler", True),
+        ),
+        ([request(), logged(20, "OSError: full"), CHARGE], ("TimeoutError: bank", "charge", True)),
         ([logged(5, "OSError: no cache"), request("KeyError: a")], ("KeyError: a", "order", False)),
         ([HANDLED, request("ValueError: ")], ("ValueError: ", "order", False)),
         ([HANDLED, request("ValueError: a long")], ("ValueError: a long", "order", False)),

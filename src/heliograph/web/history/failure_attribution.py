@@ -50,7 +50,7 @@ class _SpanError(NamedTuple):
         on_request: Whether the span is that of a failed request.
         is_error: Whether the span failed, rather than just recording an exception.
         start: When the span started, in nanoseconds since the Unix epoch.
-        end: When the span ended.
+        end: When the span ended, or when the exception that replaced its error was logged.
     """
 
     text: str
@@ -90,9 +90,11 @@ def adopt_logged_exception(connection: sqlite3.Connection, trace_id: str) -> Non
     has_location = connection.execute("SELECT 1 FROM cause WHERE trace = ?", (trace_id,)).fetchone()
     if chosen.on_request and has_location:
         return
+    # An exception leaves a span when it ends. Any lesser error may be explained by a log within it.
+    occurred_at_ms = (chosen.end if has_location else chosen.start) // _NS_PER_MS
     rows = connection.execute(_SELECT_ERROR_LOGS, {"id": trace_id, "error": ERROR_SEVERITY})
     for record in [unpack_log(data) for (data,) in rows]:
-        if not chosen.on_request and record["at"] < chosen.start // _NS_PER_MS:
+        if not chosen.on_request and record["at"] < occurred_at_ms:
             return  # the span's error is the later one
         text = format_exception(record["attributes"])
         if text and (cause := parse_cause(record["attributes"])):
@@ -100,6 +102,8 @@ def adopt_logged_exception(connection: sqlite3.Connection, trace_id: str) -> Non
             if chosen.on_request and names_exception(chosen.text) and not is_confirmed:
                 continue  # the application handled this one, and then failed with another
             logged = chosen._replace(text=text, on_request=is_confirmed)
+            if not is_confirmed:
+                logged = logged._replace(end=record["at"] * _NS_PER_MS)
             _store_chosen(connection, trace_id, logged, cause)
             return
 
