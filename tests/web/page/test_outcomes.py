@@ -344,3 +344,53 @@ def test_standalone_query_only_counts_if_there_are_no_requests(
         history.write([(trace_id, span)], [], build_worker())
         assert [route["name"] for route in history.routes()] == [span["name"]]
         assert sum(count for _, count, _ in history.latest(0, LIMITS)["overview"]["minutes"]) == 1
+
+
+def list_groups(history):
+    groups = history.latest(0, LIMITS)["overview"]["troubles"]
+    return [(group["failure"], group["logged"], group["count"]) for group in groups]
+
+
+def test_logged_exception_is_listed_if_a_successful_span_also_records_it(write):
+    attributes = exception_attributes("OSError: no cache", APPLICATION_FRAME)
+    logged = build_log(severity=17, trace_id="t", attributes=attributes)
+    history = write(logged, request(events=[(NOW_NS, "exception", attributes)]))
+    assert list_groups(history) == [("OSError: no cache", True, 1)]
+
+
+def test_logged_exception_is_listed_if_another_of_its_class_fails_the_request(write):
+    attributes = exception_attributes("KeyError: theme", APPLICATION_FRAME.replace("58", "12"))
+    logged = build_log(severity=17, trace_id="t", attributes=attributes)
+    history = write(logged, request(**failing("KeyError: user", APPLICATION_FRAME)))
+    assert list_groups(history) == [("KeyError: user", False, 1), ("KeyError: theme", True, 1)]
+
+
+def test_failure_that_a_library_logs_without_application_frames_is_listed_once(write):
+    attributes = exception_attributes("OSError: no", LIBRARY_FRAME)
+    logged = build_log(severity=17, trace_id="t", attributes=attributes)
+    history = write(logged, request(**failing("OSError: no", APPLICATION_FRAME + LIBRARY_FRAME)))
+    assert list_groups(history) == [("OSError: no", False, 1)]
+
+
+def test_failures_on_two_lines_of_a_function_are_not_also_listed_as_logged(history):
+    for line in ("58", "59"):
+        frame = APPLICATION_FRAME.replace("58", line)
+        logged = build_log(severity=17, attributes=exception_attributes("OSError: no", frame))
+        history.write([(line, request(**failing("OSError: no", frame)))], [logged], build_worker())
+    assert list_groups(history) == [("OSError: no", False, 2)]
+
+
+def test_spans_of_an_unfinished_request_or_websocket_are_not_a_route(history):
+    spans = [("finished", request()), ("open", build_span("message", "websocket"))]
+    history.write(spans, [], build_worker())
+    assert count_requests(history) == 1
+    assert [route["name"] for route in history.routes()] == ["GET /a"]
+
+
+def test_route_latency_excludes_a_failed_job(write):
+    times = {"start": NOW_NS + 10, "end": NOW_NS + 30 * SECOND}
+    job = build_span("job", "request", kind="consumer", status="error", **times)
+    history = write(job, request(end=NOW_NS + 5))
+    history.write([("other", request(end=NOW_NS + 5))], [], build_worker())
+    (route,) = history.routes()
+    assert (route["count"], route["failed"], route["under"]) == (2, 1, 5)

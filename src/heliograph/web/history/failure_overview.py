@@ -35,10 +35,11 @@ _SELECT_ONE: Final = (
 )
 # The join with `log` applies the request filters.
 _SELECT_LOGGED: Final = f"""
-SELECT logged.trace, coalesce(trace.name, ''), coalesce(trace.failure, ''), logged.failure,
-    logged.reason, logged.place, logged.at
+SELECT logged.trace, coalesce(trace.name, ''), coalesce(trace.failure, ''),
+    coalesce(cause.place, ''), coalesce(trace.errors, 0) > 0,
+    logged.failure, logged.reason, logged.place, logged.at
 FROM logged_exception AS logged CROSS JOIN log ON log.id = logged.log
-LEFT JOIN trace ON trace.id = logged.trace
+LEFT JOIN trace ON trace.id = logged.trace LEFT JOIN cause ON cause.trace = logged.trace
 WHERE logged.changed > ? ORDER BY logged.changed DESC, logged.log DESC LIMIT {_MAX_TRACES}"""
 _SELECT_MINUTES: Final = f"""
 SELECT changed / {_MS_PER_MINUTE}, count(*), sum({FAILED}) FROM trace
@@ -71,10 +72,23 @@ class _LoggedException(NamedTuple):
     trace_id: str | None
     request_name: str
     request_failure: str
+    request_location: str
+    request_has_errors: bool
     failure: str
     fingerprint: str
     location: str
     logged_at_ms: int
+
+    def is_error_of_request(self) -> bool:
+        """Return whether this is the exception under which its request is already listed."""
+        if not self.request_has_errors:
+            return False  # a span may record an exception without failing
+        if class_name(self.failure) != class_name(self.request_failure):
+            return False
+        # A library that logs the exception on its way up doesn't see the application's frames.
+        same_message = self.failure.partition(": ")[2] == self.request_failure.partition(": ")[2]
+        is_located = bool(self.location and self.request_location)
+        return same_message or not is_located or self.location == self.request_location
 
 
 @dataclass(slots=True, kw_only=True)
@@ -138,8 +152,8 @@ def overview(connection: sqlite3.Connection, since: int, complete_since: int) ->
     the request's own span.
     """
     minutes = connection.execute(_SELECT_MINUTES, (max(since, complete_since),)).fetchall()
-    groups = _group_requests(connection, since)
-    groups += _group_logged_exceptions(connection, since, groups)
+    requests = _load_retained(connection, since)
+    groups = _group_requests(requests) + _group_logged_exceptions(connection, since, requests)
     groups.sort(key=_Group.sort_key)
     return {"minutes": minutes, "troubles": [group.as_json() for group in groups[:_MAX_GROUPS]]}
 
@@ -148,9 +162,9 @@ def _load_retained(connection: sqlite3.Connection, since: int) -> list[RetainedR
     return [RetainedRequest(*row) for row in connection.execute(_SELECT_RETAINED, (since,))]
 
 
-def _group_requests(connection: sqlite3.Connection, since: int) -> list[_Group]:
+def _group_requests(requests: Collection[RetainedRequest]) -> list[_Group]:
     groups: dict[tuple[object, ...], _Group] = {}
-    for request in _load_retained(connection, since):
+    for request in requests:
         key = request.group_key()
         if key not in groups:
             groups[key] = _Group(
@@ -170,21 +184,20 @@ def _group_requests(connection: sqlite3.Connection, since: int) -> list[_Group]:
 
 
 def _group_logged_exceptions(
-    connection: sqlite3.Connection, since: int, request_groups: Collection[_Group]
+    connection: sqlite3.Connection, since: int, requests: Collection[RetainedRequest]
 ) -> list[_Group]:
-    """Group the logged exceptions that `request_groups` don't already account for.
+    """Group the logged exceptions that `requests` don't already account for.
 
     Frameworks and servers also log the exception that failed a request. It is recognized by its
     trace or, if the record has none, by its type and location.
     """
-    listed = {(class_name(group.failure), group.location) for group in request_groups}
+    listed = {(class_name(request.failure), request.location or "") for request in requests}
     groups: dict[str, _Group] = {}
     for row in connection.execute(_SELECT_LOGGED, (since,)):
         logged = _LoggedException(*row)
-        exception_class = class_name(logged.failure)
-        if exception_class == class_name(logged.request_failure):
+        if logged.is_error_of_request():
             continue
-        if not logged.request_name and (exception_class, logged.location) in listed:
+        if not logged.request_name and (class_name(logged.failure), logged.location) in listed:
             continue
         if logged.fingerprint not in groups:
             groups[logged.fingerprint] = _Group(

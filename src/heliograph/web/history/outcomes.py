@@ -34,17 +34,23 @@ IS_POSSIBLE_CAUSE: Final = f"""(failure != '' AND {FAILED}
 _NO_REQUESTS: Final = "NOT EXISTS (SELECT 1 FROM verdict WHERE weight >= 0)"
 _NOT_A_CALL: Final = f"""id NOT IN (SELECT trace FROM verdict
     WHERE weight < 0 AND (weight = {_WEIGHT_REDIS_COMMAND} OR NOT {_NO_REQUESTS}))"""
-IS_REQUEST: Final = f"""({_NOT_A_CALL} AND id NOT IN (SELECT trace FROM background
-    WHERE websocket OR service IN (SELECT service FROM serving)))"""
+_IS_UNFINISHED: Final = """(NOT rooted AND NOT EXISTS (SELECT 1 FROM verdict WHERE trace = id)
+    AND substr(sender, 1, instr(sender || ':', ':') - 1) IN (SELECT service FROM serving))"""
+IS_REQUEST: Final = f"""({_NOT_A_CALL} AND NOT {_IS_UNFINISHED}
+    AND id NOT IN (SELECT trace FROM background
+        WHERE websocket OR service IN (SELECT service FROM serving)))"""
 """SQL: whether a `trace` row counts as a request.
 
 A standalone query or HTTP call, such as a migration or the first part of an unfinished request,
 does not count unless the database contains no requests at all, as with a script. Any other root
-span, such as one in a process pool, only counts if its service handles no requests or jobs.
+span, such as one in a process pool, only counts if its service handles no requests or jobs. The
+same applies to spans whose request hasn't ended, which may turn out to be a websocket.
 Websockets and the Redis commands with which a worker polls its broker never count.
 """
 IS_LISTED: Final = f"(NOT rooted OR {_NO_REQUESTS} OR {_NOT_A_CALL})"
 """SQL: whether a `trace` row is listed. Standalone calls would crowd out the requests."""
+HAS_FAILED_JOB: Final = f"(weight = {_WEIGHT_FAILED_JOB} AND began > start)"
+"""SQL: whether a trace's `verdict` row describes a later job instead of the request itself."""
 IS_WEBSOCKET: Final = "EXISTS (SELECT 1 FROM background WHERE trace = id AND websocket)"
 """SQL: whether a `trace` row is a websocket connection, whose duration is not a latency."""
 CANCELLED: Final = "cancelled"

@@ -6,14 +6,14 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.web.history.outcomes import FAILED, IS_REQUEST
+from heliograph.web.history.outcomes import FAILED, HAS_FAILED_JOB, IS_REQUEST
 
 if TYPE_CHECKING:
     import sqlite3
 
 _MAX_ROUTES: Final = 20
 _SELECT_REQUESTS: Final = f"""
-SELECT name, about, coalesce(took, end - start), {FAILED}, id
+SELECT name, about, coalesce(took, end - start), {FAILED}, id, {HAS_FAILED_JOB}
 FROM trace LEFT JOIN verdict ON verdict.trace = id WHERE changed > ? AND {IS_REQUEST}"""
 
 
@@ -21,6 +21,7 @@ class _Request(NamedTuple):
     duration_ns: int
     failed: bool
     trace_id: str
+    has_failed_job: bool  # if so, the duration is that of the job
 
 
 def is_unmatched_route(name: str, description: str) -> bool:
@@ -44,8 +45,8 @@ def route_statistics(connection: sqlite3.Connection, since: int) -> list[dict[st
     requests_by_name: defaultdict[str, list[_Request]] = defaultdict(list)
     routes: set[str] = set()
     rows = connection.execute(_SELECT_REQUESTS, (since,))
-    for name, description, duration_ns, failed, trace_id in rows:
-        requests_by_name[name].append(_Request(duration_ns, failed, trace_id))
+    for name, description, duration_ns, failed, trace_id, has_failed_job in rows:
+        requests_by_name[name].append(_Request(duration_ns, failed, trace_id, bool(has_failed_job)))
         if name not in routes and not is_unmatched_route(name, description):
             routes.add(name)
     busiest_first = sorted(routes, key=lambda name: (-len(requests_by_name[name]), name))
@@ -53,11 +54,12 @@ def route_statistics(connection: sqlite3.Connection, since: int) -> list[dict[st
 
 
 def _summarize_route(name: str, requests: list[_Request]) -> dict[str, Any]:
-    slowest_first = sorted(requests, reverse=True)
+    timed = [request for request in requests if not request.has_failed_job] or requests
+    slowest_first = sorted(timed, reverse=True)
     return {
         "name": name,
         "count": len(requests),
         "failed": sum(request.failed for request in requests),
-        "under": slowest_first[len(requests) // 20].duration_ns,  # skips the slowest 5%
+        "under": slowest_first[len(timed) // 20].duration_ns,  # skips the slowest 5%
         "slowest": slowest_first[0].trace_id,
     }
