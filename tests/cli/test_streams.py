@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Commands work even if the caller has closed standard streams."""
+"""Commands work even if the caller has closed standard streams, or they can't be written."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import run_process
+from heliograph.cli import ExitCode
+from tests.support.processes import clean_environment, run_process
 
 
 def run(command: str, closed: str, cwd: Path) -> subprocess.CompletedProcess[str]:
@@ -51,3 +52,38 @@ def test_main_only_replaces_closed_streams(
     assert sys.stdin.read() == ""
     assert os.get_inheritable(sys.stdin.fileno())
     sys.stdin.close()
+
+
+def exit_code_with_output_to(descriptor: int, command: str, cwd: Path) -> int:
+    return subprocess.call(
+        [sys.executable, "-m", "heliograph", *command.split()],
+        stdout=descriptor,
+        stderr=descriptor,
+        cwd=cwd,
+        env=clean_environment(PYTHONUNBUFFERED=""),
+    )
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("collect --http 127.0.0.1:0 --grpc off --duration 0.1", ExitCode.OK),
+        ("search --directory .", ExitCode.UNREACHABLE),
+    ],
+)
+def test_broken_pipe_on_stderr_does_not_change_the_exit_code(tmp_path, command, expected):
+    read_end, write_end = os.pipe()
+    os.close(read_end)
+    try:
+        assert exit_code_with_output_to(write_end, command, tmp_path) == expected
+    finally:
+        os.close(write_end)
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full")
+@pytest.mark.parametrize("command", ["completion bash", "completion bash --json"])
+def test_full_disk_is_reported_as_a_file_that_cannot_be_written(tmp_path, command):
+    with Path("/dev/full").open("wb") as full:
+        assert exit_code_with_output_to(full.fileno(), command, tmp_path) == ExitCode.UNREACHABLE

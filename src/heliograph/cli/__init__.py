@@ -59,6 +59,22 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return end.code if isinstance(end.code, int) else ExitCode.FINDINGS
     except KeyboardInterrupt:
         return ExitCode.INTERRUPTED
+    finally:
+        _discard_unwritable_output()
+
+
+def _discard_unwritable_output() -> None:
+    """Redirect a stream to the null device if its pipe is broken or its disk is full.
+
+    Otherwise Python's own flush at exit would fail and replace the exit code with 120.
+    """
+    for stream in (sys.stdout, sys.stderr):
+        try:
+            stream.flush()
+        except OSError:
+            devnull = os.open(os.devnull, os.O_WRONLY)
+            os.dup2(devnull, stream.fileno())
+            os.close(devnull)
 
 
 def _open_closed_streams() -> None:

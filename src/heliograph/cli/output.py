@@ -13,6 +13,8 @@ import json as _json
 import os
 import re
 import sys
+from contextlib import suppress
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -65,7 +67,8 @@ def _command_path(ctx: click.Context) -> str:
 def prepare(ctx: click.Context, arguments: Sequence[str]) -> None:
     """Store an `Output` for errors that occur before the command has parsed its options."""
     command = next((argument for argument in arguments if not argument.startswith("-")), "")
-    ctx.meta[_OUTPUT_KEY] = Output(command, json="--json" in arguments)
+    options = takewhile(lambda argument: argument != "--", arguments)
+    ctx.meta[_OUTPUT_KEY] = Output(command, json="--json" in options)
 
 
 def output_of(ctx: click.Context, failed: click.Context | None = None) -> Output:
@@ -130,9 +133,10 @@ class Output:
 
     def fail(self, ctx: click.Context, code: ExitCode, *messages: str) -> NoReturn:
         """Print error messages and exit with `code`."""
-        for message in messages:
-            self.note(f"heliograph: {message}")
-        self.failure(code, messages)
+        with suppress(OSError):  # the exit code matters even if a stream can't be written
+            for message in messages:
+                self.note(f"heliograph: {message}")
+            self.failure(code, messages)
         ctx.exit(code)
 
     def table(self, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:

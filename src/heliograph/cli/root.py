@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from heliograph.cli.exit_codes import ExitCode, handle_broken_pipe, known_failure
+from heliograph.cli.exit_codes import ExitCode, known_failure
 from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
 from heliograph.cli.output import output_of, prepare
 
@@ -76,7 +76,7 @@ class RootGroup(LazyGroup):
             output_of(ctx, failed).failure(error.exit_code, [error.format_message()])
             raise
         except BrokenPipeError:
-            ctx.exit(handle_broken_pipe())
+            ctx.exit(ExitCode.OK)  # the reader has seen enough
         except (KeyboardInterrupt, click.Abort):
             ctx.exit(ExitCode.INTERRUPTED)
         except Exception as error:
