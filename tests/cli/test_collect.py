@@ -14,6 +14,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -22,7 +23,8 @@ import pytest
 from heliograph.apps.collect import BusyError
 from heliograph.apps.collect.model import Batch
 from heliograph.cli import ExitCode
-from heliograph.cli.collect import _enqueuer
+from heliograph.cli.collect import _enqueuer, _Shutdown
+from heliograph.cli.output import Output
 from tests.support.cli import RunCli
 from tests.support.http_client import http_get, http_request
 from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, traces_request
@@ -408,3 +410,21 @@ def test_sigterm_stops_collect_even_if_the_command_leaves_processes():
             os.kill(daemon, signal.SIGKILL)
 
     assert "Received 0 spans" in stderr
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"), [(-signal.SIGINT, ""), (128 + signal.SIGINT, ""), (3, "failed")]
+)
+def test_command_that_ctrl_c_kills_before_the_handler_runs_has_not_failed(status, expected):
+    shutdown = _Shutdown(queue.SimpleQueue(), Output("collect", json=False), keeps_page_open=False)
+    shutdown.child = SimpleNamespace(status=status, failure="failed", end=lambda: None)
+
+    shutdown.on_signal(signal.SIGINT)
+
+    assert shutdown.stop_child() == expected
+
+
+def test_json_option_of_the_command_does_not_apply_to_collect(run_cli):
+    result = run_cli("collect", "--duration", "x", "--", "jest", "--json")
+
+    assert (result.exit_code, result.stdout) == (ExitCode.USAGE, "")

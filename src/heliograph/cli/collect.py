@@ -53,6 +53,8 @@ _MAX_QUEUED_BATCHES: Final = 64
 _DRAIN_TIMEOUT_S: Final = 2.0
 # How long to wait, after a signal has stopped the command, for the processes that it has left.
 _DESCENDANTS_TIMEOUT_S: Final = 5.0
+# A shell adds this to the number of the signal that killed its command, to get its exit status.
+_SHELL_SIGNAL_OFFSET: Final = 128
 
 # How long after a service's first request to explain why no spans have arrived. SDKs export every
 # 5 seconds by default.
@@ -195,11 +197,15 @@ class _Shutdown:
     def on_signal(self, signum: int) -> None:
         """Forward a signal to the child, whose exit then stops the run, or else stop now."""
         self._is_stopping = True
-        if self.child is None or self.child.status is not None:
+        if self.child is None:
             self._stop()
-        else:
+        elif self.child.status is None:
             self._child_was_stopped = True
             self.child.signal(signum)
+        else:
+            # Ctrl-C reaches the whole process group, so it may have killed the child already.
+            self._child_was_stopped = self.child.status in {-signum, _SHELL_SIGNAL_OFFSET + signum}
+            self._stop()
 
     def on_exit(self, descendants_remain: bool) -> None:
         """Handle the exit of the child, or of its last descendant. This runs in another thread."""
