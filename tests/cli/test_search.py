@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.apps.collect import Batch
+from heliograph.apps.collect import Batch, SpanEvent
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.cli import ExitCode
@@ -235,3 +235,25 @@ def test_result_of_an_earlier_day_shows_its_date(run_cli, workdir, monkeypatch):
     monkeypatch.setattr(time, "time", lambda: two_days_later)
 
     assert re.match(r"\d{4}-\d\d-\d\d \d\d:", run_cli("search", "--directory", ".").stdout)
+
+
+@pytest.mark.parametrize("stack", [{}, {"exception.stacktrace": "goroutine 1 [running]:"}])
+def test_exception_message_is_shown_if_no_stack_trace_contains_it(run_cli, workdir, stack):
+    exception = {"exception.type": "*errors.errorString", "exception.message": "sold out", **stack}
+    span = build_span("a", status="error", events=(SpanEvent(0, "exception", exception),))
+
+    with ReceivedPage(Address("127.0.0.1", 0)) as page:
+        page.take(Batch(spans=(span,)))
+        result = run_cli("search", "--failed")
+
+    assert result.stdout.count("*errors.errorString: sold out") == 1
+
+
+def test_log_record_outside_of_a_request_shows_its_exception(run_cli, workdir):
+    exception = {"exception.message": "'sku'", "exception.stacktrace": "job.py:3\nKeyError: 'sku'"}
+    log = samples.build_log(body="job failed", attributes=exception)
+    History(workdir / FILE_NAME).write([], [log], samples.build_worker())
+
+    lines = run_cli("search", "--directory", ".").stdout.splitlines()
+
+    assert lines[1:] == ["    job.py:3", "    KeyError: 'sku'"]
