@@ -23,7 +23,8 @@ class AliasOption(click.Option):
         self, ctx: click.Context, opts: Mapping[str, Any], args: list[str]
     ) -> tuple[Any, list[str]]:
         values = cast("dict[str | None, Any]", opts)
-        if self.name in values:
+        # Parsing is resilient during shell completion, which must not raise.
+        if self.name in values and not ctx.resilient_parsing:
             value = values.pop(self.name)
             if values.setdefault(self.current.name, value) != value:
                 current_name = self.current.opts[0]
