@@ -178,7 +178,12 @@ def in_utc(monkeypatch: pytest.MonkeyPatch) -> Any:
         ({"severity": 13}, "22:13:20.123  WARN   shop.order.placed  shop"),
         ({"severity": 99}, "22:13:20.123  FATAL  shop.order.placed  shop"),
         (
-            {"event_name": "", "body": "a plain\x1b[31m message", "severity": 0},
+            {
+                "event_name": "",
+                "body": "a plain\x1b[31m message",
+                "severity": 0,
+                "severity_text": "",
+            },
             '22:13:20.123         "a plain\\u001b[31m message"  shop',
         ),
         (
@@ -502,3 +507,28 @@ def test_printed_output_is_redacted() -> None:
 
     assert printed[0]["attributes"] == attributes | {"url.path": "/join/***", "cookie": "***"}
     assert "hunter2" not in str([printed, viewer.add(batch, 0), viewer.rest()])
+
+
+@pytest.mark.parametrize(
+    "difference",
+    [
+        {"unit": "other"},
+        {"source": replace(SOURCE, scope=replace(SOURCE.scope, attributes={"pool": "b"}))},
+    ],
+)
+def test_different_metrics_with_one_name_are_all_printed(difference):
+    first = build_metric(build_number_point(5))
+    second = replace(build_metric(build_number_point(7)), **difference)
+
+    assert printed_values(first, second) == ["5", "7"]
+
+
+def test_older_point_that_arrives_late_does_not_replace_the_newer_one():
+    newer = build_metric(replace(build_number_point(7), time=2))
+    older = build_metric(replace(build_number_point(5), time=1))
+
+    assert printed_values(newer, older) == ["7"]
+
+
+def test_severity_text_is_shown_if_there_is_no_severity_number():
+    assert "  error  " in text(log_line(build_log(severity=0, severity_text="error")))

@@ -155,3 +155,12 @@ def test_deep_trace_has_limited_indentation() -> None:
     rows = branches(spans)
     assert len(rows) == 5000
     assert max(len(branch.guide) for branch in rows) < 100
+
+
+def test_span_that_is_sent_again_is_not_late():
+    traces = Traces(DELAYS)
+    traces.add(build_span("root"), 0)
+    traces.due(1)
+    traces.add(build_span("root"), 5)
+
+    assert traces.rest() == []

@@ -66,7 +66,9 @@ class Viewer:
             if not self._pending_points:
                 self._first_arrival = now
             self._last_arrival = now
-            self._pending_points[key] = (metric, point)
+            _, previous = self._pending_points.get(key, (metric, point))
+            if point.time >= previous.time:
+                self._pending_points[key] = (metric, point)
             if len(self._pending_points) >= self._capacity:
                 views.extend(self._flush_tables())
         if batch.logs:
@@ -114,8 +116,10 @@ def _row_key(metric: Metric, point: Point) -> Hashable:
     """Return a key that a point only shares with the earlier points that it supersedes."""
     return (
         repr(sorted(metric.source.resource.items())),
-        metric.source.scope.name,
+        repr(metric.source.scope),
         metric.name,
+        metric.unit,
+        metric.kind,
         repr(sorted(point.attributes.items())),
         # Workers may have identical resources, but their totals start at different times.
         None if metric.kind == "gauge" else point.start,

@@ -71,6 +71,8 @@ class Traces:
     def add(self, span: Span, now: float) -> None:
         trace_id = span.trace_id
         state = self._states.setdefault(trace_id, _TraceState())
+        if state.spans.get(span.span_id) == span:
+            return  # the sender has retried a request
         self._states.move_to_end(trace_id)
         if not state.unshown:
             state.first_arrival = now
