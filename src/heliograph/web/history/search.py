@@ -88,7 +88,7 @@ def _find_missing(terms: Sequence[_Term], text: bytes) -> list[_Term]:
 
 
 def _split_words(text: str) -> list[str]:
-    words = []
+    words: list[str] = []
     for word in text.split():
         if word.startswith("/"):
             # The page displays `/orders?page=2`, but the path and the query may be two attributes.
