@@ -14,7 +14,9 @@ def exception(exception_type, message, function):
     return {
         "exception.type": exception_type,
         "exception.message": message,
-        "exception.stacktrace": f'  File "/srv/shop/views.py", line 3, in {function}\nError',
+        "exception.stacktrace": (
+            f'  File "/srv/shop/views.py", line 3, in {function}\n{exception_type}: {message}'
+        ),
     }
 
 

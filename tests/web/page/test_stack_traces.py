@@ -155,6 +155,26 @@ def group(*members, cause=None):
 
 
 @pytest.mark.parametrize(
+    ("members", "failure", "named"),
+    [
+        (["stock", "payment"], "ExceptionGroup: tasks", ["OSError: payment", "OSError: stock"]),
+        (["payment"], "builtins.OSError: payment", []),
+    ],
+)
+def test_failed_code_names_each_group_member_that_is_not_the_failure(members, failure, named):
+    error = group(*(caught(OSError(message)) for message in members))
+    attributes = {
+        "exception.type": "ExceptionGroup",
+        "exception.stacktrace": "".join(traceback.format_exception(error)),
+    }
+    request = build_span("a", status="error", events=[(NOW_NS, "exception", attributes)])
+
+    lines = failed_code({"spans": [request], "logs": [], "failure": failure})
+
+    assert [text for _, text in lines if text.startswith("OSError")] == named
+
+
+@pytest.mark.parametrize(
     ("error", "member"),
     [
         (group(caught(KeyError("rye"))), ("KeyError", "'rye'")),

@@ -253,7 +253,7 @@ def failed_code(trace: Mapping[str, Any]) -> list[DisplayLine]:
     has_same_class, _, _ = _rank_exception(best, failure)
     if names_exception(failure) and not has_same_class:
         return []
-    return failed_line_first(best[_STACKTRACE])
+    return failed_line_first(best[_STACKTRACE], failure)
 
 
 def _rank_exception(exception: Mapping[str, Any], failure: str) -> tuple[bool, bool, bool]:

@@ -366,22 +366,35 @@ def without_folded_frames(text: str) -> str:
     return _FOLDED_LOCATION.sub("", text)
 
 
-def failed_line_first(text: str) -> list[DisplayLine]:
+def failed_line_first(text: str, failure: str = "") -> list[DisplayLine]:
     """Reorder a stored stack trace so that the failing line comes first.
 
     Application frames come first, starting with the innermost. Library frames follow, and then each
     chained exception in the same order. Stack traces of other languages already have this order.
+
+    Args:
+        text: The stack trace.
+        failure: The "type: message" that the page displays above the result. The first exception is
+            only named if it is a different one, such as one of several members of a group.
     """
+    exceptions = _parse_exceptions(text)
+    if not any(raised.frames or raised.folds for raised in exceptions):
+        return [DisplayLine("place", line.strip()) for line in text.splitlines()]
     lines: list[DisplayLine] = []
-    for raised in reversed(_parse_exceptions(text)):
-        if lines and raised.headline:  # the page already displays the last exception's message
+    for raised in reversed(exceptions):
+        is_other_exception = failure and _class_name(raised.headline) != _class_name(failure)
+        if raised.headline and (lines or is_other_exception):
             lines.append(DisplayLine("cause", raised.chain_label + raised.headline))
         for frame in reversed(raised.frames):
             lines += _display_frame(frame)
         for fold in reversed(raised.folds):
             lines.append(DisplayLine("library", fold.summary))
             lines += (DisplayLine("folded", location) for location in reversed(fold.locations))
-    return lines or [DisplayLine("place", line.strip()) for line in text.splitlines()]
+    return lines
+
+
+def _class_name(headline: str) -> str:
+    return headline.partition(":")[0].rpartition(".")[2]
 
 
 def _display_frame(frame: _Frame) -> Iterator[DisplayLine]:
