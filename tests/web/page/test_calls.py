@@ -113,3 +113,11 @@ def test_rows_are_folded_by_statement_and_fill_the_window(chromium):
             assert_no_overflow(page)
             assert_sufficient_contrast(page)
             assert page.errors == []
+
+
+def test_statements_that_differ_in_a_sign_or_a_boolean_are_identical():
+    statements = ["UPDATE t SET a=-1, b=true, c=c-1", "UPDATE t SET a=2, b=FALSE, c=c-2"]
+
+    patterns = {describe_call("client", {"db.statement": text})["pattern"] for text in statements}
+
+    assert patterns == {"UPDATE t SET a=?, b=?, c=c-?"}

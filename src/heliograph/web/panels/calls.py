@@ -27,7 +27,7 @@ _TOKENS: Final = re.compile(
       ["`]([^"`]*)["`]                                          # a quoted identifier
     | (/\*.*?(?:\*/|\Z) | --\s[^\n]*)                           # a comment, as sqlcommenter adds
     | '(?:[^']|'')*'? | %s | %\(\w+\)s | (?<![\w:])[$:]\w+      # a string or a placeholder
-    | \b\d+(?:\.\d+)?\b
+    | (?:(?<=[=(,\s])-)?\b\d+(?:\.\d+)?\b | \b(?i:true|false)\b  # a number or a Boolean
     """,
     re.VERBOSE | re.DOTALL,
 )
