@@ -42,11 +42,13 @@ const catalog = {
     catalogBrowser.open(name);
   },
 };
-search = searchPanel(ask, () => {
-  const first = search.results?.traces[0];
-  const inLogs = location.hash === "#events";
-  if (search.results && !inLogs) goTo("#requests");
-  if (first !== undefined && !inLogs) traces.select(first.id);
+search = searchPanel(ask, (hadTraces) => {
+  // Further pages of results must not undo what the user has selected in the meantime.
+  if (search.results && !hadTraces && location.hash !== "#events") {
+    goTo("#requests");
+    const [first] = search.results.traces;
+    if (first !== undefined) traces.select(first.id);
+  }
   showPage();
   traces.draw(true);
   events.draw(true);
@@ -70,7 +72,7 @@ const scheduleRedraw = createRedrawScheduler(store, [
   { panel: filters, topics: ["overview"], interval: 1000 },
   { panel: changes, topics: ["overview"], interval: 1000 },
   { panel: routes, topics: ["overview"], interval: 1000 },
-  { panel: traces, topics: ["trace", "failed"], interval: 1000 },
+  { panel: traces, topics: ["trace", "failed", "log"], interval: 1000 },
   { panel: events, topics: ["log"], interval: 500 },
   { panel: metricsPanel(store, { catalog, load: loadMetric }), topics: ["series"], interval: 1000 },
 ]);
@@ -146,7 +148,17 @@ function showConnectionState({ state, error }) {
 
 // The position after the last update, from which the next poll continues.
 let cursor = "";
-const latest = () => ask(`latest${cursor ? `?since=${encodeURIComponent(cursor)}` : ""}`);
+// Updates don't report what has expired, so the page replaces all of its data at this interval.
+const FULL_UPDATE_INTERVAL_MS = 5 * 60 * 1000;
+let fullUpdateAt = 0;
+
+function latest() {
+  if (Date.now() - fullUpdateAt > FULL_UPDATE_INTERVAL_MS) cursor = "";
+  if (cursor) return ask(`latest?since=${encodeURIComponent(cursor)}`);
+  fullUpdateAt = Date.now();
+  return ask("latest");
+}
+
 const pollNow = poll(latest, (update) => {
   if (update.hello) {
     const isOtherDatabase = cursor && update.hello.anew;

@@ -7,17 +7,20 @@ import { plural } from "./format.js";
 const DEBOUNCE_MS = 400;
 const MAX_RESULTS = 200;
 
-/** `ask(path)` fetches JSON. `onChange()` is called when the results in the panel's `results` property change. */
+/**
+ * `ask(path)` fetches JSON. `onChange(hadTraces)` is called when the results in the panel's `results` property change.
+ * `hadTraces` is true if an earlier page of the same search has already found traces.
+ */
 export function searchPanel(ask, onChange) {
   const input = at("search-text");
   const panel = { results: null, repeat: () => panel.results && search() };
   let timer = 0;
   let activeSearch = null;
 
-  function show(results, status) {
+  function show(results, status, hadTraces = false) {
     panel.results = results;
     say(at("search-status"), status);
-    onChange();
+    onChange(hadTraces);
   }
 
   /** Fetches results page by page, because the server only searches for half a second per request. */
@@ -35,12 +38,13 @@ export function searchPanel(ask, onChange) {
       do {
         const page = await ask(`search?text=${encodeURIComponent(query)}&rest=${cursor}`, controller.signal);
         if (activeSearch !== controller) return;
+        const hadTraces = traces.size > 0;
         for (const trace of page.traces) traces.set(trace.id, trace);
         for (const [key, log] of page.logs) logs.set(key, log);
         cursor = page.rest;
         const more = cursor === null ? "found" : traces.size + logs.size < MAX_RESULTS ? "so far" : "and more; refine the search";
         const status = `${plural(traces.size, "trace")}, ${plural(logs.size, "log event")} ${more}`;
-        show({ traces: [...traces.values()], logs: [...logs].reverse() }, status);
+        show({ traces: [...traces.values()], logs: [...logs].reverse() }, status, hadTraces);
       } while (cursor !== null && traces.size + logs.size < MAX_RESULTS);
     } catch (error) {
       if (activeSearch === controller) show(null, `The search failed: ${error.message}`);

@@ -36,7 +36,7 @@ export function tracesPanel(store, { load, searchResults }) {
   const textFilter = at("trace-name");
   const entries = new ElementCache((_, trace) => listEntry(trace, () => selectAndLink(trace.id)));
   let selectedId = null;
-  // The ID and span count of the trace that the waterfall is showing or loading.
+  // The ID, span count and log count of the trace that the waterfall is showing or loading.
   let displayed = null;
   let databaseId = "";
   let listedTraces = [];
@@ -45,18 +45,20 @@ export function tracesPanel(store, { load, searchResults }) {
     return store.of("failed").get(id) ?? store.of("trace").get(id) ?? searchResults()?.find((trace) => trace.id === id);
   }
 
-  /** Selects a trace, and resolves once it is rendered. It is only loaded again if it has gained spans. */
+  /** Selects a trace, and resolves once it is rendered. It is only loaded again if it has gained spans or log events. */
   async function select(id) {
     if (selectedId !== id) waterfall.scrollTop = 0;
     selectedId = id;
     markSelectedEntry();
     const spanCount = findSummary(id)?.count ?? 0;
-    if (displayed?.id === id && displayed.spanCount >= spanCount) return;
-    const request = { id, spanCount: spanCount || Infinity };
+    const logCount = [...store.of("log").values()].filter((log) => log.trace === id).length;
+    if (displayed?.id === id && displayed.spanCount >= spanCount && displayed.logCount >= logCount) return;
+    const request = { id, spanCount: spanCount || Infinity, logCount };
     displayed = request;
     try {
       const trace = await load(id);
       request.spanCount = Math.max(spanCount, trace.count);
+      request.logCount = Math.max(logCount, trace.logs.length);
       if (displayed === request) waterfall.replaceChildren(...renderWaterfall(trace, showOccurrence));
     } catch (error) {
       request.spanCount = 0; // retry on the next redraw if the trace is in the list
