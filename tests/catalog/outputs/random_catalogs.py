@@ -94,7 +94,7 @@ class _Generator:
         field = {"type": field_type} | self.documentation()
         field |= self.maybe(
             key=f"{name}_key",
-            unit=self.random.choice(["ms", "1", "{item}"]),
+            unit=self.random.choice(["ms", "ns", "1", "{item}"]),
             attribute=self.random.choice([f"custom.{name}", "none"]),
             cardinality=self.random.choice(["low", "high"]),
             sensitivity=self.random.choice(["public", "sensitive"]),
@@ -106,7 +106,10 @@ class _Generator:
         if field_type in SAMPLE_VALUES:
             may_propagate = field.get("sensitivity") != "sensitive"
             field |= self.maybe(context="baggage" if may_propagate else "local")
-        return field
+        erlang = self.maybe(key=f"{name}_on_node", nullable=False)
+        if field.get("unit") == "ns":
+            erlang |= self.maybe(unit=self.random.choice(["s", "ms", "us"]))
+        return field | self.maybe(erlang=erlang)
 
     def event(self) -> dict[str, Any]:
         measurements = [*self.add_fields(["int", "float", "number"]), "duration"]
