@@ -95,3 +95,18 @@ def test_baseline_matches_a_name_with_another_id():
     outcome = conclude(validator_with_spans("order 18", "order 17"), known=[earlier.key])
 
     assert (outcome.result, outcome.stale_baseline) == ("passed", ())
+
+
+def test_baseline_matches_a_sensitive_attribute_on_a_name_with_another_id():
+    earlier = validator_with_spans()
+    for number in (17, 18):
+        earlier.add(span_batch(f"order {number}", {"db1.password": "x"}))
+    known = [finding.key for finding in earlier.findings.all()]
+    later = validator_with_spans()
+    later.add(span_batch("order 19", {"db1.password": "x", "db2.password": "x"}))
+
+    outcome = conclude(later, known=known)
+
+    assert len(known) == 2
+    assert [finding.detail for finding in outcome.findings] == ["db2.password"]
+    assert outcome.stale_baseline == ()

@@ -565,3 +565,41 @@ def test_second_instrument_with_the_same_name_is_validated():
 )
 def test_array_is_redacted_only_if_every_item_is(value, reported):
     assert bool(findings_for(log_batch("", {"http.request.header.cookie": value}))) is reported
+
+
+@pytest.mark.parametrize("scope", ["opentelemetry.instrumentation.flask", "orders"])
+def test_events_of_an_undeclared_span_are_validated(scope):
+    events = (
+        SpanEvent(1, "shop.order.placed", PLACED_ATTRIBUTES | {"shop.coupon": "X"}),
+        SpanEvent(2, "login", {"password": "x"}),
+    )
+
+    findings = findings_for(span_batch("GET /", events=events, origin=build_source(scope=scope)))
+
+    assert {finding.key for finding in findings} >= {
+        "missing_attribute event shop.order.placed shop.coupon",
+        "sensitive span GET / password",
+    }
+
+
+def test_signals_outside_only_are_still_recognized():
+    text = """
+catalog: till
+version: 1.0.0
+brief: A till
+fields:
+  method: {type: string, brief: Payment method}
+  voucher: {type: string, brief: Kind of voucher, attribute: till.token}
+spans:
+  till.pay: {brief: Pay, span_name: "pay by {method}", metadata: [method]}
+  till.refund: {brief: Refund, span_name: "pay by {method} back", metadata: [method, voucher]}
+"""
+    validator = Validator(of_documents([load_text(text, "till.yaml")]), only=["till.pay"])
+    attributes = {"till.method": "card", "till.token": "gift", "till.extra": 1, "password": "x"}
+
+    validator.add(span_batch("pay by card back", attributes))
+
+    assert [finding.key for finding in validator.findings.all()] == [
+        "sensitive span till.refund password"
+    ]
+    assert validator.validated_count == 0

@@ -117,6 +117,8 @@ class Expected:
     limit: int = CARDINALITY_LIMIT
     """The metric's cardinality limit."""
     count: int = 0
+    is_selected: bool = True
+    """If false, the signal is recognized, but only checked for sensitive attributes."""
 
     def __post_init__(self) -> None:
         self.required = frozenset(
@@ -147,8 +149,9 @@ class Expectations:
     """The span namespaces of heliograph catalogs, in which every span name is declared."""
 
     def __iter__(self) -> Iterator[Expected]:
+        """Iterate over the selected signals."""
         for group in (self.spans, self.events, self.metrics):
-            yield from group.values()
+            yield from (expected for expected in group.values() if expected.is_selected)
 
     def add(self, other: Expectations) -> None:
         """Merge in other expectations. For duplicate names, the existing entry wins."""
@@ -163,11 +166,12 @@ class Expectations:
         self.namespaces.update(other.namespaces)
 
     def keep_only(self, is_selected: Callable[[str], bool]) -> None:
-        """Remove the signals whose declared name is not selected."""
-        for group in (self.spans, self.events, self.metrics):
-            for key, expected in list(group.items()):
-                if not is_selected(expected.name):
-                    del group[key]
+        """Deselect the signals whose declared name is not selected.
+
+        They remain declared, because their telemetry could otherwise match a selected signal.
+        """
+        for expected in self:
+            expected.is_selected = is_selected(expected.name)
 
     def of(self, signal: SignalKind) -> dict[str, Expected]:
         """Return the spans, the metrics or the events."""

@@ -40,6 +40,9 @@ def normalize_key(key: str) -> str:
     Undeclared names such as `order 17` and `order 18` are one finding. It is named after the first
     to arrive, which may be another one in the next run.
     """
+    if key.startswith("sensitive "):
+        subject, _, attribute = key.rpartition(" ")
+        return f"{mask_numbers(subject)} {attribute}"
     return mask_numbers(key) if key.startswith(_UNDECLARED_RULES) else key
 
 

@@ -139,6 +139,24 @@ class Validator:
     def _check_span(self, span: Span) -> None:
         if span.source is not self._source:
             self._set_source(span.source)
+        expected = self._identify_span(span)
+        if expected is not None:
+            self._record_received(expected, span.trace_id)
+            self._check_kind(expected, span)
+            self._check_attributes(expected, span.attributes, span.trace_id)
+        # Applications often add their events to the current span, which may be a library's.
+        for event in span.events:
+            declared = self.expected.events.get(event.name)
+            if declared is not None:
+                self._record_received(declared, span.trace_id)
+                self._check_attributes(declared, event.attributes, span.trace_id)
+            else:
+                self._check_secrets(
+                    expected or ("span", span.name), event.attributes, span.trace_id
+                )
+
+    def _identify_span(self, span: Span) -> Expected | None:
+        """Return a span's declaration, or else report it as undeclared or unidentified."""
         expected = self.expected.spans.get(span.name)
         if expected is None or expected.pattern is not None:
             expected = self._match_template(span) or expected
@@ -149,11 +167,12 @@ class Validator:
             elif candidates or self._may_be_prose_span(span.name):
                 self._check_secrets(("span", span.name), span.attributes, span.trace_id)
                 self.unidentified += 1
-                return
+                return None
         if expected is None:
             self._report_undeclared("span", span.name, span.attributes, span.trace_id)
-            return
-        self._record_received(expected, span.trace_id)
+        return expected
+
+    def _check_kind(self, expected: Expected, span: Span) -> None:
         # OTLP allows receivers to treat an unspecified kind as internal.
         kind = "internal" if span.kind == "unspecified" else span.kind
         if expected.kind not in {kind, ""}:
@@ -164,14 +183,6 @@ class Validator:
                 f"start it with the kind {expected.kind}",
                 span.trace_id,
             )
-        self._check_attributes(expected, span.attributes, span.trace_id)
-        for event in span.events:
-            declared = self.expected.events.get(event.name)
-            if declared is not None:  # many applications still attach events to spans
-                self._record_received(declared, span.trace_id)
-                self._check_attributes(declared, event.attributes, span.trace_id)
-            else:
-                self._check_secrets(expected, event.attributes, span.trace_id)
 
     def _may_be_prose_span(self, name: str) -> bool:
         """Return whether an unknown name is acceptable, because only registries are in use."""
@@ -314,6 +325,8 @@ class Validator:
     # -- Findings ---------------------------------------------------------------------------------
 
     def _record_received(self, expected: Expected, trace: str | None) -> None:
+        if not expected.is_selected:
+            return
         expected.count += 1
         self.validated_count += 1
         if expected.deprecated is not None and not self._exported_by_catalog(expected):
@@ -335,6 +348,8 @@ class Validator:
         trace: str | None = None,
         detail: str = "",
     ) -> None:
+        if not expected.is_selected:
+            return
         self.findings.add(
             rule,
             expected.signal,
@@ -409,6 +424,8 @@ class Validator:
 
     def _report_unknown_attribute(self, expected: Expected, name: str, trace: str | None) -> None:
         """Report an attribute that its span, metric or log event does not declare."""
+        if not expected.is_selected:
+            return
 
         def describe() -> tuple[str, str]:
             if name in expected.high_cardinality:
@@ -435,12 +452,7 @@ class Validator:
         if self._is_from_library or not self._is_selected(name):
             return
         self.validated_count += 1
-
-        # Names that differ only in embedded numbers or IDs are reported as one finding.
-        shape = mask_numbers(name)
-        first_name = self._first_name_by_shape.get((signal, shape), name)
-        if len(self._first_name_by_shape) < MAX_FINDINGS:
-            self._first_name_by_shape[signal, shape] = first_name
+        first_name = self._group_name(signal, name)
 
         def describe() -> tuple[str, str]:
             suggestion = nearest(name, self.expected.of(signal))
@@ -462,6 +474,14 @@ class Validator:
         )
         if finding is not None and first_name != name:
             finding.fix = "put the number in its name into an attribute"
+
+    def _group_name(self, signal: SignalKind, name: str) -> str:
+        """Return the first undeclared name that only differs from `name` in its numbers or IDs."""
+        shape = mask_numbers(name)
+        first_name = self._first_name_by_shape.get((signal, shape), name)
+        if len(self._first_name_by_shape) < MAX_FINDINGS:
+            self._first_name_by_shape[signal, shape] = first_name
+        return first_name
 
     def _is_typo(self, name: str) -> bool:
         """Return whether an unknown span name is probably a misspelling of a declared one."""
@@ -485,7 +505,8 @@ class Validator:
             if not is_sensitive or _is_redacted(value):
                 continue
             if isinstance(owner, tuple):
-                signal, name = owner
+                signal = owner[0]
+                name = self._group_name(*owner)
                 location = ""
             else:
                 signal = owner.signal
