@@ -257,12 +257,14 @@ class Run:
         """Wait for a command, stop it, and return the reasons why it fails the run."""
         try:
             in_time = self.wait(receiver, command)
+            has_exited = command.status is not None
         finally:
             command.end()
         if self.interrupted:
             return [f"`{command}` was interrupted"]
         if not in_time:
-            return [f"`{command}` did not exit within {self._duration:g} s"]
+            subject = f"the child processes of `{command}`" if has_exited else f"`{command}`"
+            return [f"{subject} did not exit within {self._duration:g} s"]
         return [command.failure] if command.failure else []
 
 
