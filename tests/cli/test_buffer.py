@@ -409,3 +409,14 @@ def test_nested_attribute_values_are_encoded_once():
 
     row = dict(zip(COLUMNS["logs"], values, strict=True))
     assert (row["severity"], row["body"]) == ("INFO", '{"cities": ["Zürich"]}')
+
+
+@pytest.mark.usefixtures("orphaned_store")
+def test_export_names_the_other_signals_with_data(run_cli, workdir):
+    [traces] = (workdir / "spool").glob("*/traces-*")
+    traces.rename(traces.with_suffix(".refused"))
+    arguments = ["buffer", "export", "spool", "--journal", "memory"]
+
+    assert re.findall(r"--signal (\w+)", run_cli(*arguments).stderr) == ["logs"]
+    assert re.findall(r"--signal (\w+)", run_cli(*arguments, "--refused").stderr) == ["traces"]
+    assert run_cli(*arguments, "--signal", "metrics").stderr == ""

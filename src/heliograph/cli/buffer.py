@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
+from click.core import ParameterSource
 
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.output import json_option, plural
@@ -260,6 +261,10 @@ def export(
             output.line(json_line(signal, request))
     else:
         _write_csv(signal, read)
+    if ctx.get_parameter_source("signal") is ParameterSource.DEFAULT:
+        for other in ("logs", "traces"):
+            if any(requests(directory, other, journal, refused=refused)):
+                output.note(f"only metrics were exported; for the {other}, pass --signal {other}")
     if unreadable:
         # `output.fail` would append an error object to the OTLP requests on standard output.
         for error in _describe_unreadable(unreadable):
@@ -373,7 +378,8 @@ def send(
         if result and (pending := _count_pending(store)):
             errors.append(
                 f"store {store.number} still has {plural(pending, 'item')}; check that this user "
-                f"can write to its files in {directory}"
+                f"can write to its files in {directory}, and that no OTEL_*_EXPORTER environment "
+                "variable disables their signal"
             )
     if errors:
         output.fail(ctx, ExitCode.UNREACHABLE, *errors)
