@@ -397,7 +397,7 @@ def test_stale_files_of_a_removed_project_are_reported(run_cli: RunCli, reposito
 
     assert result.exit_code == 0
     assert result.stderr.splitlines()[:-1] == [
-        "all/orders.py is no longer generated from any catalog; delete it"
+        "all/orders.py is not listed in pyproject.toml; delete it if it is obsolete"
     ]
 
 
@@ -539,3 +539,13 @@ def test_leftover_registry_file_is_reported(run_cli, repository, monkeypatch, co
     result = run_cli("catalog", *command)
 
     assert result.stderr.count("metrics.yaml is no longer generated") == 1
+
+
+@pytest.mark.parametrize("project", ["bills", "orders"])
+def test_shared_catalog_uses_the_ignore_setting_of_every_project(run_cli, repository, project):
+    edit(repository / "common" / "common.yaml", ", examples: [A-17]", "")
+    assert "field-example" in run_cli("catalog", "check", "--below", ".").stdout
+    settings = '[tool.heliograph]\nignore = ["field-example"]\n[project]'
+    edit(repository / project / "pyproject.toml", "[project]", settings)
+
+    assert "field-example" not in run_cli("catalog", "check", "--below", ".").stdout

@@ -43,7 +43,7 @@ def emit_files(
         _print(output, files)
         return
     for stale in _stale_registry_files(files):
-        report_stale(output, stale)
+        output.note(f"{stale} is no longer generated from any catalog; delete it")
     if check:
         ctx.exit(_compare(output, files))
     else:
@@ -125,11 +125,6 @@ def _write(output: Output, files: Mapping[Path, str]) -> None:
     for path in changed:
         output.line(str(path))
     output.note(f"{plural(len(files), 'file')}: {len(changed)} written")
-
-
-def report_stale(output: Output, path: Path | str) -> None:
-    """Advise the user to delete a generated file."""
-    output.note(f"{path} is no longer generated from any catalog; delete it")
 
 
 def find_stale_files(files: Iterable[Path], below: Path) -> list[str]:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from heliograph.cli.catalog.generated_files import emit_files, find_stale_files, report_stale
+from heliograph.cli.catalog.generated_files import emit_files, find_stale_files
 from heliograph.cli.catalog.projects import below_option, chosen_projects
 from heliograph.cli.completion import complete_catalog
 from heliograph.cli.exit_codes import ExitCode
@@ -263,7 +263,8 @@ def generate(ctx: click.Context, check: bool, below: Path | None, output: Output
         msg = f"{projects[0].file} lists no files to generate; add python = FILE to a catalog"
         raise click.UsageError(msg, ctx)
     for stale in find_stale_files(files, below or projects[0].file.parent):
-        report_stale(output, stale)
+        # It may also have been written with --output.
+        output.note(f"{stale} is not listed in pyproject.toml; delete it if it is obsolete")
     emit_files(ctx, output, files, check=check, printing=False)
 
 
