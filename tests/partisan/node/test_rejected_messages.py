@@ -46,7 +46,7 @@ def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
                 # New jobs use the shared stream again.
                 await send_numbers(a, b.name, "jobs", range(5))
                 assert parse_numbers(await receive_exactly(again, 5)) == [*range(5)]
-                assert all(not stream.apart for stream in a._core.delivery.streams())
+                assert all(not stream.per_name_streams for stream in a._core.delivery.streams())
 
     run(main)
 

@@ -464,7 +464,7 @@ class TestJoining:
         node.apply(on.NeighborUp(S2))
         node.complete_dial((Atom("state"), {}, new_epoch(identity, 1)))
 
-        assert node.core.delivery.run(N2) == identity.incarnation
+        assert node.core.delivery.incarnation_of(N2) == identity.incarnation
         assert node.core.passes_on(N2)
 
     def test_stop_does_not_notify_the_overlay(self) -> None:

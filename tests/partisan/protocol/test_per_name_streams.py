@@ -79,11 +79,11 @@ def test_refused_name_uses_a_per_name_stream_until_it_drains() -> None:
     assert transmitted(acknowledge(node, connection, apart.base + 1)) == [[(JOBS, 3)]]
     assert acknowledge(node, connection, apart.base + 2) == []
     shared = node.core.delivery.outgoing(N2, UNDEFINED, 0)
-    assert not shared.apart
+    assert not shared.per_name_streams
     acknowledge(node, connection, shared.base + 1)
     send(node, JOBS, JOBS)
     refuse(node, connection, shared.base + 2)
-    assert shared.apart == {JOBS: apart}  # the idle stream is reused
+    assert shared.per_name_streams == {JOBS: apart}  # the idle stream is reused
     assert len([*node.core.delivery.streams()]) == 2
 
 
@@ -108,7 +108,7 @@ def test_refused_messages_are_dropped_on_leave_or_resent_after_a_restart() -> No
     node, connection, first = start_sender(JOBS)
     refuse(node, connection, first)
     _, apart = node.core.delivery.streams()
-    assert node.core.delivery.met(N2, 5)
+    assert node.core.delivery.update_incarnation(N2, 5)
     assert not apart.refused
     assert has_per_name_stream(apart.base)
     assert node.core.delivery.forget(N2) == {UNDEFINED: [(JOBS, 0)]}
@@ -152,14 +152,14 @@ def test_receiver_rejects_messages_behind_a_refused_one() -> None:
         base = make_identity(1).stream(1, apart=apart)
         stream: IncomingStream[int] = IncomingStream(N1, UNDEFINED, base, config)
         assert stream.accept(base + 2, 2) is Verdict.HELD
-        assert stream.upcoming is None
+        assert stream.next_buffered is None
         stream.refuse()
         assert stream.held == 0
         assert stream.accept(base + 2, 2) is Verdict.REFUSED
-        assert stream.over is not apart
+        assert stream.closed is not apart
     # A per-name stream resumes when the refused message is retransmitted.
     assert stream.accept(base + 1, 1) is Verdict.DELIVER
     assert stream.accept(base + 3, 3) is Verdict.HELD
     assert stream.accept(base + 2, 2) is Verdict.DELIVER
-    assert stream.upcoming == 3
+    assert stream.next_buffered == 3
     assert stream.release() == 3

@@ -16,9 +16,9 @@ STREAM = 1 << 48  # the distance between the message numbers of two streams
 def send_five_messages() -> tuple[Delivery[int], OutgoingStream[int]]:
     """Send five messages to a peer that reports what it has read."""
     delivery: Delivery[int] = Delivery(new_identity(random.Random(1).randbytes))
-    delivery.met(PEER, 7)
+    delivery.update_incarnation(PEER, 7)
     stream = delivery.outgoing(PEER, CHANNEL, 0)
-    delivery.read(PEER, stream.base)  # the first receipt only announces later ones
+    delivery.on_read_receipt(PEER, stream.base)  # the first receipt only announces later ones
     for number in range(5):
         stream.offer(number, 10, 0)
     return delivery, stream
@@ -26,11 +26,11 @@ def send_five_messages() -> tuple[Delivery[int], OutgoingStream[int]]:
 
 def test_unread_messages_are_resent_to_the_next_incarnation() -> None:
     delivery, stream = send_five_messages()
-    delivery.acknowledged(stream.base + 4, 1)
-    delivery.read(PEER, stream.base + 2)
+    delivery.on_acknowledgment(stream.base + 4, 1)
+    delivery.on_read_receipt(PEER, stream.base + 2)
 
     assert len(stream) == 1
-    assert delivery.met(PEER, 8)
+    assert delivery.update_incarnation(PEER, 8)
 
     assert [payload for _, payload in stream.unacknowledged()] == [2, 3, 4]
     assert (stream.bytes, stream.accepted, stream.recovered) == (30, 5, 2)
@@ -40,13 +40,13 @@ def test_unread_messages_are_resent_to_the_next_incarnation() -> None:
 def test_acknowledged_messages_are_not_retained_without_read_receipts() -> None:
     delivery: Delivery[int] = Delivery(new_identity(random.Random(1).randbytes))
     stream = delivery.outgoing(PEER, CHANNEL, 0)
-    delivery.read(PEER, stream.base)  # ignored, because Erlang nodes send no receipts
+    delivery.on_read_receipt(PEER, stream.base)  # ignored, because Erlang nodes send no receipts
 
     assert stream.unread is None
-    delivery.met(PEER, 7)
+    delivery.update_incarnation(PEER, 7)
     stream.offer(1, 10, 0)
-    delivery.acknowledged(stream.base + 1, 1)
-    delivery.met(PEER, 8)
+    delivery.on_acknowledgment(stream.base + 1, 1)
+    delivery.update_incarnation(PEER, 8)
     assert not len(stream)
 
 
@@ -63,10 +63,10 @@ def test_read_receipt_only_covers_its_own_stream() -> None:
     unread.add(make_batch(STREAM + 3, ["a", "b", "c"]))
     unread.add(make_batch(2 * STREAM + 2, ["d", "e"]))
 
-    unread.read(2 * STREAM + 1)
-    unread.read(STREAM)
+    unread.discard_through(2 * STREAM + 1)
+    unread.discard_through(STREAM)
     assert len(unread) == 4
-    unread.read(STREAM + 5)
+    unread.discard_through(STREAM + 5)
 
     assert unread.take() == [make_batch(2 * STREAM + 2, ["e"])]
     assert unread.take() == []

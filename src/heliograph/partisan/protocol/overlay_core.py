@@ -15,10 +15,50 @@ their state changes to it.
 | `Peek`         | a separate connection fetches the node's state                         |
 | `Check`        | all connections to neighbors are pinged, and closed if no answer comes |
 
-A non-neighbor gets a single connection, which is closed when idle. Each side only closes the
-connections that it dialed, because a peer's last message arrives on the peer's outbound
-connection and would be lost if this side closed it first. For the same reason, a neighbor that
-disconnects gets a grace period in which to send its reason.
+A peer's state follows from its `Partner` record in `peers`:
+
+| state     | record                                | purpose                                      |
+| --------- | ------------------------------------- | -------------------------------------------- |
+| absent    | none                                  |                                              |
+| temporary | not `neighbor`; connected or dialing  | one connection for the overlay's messages    |
+| neighbor  | `neighbor`                            | all channels stay connected                  |
+| closing   | `pending_close_reason`; dialing       | the outbox is written before disconnecting   |
+| retained  | not `neighbor`; no connection or dial | messages are kept in case the peer returns   |
+
+| from                | event                                                  | to        |
+| ------------------- | ------------------------------------------------------ | --------- |
+| absent, retained    | `Send` or `Connect`                                    | temporary |
+| any                 | `NeighborUp`                                           | neighbor  |
+| neighbor, temporary | `NeighborDown` or `Hangup` while the outbox has        | closing   |
+|                     | messages and a dial is pending                         |           |
+| neighbor            | any other `NeighborDown`                               | released  |
+| temporary           | any other `Hangup`, idle timeout, or no address works  | released  |
+| closing             | the dial completes, or no address works                | released  |
+| closing             | `Send`                                                 | temporary |
+| retained            | the `forget` timer                                     | absent    |
+
+A *released* peer is retained if it has unacknowledged messages or the overlay keeps dialing it.
+Otherwise, or if it is disconnected because of a leave, it becomes absent.
+
+| timer     | set when                          | action                                           |
+| --------- | --------------------------------- | ------------------------------------------------ |
+| `join`    | a join is attempted               | repeat the join, unless it has completed         |
+| `connect` | connections are missing           | dial a neighbor, or a peer with queued messages  |
+| `lost`    | a neighbor disconnects            | report `Lost`, unless it is connected or dialed  |
+| `linger`  | a temporary connection opens      | close the connection if it is idle               |
+| `forget`  | a peer's messages are retained    | drop them, unless it is connected or dialed      |
+| `evicted` | the overlay evicts a peer         | close its inbound, non-default channels          |
+| `parted`  | this node leaves                  | close all inbound connections, unless it rejoins |
+
+Invariants:
+
+*   Only the overlay decides who is a neighbor. A failed connection is just reported to it.
+*   A record is only removed when it has no outbound connection and no pending dial.
+*   A timer may outlive the state that set it, so each handler checks the state again. In
+    particular, `linger`, `forget` and `evicted` do nothing to a neighbor.
+*   Each side first closes only the connections that it dialed, because a peer's last message
+    arrives on the peer's outbound connection and would be lost if this side closed it. For the
+    same reason, `lost`, `evicted` and `parted` give the peer a grace period.
 """
 
 from __future__ import annotations
@@ -75,9 +115,10 @@ if TYPE_CHECKING:
     from heliograph.partisan.protocol.peers import Peer
     from heliograph.partisan.wire import Message, Term
 
-_MILLISECOND: Final = 1_000_000
+_NS_PER_MS: Final = 1_000_000
+_PEER_TIMERS: Final = frozenset({"join", "lost", "linger", "forget", "evicted"})
 _LEAVE_TIMER: Final = TimerKey("parted")
-_LEAVE_GRACE_NS: Final = 1_000 * _MILLISECOND  # for peers to disconnect after a leave
+_LEAVE_GRACE_NS: Final = 1_000 * _NS_PER_MS  # for peers to disconnect after a leave
 _MAX_TRACKED_NODES: Final = 10_000  # limits the `PeerJoined` history and the latency table
 # Messages sent on the membership channel. HyParView's messages use the default channel.
 _MEMBERSHIP_MESSAGES: Final = (
@@ -106,14 +147,15 @@ _COMMON_MESSAGES: Final = (
     RawRelay,
     *TREE,
 )
-_WITHOUT_ACKS: Final = frozenset({"hyparview", "list"})  # Erlang Partisan's managers
+_MANAGERS_WITHOUT_ACKS: Final = frozenset({"hyparview", "list"})  # in Erlang Partisan
 _LOST_REASONS: Final = frozenset({"failure", "timeout", "closed", "refused", "shutdown"})
-_PROMOTION: Final[dict[str, out.Answer]] = {
+# The overlay's counters, and the outcome that an increase in each is reported as.
+_PROMOTION_COUNTERS: Final[dict[str, out.Answer]] = {
     "promotions": "requested",
     "accepted": "accepted",
     "rejected": "rejected",
 }
-_OPTIMIZATION: Final[dict[str, out.Answer]] = {
+_OPTIMIZATION_COUNTERS: Final[dict[str, out.Answer]] = {
     "optimizations": "requested",
     "optimized": "accepted",
     "unoptimized": "rejected",
@@ -176,20 +218,22 @@ class OverlayCore(BaseCore):
     ) -> None:
         super().__init__(spec, config, random, system_offset)
         self.latencies: dict[Atom, int] = {}
-        epoch = new_epoch(self.identity, (system_offset + now) // _MILLISECOND)
+        epoch = new_epoch(self.identity, (system_offset + now) // _NS_PER_MS)
         self.overlay: Overlay = make(
-            Footing(spec, random, self.identity.actor, epoch, system_offset, self._distance)
+            Footing(spec, random, self.identity.actor, epoch, system_offset, self._latency_to)
         )
         self.tag: Atom = getattr(self.overlay, "tag", UNDEFINED)
         if run_of(self.state()) is None:
             self.tag = mark_tag(self.tag, self.identity.actor)
-        self._kind = manager_of(self.overlay.state())
-        self.trees.raw = self._kind == "hyparview"
+        self._manager = manager_of(self.overlay.state())
+        self.trees.raw = self._manager == "hyparview"
         self._joins: dict[Atom, _PendingJoin] = {}
         self._closing_locally = False
-        self._peeks: set[int] = set()  # connections of `Peek`
+        self._peek_connections: set[int] = set()
         statistics = getattr(self.overlay, "statistics", None)
-        self._overlay_tally = Tally(statistics, ("shuffles", *_PROMOTION, *_OPTIMIZATION))
+        self._overlay_tally = Tally(
+            statistics, ("shuffles", *_PROMOTION_COUNTERS, *_OPTIMIZATION_COUNTERS)
+        )
 
     # --- for drivers ---
 
@@ -207,7 +251,7 @@ class OverlayCore(BaseCore):
 
     def passes_on(self, name: Atom) -> bool:
         """Return whether a peer forwards messages; with SCAMP, only heliograph nodes do."""
-        return not self._kind.startswith("scamp") or super().passes_on(name)
+        return not self._manager.startswith("scamp") or super().passes_on(name)
 
     @property
     def reaches_all(self) -> bool:
@@ -220,7 +264,7 @@ class OverlayCore(BaseCore):
         Erlang Partisan's HyParView, client-server and static managers crash on a message that
         requests an acknowledgment.
         """
-        if self._kind not in _WITHOUT_ACKS or self.is_heliograph(name):
+        if self._manager not in _MANAGERS_WITHOUT_ACKS or self.is_heliograph(name):
             return True
         partner = self.peers.get(name)
         return partner is None or not partner.connected
@@ -275,7 +319,7 @@ class OverlayCore(BaseCore):
             return []
         del self._joins[name]
         partner = self.peers.get(name)
-        if partner is None or self._will_return(name):
+        if partner is None or self._is_reconnecting_to(name):
             return []
         return self._disconnect_peer(partner, "leave", now)
 
@@ -283,21 +327,21 @@ class OverlayCore(BaseCore):
         if name == self.name:
             self._joins.clear()
             return self._notify_overlay(on.Leave(), now)
-        joining = self._joins.pop(name, None)
+        pending_join = self._joins.pop(name, None)
         spec = self.overlay.neighbors.get(name)
         if spec is not None:
             return self._notify_overlay(on.Leave(spec), now)
-        if self._will_return(name):
+        if self._is_reconnecting_to(name):
             spec = self._joined.pop(name)
             return [*self._notify_overlay(on.Leave(spec), now), out.PeerLeft(spec)]
-        if joining is None:
+        if pending_join is None:
             raise UnknownNodeError(
                 f"{name} is not a neighbor of this node; remove it at one of its neighbors"
             )
         partner = self.peers.get(name)
         return [] if partner is None else self._disconnect_peer(partner, "leave", now)
 
-    def _will_return(self, name: Atom) -> bool:
+    def _is_reconnecting_to(self, name: Atom) -> bool:
         """Return whether a node is a former neighbor that the overlay keeps dialing."""
         return name in self._joined and self.overlay.reconnects_to(name)
 
@@ -310,11 +354,12 @@ class OverlayCore(BaseCore):
             partner = self.peers.get(Atom(str(key.of)))
             if partner is None or not (partner.neighbor or partner.outbox):
                 return []
-        if key.kind not in {"join", "lost", "linger", "forget", "evicted"}:
+        if key.kind not in _PEER_TIMERS:
             return super()._on_timer(key, now)
         return self._on_peer_timer(Atom(str(key.of)), key.kind, now)
 
     def _on_peer_timer(self, name: Atom, kind: str, now: int) -> list[Effect]:
+        """Handle one of `_PEER_TIMERS`; see the table of timers in the module's docstring."""
         partner = self.peers.get(name)
         if kind == "join":
             join = self._joins.get(name)
@@ -327,32 +372,32 @@ class OverlayCore(BaseCore):
         if kind == "lost":
             if partner is None or partner.connected or partner.dialling:
                 return []
-            return self._give_up(partner, "closed", now)
+            return self._report_lost(partner, "closed", now)
         if partner is not None and partner.neighbor:
-            return []
+            return []  # it has become a neighbor since the timer was set
         if kind == "evicted":
-            accepted = [
+            inbound = [
                 connection
                 for connection in self.connections.values()
                 if connection.peer == name
                 and not connection.dialled
                 and connection.channel != UNDEFINED
             ]
-            return self.hang_up(accepted, "evicted", now)
+            return self.hang_up(inbound, "evicted", now)
         if partner is None:
             return []
         if kind == "forget":
             return self._remove_peer(partner)
-        return self._linger(partner, now)
+        return self._close_if_idle(partner, now)
 
-    def _linger(self, partner: Partner, now: int) -> list[Effect]:
+    def _close_if_idle(self, partner: Partner, now: int) -> list[Effect]:
         """Close the connection to a non-neighbor if it has been idle for long enough."""
-        until = partner.used + self.config.linger
-        if now < until:
-            return [out.SetTimer(TimerKey("linger", partner.name), until)]
+        deadline = partner.last_used_at + self.config.linger
+        if now < deadline:
+            return [out.SetTimer(TimerKey("linger", partner.name), deadline)]
         return self._disconnect_peer(partner, "closed", now)
 
-    # --- incoming messages ---
+    # --- connections and incoming messages ---
 
     def _on_received(self, number: int, messages: tuple[Message, ...], now: int) -> list[Effect]:
         connection = self.connections.get(number)
@@ -360,10 +405,10 @@ class OverlayCore(BaseCore):
         if connection is not None and connection.peer is not None:
             for effect in effects:
                 if isinstance(effect, out.Heartbeat):
-                    self._note_latency(connection.peer, effect.latency)
+                    self._record_latency(connection.peer, effect.latency)
         return effects
 
-    def _note_latency(self, name: Atom, latency: int) -> None:
+    def _record_latency(self, name: Atom, latency: int) -> None:
         self.latencies.pop(name, None)
         self.latencies[name] = latency
         if len(self.latencies) > _MAX_TRACKED_NODES:
@@ -387,6 +432,7 @@ class OverlayCore(BaseCore):
         return self._apply_effects(self.overlay.received(connection.peer, message, now), now)
 
     def _on_established(self, connection: Connection, now: int) -> list[Effect]:
+        """Handle a completed handshake. Only outbound connections are added to a peer's record."""
         name = connection.peer
         channel = connection.channel
         assert name is not None
@@ -400,36 +446,40 @@ class OverlayCore(BaseCore):
             if self.detecting is not None and partner is not None:
                 effects += self.detecting.connected(name, now)
             return effects if dialling else [*effects, *self._notify_overlay(on.Met(name), now)]
-        if connection.number in self._peeks:
+        if connection.number in self._peek_connections:
             return [connected, *self.hang_up([connection], "closed", now)]
         assert partner is not None
+
+        # Check the peer's manager and incarnation, and register the connection.
         peer_manager = manager_of(connection.state)
-        if peer_manager != self._kind:
-            mismatch = out.Mismatched(name, "manager", self._kind, peer_manager)
+        if peer_manager != self._manager:
+            mismatch = out.Mismatched(name, "manager", self._manager, peer_manager)
             return [mismatch, *connection.hangup("protocol_error")]
-        peer_tag, run = read_tag(connection.peer_tag)
-        if run is None:
-            run = run_of(connection.state)
-        effects = self._close_stale_connections(partner, run, now)
-        announcement = self._meet_incarnation(name, run)
+        peer_tag, incarnation = read_tag(connection.peer_tag)
+        if incarnation is None:
+            incarnation = run_of(connection.state)
+        effects = self._close_stale_connections(partner, incarnation, now)
+        announcement = self._meet_incarnation(name, incarnation)
         was_connected = partner.connected
         if not was_connected:
             # The handshake takes two round trips: one for the hello and one for the state.
-            self._note_latency(name, (now - connection.began) // 2)
+            self._record_latency(name, (now - connection.began) // 2)
         effects += [connected, *partner.opened(connection.number, channel), *announcement]
         if not self.acknowledges(name):
             effects += self._drop_undelivered(name)  # it would crash on them
         is_first_of_channel = self._reroute(name, channel) == 1
-        partner.tried = 0
+        partner.failed_address_count = 0
         partner.spec = self.overlay.neighbors.get(name, partner.spec)  # it may have moved
         if self.detecting is not None:
             effects += self.detecting.met(name, now)
         if name in self._joins:
             self._joins[name].has_responded = True
+
+        # Write what was queued, and then continue according to the peer's state.
         effects += self._flush_outbox(partner, now)
         effects += self._flush_backlog(partner)
-        if partner.parting:
-            return [*effects, *self._disconnect_peer(partner, partner.parting, now)]
+        if partner.pending_close_reason:
+            return [*effects, *self._disconnect_peer(partner, partner.pending_close_reason, now)]
         if not was_connected:
             effects += self._notify_overlay(on.Met(name, peer_tag), now)
         if name not in self.peers:  # the overlay rejected the peer
@@ -437,8 +487,8 @@ class OverlayCore(BaseCore):
                 self._joins[name].has_responded = False
             return effects
         if not partner.neighbor:
-            at = now + self.config.linger
-            return [*effects, out.SetTimer(TimerKey("linger", name), at)]
+            deadline = now + self.config.linger
+            return [*effects, out.SetTimer(TimerKey("linger", name), deadline)]
         if not was_connected:
             effects += self.trees.reached(name, now)
         effects += self._connect(partner, now)
@@ -449,22 +499,24 @@ class OverlayCore(BaseCore):
         return effects
 
     def _schedule_reconnect(self, peer: Peer, reason: str, now: int) -> list[Effect]:
+        """After a connection or dial has ended, retry, wait for a reason, or report the loss."""
         if self._closing_locally or peer.dialling:
             return []
         assert isinstance(peer, Partner)
         if peer.connected:
-            at = peer.retry_at
-            return [out.SetTimer(TimerKey("connect", peer.name), at)] if peer.neighbor else []
+            retry_timer = out.SetTimer(TimerKey("connect", peer.name), peer.retry_at)
+            return [retry_timer] if peer.neighbor else []
         if reason == "closed" and peer.neighbor:
-            at = now + self.config.grace
-            return [out.SetTimer(TimerKey("lost", peer.name), at)]
-        peer.tried += 1
-        if peer.tried < len(peer.addresses):
+            deadline = now + self.config.grace
+            return [out.SetTimer(TimerKey("lost", peer.name), deadline)]
+        peer.failed_address_count += 1
+        if peer.failed_address_count < len(peer.addresses):
             peer.retry_at = now
             return self._connect(peer, now)
-        return self._give_up(peer, reason, now)
+        return self._report_lost(peer, reason, now)
 
-    def _give_up(self, partner: Partner, reason: str, now: int) -> list[Effect]:
+    def _report_lost(self, partner: Partner, reason: str, now: int) -> list[Effect]:
+        """Report an unreachable peer to the overlay, and release it unless that still needs it."""
         partner.outbox.clear()
         effects = self._notify_overlay(
             on.Lost(partner.name, reason if reason in _LOST_REASONS else "failure"), now
@@ -473,7 +525,7 @@ class OverlayCore(BaseCore):
             return effects
         if partner.connected or partner.dialling:
             return effects  # the overlay is already reconnecting
-        return [*effects, *self._retain(partner, now)]
+        return [*effects, *self._retain_or_remove(partner, now)]
 
     # --- overlay effects ---
 
@@ -493,10 +545,10 @@ class OverlayCore(BaseCore):
         for name, count in self._overlay_tally.changes():
             if name == "shuffles":
                 effects.append(out.Shuffled())
-            elif name in _OPTIMIZATION:
-                effects.append(out.Optimized(_OPTIMIZATION[name], count))
+            elif name in _OPTIMIZATION_COUNTERS:
+                effects.append(out.Optimized(_OPTIMIZATION_COUNTERS[name], count))
             else:
-                effects.append(out.Promoted(_PROMOTION[name], count))
+                effects.append(out.Promoted(_PROMOTION_COUNTERS[name], count))
         return effects
 
     def _apply_effect(self, overlay_effect: on.Effect, now: int) -> list[Effect]:
@@ -537,16 +589,17 @@ class OverlayCore(BaseCore):
                 return self._on_left(removed=overlay_effect.removed, now=now)
 
     def _disconnect_after_flush(self, name: Atom, reason: str, now: int) -> list[Effect]:
+        """Carry out `Hangup`, deferring it while queued messages wait for a dial."""
         effects: list[Effect] = []
         if reason == "evicted":
             # A peer that misses the disconnect message finds out when its connections close.
-            at = now + self.config.linger
-            effects.append(out.SetTimer(TimerKey("evicted", name), at))
+            deadline = now + self.config.linger
+            effects.append(out.SetTimer(TimerKey("evicted", name), deadline))
         partner = self.peers.get(name)
         if partner is None:
             return effects
         if partner.outbox and partner.dialling:
-            partner.parting = reason
+            partner.pending_close_reason = reason
             return effects
         return [*effects, *self._disconnect_peer(partner, reason, now)]
 
@@ -563,19 +616,20 @@ class OverlayCore(BaseCore):
         return partner
 
     def _send_overlay_message(self, spec: NodeSpec, message: Message, now: int) -> list[Effect]:
+        """Write a message of the overlay, or queue it in the outbox and dial the peer."""
         partner = self._get_or_add_peer(spec)
         if partner is None or spec.name == self.name:
             return [out.Dropped("membership", "crowded", 1, spec.name)]
-        partner.used = now
+        partner.last_used_at = now
         channel = MEMBERSHIP if isinstance(message, _MEMBERSHIP_MESSAGES) else UNDEFINED
         connections = self.route(spec.name, channel)
         if connections:
-            is_erlang_v1 = self._kind == "scamp_v1" and not self.is_heliograph(spec.name)
+            is_erlang_v1 = self._manager == "scamp_v1" and not self.is_heliograph(spec.name)
             if is_erlang_v1 and crashes_erlang_v1(message, spec.name):
                 return []
             return [out.Write(connections[0], message)]
         partner.outbox.append(message)
-        partner.parting = ""
+        partner.pending_close_reason = ""
         return self._dial_peer(partner, now)
 
     def reach_out(self, spec: NodeSpec, now: int, keep: int = 0) -> list[Effect]:
@@ -583,17 +637,18 @@ class OverlayCore(BaseCore):
         partner = self._get_or_add_peer(spec)
         if partner is None:
             return []
-        partner.used = now + keep
+        partner.last_used_at = now + keep
         if partner.connected:
             return self._notify_overlay(on.Met(spec.name), now)
         return self._dial_peer(partner, now)
 
     def _peek(self, spec: NodeSpec, now: int) -> list[Effect]:
+        """Open a connection that only fetches a node's state, and belongs to no peer record."""
         if not spec.listen_addrs or spec.name == self.name:
             return self._notify_overlay(on.Peeked(spec.name), now)
         number = self.new_connection()
         self._open(number, spec.name, UNDEFINED)
-        self._peeks.add(number)
+        self._peek_connections.add(number)
         return [out.Dial(number, spec.name, UNDEFINED, spec.listen_addrs[0])]
 
     def _remove_connection(
@@ -601,16 +656,17 @@ class OverlayCore(BaseCore):
     ) -> list[Effect]:
         number = connection.number
         name = connection.peer
-        if number not in self._peeks:
+        if number not in self._peek_connections:
             return super()._remove_connection(connection, reason, now, resend=resend)
         assert name is not None
-        self._peeks.discard(number)
+        self._peek_connections.discard(number)
         del self.connections[number]
         if self._closing_locally:
             return []
         return self._notify_overlay(on.Peeked(name, connection.state), now)
 
     def _dial_peer(self, partner: Partner, now: int) -> list[Effect]:
+        """Dial a peer without backoff, unless a dial to a current address is pending."""
         stale_dials = [
             self.connections[number]
             for number, (_, address) in partner.dialling.items()
@@ -622,7 +678,7 @@ class OverlayCore(BaseCore):
         if partner.dialling:
             return effects
         if not partner.addresses:
-            return [*effects, *self._give_up(partner, "failure", now)]
+            return [*effects, *self._report_lost(partner, "failure", now)]
         partner.retry_at = min(partner.retry_at, now)  # the overlay decides when to try again
         return [*effects, *self._connect(partner, now)]
 
@@ -635,14 +691,16 @@ class OverlayCore(BaseCore):
             for effect in self._send_overlay_message(partner.spec, message, now)
         ]
 
+    # --- state transitions ---
+
     def _neighbor_up(self, spec: NodeSpec, now: int) -> list[Effect]:
         partner = self._get_or_add_peer(spec, neighbor=True)
         assert partner is not None
         name = spec.name
         partner.spec = spec
         partner.neighbor = True
-        partner.parting = ""
-        partner.kept = 0
+        partner.pending_close_reason = ""
+        partner.retain_until = 0
         effects: list[Effect] = []
         if name not in self._joined:
             self._joined[name] = spec
@@ -665,31 +723,34 @@ class OverlayCore(BaseCore):
         effects: list[Effect] = []
         if partner.connected or partner.dialling:
             if partner.outbox and partner.dialling:
-                partner.parting = reason
+                partner.pending_close_reason = reason
             else:
-                effects += self._close(partner, reason, now)
+                effects += self._close_outbound(partner, reason, now)
         partner.neighbor = False
         self.trees.lost(name)
         effects.append(out.NeighborDown(spec, reason))
         if reason == "leave":
             self._joined.pop(name, None)
             effects.append(out.PeerLeft(spec))
-            return effects if partner.parting else [*effects, *self._remove_peer(partner)]
-        if partner.parting:
+            return (
+                effects if partner.pending_close_reason else [*effects, *self._remove_peer(partner)]
+            )
+        if partner.pending_close_reason:
             return effects
-        return [*effects, *self._retain(partner, now)]
+        return [*effects, *self._retain_or_remove(partner, now)]
 
     def _disconnect_peer(self, partner: Partner, reason: str, now: int) -> list[Effect]:
         """Close the outbound connections to a peer, and release it unless it is a neighbor."""
-        partner.parting = ""
-        effects = self._close(partner, reason, now)
+        partner.pending_close_reason = ""
+        effects = self._close_outbound(partner, reason, now)
         if partner.neighbor:
             return effects
         if reason == "leave":
             return [*effects, *self._remove_peer(partner)]
-        return [*effects, *self._retain(partner, now)]
+        return [*effects, *self._retain_or_remove(partner, now)]
 
-    def _close(self, partner: Partner, reason: str, now: int) -> list[Effect]:
+    def _close_outbound(self, partner: Partner, reason: str, now: int) -> list[Effect]:
+        """Close the connections and dials to a peer without reporting `Lost`."""
         numbers = [
             *partner.dialling,
             *(number for slot in partner.slots.values() for number in slot),
@@ -697,16 +758,17 @@ class OverlayCore(BaseCore):
         with self._intentional_close():
             return self.hang_up([self.connections[number] for number in numbers], reason, now)
 
-    def _retain(self, partner: Partner, now: int) -> list[Effect]:
-        """Retain a peer's unacknowledged messages for a while, in case it returns."""
+    def _retain_or_remove(self, partner: Partner, now: int) -> list[Effect]:
+        """Release a peer: retain its record if it is still needed, and otherwise remove it."""
         has_unacknowledged = any(len(stream) for stream in self.delivery.streams_to(partner.name))
         if not has_unacknowledged:
             # The application can send to a server that is down, as to a member of a full mesh.
-            return [] if self._will_return(partner.name) else self._remove_peer(partner)
-        partner.kept = partner.kept or now + self.config.retain
-        return [out.SetTimer(TimerKey("forget", partner.name), partner.kept)]
+            return [] if self._is_reconnecting_to(partner.name) else self._remove_peer(partner)
+        partner.retain_until = partner.retain_until or now + self.config.retain
+        return [out.SetTimer(TimerKey("forget", partner.name), partner.retain_until)]
 
     def _remove_peer(self, partner: Partner) -> list[Effect]:
+        """Delete a peer's record and drop its messages, unless it is connected or dialed."""
         name = partner.name
         if self.peers.get(name) is not partner or partner.connected or partner.dialling:
             return []
@@ -719,21 +781,19 @@ class OverlayCore(BaseCore):
         """Disconnect from all peers after leaving, and give them time to do the same."""
         effects: list[Effect] = []
         for partner in list(self.peers.values()):
-            if not partner.neighbor and not partner.parting:
+            if not partner.neighbor and not partner.pending_close_reason:
                 effects += self._disconnect_peer(partner, "leave", now)
-        at = now + _LEAVE_GRACE_NS
-        return [*effects, out.SetTimer(_LEAVE_TIMER, at), out.LeftCluster(removed)]
+        deadline = now + _LEAVE_GRACE_NS
+        return [*effects, out.SetTimer(_LEAVE_TIMER, deadline), out.LeftCluster(removed)]
 
     def _on_leave_timeout(self, now: int) -> list[Effect]:
         """Close the inbound connections that remain after this node has left."""
         if self._joins or self.overlay.neighbors:
             return []
-        accepted = [
-            connection for connection in self.connections.values() if not connection.dialled
-        ]
-        return self.hang_up(accepted, "leave", now)
+        inbound = [connection for connection in self.connections.values() if not connection.dialled]
+        return self.hang_up(inbound, "leave", now)
 
-    def _distance(self, spec: NodeSpec) -> float | None:
+    def _latency_to(self, spec: NodeSpec) -> float | None:
         return self.latencies.get(spec.name)
 
     @contextmanager

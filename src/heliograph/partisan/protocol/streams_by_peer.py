@@ -9,6 +9,21 @@ Each lane of each channel to a peer has one stream; see `acknowledged_messages`.
     acknowledgments while the inbox is full.
 *   A restarted peer has no stream state, so the sender renumbers its unacknowledged messages as a
     new stream and resends them in order.
+
+A per-name stream has these states:
+
+| state   | behavior                         | next state                                    |
+| ------- | -------------------------------- | --------------------------------------------- |
+| refused | only sends its first message     | sending or idle, when that is acknowledged    |
+| sending | sends one batch at a time        | refused on a refusal; idle once it is empty   |
+| idle    | is empty and has no name         | refused, when it is reused for a refused name |
+
+Invariants:
+
+*   A name's unacknowledged messages on a lane are all in one stream, which keeps them in order.
+*   `_outgoing_by_key` holds every outgoing stream under the `stream_key` of its current base. An
+    acknowledgment or refusal from before a renumbering therefore finds no stream and is ignored.
+*   `_incoming_keys` lists every key of `_incoming` under the stream's source.
 """
 
 from __future__ import annotations
@@ -50,18 +65,18 @@ class Delivery(Generic[_T]):
     """
 
     __slots__ = (
-        "_by_key",
         "_config",
         "_departed",
         "_identity",
         "_incarnations",
         "_incoming",
+        "_incoming_keys",
         "_lane_counts",
-        "_lanes",
-        "_next_stream",
+        "_next_stream_id",
+        "_outgoing_by_key",
         "_pending_acks",
-        "_per_name",
-        "_sources",
+        "_per_name_streams",
+        "_shared_streams",
         "name_of",
         "undelivered",
         "undelivered_bytes",
@@ -70,15 +85,15 @@ class Delivery(Generic[_T]):
     def __init__(self, identity: Identity, config: DeliveryConfig | None = None) -> None:
         self._identity = identity
         self._config = config if config is not None else DeliveryConfig()
-        self._next_stream = 1
-        self._lanes: dict[tuple[Atom, Atom, int], OutgoingStream[_T]] = {}
-        self._per_name: list[OutgoingStream[_T]] = []
+        self._next_stream_id = 1
+        self._shared_streams: dict[tuple[Atom, Atom, int], OutgoingStream[_T]] = {}
+        self._per_name_streams: list[OutgoingStream[_T]] = []
         self.name_of: Callable[[Any], Hashable] = itemgetter(0)
         self._lane_counts: dict[tuple[Atom, Atom], int] = {}
-        self._by_key: dict[int, OutgoingStream[_T]] = {}  # all outgoing streams, by `stream_key`
+        self._outgoing_by_key: dict[int, OutgoingStream[_T]] = {}
         self._incarnations: dict[Atom, int | None] = {}  # peer -> heliograph incarnation
         self._incoming: dict[int, IncomingStream[_T]] = {}
-        self._sources: dict[Atom, list[int]] = {}  # the keys of each peer's incoming streams
+        self._incoming_keys: dict[Atom, list[int]] = {}  # by source, oldest first
         self._departed: dict[Atom, None] = {}  # sources that have left, in order
         self._pending_acks: dict[int, IncomingStream[_T]] = {}
         self.undelivered: dict[tuple[Atom, Atom], int] = {}
@@ -89,48 +104,48 @@ class Delivery(Generic[_T]):
     def outgoing(self, peer: Atom, channel: Atom, lane: int) -> OutgoingStream[_T]:
         """Return the stream of a lane, creating it on first use. Callers may cache it."""
         key = (peer, channel, lane)
-        stream = self._lanes.get(key)
+        stream = self._shared_streams.get(key)
         if stream is None:
             cumulative = self._incarnations.get(peer) is not None
-            stream = self._lanes[key] = OutgoingStream(
+            stream = self._shared_streams[key] = OutgoingStream(
                 peer, channel, lane, self._new_base(), self._config, cumulative=cumulative
             )
-            self._by_key[stream_key(stream.base)] = stream
+            self._outgoing_by_key[stream_key(stream.base)] = stream
         return stream
 
-    def lanes(self, peer: Atom, channel: Atom, wanted: int) -> int:
+    def lane_count(self, peer: Atom, channel: Atom, wanted: int) -> int:
         """Return a channel's lane count, which only changes to `wanted` once it has drained."""
         key = (peer, channel)
-        lanes = self._lane_counts.get(key, wanted)
-        if lanes != wanted and any(
+        current_count = self._lane_counts.get(key, wanted)
+        if current_count != wanted and any(
             len(stream) for stream in self.streams_to(peer) if stream.channel == channel
         ):
-            return lanes
+            return current_count
         self._lane_counts[key] = wanted
         return wanted
 
     def streams(self) -> Iterator[OutgoingStream[_T]]:
         """Yield the streams to all peers."""
-        yield from self._lanes.values()
-        yield from self._per_name
+        yield from self._shared_streams.values()
+        yield from self._per_name_streams
 
     def streams_to(self, peer: Atom) -> list[OutgoingStream[_T]]:
         """Return the streams to one peer."""
         return [stream for stream in self.streams() if stream.peer == peer]
 
-    def acknowledged(self, number: int, now: int) -> OutgoingStream[_T] | None:
+    def on_acknowledgment(self, number: int, now: int) -> OutgoingStream[_T] | None:
         """Apply an acknowledgment, and return the stream if this freed window capacity."""
-        stream = self._by_key.get(stream_key(number))
+        stream = self._outgoing_by_key.get(stream_key(number))
         if stream is None or not stream.acknowledge(number, now):
             return None
         return stream
 
-    def read(self, peer: Atom, number: int) -> None:
+    def on_read_receipt(self, peer: Atom, number: int) -> None:
         """Apply a read receipt, which covers message `number` and earlier ones in its stream."""
         for stream in self.streams_to(peer):
-            stream.read(number)
+            stream.apply_read_receipt(number)
 
-    def refused(self, number: int, now: int) -> tuple[list[OutgoingStream[_T]], int]:
+    def on_refusal(self, number: int, now: int) -> tuple[list[OutgoingStream[_T]], int]:
         """Handle a peer's refusal of a message.
 
         Returns:
@@ -138,66 +153,68 @@ class Delivery(Generic[_T]):
             the renumbered shared stream and the per-name stream. Messages are dropped if the
             limit on per-name streams has been reached.
         """
-        stream = self._by_key.get(stream_key(number))
+        stream = self._outgoing_by_key.get(stream_key(number))
         if stream is None or not stream.refuse(number, now) or stream.shared is not None:
             return [], 0
         name = self.name_of(stream.oldest)
-        per_name = self._per_name_stream(stream, name)
-        moved_count = stream.part(lambda payload: self.name_of(payload) == name, per_name, now)
+        per_name = self._assign_per_name_stream(stream, name)
+        moved_count = stream.move_matching(
+            lambda payload: self.name_of(payload) == name, per_name, now
+        )
         self._renumber(stream, cumulative=True)
         if per_name is None:
             return [stream], moved_count
         return [stream, per_name], 0
 
-    def _per_name_stream(
+    def _assign_per_name_stream(
         self, shared: OutgoingStream[_T], name: Hashable
     ) -> OutgoingStream[_T] | None:
         """Get, reuse or create the stream for a refused name. Return None at the limit."""
-        if name in shared.apart:
-            return shared.apart[name]
-        if shared.spare:
-            stream = shared.spare.pop()
-        elif len(shared.apart) < self._config.names_apart:
+        if name in shared.per_name_streams:
+            return shared.per_name_streams[name]
+        if shared.idle_streams:
+            stream = shared.idle_streams.pop()
+        elif len(shared.per_name_streams) < self._config.names_apart:
             stream = self._new_per_name_stream(shared)
         else:
             return None
         stream.name = name
         stream.refused = True  # only the first message is sent, until the peer accepts it
-        shared.apart[name] = stream
+        shared.per_name_streams[name] = stream
         return stream
 
     def _renumber(self, stream: OutgoingStream[_T], *, cumulative: bool) -> None:
         """Give a stream new message numbers, so that the peer treats it as a new one."""
-        base = self._new_base(apart=stream.shared is not None)
-        del self._by_key[stream_key(stream.base)]
+        base = self._new_base(per_name=stream.shared is not None)
+        del self._outgoing_by_key[stream_key(stream.base)]
         stream.renumber(base, cumulative=cumulative)
-        self._by_key[stream_key(base)] = stream
+        self._outgoing_by_key[stream_key(base)] = stream
 
     def _new_per_name_stream(self, shared: OutgoingStream[_T]) -> OutgoingStream[_T]:
-        base = self._new_base(apart=True)
+        base = self._new_base(per_name=True)
         stream: OutgoingStream[_T] = OutgoingStream(
             shared.peer, shared.channel, shared.lane, base, self._config, cumulative=True
         )
         stream.shared = shared
-        self._per_name.append(stream)
-        self._by_key[stream_key(base)] = stream
+        self._per_name_streams.append(stream)
+        self._outgoing_by_key[stream_key(base)] = stream
         return stream
 
-    def go_on(self, stream: OutgoingStream[_T], now: int) -> list[tuple[int, _T]]:
+    def advance_per_name_stream(self, stream: OutgoingStream[_T], now: int) -> list[tuple[int, _T]]:
         """Return the next batch of a per-name stream after an acknowledgment.
 
         Once the stream has drained, messages for the name use the shared stream again.
         """
         stream.refused = False
         if len(stream):
-            return stream.batch(now) if stream.unsent == len(stream) else []
+            return stream.next_batch(now) if stream.unsent == len(stream) else []
         assert stream.shared is not None
-        del stream.shared.apart[stream.name]
-        stream.shared.spare.append(stream)
+        del stream.shared.per_name_streams[stream.name]
+        stream.shared.idle_streams.append(stream)
         stream.name = None
         return []
 
-    def met(self, peer: Atom, incarnation: int | None) -> bool:
+    def update_incarnation(self, peer: Atom, incarnation: int | None) -> bool:
         """Record a peer's incarnation. Call this before sending anything to the peer.
 
         Returns:
@@ -212,12 +229,12 @@ class Delivery(Generic[_T]):
         streams = self.streams_to(peer)
         for stream in streams:
             if stream.shared is None:
-                stream.recover(self.name_of)
+                stream.requeue_unread(self.name_of)
         for stream in streams:
             self._renumber(stream, cumulative=incarnation is not None)
         return True
 
-    def run(self, peer: Atom) -> int | None:
+    def incarnation_of(self, peer: Atom) -> int | None:
         """Return a peer's incarnation, or None if it is an Erlang node or not known yet."""
         return self._incarnations.get(peer)
 
@@ -228,25 +245,27 @@ class Delivery(Generic[_T]):
         the same incarnation returns.
         """
         self._incarnations.pop(peer, None)
-        lost: dict[Atom, list[_T]] = {}
+        dropped: dict[Atom, list[_T]] = {}
         self._lane_counts = {
             key: count for key, count in self._lane_counts.items() if key[0] != peer
         }
         for stream in self.streams_to(peer):
             if stream.shared is None:
-                del self._lanes[stream.peer, stream.channel, stream.lane]
-            del self._by_key[stream_key(stream.base)]
+                del self._shared_streams[stream.peer, stream.channel, stream.lane]
+            del self._outgoing_by_key[stream_key(stream.base)]
             size = stream.bytes
             payloads = stream.drop()
             if payloads:
-                lost.setdefault(stream.channel, []).extend(payloads)
+                dropped.setdefault(stream.channel, []).extend(payloads)
                 key = (peer, stream.channel)
                 self.undelivered[key] = self.undelivered.get(key, 0) + len(payloads)
                 self.undelivered_bytes[key] = self.undelivered_bytes.get(key, 0) + size
-        self._per_name = [stream for stream in self._per_name if stream.peer != peer]
-        if peer in self._sources:
+        self._per_name_streams = [
+            stream for stream in self._per_name_streams if stream.peer != peer
+        ]
+        if peer in self._incoming_keys:
             self._departed[peer] = None
-        return lost
+        return dropped
 
     # --- receiving ---
 
@@ -289,16 +308,19 @@ class Delivery(Generic[_T]):
 
         Call this once per socket read, after all its messages have been handled.
         """
-        due = [stream for stream in self._pending_acks.values() if stream.last]
+        streams = [stream for stream in self._pending_acks.values() if stream.last_delivered]
         self._pending_acks.clear()
-        return [(stream.source, stream.channel, stream.acknowledgement) for stream in due]
+        return [(stream.source, stream.channel, stream.acknowledgement) for stream in streams]
 
     def _admit_stream(self, source: Atom, key: int) -> bool:
-        keys = self._sources.get(source)
+        keys = self._incoming_keys.get(source)
         if keys is None:
-            if len(self._sources) >= self._config.incoming_sources and not self._evict_departed():
+            if (
+                len(self._incoming_keys) >= self._config.incoming_sources
+                and not self._evict_departed()
+            ):
                 return False
-            keys = self._sources[source] = []
+            keys = self._incoming_keys[source] = []
         self._departed.pop(source, None)
         if len(keys) >= self._config.incoming_streams:
             evicted = self._stream_to_evict(keys, run_of(key))
@@ -315,7 +337,7 @@ class Delivery(Generic[_T]):
         when it forgets this node, which it doesn't announce, so the fallback is the oldest stream.
         """
         for key in keys:
-            if self._incoming[key].over or run_of(key) != incarnation:
+            if self._incoming[key].closed or run_of(key) != incarnation:
                 return key
         return keys[0]
 
@@ -325,22 +347,30 @@ class Delivery(Generic[_T]):
         if departed is None:
             return False
         del self._departed[departed]
-        for key in self._sources.pop(departed):
+        for key in self._incoming_keys.pop(departed):
             del self._incoming[key]
             self._pending_acks.pop(key, None)
         return True
 
-    def _new_base(self, *, apart: bool = False) -> int:
-        base = self._identity.stream(self._next_stream, apart=apart)
-        self._next_stream += 1
+    def _new_base(self, *, per_name: bool = False) -> int:
+        base = self._identity.stream(self._next_stream_id, apart=per_name)
+        self._next_stream_id += 1
         return base
 
     # --- backward compatibility ---
+
+    lanes = lane_count
+    acknowledged = on_acknowledgment
+    read = on_read_receipt
+    refused = on_refusal
+    go_on = advance_per_name_stream
+    met = update_incarnation
+    run = incarnation_of
 
     def acknowledged_run(self, number: int, count: int, now: int) -> OutgoingStream[_T] | None:
         """Apply individual acknowledgments for `count` consecutive message numbers.
 
         Unused; retained for backward compatibility.
         """
-        streams = [self.acknowledged(number + offset, now) for offset in range(count)]
+        streams = [self.on_acknowledgment(number + offset, now) for offset in range(count)]
         return next((stream for stream in streams if stream is not None), None)

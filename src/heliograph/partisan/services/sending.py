@@ -258,7 +258,7 @@ class Sender:
             key = 0  # over parallel connections, a burst would overflow the receiver's buffer
         if retained:
             lane = route.lane_of(key)
-            while not self._stream_for(route, lane, to).room:
+            while not self._stream_for(route, lane, to).free_slots:
                 route = await self._wait_for_lane(route, lane, to, deadline)
         else:
             link = _select_link(route, key)
@@ -318,7 +318,7 @@ class Sender:
     def _stream_for(self, route: Route, lane: int, to: Term) -> OutgoingStream[Retained]:
         """Return the stream that would retain a message."""
         shared = self._messaging.driver.routes.stream(route, lane)
-        return shared.apart.get(registered_name(to), shared)
+        return shared.per_name_streams.get(registered_name(to), shared)
 
     async def _wait_for_lane(self, route: Route, lane: int, to: Term, deadline: float) -> Route:
         """Wait until a full lane may have capacity, and return the current route."""
@@ -392,7 +392,10 @@ class Sender:
 
     def _with_context(self, route: Route, message: Term) -> Term:
         """Attach the current trace context, if tracing is enabled and the peer runs heliograph."""
-        if not self._traced or self._messaging.driver.core.delivery.run(route.peer) is None:
+        if (
+            not self._traced
+            or self._messaging.driver.core.delivery.incarnation_of(route.peer) is None
+        ):
             return message
         pairs = context_pairs()
         return (_PADDED, (_CONTEXT, pairs), message) if pairs else message

@@ -431,7 +431,9 @@ class ChurnMachine(RuleBasedStateMachine):
         for name in self.living():
             overlay = self.views(name)
             names = {peer.name for peer in overlay.acquaintances}
-            assert not names & {peer for peer in self.left if overlay._history.avoids(peer, 0)}
+            assert not names & {
+                peer for peer in self.left if overlay._history.should_ignore(peer, 0)
+            }
 
 
 TestChurn = pytest.mark.thorough(ChurnMachine.TestCase)

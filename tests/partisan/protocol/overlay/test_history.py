@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol.overlay.history import LEAVING, NEVER, Past
+from heliograph.partisan.protocol.overlay.history import LEAVING, NEVER, NodeHistory
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import Disconnection
@@ -14,50 +14,53 @@ A, B = Atom("a"), Atom("b")
 
 
 def test_disconnect_ids_start_at_one_for_each_node_and_epoch() -> None:
-    history = Past(HyParViewConfig())
+    history = NodeHistory(HyParViewConfig())
 
-    numbers = [history.part(name, epoch) for name, epoch in [(A, 1), (A, 1), (B, 1), (A, 2)]]
+    numbers = [
+        history.allocate_disconnect_id(name, epoch)
+        for name, epoch in [(A, 1), (A, 1), (B, 1), (A, 2)]
+    ]
 
     assert numbers == [(1, 1), (1, 2), (1, 1), (2, 1)]
-    assert history.knows(A, Disconnection(2, 1))
-    assert not history.knows(A, Disconnection(1, 2))
+    assert history.is_current_id(A, Disconnection(2, 1))
+    assert not history.is_current_id(A, Disconnection(1, 2))
 
 
 def test_lost_node_must_echo_the_next_disconnect_id() -> None:
-    history = Past(HyParViewConfig())
-    assert history.knows(A, NEVER)
+    history = NodeHistory(HyParViewConfig())
+    assert history.is_current_id(A, NEVER)
 
-    history.lose(A, 1, 0)
+    history.record_failure(A, 1, 0)
 
-    assert not history.knows(A, NEVER)
-    assert history.remind(A, 1) == history.remind(A, 1) == (1, 1)
-    assert history.part(A, 1) == (1, 2)
+    assert not history.is_current_id(A, NEVER)
+    assert history.repeat_disconnect_id(A, 1) == history.repeat_disconnect_id(A, 1) == (1, 1)
+    assert history.allocate_disconnect_id(A, 1) == (1, 2)
 
 
 def test_reminder_allocates_a_disconnect_id_if_none_is_pending() -> None:
-    assert Past(HyParViewConfig()).remind(A, 1) == (1, 1)
+    assert NodeHistory(HyParViewConfig()).repeat_disconnect_id(A, 1) == (1, 1)
 
 
 def test_leave_notice_is_always_new_and_is_not_recorded() -> None:
-    history = Past(HyParViewConfig())
+    history = NodeHistory(HyParViewConfig())
 
-    assert history.hear(A, Disconnection(1, LEAVING))
-    assert history.hear(A, Disconnection(1, LEAVING))
-    assert history.hear(A, Disconnection(1, 1))
-    assert not history.hear(A, Disconnection(1, 1))
-    assert history.heard(A) == (1, 1)
+    assert history.record_received_id(A, Disconnection(1, LEAVING))
+    assert history.record_received_id(A, Disconnection(1, LEAVING))
+    assert history.record_received_id(A, Disconnection(1, 1))
+    assert not history.record_received_id(A, Disconnection(1, 1))
+    assert history.last_received_id(A) == (1, 1)
 
 
 def test_departure_expires_after_a_timeout_or_with_a_later_epoch() -> None:
     config = HyParViewConfig()
-    history = Past(config)
-    history.depart(A, 3, 1, 0)
+    history = NodeHistory(config)
+    history.record_departure(A, 3, 1, 0)
 
-    assert history.avoids(A, config.deny_for)
-    assert history.avoids(A, 0, epoch=3)
-    assert not history.avoids(A, 0, epoch=4)
-    history.depart(A, 3, 1, 0)
-    assert not history.avoids(A, config.departed_for)
+    assert history.should_ignore(A, config.deny_for)
+    assert history.should_ignore(A, 0, epoch=3)
+    assert not history.should_ignore(A, 0, epoch=4)
+    history.record_departure(A, 3, 1, 0)
+    assert not history.should_ignore(A, config.departed_for)
 
 
 @pytest.mark.medium
@@ -65,18 +68,18 @@ def test_departure_expires_after_a_timeout_or_with_a_later_epoch() -> None:
 def test_disconnect_ids_increase_despite_eviction(
     steps: list[tuple[int, bool]],
 ) -> None:
-    history = Past(HyParViewConfig(disconnections=3, denied=2, departed=2))
+    history = NodeHistory(HyParViewConfig(disconnections=3, denied=2, departed=2))
     last: dict[int, Disconnection] = {}
     for node, lost in steps:
         name = Atom(f"n{node}")
         if lost:
-            history.lose(name, 1, 0)
-            history.depart(name, 1, 1, 0)
+            history.record_failure(name, 1, 0)
+            history.record_departure(name, 1, 1, 0)
         else:
-            number = history.part(name, 1)
+            number = history.allocate_disconnect_id(name, 1)
             assert number > last.get(node, NEVER)
             last[node] = number
-            history.hear(name, number)
+            history.record_received_id(name, number)
 
-    assert max(len(history._sent), len(history._expected_ids), len(history._received)) <= 3
+    assert max(len(history._sent_ids), len(history._expected_ids), len(history._received_ids)) <= 3
     assert max(len(history.denied), len(history.departed)) <= 2

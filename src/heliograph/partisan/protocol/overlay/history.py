@@ -6,6 +6,18 @@ echoes the last ID it received, so the receiver can recognize messages sent befo
 Heliograph also allocates an ID when it loses a node, although none is sent. Messages from before
 the loss are then rejected no matter how late they arrive. If the node turns out to be alive, it
 is sent the ID and can retry.
+
+| table           | holds, for each node                  | cleared when the node                 |
+| --------------- | ------------------------------------- | ------------------------------------- |
+| `_sent_ids`     | the last ID sent to it                |                                       |
+| `_expected_ids` | the lowest ID that it may echo        | joins                                 |
+| `_received_ids` | the ID that this node echoes to it    |                                       |
+| `denied`        | until when it counts as failed        | is seen alive, reconnects or joins    |
+| `departed`      | the epoch it left in, and an expiry   | reconnects, joins or has a new epoch  |
+
+Every table is bounded and evicts its oldest entry. Within an epoch, each new ID for a node is
+higher than those already sent to it, even after an eviction, because numbering then continues
+from the highest evicted ID.
 """
 
 from __future__ import annotations
@@ -23,7 +35,7 @@ NEVER: Final = Disconnection(1, 0)
 """The ID that Erlang Partisan echoes if there has been no disconnect."""
 LEAVING: Final = 1 << 40
 """The disconnect number that signals a leave. Erlang nodes just see a large number."""
-_NONE: Final = Disconnection(0, 0)
+_LOWEST_ID: Final = Disconnection(0, 0)
 
 _Value = TypeVar("_Value")
 
@@ -33,7 +45,7 @@ class _Departure(NamedTuple):
     until: int
 
 
-class Past:
+class NodeHistory:
     """A bounded record of disconnects, failures and departures.
 
     Args:
@@ -48,8 +60,8 @@ class Past:
         "_config",
         "_expected_ids",
         "_max_evicted_id",
-        "_received",
-        "_sent",
+        "_received_ids",
+        "_sent_ids",
         "denied",
         "departed",
     )
@@ -58,63 +70,65 @@ class Past:
         self.denied: dict[Atom, int] = {}
         self.departed: dict[Atom, _Departure] = {}
         self._config = config
-        self._sent: dict[Atom, Disconnection] = {}
+        self._sent_ids: dict[Atom, Disconnection] = {}
         self._expected_ids: dict[Atom, Disconnection] = {}
-        self._received: dict[Atom, Disconnection] = {}
-        self._max_evicted_id = _NONE  # the highest ID evicted from `_sent`
+        self._received_ids: dict[Atom, Disconnection] = {}
+        self._max_evicted_id = _LOWEST_ID  # the highest ID evicted from `_sent_ids`
 
     # --- outgoing disconnects ---
 
-    def part(self, name: Atom, epoch: int) -> Disconnection:
+    def allocate_disconnect_id(self, name: Atom, epoch: int) -> Disconnection:
         """Allocate the next disconnect ID for `name`, which it must echo when it reconnects."""
-        number = self._next_disconnect_id(name, epoch)
-        self._record_sent(name, number)
-        keep(self._expected_ids, name, number, self._config.disconnections)
-        return number
+        disconnect_id = self._next_disconnect_id(name, epoch)
+        self._record_sent(name, disconnect_id)
+        insert_bounded(self._expected_ids, name, disconnect_id, self._config.disconnections)
+        return disconnect_id
 
-    def remind(self, name: Atom, epoch: int) -> Disconnection:
+    def repeat_disconnect_id(self, name: Atom, epoch: int) -> Disconnection:
         """Return the ID that a node must echo, allocating one if there is none."""
-        number = self._expected_ids.get(name)
-        if number is None:
-            return self.part(name, epoch)
-        self._record_sent(name, number)
-        return number
+        disconnect_id = self._expected_ids.get(name)
+        if disconnect_id is None:
+            return self.allocate_disconnect_id(name, epoch)
+        self._record_sent(name, disconnect_id)
+        return disconnect_id
 
-    def knows(self, name: Atom, repeated: Disconnection) -> bool:
+    def is_current_id(self, name: Atom, echoed_id: Disconnection) -> bool:
         """Return whether an echoed ID shows that the node knows of its latest disconnect."""
-        return repeated >= self._expected_ids.get(name, NEVER)
+        return echoed_id >= self._expected_ids.get(name, NEVER)
 
     def _next_disconnect_id(self, name: Atom, epoch: int) -> Disconnection:
-        last = self._sent.get(name, self._max_evicted_id)
+        last = self._sent_ids.get(name, self._max_evicted_id)
         return Disconnection(epoch, last.number + 1 if last.epoch == epoch else 1)
 
-    def _record_sent(self, name: Atom, number: Disconnection) -> None:
+    def _record_sent(self, name: Atom, disconnect_id: Disconnection) -> None:
         limit = self._config.disconnections
-        if name not in self._sent and len(self._sent) >= limit:
-            self._max_evicted_id = max(self._max_evicted_id, self._sent.pop(next(iter(self._sent))))
-        keep(self._sent, name, number, limit)
+        if name not in self._sent_ids and len(self._sent_ids) >= limit:
+            oldest_id = self._sent_ids.pop(next(iter(self._sent_ids)))
+            self._max_evicted_id = max(self._max_evicted_id, oldest_id)
+        insert_bounded(self._sent_ids, name, disconnect_id, limit)
 
     # --- incoming disconnects ---
 
-    def hear(self, name: Atom, number: Disconnection) -> bool:
+    def record_received_id(self, name: Atom, disconnect_id: Disconnection) -> bool:
         """Record a disconnect ID received from a node, and return whether it is new."""
-        last = self.heard(name)
+        last = self.last_received_id(name)
         # Epochs come from the clock, so a later incarnation can have a lower one.
-        if number <= last and read_epoch(number.epoch) == read_epoch(last.epoch):
+        is_same_incarnation = read_epoch(disconnect_id.epoch) == read_epoch(last.epoch)
+        if is_same_incarnation and disconnect_id <= last:
             return False
-        if number.number < LEAVING:
-            keep(self._received, name, number, self._config.disconnections)
+        if disconnect_id.number < LEAVING:
+            insert_bounded(self._received_ids, name, disconnect_id, self._config.disconnections)
         return True
 
-    def heard(self, name: Atom) -> Disconnection:
+    def last_received_id(self, name: Atom) -> Disconnection:
         """Return the last disconnect ID received from a node."""
-        return self._received.get(name, NEVER)
+        return self._received_ids.get(name, NEVER)
 
     # --- failures and departures ---
 
-    def lose(self, name: Atom, epoch: int, now: int) -> None:
+    def record_failure(self, name: Atom, epoch: int, now: int) -> None:
         """Record that a node is unreachable, which invalidates its earlier messages."""
-        keep(
+        insert_bounded(
             self._expected_ids,
             name,
             self._next_disconnect_id(name, epoch),
@@ -124,34 +138,34 @@ class Past:
 
     def deny(self, name: Atom, now: int) -> None:
         """Ignore gossip about a node for `deny_for`."""
-        keep(self.denied, name, now + self._config.deny_for, self._config.denied)
+        insert_bounded(self.denied, name, now + self._config.deny_for, self._config.denied)
 
-    def depart(self, name: Atom, of: int, epoch: int, now: int) -> None:
-        """Record that a node left during its epoch `of`. `epoch` is this node's epoch."""
-        keep(
+    def record_departure(self, name: Atom, peer_epoch: int, epoch: int, now: int) -> None:
+        """Record that a node left during `peer_epoch`. `epoch` is this node's epoch."""
+        insert_bounded(
             self._expected_ids,
             name,
             self._next_disconnect_id(name, epoch),
             self._config.disconnections,
         )
         until = now + self._config.departed_for
-        keep(self.departed, name, _Departure(of, until), self._config.departed)
+        insert_bounded(self.departed, name, _Departure(peer_epoch, until), self._config.departed)
 
-    def met(self, name: Atom) -> None:
+    def record_alive(self, name: Atom) -> None:
         """Record that a node is alive."""
         self.denied.pop(name, None)
 
-    def returned(self, name: Atom) -> None:
+    def record_reconnect(self, name: Atom) -> None:
         """Clear the failure and departure records of a node that has reconnected."""
         self.denied.pop(name, None)
         self.departed.pop(name, None)
 
-    def joined(self, name: Atom) -> None:
+    def record_join(self, name: Atom) -> None:
         """Clear all restrictions on a node that has joined, including the ID it had to echo."""
-        self.returned(name)
+        self.record_reconnect(name)
         self._expected_ids.pop(name, None)
 
-    def avoids(self, name: Atom, now: int, epoch: int = 0) -> bool:
+    def should_ignore(self, name: Atom, now: int, epoch: int = 0) -> bool:
         """Return whether to ignore gossip about a node, optionally about a specific epoch of it."""
         until = self.denied.get(name)
         if until is not None:
@@ -166,10 +180,43 @@ class Past:
         del self.departed[name]
         return False
 
+    # --- former names, for backward compatibility ---
+
+    part = allocate_disconnect_id
+    remind = repeat_disconnect_id
+    heard = last_received_id
+    lose = record_failure
+    met = record_alive
+    returned = record_reconnect
+    joined = record_join
+    avoids = should_ignore
+
+    def knows(self, name: Atom, repeated: Disconnection) -> bool:
+        """Call `is_current_id`, which has replaced this method."""
+        return self.is_current_id(name, repeated)
+
+    def hear(self, name: Atom, number: Disconnection) -> bool:
+        """Call `record_received_id`, which has replaced this method."""
+        return self.record_received_id(name, number)
+
+    def depart(self, name: Atom, of: int, epoch: int, now: int) -> None:
+        """Call `record_departure`, which has replaced this method."""
+        self.record_departure(name, of, epoch, now)
+
+
+def insert_bounded(table: dict[Atom, _Value], name: Atom, value: _Value, limit: int) -> None:
+    """Insert an item as the newest, evicting the oldest one beyond `limit`."""
+    table.pop(name, None)
+    table[name] = value
+    if len(table) > limit:
+        del table[next(iter(table))]
+
+
+# --- former names, for backward compatibility ---
+
+Past = NodeHistory
+
 
 def keep(remembered: dict[Atom, _Value], name: Atom, kept: _Value, limit: int) -> None:
-    """Insert an item as the newest, evicting the oldest one beyond `limit`."""
-    remembered.pop(name, None)
-    remembered[name] = kept
-    if len(remembered) > limit:
-        del remembered[next(iter(remembered))]
+    """Call `insert_bounded`, which has replaced this function."""
+    insert_bounded(remembered, name, kept, limit)

@@ -102,9 +102,9 @@ class Islands:
 
     def _outside_nodes(self, views: Neighborhood) -> list[NodeSpec]:
         """Return known nodes that the survey didn't reach, preferring the passive view."""
-        for candidates in (views.passive.values(), views.far()):
+        for candidates in (views.passive.values(), views.fallback_nodes()):
             unreached = {spec.name: spec for spec in candidates if spec.name not in self._seen}
-            outside = [spec for spec in unreached.values() if views.may_ask(spec.name)]
+            outside = [spec for spec in unreached.values() if views.can_request(spec.name)]
             if outside:
                 return outside
         return []

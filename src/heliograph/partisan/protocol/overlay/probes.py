@@ -18,14 +18,26 @@ shuffles.
     neighbor request.
 *   A node that loses most of its neighbors within seconds announces itself to each passive peer
     in turn. This purges failed peers before they are gossiped further, and gives isolated nodes a
-    live contact.
+    live contact. This is called a *sweep*.
+
+| mechanism          | entry point            | waits for a response from |
+| ------------------ | ---------------------- | ------------------------- |
+| rejoin             | `rejoin_if_isolated`   |                           |
+| acquaintances      | `choose_acquaintances` | `_pending_acquaintances`  |
+| periodic requests  | `on_probe_timer`       |                           |
+| shuffle with seed  | `on_probe_timer`       | `_pending_seed`           |
+| sweep              | `on_neighbor_lost`     | `_sweep_peer`             |
+
+A sweep waits for one peer at a time, and advances when that peer replies or is unreachable, or
+when `resume_sweep` is called. Probes never change the active or passive view directly: they only
+send messages, and `HyParView` handles the responses.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from heliograph.partisan.protocol.overlay.history import keep
+from heliograph.partisan.protocol.overlay.history import insert_bounded
 from heliograph.partisan.protocol.overlay.interface import Send
 from heliograph.partisan.protocol.overlay.sampling import draw
 from heliograph.partisan.wire.messages import Join, Shuffle
@@ -59,7 +71,7 @@ class Probes:
         "_pending_seed",
         "_retry_acquaintances_at",
         "_sweep_peer",
-        "_to_announce",
+        "_sweep_queue",
         "_untried_acquaintances",
         "lost",
         "seeds",
@@ -70,7 +82,7 @@ class Probes:
         self.lost: dict[Atom, NodeSpec] = {}
         self._loss_count = 0  # neighbors lost since `_losses_since`
         self._losses_since: int | None = None
-        self._to_announce: list[NodeSpec] = []  # passive peers left in the current sweep
+        self._sweep_queue: list[NodeSpec] = []  # passive peers left in the current sweep
         self._sweep_peer: Atom | None = None  # the passive peer whose reply is pending
         self._pending_seed: Atom | None = None  # the seed whose shuffle reply is pending
         self._untried_acquaintances: list[NodeSpec] = []  # acquaintances left to try
@@ -81,10 +93,11 @@ class Probes:
         """Forget all nodes."""
         self.seeds.clear()
         self.lost.clear()
-        self._to_announce.clear()
+        self._sweep_queue.clear()
         self._untried_acquaintances.clear()
         self._pending_acquaintances.clear()
-        self._sweep_peer = self._pending_seed = None
+        self._sweep_peer = None
+        self._pending_seed = None
 
     def forget(self, name: Atom) -> None:
         """Stop probing a node."""
@@ -96,90 +109,94 @@ class Probes:
 
     # --- events ---
 
-    def heard(self, name: Atom) -> None:
+    def on_response(self, name: Atom) -> None:
         """Record that a node has responded."""
         self._pending_acquaintances.discard(name)
 
-    def neighbor_lost(self, views: Neighborhood, spec: NodeSpec, now: int) -> list[Effect]:
+    def on_neighbor_lost(self, views: Neighborhood, spec: NodeSpec, now: int) -> list[Effect]:
         """Record a failed neighbor, and sweep the passive view if this is a mass failure."""
         config = views.config
-        keep(self.lost, spec.name, spec, config.remembered)
+        insert_bounded(self.lost, spec.name, spec, config.remembered)
         if self._losses_since is None or now >= self._losses_since + config.deny_for:
             self._losses_since = now
             self._loss_count = 0
         self._loss_count += 1
         threshold = max(_MIN_MASS_FAILURE_LOSSES, (config.active + 1) // 2)
-        if not config.look_over or self._loss_count != threshold or self._to_announce:
+        if not config.look_over or self._loss_count != threshold or self._sweep_queue:
             return []
         views.statistics.looked_over += 1
         passive = list(views.passive.values())
-        self._to_announce = draw(views.random, passive, len(passive))
-        return self._announce_next(views)
+        self._sweep_queue = draw(views.random, passive, len(passive))
+        return self._advance_sweep(views)
 
-    def unreachable(self, views: Neighborhood, name: Atom) -> list[Effect]:
+    def on_unreachable(self, views: Neighborhood, name: Atom) -> list[Effect]:
         """Continue the sweep if the unreachable node is the one whose reply was pending."""
-        return self._announce_next(views) if name == self._sweep_peer else []
+        return self._advance_sweep(views) if name == self._sweep_peer else []
 
-    def answered(
+    def on_shuffle_reply(
         self, views: Neighborhood, sender: NodeSpec, exchange: tuple[NodeSpec, ...], now: int
     ) -> list[Effect]:
         """Inspect a shuffle reply before it is merged into the passive view."""
         name = sender.name
         if name == self._sweep_peer:
-            return self._announce_next(views)
+            return self._advance_sweep(views)
         if name != self._pending_seed:
             return []
         self._pending_seed = None
-        all_unknown = exchange and not any(map(views.knows, exchange))
+        all_unknown = exchange and not any(map(views.is_in_views, exchange))
         return [views.request(sender, now, high=True)] if all_unknown else []
 
-    def fired(self, views: Neighborhood, now: int) -> list[Effect]:
+    def on_probe_timer(self, views: Neighborhood, now: int) -> list[Effect]:
         """Run the periodic probes."""
-        effects = [*self.alone(views), *self._request_one(views, list(self.lost.values()), now)]
+        effects = [
+            *self.rejoin_if_isolated(views),
+            *self._request_one(views, list(self.lost.values()), now),
+        ]
         config = views.config
+        # Whatever the size of the active view, one in `restless` rounds sends a request.
         probe_anyway = config.restless and views.random.random() * config.restless < 1
         if probe_anyway or 2 * len(views.neighbors) < config.active:
             effects += self._request_one(views, list(views.passive.values()), now)
         return [*effects, *self._shuffle_with_seed(views)]
 
-    def alone(self, views: Neighborhood) -> list[Effect]:
+    def rejoin_if_isolated(self, views: Neighborhood) -> list[Effect]:
         """Rejoin through a random seed if the node is isolated."""
-        if views.neighbors or views.is_asking or not self.seeds:
+        if views.neighbors or views.has_pending_promotion or not self.seeds:
             return []
         views.statistics.probes += 1
         seed = draw(views.random, list(self.seeds.values()), 1)
         return [Send(tuple(seed), Join(views.spec, views.tag, views.epoch))]
 
-    def recalled(self, views: Neighborhood, count: int, now: int) -> list[NodeSpec]:
+    def choose_acquaintances(self, views: Neighborhood, count: int, now: int) -> list[NodeSpec]:
         """Return up to `count` acquaintances to try, each at most once per probe interval."""
-        if not views.is_at_a_loss:
+        if not views.is_passive_view_exhausted:
             return []
         if self._retry_acquaintances_at is None or now >= self._retry_acquaintances_at:
             self._retry_acquaintances_at = now + views.config.probe_interval
             if views.neighbors:
                 # Other nodes have responded, so the problem was not this node's connectivity.
-                views.lose_sight(self._pending_acquaintances)
+                views.forget_acquaintances(self._pending_acquaintances)
             self._pending_acquaintances.clear()
             distinct = list({node.name: node for node in views.acquaintances}.values())
             self._untried_acquaintances = draw(views.random, distinct, len(distinct))
         chosen: list[NodeSpec] = []
         while self._untried_acquaintances and len(chosen) < count:
             spec = self._untried_acquaintances.pop()
-            if views.may_recall(spec.name, now):
+            if views.can_request_acquaintance(spec.name, now):
                 chosen.append(spec)
         self._pending_acquaintances.update([node.name for node in chosen])
         views.statistics.recalled += len(chosen)
         return chosen
 
-    def resumed(self, views: Neighborhood) -> list[Effect]:
+    def resume_sweep(self, views: Neighborhood) -> list[Effect]:
         """Continue a sweep whose current peer has not replied in time."""
-        return self._announce_next(views) if self._sweep_peer is not None else []
+        return self._advance_sweep(views) if self._sweep_peer is not None else []
 
     # --- actions ---
 
     def _request_one(self, views: Neighborhood, nodes: list[NodeSpec], now: int) -> list[Effect]:
         """Send a high-priority neighbor request to a random one of `nodes`."""
-        candidates = [spec for spec in nodes if views.may_ask(spec.name)]
+        candidates = [spec for spec in nodes if views.can_request(spec.name)]
         if not candidates:
             return []
         views.statistics.probes += 1
@@ -190,7 +207,7 @@ class Probes:
         if not views.neighbors or len(views.passive) >= views.config.passive:
             return []
         candidates = [spec for name, spec in self.seeds.items() if name not in views.neighbors]
-        acquaintances = [spec for spec in views.acquaintances if not views.knows(spec)]
+        acquaintances = [spec for spec in views.acquaintances if not views.is_in_views(spec)]
         candidates += draw(views.random, acquaintances, 1)
         if not candidates:
             return []
@@ -199,15 +216,28 @@ class Probes:
         self._pending_seed = seed.name
         return [_announce(views, seed)]
 
-    def _announce_next(self, views: Neighborhood) -> list[Effect]:
+    def _advance_sweep(self, views: Neighborhood) -> list[Effect]:
+        """Announce this node to the next peer of the sweep that can be sent a request."""
         self._sweep_peer = None
-        while self._to_announce:
-            spec = self._to_announce.pop()
-            if views.may_ask(spec.name):
+        while self._sweep_queue:
+            spec = self._sweep_queue.pop()
+            if views.can_request(spec.name):
                 self._sweep_peer = spec.name
                 return [_announce(views, spec)]
         return []
 
+    # --- former names, for backward compatibility ---
+
+    heard = on_response
+    neighbor_lost = on_neighbor_lost
+    unreachable = on_unreachable
+    answered = on_shuffle_reply
+    fired = on_probe_timer
+    alone = rejoin_if_isolated
+    recalled = choose_acquaintances
+    resumed = resume_sweep
+
 
 def _announce(views: Neighborhood, spec: NodeSpec) -> Effect:
+    """Send a shuffle with a TTL of 0, which the receiver answers instead of forwarding."""
     return Send((spec,), Shuffle(views.exchange(), 0, views.spec))

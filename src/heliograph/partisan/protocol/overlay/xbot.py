@@ -85,7 +85,10 @@ class XBot:
     def fired(self, now: int) -> list[Effect]:
         """Try to replace distant neighbors with closer peers from the passive view."""
         views = self._views
-        effects: list[Effect] = [SetTimer("xbot", now + self.config.interval), *views.assure()]
+        effects: list[Effect] = [
+            SetTimer("xbot", now + self.config.interval),
+            *views.confirm_random_neighbor(),
+        ]
         if not views.is_full:
             return effects
         replaceable = self._replaceable_neighbors()
