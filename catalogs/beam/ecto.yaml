@@ -58,4 +58,4 @@ metrics:
     unit: s
     tags: [repo]
     buckets: [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10]
-    alert: {above: 0.1, quantile: 0.95, over: 5m, for: 10m, severity: warning, summary: "Queries wait for connections: enlarge the pool, or look for long transactions"}
+    alert: {above: 0.1, quantile: 0.95, over: 5m, for: 10m, severity: warning, summary: "Queries are waiting for connections; increase the pool size, or check for long transactions"}

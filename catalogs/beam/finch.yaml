@@ -2,9 +2,9 @@
 # The events of Finch 0.23, the HTTP client that Req uses, as its documentation lists them: https://finch.hexdocs.pm/Finch.Telemetry.html
 # A key `request__host` is the field `host` of the struct `request`; its headers and its body stay on the node.
 catalog: finch
-version: 1.0.1
+version: 1.0.2
 brief: HTTP requests that an application makes with Finch or Req.
-schema_url: https://heliograph.example/schemas/finch/1.0.1
+schema_url: https://heliograph.example/schemas/finch/1.0.2
 stability: development
 # Exception messages may quote the URL, including any token in it.
 exceptions: class
@@ -82,16 +82,17 @@ metrics:
     unit: s
     tags: [request_host, request_port]
     buckets: [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10]
-    alert: {above: 0.5, quantile: 0.95, over: 5m, for: 10m, severity: warning, summary: "Requests wait for connections: enlarge the pool"}
+    alert: {above: 0.5, quantile: 0.95, over: 5m, for: 10m, severity: warning, summary: "Requests are waiting for connections; increase the pool size"}
   finch.queue.exceptions:
     brief: "Requests that timed out waiting for a connection"
     instrument: counter
     event: finch.queue.exception
     unit: "{request}"
     tags: [request_host, request_port]
-    alert: {above: 0, over: 5m, severity: warning, summary: Requests get no connection of their pool}
+    alert: {above: 0, over: 5m, severity: warning, summary: Requests time out waiting for a pooled connection}
   finch.responses:
-    {brief: Responses by status, instrument: counter, event: finch.recv.stop, unit: "{response}", tags: [request_host, request_port, status]}
+    {brief: Responses by status; one that fails before its status arrives has none, instrument: counter, event: finch.recv.stop,
+     unit: "{response}", tags: [request_host, request_port, status]}
   finch.connections.reused:
     {brief: HTTP/1 connections that were reused, instrument: counter, event: finch.reused_connection, unit: "{connection}", tags: [host, port]}
   finch.connections.idle:

@@ -2,9 +2,9 @@
 # The events of Oban 2.23, as its documentation lists them: https://oban.hexdocs.pm/Oban.Telemetry.html
 # A key `job__queue` is the field `queue` of the struct `job`; its arguments stay on the node.
 catalog: oban
-version: 1.0.1
+version: 1.0.2
 brief: Oban jobs and queues.
-schema_url: https://heliograph.example/schemas/oban/1.0.1
+schema_url: https://heliograph.example/schemas/oban/1.0.2
 stability: development
 # Exception messages often quote the job's arguments.
 exceptions: class
@@ -39,6 +39,9 @@ spans:
     metadata: [instance, queue, worker, id, attempt, max_attempts, "args?"]
     stop: {measurements: [queue_time, memory, reductions], metadata: [state]}
     exception: {measurements: [queue_time, memory, reductions], metadata: [state]}
+    note: >-
+      If the job's process is killed, as on a timeout, the span fails with the exit reason and has no state. Handlers then also receive Oban's
+      own end event
   oban.plugin:
     brief: A plugin run
     metadata: [instance, plugin]
@@ -96,11 +99,11 @@ metrics:
     unit: s
     tags: [queue]
     buckets: [0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800, 3600]
-    alert: {above: 60, quantile: 0.95, over: 15m, for: 15m, severity: warning, summary: "Jobs wait too long: give the queue a higher limit, or more nodes"}
+    alert: {above: 60, quantile: 0.95, over: 15m, for: 15m, severity: warning, summary: "Jobs are starting late; raise the queue's limit or add nodes"}
   oban.job.failures:
     brief: Failed job attempts
     instrument: counter
     event: oban.job.exception
     unit: "{attempt}"
     tags: [queue, worker, error.type]
-    alert: {above: 10, over: 15m, severity: warning, summary: Jobs fail}
+    alert: {above: 10, over: 15m, severity: warning, summary: Jobs are failing}

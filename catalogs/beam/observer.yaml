@@ -1,9 +1,9 @@
 # yaml-language-server: $schema=../catalog.schema.json
 # Events that heliograph.beam emits about itself, on the observed node's dispatcher.
 catalog: beam
-version: 0.1.1
+version: 0.1.2
 brief: Health of the connection to an observed Erlang or Elixir node.
-schema_url: https://heliograph.example/schemas/beam/0.1.1
+schema_url: https://heliograph.example/schemas/beam/0.1.2
 stability: development
 
 fields:
@@ -19,6 +19,7 @@ events:
     brief: "The connection to a node was lost or could not be established; the exporter retries"
     metadata: [node, failure]
     severity: warn
+    note: Emitted once per outage, not for each failed retry
   beam.node.unseen:
     brief: "Events were missed while heliograph's handlers were detached, for example because the node's telemetry application restarted"
     measurements: [duration]
@@ -47,13 +48,14 @@ metrics:
     event: beam.node.lost
     unit: "{loss}"
     tags: [error.type]
-    alert: {above: 3, over: 15m, severity: warning, summary: A node cannot be observed; look at its log and its cookie}
+    # A node that stays unreachable counts only once, so a single loss has to fire the alert.
+    alert: {above: 0, over: 15m, severity: warning, summary: A node became unreachable; check that it is running and that its cookie matches}
   beam.events.lost:
     brief: "Events that the node dropped under load, or that a killed observer had not exported"
     instrument: sum
     event: [beam.events.dropped, beam.events.missed]
     measurement: events
-    alert: {above: 0, over: 15m, severity: warning, summary: "Events of a node are lost: observe fewer of them, give more credit, or see why the observer was killed"}
+    alert: {above: 0, over: 15m, severity: warning, summary: "A node's events are being lost; observe fewer events, or check whether the observer was killed"}
   beam.events.undecoded:
     brief: Events that could not be decoded
     instrument: sum

@@ -5,9 +5,9 @@
 #   all others: https://phoenix.hexdocs.pm/Phoenix.Logger.html
 # A key `conn__status` is the field `status` of the struct `conn`; the rest of the struct stays on the node.
 catalog: phoenix
-version: 1.0.1
+version: 1.0.2
 brief: Requests, sockets, channels and live views of a Phoenix application.
-schema_url: https://heliograph.example/schemas/phoenix/1.0.1
+schema_url: https://heliograph.example/schemas/phoenix/1.0.2
 stability: development
 # Exception messages often quote the parameters that caused them.
 exceptions: class
@@ -89,7 +89,7 @@ events:
     measurements: ["system_time?"]
     metadata: [started]
   phoenix.error_rendered:
-    brief: An error response was rendered
+    brief: An error response was rendered, including a 404 for an unknown route
     measurements: ["system_time?", took]
     metadata: [method, error_status, error_kind]
     severity: error
@@ -127,7 +127,7 @@ metrics:
     unit: s
     tags: [method, scheme, status]
     buckets: [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10]
-    alert: {above: 1, quantile: 0.99, over: 5m, for: 10m, severity: warning, summary: One request in a hundred takes longer than a second}
+    alert: {above: 1, quantile: 0.99, over: 5m, for: 10m, severity: warning, summary: The p99 request latency exceeds one second}
   phoenix.route.duration:
     brief: Time spent handling a route
     instrument: histogram
@@ -144,7 +144,7 @@ metrics:
     unit: "{error}"
     tags: [method, error_status]
   phoenix.route.exceptions:
-    brief: Exceptions raised while handling a route
+    brief: Exceptions raised while handling a route, including those that Phoenix renders as a 4xx response
     instrument: counter
     event: phoenix.router_dispatch.exception
     unit: "{exception}"

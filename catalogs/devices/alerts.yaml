@@ -1,5 +1,6 @@
 # Prometheus alert rules for meters, inverters and batteries from any manufacturer. Per-device limits belong under
 # `alarms` in the gateway file. For a 110 V or 120 V grid, adjust the voltage thresholds.
+# The rules select values by their standard names, and assume the standard units: V, Hz, °C and ratios up to 1.
 groups:
 - name: devices
   rules:
@@ -15,14 +16,14 @@ groups:
       description: '{{ $labels.gateway_device_name }} {{ $labels.gateway_device_mapping }} is {{ $value | humanize }} V'
   - alert: GridFrequencyOutOfRange
     expr: |
-      abs(gateway_device_value{gateway_device_mapping=~"(grid_)?frequency"} - 50) > 0.5
+      gateway_device_value{gateway_device_mapping=~"(grid_)?frequency"} > 0
+      and abs(gateway_device_value{gateway_device_mapping=~"(grid_)?frequency"} - 50) > 0.5
       and abs(gateway_device_value{gateway_device_mapping=~"(grid_)?frequency"} - 60) > 0.5
-      and gateway_device_value{gateway_device_mapping=~"(grid_)?frequency"} > 0
     for: 1m
     labels: {severity: critical}
     annotations:
       summary: Grid frequency deviates by more than 0.5 Hz
-      description: '{{ $labels.gateway_device_name }} is {{ $value | humanize }} Hz off 50 Hz'
+      description: '{{ $labels.gateway_device_name }} {{ $labels.gateway_device_mapping }} is {{ $value | humanize }} Hz'
   - alert: BatteryNearlyEmpty
     expr: gateway_device_value{gateway_device_mapping="battery_charge"} < 0.1
     for: 10m

@@ -155,6 +155,18 @@ async def test_vm_statistics_are_emitted_without_telemetry_poller(shop) -> None:
     assert terms.measurements["count"] > 0
 
 
+@pytest.mark.anyio
+async def test_vm_alerts_fire_below_the_nodes_default_limits(shop) -> None:
+    async with shop.connect() as node:
+        with capture("vm.*", telemetry=node.telemetry) as events:
+            async with node.events("vm"):
+                counts = await events.until("vm.system_counts", timeout=WAIT_TIMEOUT_S)
+    metrics = load_document(CATALOG_DIRECTORY / "vm.yaml").metrics
+
+    assert metrics["vm.processes"].alert.threshold < counts.measurements["process_limit"]
+    assert metrics["vm.atoms"].alert.threshold < counts.measurements["atom_limit"]
+
+
 def test_loaded_catalog_is_extended_with_the_observers_events() -> None:
     catalog = catalogs.read(load(SHOP_CATALOG))
 

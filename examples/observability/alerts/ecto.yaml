@@ -19,6 +19,6 @@ groups:
       severity: warning
       catalog: ecto
     annotations:
-      summary: 'Queries wait for connections: enlarge the pool, or look for long transactions'
+      summary: Queries are waiting for connections; increase the pool size, or check for long transactions
       description: 'Time queries spent waiting for a connection (p95): {{ $value | humanizeDuration }}, above 0.1 s'
       metric: ecto.queue_time

@@ -159,7 +159,7 @@ def test_alerts_fire_on_out_of_range_values(foreign_tool, tmp_path):
                     series("voltage_l2", "0x30"),
                     series("voltage_l3", "231x30"),
                     series("frequency", "60x30"),
-                    series("grid_frequency", "51x30"),
+                    series("grid_frequency", "61x30"),
                     series("battery_charge", "0.05x30"),
                     series("temperature", "81x30"),
                     # Set for less than a minute.
@@ -207,7 +207,7 @@ def test_alerts_fire_on_out_of_range_values(foreign_tool, tmp_path):
                         "grid_frequency",
                         "critical",
                         summary="Grid frequency deviates by more than 0.5 Hz",
-                        description="roof is 1 Hz off 50 Hz",
+                        description="roof grid_frequency is 61 Hz",
                     ),
                     alert(
                         "DeviceHot",

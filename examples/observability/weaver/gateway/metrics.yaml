@@ -86,7 +86,7 @@ metrics:
 - name: gateway.device.failures
   instrument: counter
   unit: '{failure}'
-  brief: Number of device failures
+  brief: Number of times that one of a device's poll groups started failing
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -135,7 +135,7 @@ metrics:
 - name: gateway.client.requests
   instrument: counter
   unit: '{request}'
-  brief: Number of requests from Modbus clients
+  brief: Number of requests from Modbus clients, except those for an unknown unit ID or denied by `allow`
   stability: development
   attributes:
   - ref: gateway.device.name

@@ -515,7 +515,7 @@ metrics:
 - name: partisan.message.drops
   instrument: counter
   unit: '{message}'
-  brief: Dropped messages
+  brief: Dropped messages, including those that a monotonic channel supersedes
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -616,7 +616,7 @@ metrics:
 - name: partisan.discovery.found.count
   instrument: gauge
   unit: '{address}'
-  brief: Addresses returned by a discovery source
+  brief: Addresses returned by the latest poll of a discovery source; 0 if it failed
   stability: development
   attributes:
   - ref: partisan.node.name
