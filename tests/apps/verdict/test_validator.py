@@ -435,6 +435,31 @@ def test_renamed_attribute_is_reported_with_its_new_name() -> None:
     assert finding.fix == "use `shop.order.id`"
 
 
+def test_similar_deprecated_attribute_does_not_hide_a_missing_required_one() -> None:
+    fields = "fields:\n  order_id: {type: string, brief: Order, deprecated: {renamed_to: order}}\n"
+    validator = Validator(
+        of_documents([load_text(SHOP_CATALOG.replace("fields:\n", fields), "shop.yaml")])
+    )
+
+    validator.add(span_batch("shop.checkout", {"shop.order_id": "A-1"}))
+
+    assert {(finding.rule, finding.detail) for finding in validator.findings.all()} == {
+        ("deprecated", "shop.order_id"),
+        ("required_attribute_not_present", "shop.order.id"),
+    }
+
+
+def test_series_with_equal_values_of_different_types_are_all_validated() -> None:
+    catalog = SHOP_CATALOG.replace("metadata: [order, customer]", "metadata: [order, gift]")
+    catalog = catalog.replace("fields:\n", "fields:\n  gift: {type: bool, brief: Gift}\n")
+    validator = Validator(of_documents([load_text(f"{catalog}    tags: [gift]\n", "shop.yaml")]))
+
+    validator.add(counter_batch("shop.orders", {"shop.gift": True}, {"shop.gift": 1}))
+
+    [finding] = validator.findings.all()
+    assert (finding.rule, finding.detail) == ("type_mismatch", "shop.gift")
+
+
 RENAMED_FIELD_CATALOG = """
 catalog: shop
 version: 1.0.0

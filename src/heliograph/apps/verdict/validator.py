@@ -377,7 +377,9 @@ class Validator:
             unknown = [
                 name
                 for name in attributes.keys() - known.keys()
-                if not _is_added_by_sdk(name) and expected.find_template(name) is None
+                if not _is_added_by_sdk(name)
+                and name not in self.expected.fixes
+                and expected.find_template(name) is None
             ]
             for name in sorted(expected.required - attributes.keys()):
                 if any(self._is_misspelling(unknown_name, name) for unknown_name in unknown):
@@ -562,7 +564,8 @@ def _highest_cardinality(points: Iterable[Point]) -> str:
 
 def _series(attributes: Mapping[str, Value]) -> int:
     try:
-        return hash(frozenset(attributes.items()))
+        # The types distinguish values that compare equal, such as True, 1 and 1.0.
+        return hash(frozenset((name, type(value), value) for name, value in attributes.items()))
     except TypeError:  # a list
         return hash(repr(sorted(attributes.items())))
 
