@@ -305,6 +305,7 @@ sys.exit(main(["collect", "--http", "127.0.0.1:0", "--duration", "0.01", *{optio
     ("options", "message"),
     [
         (["--http", "nowhere:x"], "invalid address 'nowhere:x': expected host:port"),
+        (["--http", "http://localhost:4318"], "not a URL"),
         (["--grpc", "::1"], "put an IPv6 address in brackets"),
         (["--http", "off", "--grpc", "off"], "both --http and --grpc are off"),
         (["--duration", "0"], "0 s is too short; use more than 0 s"),

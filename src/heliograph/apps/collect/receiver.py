@@ -47,6 +47,9 @@ class Address:
         Raises:
             ValueError: The address is invalid.
         """
+        if "://" in text:
+            msg = f"invalid address {text!r}: expected host:port, not a URL"
+            raise ValueError(msg)
         host, colon, digits = text.rpartition(":")
         if not text.isdigit() and (not colon or digits.endswith("]")):
             host, digits = text, str(port)
