@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,7 @@ import pytest
 import heliograph
 import heliograph.catalog
 from tests.support.cli import RunCli
+from tests.support.processes import run_process
 
 
 def test_event_is_shown_with_fields_metrics_and_examples(run_cli: RunCli) -> None:
@@ -123,6 +125,7 @@ events:
 spans:
   all.work: {brief: Work, metadata: [old], stop: {measurements: [an_int]}}
   all.rest: {brief: Rest}
+  all.late: {brief: Late, start: {metadata: ["extra?"]}, stop: {metadata: [extra]}}
 metrics:
   all.worked:
     brief: Work
@@ -152,7 +155,7 @@ def test_field_properties_are_shown(run_cli: RunCli, workdir: Path) -> None:
         assert words in text
 
 
-@pytest.mark.parametrize("name", ["all.happened", "all.quiet", "all.work", "all.rest"])
+@pytest.mark.parametrize("name", ["all.happened", "all.quiet", "all.work", "all.rest", "all.late"])
 def test_examples_run_and_conform_to_the_catalog(
     run_cli_json: Callable[..., Any], workdir: Path, capsys: pytest.CaptureFixture[str], name: str
 ) -> None:
@@ -167,6 +170,17 @@ def test_examples_run_and_conform_to_the_catalog(
         heliograph.detach("mine")
 
     assert capsys.readouterr().out.startswith(name)
+
+
+@pytest.mark.thorough
+def test_span_handler_example_only_needs_heliograph_to_be_imported(
+    run_cli_json: Callable[..., Any],
+) -> None:
+    examples = run_cli_json("catalog", "show", "shop.payment", "shop.yaml")["examples"]
+
+    result = run_process(sys.executable, "-c", f"import heliograph\n{examples['attach']}")
+
+    assert result.returncode == 0, result.stderr
 
 
 def test_headings_are_bold_in_a_terminal(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> None:

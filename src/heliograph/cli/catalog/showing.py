@@ -266,7 +266,7 @@ def _emit_example(selection: _Selection) -> list[str]:
     metadata = f", {_values(start_fields)}" if start_fields else ""
     lines = [f'with heliograph.span("{span.name}"{metadata}) as span:']
     implied = {"duration", "monotonic_time"}
-    start_keys = standard | {use.key for use in start_fields}
+    start_keys = standard | {use.key for use in start_fields if use.required}
     lines += [
         f'    span.measurements["{use.key}"] = {_value(use)}'
         for use in span.stop.measurements
@@ -284,6 +284,7 @@ def _attach_example(catalog: Catalog, selection: _Selection) -> list[str]:
     from heliograph.catalog.find import installed, is_path
     from heliograph.catalog.outputs.python_layout import literal
 
+    imports = []
     attach = f'heliograph.attach("mine", "{selection.name}", handle)'
     if selection.whole_span:
         [document] = [
@@ -293,9 +294,11 @@ def _attach_example(catalog: Catalog, selection: _Selection) -> list[str]:
         ]
         has_name = document.name in installed() or not is_path(document.file)
         name = document.name if has_name else document.file
+        imports = ["import heliograph.catalog", ""]
         load = f"load({literal(name)})"
         attach = f'heliograph.catalog.{load}.attach("mine", "{selection.name}.*", handle)'
     return [
+        *imports,
         "def handle(event, measurements, metadata, config):",
         "    print(event, measurements, metadata)",
         "",
