@@ -23,6 +23,12 @@ def wait_for_count(page, selector, count):
     page.wait(f"document.querySelectorAll({selector!r}).length === {count}")
 
 
+def write_request_per_service(received):
+    for service in ("shop", "billing"):
+        request = build_span("a", name="GET /orders", kind="server", sender=f"{service}:1")
+        received.history.write([(service, request)], [], build_worker(f"{service}:1"))
+
+
 def test_log_filter_matches_the_message_of_a_record_without_a_name(chromium, received):
     logs = [build_log(body="Payment declined"), build_log(body="Health check passed")]
     received.history.write([], logs, build_worker())
@@ -52,9 +58,7 @@ def test_expanded_metric_counts_and_filters_all_of_its_series(chromium, received
 
 
 def test_changing_a_request_filter_repeats_the_search(chromium, received):
-    for service in ("shop", "billing"):
-        request = build_span("a", name="GET /orders", kind="server", sender=f"{service}:1")
-        received.history.write([(service, request)], [], build_worker(f"{service}:1"))
+    write_request_per_service(received)
     with chromium.page(received.url) as page:
         page.wait("document.querySelector('#filters select')")
         page.write("#search-text", "orders")
@@ -85,3 +89,34 @@ def test_duration_below_a_microsecond_is_rounded(chromium, received):
     script = """import("./format.js").then(({ measured }) => measured(1.2345678e-7, "s"))"""
     with chromium.page(received.url) as page:
         assert page.do(script) == "123 ns"
+
+
+def test_going_back_to_an_unfiltered_url_lists_all_requests(chromium, received):
+    write_request_per_service(received)
+    with chromium.page(received.url) as page:
+        page.wait("document.querySelector('#filters select')")
+        page.click("nav a[href='#events']")
+        page.do("document.querySelector('#filters select').focus()")
+        page.choose("#filters select", "shop")
+        wait_for_count(page, "#trace-list button", 1)
+
+        page.do("history.back()")
+
+        wait_for_count(page, "#trace-list button", 2)
+        page.wait("document.querySelector('#filters select').value === ''")
+
+
+def test_clearing_a_search_in_progress_is_not_reported_as_a_failure(chromium, received):
+    script = """(async () => {
+        const input = document.querySelector("#search-text");
+        for (const text of ["orders", ""]) {
+            input.value = text;
+            document.querySelector("#search").requestSubmit();
+        }
+        await fetch("latest");
+        return document.querySelector("#search-status").textContent;
+    })()"""
+    write_request_per_service(received)
+    with chromium.page(received.url) as page:
+        page.wait("document.querySelector('#filters select')")
+        assert page.do(script) == ""

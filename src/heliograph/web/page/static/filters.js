@@ -9,14 +9,25 @@ const PREFIX = "only.";
 /** `ask(path)` fetches JSON. `onChange()` is called when a filter changes. */
 export function filtersPanel(ask, onChange) {
   const currentParams = () => new URLSearchParams(location.search);
+  let appliedQuery = location.search;
 
   function choose(name, value) {
     const params = currentParams();
     if (value) params.set(PREFIX + name, value);
     else params.delete(PREFIX + name);
     history.replaceState(null, "", `?${params}${location.hash}`);
+    appliedQuery = location.search;
     onChange();
   }
+
+  // Back and Forward may lead to a URL with other filters, without reloading the page.
+  addEventListener("popstate", () => {
+    if (location.search === appliedQuery) return;
+    appliedQuery = location.search;
+    at("filters").querySelectorAll("select").forEach((select) => select.blur()); // `show` doesn't update a focused dropdown
+    draw(true);
+    onChange();
+  });
 
   const selects = new ElementCache((name) => {
     const select = h("select", { onchange: () => choose(name, select.value) });
@@ -47,5 +58,6 @@ export function filtersPanel(ask, onChange) {
     at("filters").hidden = !labels.length;
   }
 
-  return { draw: throttle(() => ask("choices").then(show)) };
+  const draw = throttle(() => ask("choices").then(show));
+  return { draw };
 }

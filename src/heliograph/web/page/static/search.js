@@ -27,6 +27,7 @@ export function searchPanel(ask, onChange) {
   async function search() {
     clearTimeout(timer);
     activeSearch?.abort();
+    activeSearch = null;
     const query = input.value.trim();
     if (!query) return show(null, "");
     const controller = (activeSearch = new AbortController());
