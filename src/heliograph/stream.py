@@ -24,6 +24,7 @@ from __future__ import annotations
 import os
 import weakref
 from collections import deque
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
@@ -36,15 +37,15 @@ from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import record
 from heliograph._core.validation import check_name
 from heliograph._util.async_waiting import pause, signal
-from heliograph.events import POLLER_FAILURE, STREAM_OVERFLOW
-from heliograph.telemetry import HandlerNotFoundError, default
+from heliograph.events import (
+    POLLER_FAILURE,
+    STREAM_OVERFLOW,
+    StreamOverflowMeasurements,
+    StreamOverflowMetadata,
+)
+from heliograph.telemetry import Event, HandlerNotFoundError, Telemetry, default
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from heliograph.events import StreamOverflowMeasurements, StreamOverflowMetadata
-    from heliograph.telemetry import Event, Telemetry
-
     # Filters an event's measurements and metadata before the reader sees them.
     _Guard: TypeAlias = Callable[
         [str, dict[str, Any], dict[str, Any]], tuple[dict[str, Any], dict[str, Any]]

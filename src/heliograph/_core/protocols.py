@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Literal, Protocol, TypeAlias
 
-from heliograph._core.spans import ActiveSpan  # noqa: TC001 - needed by `get_type_hints`
+from heliograph._core.spans import ActiveSpan
 
 # The mappings are typed as Any so that a handler can annotate them with the TypedDicts that are
 # generated for its event.

@@ -8,10 +8,8 @@ application's, and by the time it is called there is no other way to tell them a
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Final
 
 launcher_providers: Final[list[object]] = []
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import base64
 import json
 import time
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -18,12 +19,10 @@ from heliograph.otel.delivery.protobuf import REQUESTS
 from heliograph.otel.settings.configuration import Options, resolve_settings
 from heliograph.otel.settings.variable_parsing import unset_variable
 from heliograph.store import DiskBuffer
+from heliograph.store.settings import Signal
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
     from heliograph.otel import Bridge, FlushResult, Health
-    from heliograph.store.settings import Signal
 
 _PROGRESS_INTERVAL_S: Final = 2.0
 # How long to wait for a throttling collector to make progress, in addition to its Retry-After.

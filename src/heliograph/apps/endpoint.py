@@ -3,12 +3,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from heliograph.apps.asgi_server import HttpServer
-
-if TYPE_CHECKING:
-    from heliograph.apps.asgi_server import Application
+from heliograph.apps.asgi_server import Application, HttpServer
 
 
 class Endpoint:

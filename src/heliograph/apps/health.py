@@ -9,16 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
-from heliograph.apps.asgi_server import respond
+from heliograph.apps.asgi_server import Receive, Scope, Send, respond
 from heliograph.apps.endpoint import Endpoint
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from heliograph.apps.asgi_server import Receive, Scope, Send
 
 _PROMETHEUS_CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 

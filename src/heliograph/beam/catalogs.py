@@ -19,11 +19,11 @@ from heliograph.catalog import Catalog
 from heliograph.catalog import load as load_any
 from heliograph.catalog.errors import PatternError, UnknownCatalogError
 from heliograph.catalog.find import builtin_folder, installed, is_path
+from heliograph.catalog.model import Document, EventSpec
 from heliograph.catalog.patterns import compile_pattern
 
 if TYPE_CHECKING:
     from heliograph.beam.connection_interface import BeamConnection
-    from heliograph.catalog.model import Document, EventSpec
 
 __all__ = ["APPLICATIONS", "Catalogs", "load", "read", "running", "select"]
 

@@ -9,16 +9,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 
-from heliograph.beam.errors import RemoteCallError, UnreachableError
-from heliograph.beam.node import open_node
-from heliograph.erlang import Atom
+from heliograph import Telemetry
+from heliograph.beam.errors import BeamError, RemoteCallError, UnreachableError
+from heliograph.beam.node import Node, open_node
+from heliograph.erlang import Atom, Term
 
 if TYPE_CHECKING:
-    from heliograph import Telemetry
     from heliograph.beam.connection_interface import RelayCallback
-    from heliograph.beam.errors import BeamError
-    from heliograph.beam.node import Node
-    from heliograph.erlang import Term
 
 __all__ = ["through"]
 

@@ -8,18 +8,15 @@ import ssl
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
+from heliograph import Telemetry
 from heliograph.beam.distribution.cookies import Cookie, find_cookie
 from heliograph.beam.distribution.distribution_connection import open_link
 from heliograph.beam.errors import RefusedError, UnreachableError
-from heliograph.beam.node import open_node
-
-if TYPE_CHECKING:
-    from heliograph import Telemetry
-    from heliograph.beam.node import Node
+from heliograph.beam.node import Node, open_node
 
 __all__ = ["connect"]
 

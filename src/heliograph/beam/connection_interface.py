@@ -4,12 +4,9 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import Protocol, TypeAlias
 
-from heliograph.erlang import Term
-
-if TYPE_CHECKING:
-    from heliograph.erlang import Atom
+from heliograph.erlang import Atom, Term
 
 __all__ = ["BeamConnection", "RelayCallback"]
 

@@ -8,13 +8,10 @@ An Elixir module name is a single atom that contains dots, so the Elixir event
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from unicodedata import normalize
 
-from heliograph.erlang import Atom
-
-if TYPE_CHECKING:
-    from heliograph.erlang import Term
+from heliograph.erlang import Atom, Term
 
 __all__ = ["atoms_of", "dotted_name", "for_catalog"]
 

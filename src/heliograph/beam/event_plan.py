@@ -7,13 +7,15 @@ rest of `conn` never leaves the node.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from heliograph.beam.event_names import atoms_of
 from heliograph.beam.values import (
     ABSENT,
     NOTHING,
+    Convert,
     converter,
     nanoseconds,
     not_nullable,
@@ -21,17 +23,10 @@ from heliograph.beam.values import (
     packed,
     samples,
 )
-from heliograph.catalog.model import SpanSpec
-from heliograph.erlang import Atom
+from heliograph.catalog import Catalog
+from heliograph.catalog.model import EventSpec, SpanSpec, Use
+from heliograph.erlang import Atom, Term
 from heliograph.spans import SPAN_CONTEXT
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from heliograph.beam.values import Convert
-    from heliograph.catalog import Catalog
-    from heliograph.catalog.model import EventSpec, Use
-    from heliograph.erlang import Term
 
 __all__ = ["HEADERS", "Field", "Plan", "Route", "TapInstruction"]
 

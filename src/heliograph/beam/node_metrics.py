@@ -15,14 +15,13 @@ from typing import TYPE_CHECKING, Any, Final
 import anyio
 
 from heliograph.beam.errors import RemoteCallError, UnreachableError
-from heliograph.erlang import Atom, encode
+from heliograph.erlang import Atom, Term, encode
 from heliograph.spans import now
 
 if TYPE_CHECKING:
     from heliograph.beam.connection_interface import BeamConnection
     from heliograph.beam.export_progress import Progress
     from heliograph.beam.metric_groups import Group, Groups
-    from heliograph.erlang import Term
 
 # If the node is killed, everything it has aggregated since the last poll is lost.
 _MIN_POLL_INTERVAL_S: Final = 2.0

@@ -9,25 +9,19 @@ the same parents as on the node.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from contextvars import Context
 from itertools import count
 from time import monotonic
 from traceback import StackSummary
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from heliograph.beam.event_plan import HEADERS
+from heliograph import Telemetry
+from heliograph.beam.event_plan import HEADERS, Field, Plan, Route
 from heliograph.beam.values import unknown_exception
-from heliograph.erlang import Atom, decode
+from heliograph.erlang import Atom, Term, decode
 from heliograph.erlang.errors import DecodeError
 from heliograph.spans import SPAN_CONTEXT
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from heliograph import Telemetry
-    from heliograph.beam.event_plan import Field, Plan, Route
-    from heliograph.erlang import Term
 
 __all__ = ["EventReceiver", "Process"]
 

@@ -7,6 +7,7 @@ returns the credit for each batch once it has handled the batch.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
 from time import time_ns
@@ -14,21 +15,23 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import anyio
 
-from heliograph.beam.errors import ObservedError, ObserveError, RemoteCallError, UnreachableError
+from heliograph import Telemetry
+from heliograph.beam.errors import (
+    BeamError,
+    ObservedError,
+    ObserveError,
+    RemoteCallError,
+    UnreachableError,
+)
 from heliograph.beam.values import ABSENT
-from heliograph.erlang import Atom, Pid
+from heliograph.erlang import Atom, Pid, Term
 from heliograph.erlang.text import format_term
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph import Telemetry
     from heliograph.beam.connection_interface import BeamConnection
-    from heliograph.beam.errors import BeamError
     from heliograph.beam.event_plan import Plan
     from heliograph.beam.export_progress import Progress
     from heliograph.beam.received_events import EventReceiver
-    from heliograph.erlang import Term
 
 __all__ = ["ExporterRole", "Relay", "describe_start_failure"]
 

@@ -7,18 +7,17 @@ therefore never forwarded, so that each node reports these statistics exactly on
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 
+from heliograph import Telemetry
 from heliograph.beam.errors import RemoteCallError
 from heliograph.erlang import Atom
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from heliograph import Telemetry
     from heliograph.beam.connection_interface import BeamConnection
 
 __all__ = ["POLLED", "poll"]

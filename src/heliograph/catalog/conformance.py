@@ -9,23 +9,19 @@ be sensitive. Only `Catalog.check` and the mode `raise` quote a public field's d
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from itertools import count
 from numbers import Integral, Real
 from traceback import StackSummary
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, get_args
+from typing import Any, Final, Literal, TypeAlias, get_args
 
+from heliograph import telemetry as core
 from heliograph._util.files.problems import did_you_mean, listing, nearest, shorten
 from heliograph.catalog.errors import ConformanceError, Violation
+from heliograph.catalog.model import EventSpec, FieldSpec, Use
 from heliograph.telemetry import Error, Ok
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from heliograph import telemetry as core
-    from heliograph.catalog.model import EventSpec, FieldSpec, Use
 
 Mode: TypeAlias = Literal["raise", "report", "sample"]
 """How `enforce` handles violations."""

@@ -15,6 +15,8 @@ A handler config file lists functions and the events to attach them to:
 from __future__ import annotations
 
 import importlib
+import os
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,21 +35,23 @@ from heliograph._util.files.problems import (
     FileProblem,
     FileProblems,
     StopReadingError,
+    Where,
     did_you_mean,
     shorten,
 )
-from heliograph._util.files.scalar_shapes import Anything, Choice, Text, ValidatedValue
+from heliograph._util.files.scalar_shapes import (
+    Anything,
+    Choice,
+    Text,
+    ValidatedMapping,
+    ValidatedValue,
+)
 from heliograph._util.files.shapes import Either, Key, ListOf, Record, check_file
 from heliograph.catalog.catalog import Catalog
 from heliograph.catalog.errors import CatalogError, ConfigError, PatternError
 from heliograph.catalog.find import is_path, load, with_namespaces
 
 if TYPE_CHECKING:
-    import os
-    from collections.abc import Mapping
-
-    from heliograph._util.files.problems import Where
-    from heliograph._util.files.scalar_shapes import ValidatedMapping
     from heliograph.typing import Handler, OnFailure
 
 _DOTTED: Final = r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*"

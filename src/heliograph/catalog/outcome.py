@@ -12,16 +12,12 @@ applies is the failure:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from heliograph import Ok
 from heliograph.catalog.exported import error_type
-from heliograph.catalog.model import RESPONSE_STATUS
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.catalog.model import EventSpec
+from heliograph.catalog.model import RESPONSE_STATUS, EventSpec
 
 ErrorFields: TypeAlias = tuple[tuple[str, bool], ...]
 """The metadata keys that may hold a failure, each with whether its value is sensitive."""

@@ -9,12 +9,9 @@ modboss operation, and `partisan.membership.**` matches every name with that pre
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Collection
 
 from heliograph._util.files.problems import did_you_mean, listing
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
 
 
 def is_glob(pattern: str) -> bool:

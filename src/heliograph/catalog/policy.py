@@ -3,20 +3,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from operator import is_
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from heliograph._core.policy import declare_policy, record
+from heliograph._core.policy import Policy, declare_policy, record
 from heliograph.catalog.exported import attribute_type, unexported_keys
-from heliograph.catalog.model import STANDARD_METADATA
+from heliograph.catalog.model import (
+    STANDARD_METADATA,
+    Document,
+    EventSpec,
+    FieldSpec,
+    SpanSpec,
+    Use,
+)
 from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from heliograph._core.policy import Policy
-    from heliograph.catalog.model import Document, EventSpec, FieldSpec, SpanSpec, Use
 
 
 class _LastRegistration:

@@ -6,15 +6,12 @@ The snapshots still contain the values, for use within the process.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from heliograph.catalog.exported import class_only, unexported_keys
+from heliograph.catalog.model import EventSpec
 from heliograph.plain import pairs
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from heliograph.catalog.model import EventSpec
 
 
 class RedactedReprDict(dict[str, Any]):

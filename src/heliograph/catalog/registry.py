@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+from collections.abc import Container, Iterator
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -19,16 +20,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from heliograph._core.declared_catalogs import imported_catalogs
 from heliograph.catalog import project_settings
 from heliograph.catalog.errors import UnknownCatalogError
-from heliograph.catalog.installed_catalogs import installed, is_path, not_installed_error
-from heliograph.catalog.standalone_catalogs import find_embedded
+from heliograph.catalog.installed_catalogs import Installed, installed, is_path, not_installed_error
+from heliograph.catalog.project_settings import Project
+from heliograph.catalog.standalone_catalogs import Embedded, find_embedded
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterator
     from zipfile import Path as ZipPath
-
-    from heliograph.catalog.installed_catalogs import Installed
-    from heliograph.catalog.project_settings import Project
-    from heliograph.catalog.standalone_catalogs import Embedded
 
     Source: TypeAlias = Path | ZipPath | Embedded
 

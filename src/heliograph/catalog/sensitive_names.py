@@ -3,17 +3,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 from heliograph._core.declared_catalogs import bridges
-from heliograph._core.policy import record
+from heliograph._core.policy import Policy, record
 from heliograph.catalog.exported import sensitive_keys
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from heliograph._core.policy import Policy
     from heliograph.catalog.redaction import Catalog
 
 

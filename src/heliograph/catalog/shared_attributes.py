@@ -8,18 +8,16 @@ type. If any of them is sensitive, the attribute is redacted for all of them.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from heliograph.catalog.exported import attribute_type
+from heliograph.catalog.model import Document, EventSpec, FieldSpec, MetricSpec, SpanSpec
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-    from collections.abc import Set as AbstractSet
-
-    from heliograph.catalog.model import Document, EventSpec, FieldSpec, MetricSpec, SpanSpec
-
     _Entry = TypeVar("_Entry")
 
 _log: Final = logging.getLogger("heliograph.catalog")

@@ -4,15 +4,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterator, Mapping
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from heliograph.catalog.model import STANDARD_METADATA
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
-    from heliograph.catalog.model import FieldSpec, SpanSpec
+from heliograph.catalog.model import STANDARD_METADATA, FieldSpec, SpanSpec
 
 _PLACEHOLDER: Final = re.compile(r"\{(\w+)\}")
 _TYPES: Final = frozenset({"string", "int", "bool"})

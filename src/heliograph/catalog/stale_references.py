@@ -9,15 +9,12 @@ generate files from it, reject them instead.
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable
 from functools import cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.catalog.errors import CatalogError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from heliograph.catalog.model import Document
+from heliograph.catalog.model import Document
 
 _log: Final = logging.getLogger("heliograph.catalog")
 

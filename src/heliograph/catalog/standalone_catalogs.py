@@ -7,16 +7,14 @@ found among the imported modules, or read from the source of a package without i
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from heliograph._core.declared_catalogs import CATALOG_VARIABLE, imported_catalogs, is_catalog
 from heliograph.catalog.installed_catalogs import package_directories
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 Embedded: TypeAlias = dict[str, Any]
 """The catalog data of a standalone module."""

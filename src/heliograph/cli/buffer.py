@@ -6,6 +6,7 @@ from __future__ import annotations
 import csv
 import sys
 import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -14,12 +15,9 @@ import click
 from click.core import ParameterSource
 
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.output import json_option, plural
+from heliograph.cli.output import Output, json_option, plural
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-
-    from heliograph.cli.output import Output
     from heliograph.store.inspection import Contents
     from heliograph.store.settings import Signal
 

@@ -8,6 +8,7 @@ import queue
 import threading
 import time
 from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from importlib.util import find_spec
@@ -18,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import click
 
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.output import JSON_VERSION, json_option, plural
+from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
 from heliograph.cli.process_signals import stop_on_signals
 from heliograph.cli.seconds import Seconds
 from heliograph.cli.verdict import (
@@ -30,13 +31,10 @@ from heliograph.cli.verdict import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
     from heliograph.apps.collect import Address, Batch, Receiver
     from heliograph.apps.collect.printed_views import View
     from heliograph.apps.collect.terminal_text import Line
     from heliograph.apps.verdict.command import Command
-    from heliograph.cli.output import Output
 
 
 BatchQueue: TypeAlias = "queue.SimpleQueue[Batch | None]"

@@ -3,18 +3,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import click
 from click.shell_completion import CompletionItem, get_completion_class
 
-from heliograph.cli.output import json_option
+from heliograph.cli.output import Output, json_option
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from heliograph.catalog.catalog import Catalog
-    from heliograph.cli.output import Output
 
 _EPILOG = """\b
 Examples:

@@ -4,19 +4,17 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 import click
 
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.output import json_option, plural
+from heliograph.cli.output import Output, json_option, plural
 from heliograph.cli.seconds import Seconds
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from heliograph.apps.doctor import Finding
-    from heliograph.cli.output import Output
 
 _MARKS: Final = {"ok": "ok", "absent": "-", "failed": "FAILED"}
 _UNCHECKED_MARK: Final = "?"

@@ -25,12 +25,11 @@ from heliograph.cli.logs import log_to
 from heliograph.cli.modbus.scanning import parse_units
 from heliograph.cli.modbus.target import check_unit, search_timeout, transport_of
 from heliograph.cli.new_files import NewFile
-from heliograph.cli.output import JSON_VERSION, json_option, plural
+from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
 from heliograph.cli.process_signals import HANG_UP, SIGNALS
 
 if TYPE_CHECKING:
     from heliograph.apps.gateway import Gateway, GatewayConfig
-    from heliograph.cli.output import Output
 
 # The events that matter most to an operator. The others are only exported as telemetry.
 _LOGGED_EVENTS: Final = (

@@ -7,12 +7,8 @@ import json
 import logging
 import sys
 import time
-from typing import TYPE_CHECKING
 
-from heliograph.cli.output import JSON_VERSION, escape_json
-
-if TYPE_CHECKING:
-    from heliograph.cli.output import Output
+from heliograph.cli.output import JSON_VERSION, Output, escape_json
 
 
 def log_to(output: Output, command: str) -> None:

@@ -13,19 +13,18 @@ import json as _json
 import os
 import re
 import sys
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import click
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-    from typing import NoReturn
+from heliograph.cli.exit_codes import ExitCode
 
+if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
-    from heliograph.cli.exit_codes import ExitCode
 
 JSON_VERSION: Final = 1
 """The version in every JSON document. It is incremented when a key is removed or changed."""

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import signal
 import sys
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import Callable, Iterator
 
 if sys.platform == "win32":
     HANG_UP: Final = signal.SIGBREAK  # Ctrl-Break

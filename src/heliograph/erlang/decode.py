@@ -20,10 +20,10 @@ from itertools import repeat
 from math import inf, isfinite
 from struct import Struct
 from struct import error as StructError  # noqa: N812 - a class with a lowercase name
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from heliograph.erlang.errors import DecodeError
-from heliograph.erlang.limits import DEFAULT_LIMITS, MAX_HASH_COLLISIONS
+from heliograph.erlang.limits import DEFAULT_LIMITS, MAX_HASH_COLLISIONS, Limits
 from heliograph.erlang.tags import (
     ATOM,
     ATOM_UTF8,
@@ -67,9 +67,6 @@ from heliograph.erlang.terms import (
     Term,
     term_map,
 )
-
-if TYPE_CHECKING:
-    from heliograph.erlang.limits import Limits
 
 __all__ = ["decode", "decode_forward", "decode_next"]
 

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Mapping
 from math import isfinite
 from struct import Struct
 from struct import error as StructError  # noqa: N812 - a class with a lowercase name
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.erlang.errors import EncodeError
 from heliograph.erlang.limits import DEFAULT_LIMITS
@@ -54,11 +54,9 @@ from heliograph.erlang.terms import (
     Pid,
     Port,
     Reference,
+    Term,
     TermMap,
 )
-
-if TYPE_CHECKING:
-    from heliograph.erlang.terms import Term
 
 __all__ = ["encode", "encode_forward"]
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import cmp_to_key
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.erlang.terms import (
     BitString,
@@ -19,10 +19,8 @@ from heliograph.erlang.terms import (
     Pid,
     Port,
     Reference,
+    Term,
 )
-
-if TYPE_CHECKING:
-    from heliograph.erlang.terms import Term
 
 __all__ = ["compare", "order_key"]
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from math import isfinite
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import Final, NoReturn
 
 from heliograph.erlang.errors import TermSyntaxError
 from heliograph.erlang.limits import DEFAULT_LIMITS
@@ -26,11 +26,9 @@ from heliograph.erlang.terms import (
     Pid,
     Port,
     Reference,
+    Term,
     term_map,
 )
-
-if TYPE_CHECKING:
-    from heliograph.erlang.terms import Term
 
 __all__ = ["Parser", "format_term", "parse_term"]
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
@@ -13,14 +13,11 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 from heliograph._core import declared_catalogs
 from heliograph._core.context import bound, with_bound
 from heliograph._core.handlers import FAILURE_PAYLOAD_KEYS
-from heliograph._core.policy import record
+from heliograph._core.policy import Policy, record
 from heliograph.spans import EMPTY, SPAN_CONTEXT
 from heliograph.telemetry import FAILURE
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from heliograph._core.policy import Policy
     from heliograph.catalog.catalog import Catalog
     from heliograph.catalog.model import Document, EventSpec, Severity
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from inspect import Parameter, signature
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
@@ -12,8 +13,6 @@ from heliograph._core.validation import config_check
 from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
     from heliograph.typing import Handler
 
 _H = TypeVar("_H", bound="Handler")

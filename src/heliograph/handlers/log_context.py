@@ -4,12 +4,10 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, Any
+from collections.abc import MutableMapping
+from typing import Any
 
 from heliograph._core.context import bound
-
-if TYPE_CHECKING:
-    from collections.abc import MutableMapping
 
 
 def trace_ids() -> dict[str, str]:

@@ -3,16 +3,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
 
-from heliograph.plain import rendered
+from heliograph.handlers.catalog_traits import Traits
+from heliograph.plain import Plain, rendered
 from heliograph.telemetry import Error, Ok
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from heliograph.handlers.catalog_traits import Traits
-    from heliograph.plain import Plain
 
 # A measurement declared with the unit "{value}" takes its unit from this metadata key.
 _UNIT_KEY: Final = "unit"

@@ -8,19 +8,22 @@ from inspect import Parameter, signature
 from itertools import pairwise
 from math import isfinite
 from operator import attrgetter, itemgetter, methodcaller
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from heliograph._core.validation import check_name
 from heliograph._util.files.problems import shorten
 from heliograph.catalog.metric_defaults import default_buckets
-from heliograph.catalog.model import ERROR_TYPE
+from heliograph.catalog.model import ERROR_TYPE, Instrument
 from heliograph.catalog.units import conversion, intended_ucum_code, same_family
-from heliograph.metrics.definitions import Condition, Definition, DefinitionError, Tag
+from heliograph.metrics.definitions import (
+    Condition,
+    Definition,
+    DefinitionError,
+    Measure,
+    Tag,
+    Tagging,
+)
 from heliograph.telemetry import EventNameError
-
-if TYPE_CHECKING:
-    from heliograph.catalog.model import Instrument
-    from heliograph.metrics.definitions import Measure, Tagging
 
 # The metadata keys from which `error.type` is derived for events without a catalog.
 _DEFAULT_ERROR_SOURCES: Final = (("result", False), ("reason", False))

@@ -17,12 +17,10 @@ the last cell first and the reader copies it last, so the reader detects a torn 
 from __future__ import annotations
 
 from array import array
+from collections.abc import Sequence
 from math import floor, frexp, ldexp, log
 from sys import float_info
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from typing import Final
 
 MAX_SIZE: Final = 160
 """Maximum number of buckets; the specification's default."""

@@ -11,16 +11,13 @@ stays at 0.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Literal
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Literal
 
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.units import is_count
 from heliograph.metrics.definition_checks import DefinitionBuilder
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from heliograph.metrics.definitions import Definition, EventFilter, Measure, Tagging
+from heliograph.metrics.definitions import Definition, EventFilter, Measure, Tagging
 
 
 def counter(

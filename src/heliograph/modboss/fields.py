@@ -3,21 +3,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, Unpack, overload
+from typing import Any, Final, Literal, TypeVar, Unpack, overload
 
+from heliograph.modboss.object_types import ObjectType
 from heliograph.modboss.schemas.field import (
+    Address,
     Decodes,
     DecodesWithMetadata,
     Encodes,
     Field,
     FieldOptions,
     OrderedFieldOptions,
+    Raw,
 )
 from heliograph.modboss.schemas.register_fields import RegisterFields
-
-if TYPE_CHECKING:
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.schemas.field import Address, Raw
 
 __all__ = [
     "BitFields",

@@ -8,31 +8,27 @@ module contains their synchronous and asynchronous drivers.
 from __future__ import annotations
 
 import time
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Mapping as MappingOf
 from contextlib import suppress
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict, TypeVar, Unpack, overload
 
 from heliograph._util.async_waiting import running
-from heliograph.modboss.engine.attempts import Raised, to_device_error
-from heliograph.modboss.engine.operation_options import Options
+from heliograph.modboss.engine.attempts import Raised, Steps, to_device_error
+from heliograph.modboss.engine.operation_events import Origin
+from heliograph.modboss.engine.operation_options import MaxGap, OnDecodeError, OnRefusal, Options
 from heliograph.modboss.engine.read_operation import read_steps
+from heliograph.modboss.engine.refusals import Refusals
+from heliograph.modboss.engine.retrying import RetryPolicy
 from heliograph.modboss.engine.write_operation import encode_steps, write_steps
+from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss.schemas.device_values import Reading
+from heliograph.modboss.schemas.field import Field
 from heliograph.spans import EMPTY
 from heliograph.values import Error
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Iterable
-    from collections.abc import Mapping as MappingOf
-    from typing import TypeVar, Unpack
-
-    from heliograph.modboss.engine.attempts import Steps
-    from heliograph.modboss.engine.operation_events import Origin
-    from heliograph.modboss.engine.operation_options import MaxGap, OnDecodeError, OnRefusal
-    from heliograph.modboss.engine.refusals import Refusals
-    from heliograph.modboss.engine.retrying import RetryPolicy
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.schemas.device_values import Reading
-    from heliograph.modboss.schemas.field import Field
     from heliograph.modboss.schemas.schema import Schema
 
     T = TypeVar("T")

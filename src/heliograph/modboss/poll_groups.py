@@ -3,20 +3,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from itertools import compress
 from math import isclose
 from operator import ne
 from typing import TYPE_CHECKING, Any
 
+from heliograph.modboss.errors import RefusedError, UndecodedError
 from heliograph.modboss.schemas.device_values import Reading
 from heliograph.spans import EMPTY
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
-
     from heliograph.modboss.device import AsyncDevice
-    from heliograph.modboss.errors import RefusedError, UndecodedError
 
 
 @dataclass(slots=True)

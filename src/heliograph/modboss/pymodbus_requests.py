@@ -10,18 +10,16 @@ from __future__ import annotations
 
 import sys
 from asyncio import CancelledError
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.client_interface import FUNCTIONS, OBJECTS
 from heliograph.spans import EMPTY
 from heliograph.values import Error, Ok
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping
 
 SCHEMA: Final = "pymodbus"
 """The schema name in the events, since direct pymodbus requests have no schema."""

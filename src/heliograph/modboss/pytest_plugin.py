@@ -13,14 +13,13 @@ the fixture:
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Protocol
 
 import pytest
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
     from heliograph.modboss.schemas.schema import Schema
     from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 

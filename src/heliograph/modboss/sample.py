@@ -6,13 +6,8 @@ heliograph modbus serve --schema heliograph.modboss.sample:Boiler --set 'flow_te
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from heliograph.modboss.fields import holding_register, input_register
+from heliograph.modboss.fields import Field, holding_register, input_register
 from heliograph.modboss.schemas.schema import Schema
-
-if TYPE_CHECKING:
-    from heliograph.modboss.fields import Field
 
 
 class Boiler(Schema):

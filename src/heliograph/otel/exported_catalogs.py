@@ -3,19 +3,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Hashable, Iterator
 
 from heliograph.catalog import Catalog
 from heliograph.catalog.catalog import find_conflicts
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.exported import attribute_type
+from heliograph.catalog.model import Document
 from heliograph.catalog.shared_attributes import propagate_sensitivity
 from heliograph.otel.settings.catalogs import unless_disabled
-
-if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterator
-
-    from heliograph.catalog.model import Document
 
 
 class ExportedCatalogs:

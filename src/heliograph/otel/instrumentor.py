@@ -7,19 +7,16 @@ module only if an environment variable opts in.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Collection
+from typing import Any
 
 from opentelemetry.instrumentation.instrumentor import (  # type: ignore[attr-defined] # untyped
     BaseInstrumentor,
 )
 
 from heliograph._util.launcher import record_launcher_components
+from heliograph.otel.bridge import Bridge
 from heliograph.otel.setup import instrument
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from heliograph.otel.bridge import Bridge
 
 
 class HeliographInstrumentor(BaseInstrumentor):  # type: ignore[misc] # its module has no types

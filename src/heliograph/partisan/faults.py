@@ -28,19 +28,17 @@ frames held back by a partition arrive in order when it heals. Only `drop`, `dup
 from __future__ import annotations
 
 import random
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
+from pathlib import Path
+from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
 from heliograph._util.files.scalar_shapes import Choice, Integer, Number, Text
 from heliograph._util.files.shapes import Key, ListOf, Record, check_values
 from heliograph.partisan.limits import as_tuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-    from pathlib import Path
 
 __all__ = ["Fault", "FaultKind", "Faults", "Way"]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from math import isfinite, isnan
 from typing import TYPE_CHECKING, ClassVar, Final, Literal
@@ -12,17 +13,15 @@ from typing import TYPE_CHECKING, ClassVar, Final, Literal
 from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
 from heliograph.partisan.addresses import check_node_name, parse_address, resolve
 from heliograph.partisan.protocol.overlay import hyparview, scamp, star
+from heliograph.partisan.protocol.overlay.interface import Overlay
 from heliograph.partisan.protocol.overlay.scamp import ScampConfig
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-from heliograph.partisan.wire import Atom, NodeSpec
+from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
     from random import Random
 
-    from heliograph.partisan.protocol.overlay.interface import Overlay
     from heliograph.partisan.protocol.overlay_core import Footing
-    from heliograph.partisan.wire import ListenAddr
 
 _log: Final = logging.getLogger("heliograph.partisan")
 

@@ -7,10 +7,11 @@ import logging
 import socket
 import struct
 import sys
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
@@ -19,9 +20,6 @@ from heliograph.erlang.errors import reason_of
 from heliograph.partisan.addresses import NEEDS_ZONE, is_wildcard, needs_zone, resolve
 from heliograph.partisan.errors import ListenError
 from heliograph.partisan.wire import ListenAddr
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 _LOOPBACK: Final = {4: "127.0.0.1", 6: "::1"}
 _LOOKUP_TIMEOUT_S: Final = 2.0

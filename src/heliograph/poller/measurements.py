@@ -5,19 +5,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias
 
 from heliograph._core.validation import COROUTINE, code_flags
 from heliograph.poller.per_process import PerProcess
-from heliograph.telemetry import EMPTY
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from heliograph.telemetry import Event
+from heliograph.telemetry import EMPTY, Event
 
 _Pair: TypeAlias = tuple[Mapping[str, Any], Mapping[str, Any]]
 Measured: TypeAlias = "Mapping[str, Any] | _Pair | Sequence[Mapping[str, Any] | _Pair] | None"

@@ -17,31 +17,32 @@ import math
 import random
 import sys
 import threading
+from collections.abc import Mapping
 from contextvars import Context
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
+from typing import Any, Final, Literal, Self, TypeAlias
 
 from heliograph._core.policy import record
 from heliograph._core.validation import accepts_arguments, check_name
-from heliograph.events import POLLER_FAILURE, POLLER_MEASUREMENT
-from heliograph.poller.measurements import Measurement
+from heliograph.events import (
+    POLLER_FAILURE,
+    POLLER_MEASUREMENT,
+    PollerFailureMeasurements,
+    PollerFailureMetadata,
+    PollerMeasurementMeasurements,
+    PollerMeasurementMetadata,
+)
+from heliograph.poller.measurements import (
+    Measure,
+    Measurement,
+    MeasurementInfo,
+    OnFailure,
+    ResultFuture,
+)
 from heliograph.poller.per_process import PerProcess
-from heliograph.poller.schedule import MIN_RUN_GAP_NS, MonotonicClock, Schedule
+from heliograph.poller.schedule import MIN_RUN_GAP_NS, Clock, MonotonicClock, Schedule
 from heliograph.poller.session import THREAD_NAME, Session, run_and_close
 from heliograph.spans import stacktrace
-from heliograph.telemetry import EMPTY, default
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.events import (
-        PollerFailureMeasurements,
-        PollerFailureMetadata,
-        PollerMeasurementMeasurements,
-        PollerMeasurementMetadata,
-    )
-    from heliograph.poller.measurements import Measure, MeasurementInfo, OnFailure, ResultFuture
-    from heliograph.poller.schedule import Clock
-    from heliograph.telemetry import Event, Telemetry
+from heliograph.telemetry import EMPTY, Event, Telemetry, default
 
 _DEFAULT_GRACE_S: Final = 2.0
 

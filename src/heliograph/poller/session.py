@@ -6,16 +6,12 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from heliograph.poller.measurements import CallResult
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
-    from heliograph.poller.measurements import Measurement, ResultFuture
+from heliograph.poller.measurements import CallResult, Measurement, ResultFuture
 
 THREAD_NAME: Final = "heliograph-poller"
 """The prefix of the names of the poller's threads."""

@@ -15,14 +15,12 @@ import os
 import struct
 import threading
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.store.settings import Signal
+from heliograph.store.settings import Signal
 
 # An earlier time predates this software, so it must come from a clock that was not set.
 _MIN_PLAUSIBLE_TIME_NS: Final = 1_760_000_000_000_000_000

@@ -8,15 +8,13 @@ import fcntl
 import logging
 import os
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.store.clock_correction import uptime
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 MEMORY_LINK_NAME: Final = "memory"
 """The name of the symlink in the disk directory that points to the in-memory directory."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import gzip
 import os
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from heliograph.store import clock_correction as clock
 from heliograph.store.directories import (
@@ -16,7 +16,7 @@ from heliograph.store.directories import (
     staging_directory,
     subdirectory_numbers,
 )
-from heliograph.store.journal import read_journals
+from heliograph.store.journal import Batch, read_journals
 from heliograph.store.segment import (
     REJECTED_SUFFIX,
     SUFFIX,
@@ -27,14 +27,8 @@ from heliograph.store.segment import (
     position,
 )
 from heliograph.store.segment_files import DiskFile
-from heliograph.store.settings import SIGNALS
+from heliograph.store.settings import SIGNALS, Signal
 from heliograph.store.store import Waiting
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
-    from heliograph.store.journal import Batch
-    from heliograph.store.settings import Signal
 
 
 @dataclass(frozen=True, slots=True)

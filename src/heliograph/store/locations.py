@@ -7,9 +7,10 @@ import errno
 import logging
 import os
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.files.filesystems import overwrites_in_place
 from heliograph.store.directories import (
@@ -21,12 +22,7 @@ from heliograph.store.directories import (
 )
 from heliograph.store.segment import MAX_SEGMENT_BYTES, SUFFIX, Segment
 from heliograph.store.segment_files import DiskFile, MemoryBuffer, PageCacheFile, is_gone
-from heliograph.store.settings import SIGNALS
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from heliograph.store.settings import DiskBuffer, Signal
+from heliograph.store.settings import SIGNALS, DiskBuffer, Signal
 
 MAX_IN_MEMORY_BYTES: Final = 16 * 1024 * 1024
 """Maximum size of the data that is held in memory while the disk is failing."""

@@ -7,8 +7,10 @@ import gzip
 import logging
 import time
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from heliograph.store import clock_correction as clock
 from heliograph.store.journal import read_journals
@@ -18,20 +20,14 @@ from heliograph.store.segment import (
     REJECTED_SUFFIX,
     SUFFIX,
     Segment,
+    SegmentEntry,
     UnsupportedVersionError,
     parse_name,
     position,
 )
 from heliograph.store.segment_files import DiskFile, PageCacheFile, is_gone
-from heliograph.store.settings import SIGNALS
+from heliograph.store.settings import SIGNALS, DiskBuffer, Signal
 from heliograph.store.signal_queue import SignalQueue
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
-
-    from heliograph.store.segment import SegmentEntry
-    from heliograph.store.settings import DiskBuffer, Signal
 
 _log: Final = logging.getLogger("heliograph.store")
 # Data is evicted in this order when the buffer is full.

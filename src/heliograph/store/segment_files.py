@@ -15,12 +15,10 @@ import mmap
 import os
 import time
 from collections import deque
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
+from pathlib import Path
+from typing import Any, Final, Protocol
 
 MAX_DIRTY_AGE_S: Final = 28.0
 """How long a page cache file's pages may be dirty. Linux writes them back after 30 seconds."""

@@ -6,16 +6,12 @@ from __future__ import annotations
 import errno
 import time
 from collections import deque
+from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from weakref import WeakKeyDictionary
 
-from heliograph.store.segment import DamagedError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.store.segment import Segment, SegmentEntry
+from heliograph.store.segment import DamagedError, Segment, SegmentEntry
 
 # If more live requests than this are pending, they all become part of the backlog.
 _MAX_LIVE_REQUESTS: Final = 1000

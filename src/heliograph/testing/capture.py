@@ -13,21 +13,16 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, Literal, overload
+from typing import Any, Final, Literal, overload
 
 from heliograph._util.async_waiting import running, signal
 from heliograph.stream import Snapshot
-from heliograph.telemetry import SPAN_CONTEXT, default
+from heliograph.telemetry import SPAN_CONTEXT, Telemetry, default
 from heliograph.testing.event_matching import LISTED_NAMES, Expectation, listing, matcher
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
-    from heliograph.telemetry import Telemetry
 
 __all__ = ["Captured", "CapturedSpan", "capture"]
 

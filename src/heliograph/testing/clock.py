@@ -3,15 +3,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import count
 from threading import Lock
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.spans import set_sources
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 NEW_YEAR_2026_NS: Final = 1_767_225_600_000_000_000
 """2026-01-01T00:00:00Z in nanoseconds since the epoch, which is easy to recognize in output."""

@@ -5,17 +5,13 @@ from __future__ import annotations
 
 import reprlib
 import sys
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from numbers import Number
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._core.validation import EventNameError, check_name
-from heliograph.stream import printable_values
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
-    from heliograph.stream import Snapshot
+from heliograph.stream import Snapshot, printable_values
 
 # About one screen. Values are truncated too, so that a large one doesn't bury the others.
 LISTED_EVENTS: Final = 20

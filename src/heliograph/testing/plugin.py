@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import logging
 import os
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
 from inspect import signature
 from pathlib import Path
@@ -36,16 +37,12 @@ import pytest
 from heliograph._core.declared_catalogs import imported_catalogs
 from heliograph._core.policy import ALL_NAMESPACES, set_unreadable
 from heliograph.telemetry import default
-from heliograph.testing.capture import capture
-from heliograph.testing.clock import frozen_clock
+from heliograph.testing.capture import Captured, capture
+from heliograph.testing.clock import FrozenClock, frozen_clock
 from heliograph.testing.event_matching import matcher
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterator, Sequence
-
     from heliograph.catalog import Catalog, Document
-    from heliograph.testing.capture import Captured
-    from heliograph.testing.clock import FrozenClock
     from heliograph.testing.coverage import Coverage
 
 _log = logging.getLogger("heliograph.catalog")

@@ -4,18 +4,16 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from types import FrameType
+from typing import Any, Final, NamedTuple
 
 from heliograph import default
 from heliograph._core import declared_catalogs
 from heliograph.catalog import Catalog
 from heliograph.catalog.find import with_standalone
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-    from types import FrameType
 
 # Bounds memory when code generates event names, and keeps the report readable.
 MAX_FINDINGS: Final = 1000

@@ -6,13 +6,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 from urllib.parse import parse_qsl
 
-from heliograph.web.routes import METRICS_ROUTE, WebRequest, dispatch
-
-if TYPE_CHECKING:
-    from heliograph.web.routes import Access, Routes
+from heliograph.web.routes import METRICS_ROUTE, Access, Routes, WebRequest, dispatch
 
 _StartResponse: TypeAlias = Callable[..., Any]
 WsgiApplication: TypeAlias = Callable[[Mapping[str, Any], _StartResponse], Iterable[bytes]]

@@ -3,14 +3,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import Final, NoReturn
 
 from heliograph._util.aliases import alias, resolve_aliases
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 # These limits bound the time that a suggestion takes.
 _MAX_CANDIDATES: Final = 2000

@@ -11,17 +11,12 @@ from __future__ import annotations
 import math
 import re
 from abc import ABC, abstractmethod
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from heliograph._util.files.problems import Where, did_you_mean, shorten
-from heliograph._util.files.yaml_tree import Items, Scalar, plain
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph._util.files.problems import FileProblems
-    from heliograph._util.files.yaml_tree import Node
+from heliograph._util.files.problems import FileProblems, Where, did_you_mean, shorten
+from heliograph._util.files.yaml_tree import Items, Node, Scalar, plain
 
 
 @dataclass(frozen=True, slots=True)

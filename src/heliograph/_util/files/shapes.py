@@ -9,29 +9,38 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from heliograph._util.files.problems import StopReadingError, Where, did_you_mean, nearest, shorten
+from heliograph._util.files.problems import (
+    FileProblems,
+    StopReadingError,
+    Where,
+    did_you_mean,
+    nearest,
+    shorten,
+)
 from heliograph._util.files.scalar_shapes import (
     INVALID,
     NOWHERE,
     Shape,
+    Text,
     ValidatedMapping,
     ValidatedValue,
     report_mismatch,
 )
-from heliograph._util.files.yaml_tree import Items, Scalar, Table, from_plain, plain, read
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from heliograph._util.files.problems import FileProblems
-    from heliograph._util.files.scalar_shapes import (
-        Text,
-    )
-    from heliograph._util.files.yaml_tree import Member, Node
+from heliograph._util.files.yaml_tree import (
+    Items,
+    Member,
+    Node,
+    Scalar,
+    Table,
+    from_plain,
+    plain,
+    read,
+)
 
 
 @dataclass(frozen=True, slots=True)

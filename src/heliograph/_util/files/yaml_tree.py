@@ -15,16 +15,16 @@ import math
 import os
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, NoReturn, TypeAlias
 
-from heliograph._util.files.problems import FileProblem, StopReadingError, Where, shorten
+from heliograph._util.files.problems import (
+    FileProblem,
+    FileProblems,
+    StopReadingError,
+    Where,
+    shorten,
+)
 from heliograph._util.files.reading_and_writing import MAX_DEPTH, decoded, read_bytes
-
-if TYPE_CHECKING:
-    from typing import NoReturn
-
-    from heliograph._util.files.problems import FileProblems
-
 
 MAX_NODES: Final = 200_000
 """Maximum number of nodes after alias expansion. A typical catalog of 4 MiB has fewer."""

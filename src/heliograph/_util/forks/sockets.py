@@ -9,11 +9,9 @@ would consider a dead node alive, and a listening port could not be bound again.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterable
+from typing import Any, Final
 from weakref import WeakKeyDictionary
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
 
 _holders: Final[WeakKeyDictionary[Any, Callable[[Any], Iterable[int]]]] = WeakKeyDictionary()
 

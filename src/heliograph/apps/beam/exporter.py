@@ -9,12 +9,11 @@ from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.apps.beam.config import find_errors, load
+from heliograph.apps.beam.config import ExportConfig, find_errors, load
 from heliograph.apps.health import HealthServer
 from heliograph.catalog.errors import ConfigError
 
 if TYPE_CHECKING:
-    from heliograph.apps.beam.config import ExportConfig
     from heliograph.apps.beam.observed_node import ObservedNode
 
 _log: Final = logging.getLogger("heliograph.beam")

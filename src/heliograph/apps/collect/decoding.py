@@ -10,7 +10,8 @@ from __future__ import annotations
 import base64
 import json
 import re
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
 
 from google.protobuf import json_format
 from google.protobuf.message import DecodeError
@@ -33,25 +34,25 @@ from heliograph.apps.collect.model import (
     HistogramPoint,
     Log,
     Metric,
+    MetricKind,
     NumberPoint,
+    Point,
     Scope,
+    Signal,
     Source,
     Span,
     SpanEvent,
     SpanLink,
     SummaryPoint,
+    Temporality,
+    Value,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-    from typing import TypeVar
-
     from opentelemetry.proto.common.v1 import common_pb2
     from opentelemetry.proto.logs.v1 import logs_pb2
     from opentelemetry.proto.metrics.v1 import metrics_pb2
     from opentelemetry.proto.trace.v1 import trace_pb2
-
-    from heliograph.apps.collect.model import MetricKind, Point, Signal, Temporality, Value
 
     Item = TypeVar("Item")
     Name = TypeVar("Name", bound=str)

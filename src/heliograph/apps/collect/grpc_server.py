@@ -4,20 +4,16 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import grpc
 
 from heliograph.apps.collect.decoding import MalformedError, success_response_body
-from heliograph.apps.collect.intake import BusyError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph.apps.collect.intake import Intake
-    from heliograph.apps.collect.model import Signal
+from heliograph.apps.collect.intake import BusyError, Intake
+from heliograph.apps.collect.model import Signal
 
 _PACKAGE: Final = "opentelemetry.proto.collector"
 _SERVICES: Final[dict[str, Signal]] = {

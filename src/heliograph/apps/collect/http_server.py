@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import urlsplit
 
 from google.rpc.code_pb2 import (  # type: ignore[import-untyped]  # it has no annotations
@@ -20,18 +21,11 @@ from google.rpc.code_pb2 import (  # type: ignore[import-untyped]  # it has no a
 from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # it has no annotations
 
 from heliograph._util.hosts import is_loopback, reachable
-from heliograph.apps.asgi_server import HttpServer, in_thread, respond
+from heliograph.apps.asgi_server import HttpServer, Receive, Scope, Send, in_thread, respond
 from heliograph.apps.collect.bodies import BodyError, TruncatedBodyError, decompress_body, read_body
-from heliograph.apps.collect.decoding import MalformedError, success_response_body
-from heliograph.apps.collect.intake import BusyError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from heliograph.apps.asgi_server import Receive, Scope, Send
-    from heliograph.apps.collect.decoding import Encoding
-    from heliograph.apps.collect.intake import Intake
-    from heliograph.apps.collect.model import Signal
+from heliograph.apps.collect.decoding import Encoding, MalformedError, success_response_body
+from heliograph.apps.collect.intake import BusyError, Intake
+from heliograph.apps.collect.model import Signal
 
 _PREFLIGHT_MAX_AGE_S: Final = "600"
 """How long a browser may cache a preflight response. Chromium's limit is 7200 seconds."""

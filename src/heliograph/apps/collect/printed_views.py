@@ -7,20 +7,24 @@ The caller passes in the current time. The JSON keys are documented in the CLI r
 from __future__ import annotations
 
 import math
+from collections.abc import Hashable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
-from heliograph.apps.collect.model import ExponentialPoint, SpanEvent, SpanLink, SummaryPoint
+from heliograph.apps.collect.model import (
+    Batch,
+    ExponentialPoint,
+    Metric,
+    Point,
+    Source,
+    SpanEvent,
+    SpanLink,
+    SummaryPoint,
+)
 from heliograph.apps.collect.redacted_batches import redact_batch
-from heliograph.apps.collect.terminal_text import log_line, metric_row, trace_lines
+from heliograph.apps.collect.terminal_text import Line, log_line, metric_row, trace_lines
 from heliograph.apps.collect.traces import FlushDelays, Traces
 from heliograph.catalog.redaction import Secrets
-
-if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterator
-
-    from heliograph.apps.collect.model import Batch, Metric, Point, Source
-    from heliograph.apps.collect.terminal_text import Line
 
 # Shared by all batches, because it remembers which routes have a secret parameter.
 _SECRETS: Final = Secrets()

@@ -3,13 +3,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from heliograph.apps.collect.model import HistogramPoint
+from heliograph.apps.collect.model import ExponentialPoint, HistogramPoint
 from heliograph.metrics import quantiles
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect.model import ExponentialPoint
 
 _MIN_SCALE: Final = -10
 """At this scale, one bucket already covers every float above 1."""

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Self
 
@@ -11,12 +12,10 @@ from heliograph._util.hosts import is_host, is_loopback
 from heliograph.apps.collect.bodies import MAX_BODY
 from heliograph.apps.collect.http_server import Origins, OtlpHttpServer
 from heliograph.apps.collect.intake import Intake
+from heliograph.apps.collect.model import Batch
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
     from heliograph.apps.collect.grpc_server import OtlpGrpcServer
-    from heliograph.apps.collect.model import Batch
 
 HTTP_PORT: Final = 4318
 """The default OTLP/HTTP port."""

@@ -3,17 +3,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from heliograph.apps.collect.model import Batch
-from heliograph.catalog.redaction import REDACTED
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from heliograph.apps.collect.model import Source, Value
-    from heliograph.catalog.redaction import Secrets
+from heliograph.apps.collect.model import Batch, Source, Value
+from heliograph.catalog.redaction import REDACTED, Secrets
 
 
 def redact_batch(batch: Batch, secrets: Secrets) -> Batch:

@@ -6,11 +6,16 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from heliograph.apps.demo.observations import POLL_INTERVAL_S, VALUES, short_name
+from heliograph.apps.demo.observations import (
+    POLL_INTERVAL_S,
+    VALUES,
+    Failover,
+    Observations,
+    short_name,
+)
 
 if TYPE_CHECKING:
     from heliograph.apps.collect.intake import Refusal
-    from heliograph.apps.demo.observations import Failover, Observations
 
 _MAX_FAILOVER_S: Final = max(3 * POLL_INTERVAL_S, 5.0)
 _MAX_LISTED_REJECTIONS: Final = 3

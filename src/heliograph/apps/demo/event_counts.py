@@ -10,11 +10,9 @@ import atexit
 import json
 import threading
 from collections import Counter
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from typing import Any, Final
 
 _WRITE_INTERVAL_S: Final = 0.25
 

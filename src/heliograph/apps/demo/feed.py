@@ -12,25 +12,22 @@ from __future__ import annotations
 import json
 import secrets
 from collections import OrderedDict, deque
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from heliograph.apps.collect.model import NumberPoint
+from heliograph.apps.collect.model import NumberPoint, Point
 from heliograph.apps.collect.traces import FlushDelays, Traces
-from heliograph.apps.demo.checks import checks
+from heliograph.apps.demo.checks import Check, checks
+from heliograph.apps.demo.demo import Demo
+from heliograph.apps.demo.scene import Scene
 from heliograph.apps.page import panel_data
 from heliograph.otel.settings.variable_parsing import without_password
+from heliograph.plain import Plain
 from heliograph.web.panels.display_data import finite, series_key
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from heliograph.apps.collect import Batch, Log, Metric
-    from heliograph.apps.collect.model import Point
-    from heliograph.apps.demo.checks import Check
-    from heliograph.apps.demo.demo import Demo
-    from heliograph.apps.demo.scene import Scene
-    from heliograph.plain import Plain
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,19 +13,17 @@ import asyncio
 import ipaddress
 import json
 import sys
+from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, Final, Self
 
 from heliograph.apps.asgi_server import HttpServer
 from heliograph.web.asgi import application
 from heliograph.web.panels import File, file_route
-from heliograph.web.routes import HEADERS, Response
+from heliograph.web.routes import HEADERS, Response, Route, Routes, WebRequest
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Mapping
-
     from heliograph.apps.collect.receiver import Address
     from heliograph.apps.demo.feed import Feed
-    from heliograph.web.routes import Route, Routes, WebRequest
 
 MAX_STREAMS: Final = 16
 """The maximum number of concurrent feed connections."""

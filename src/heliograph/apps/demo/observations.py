@@ -4,17 +4,17 @@
 from __future__ import annotations
 
 from collections import Counter, deque
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+from heliograph.apps.collect.model import Point
+from heliograph.apps.collect.terminal_text import Line
+from heliograph.apps.collect.traces import Trace
 
+if TYPE_CHECKING:
     from heliograph.apps.collect import Metric
     from heliograph.apps.collect.intake import Refusal
-    from heliograph.apps.collect.model import Point
-    from heliograph.apps.collect.terminal_text import Line
-    from heliograph.apps.collect.traces import Trace
 
 POLL_INTERVAL_S: Final = 0.5
 """The polling interval for each device, in seconds."""

@@ -3,27 +3,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 from rich.box import SIMPLE_HEAD
-from rich.console import Group
+from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
 from rich.layout import Layout
 from rich.panel import Panel
 from rich.table import Table
 from rich.text import Text
 
-from heliograph.apps.collect.terminal_text import metric_row, trace_lines
+from heliograph.apps.collect.terminal_text import Line, metric_row, trace_lines
+from heliograph.apps.demo.checks import Check
+from heliograph.apps.demo.demo import Demo
 from heliograph.apps.demo.observations import VALUES, short_name
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
-
-    from heliograph.apps.collect.terminal_text import Line
-    from heliograph.apps.demo.checks import Check
-    from heliograph.apps.demo.demo import Demo
-    from heliograph.apps.demo.scene import Scene
+from heliograph.apps.demo.scene import Scene
 
 _SPARKLINE_WIDTH: Final = 6
 # The terminal size needed for side-by-side panels, and for a log panel below the traces.

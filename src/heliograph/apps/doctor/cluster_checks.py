@@ -12,12 +12,15 @@ import math
 import os
 import ssl
 import time
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import anyio
 
 from heliograph.apps.doctor.findings import Finding, format_elapsed, one_line, unchecked
+from heliograph.apps.gateway.config.gateway_config import Cluster
 from heliograph.apps.gateway.peers import is_unrelated_file
 from heliograph.erlang.errors import reason_of
 from heliograph.partisan import DecodeError, StateError, Tls
@@ -26,16 +29,12 @@ from heliograph.partisan.cluster_secret import load_keyring
 from heliograph.partisan.discovery.discoverer import query_node_name
 from heliograph.partisan.transport.statefile import StateFile
 from heliograph.partisan.transport.tls import inspect_certificate
+from heliograph.partisan.wire import ListenAddr
 from heliograph.partisan.wire.authentication import AuthenticationError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-    from pathlib import Path
-
     from heliograph.apps.doctor.running_gateway import GatewayStatus
     from heliograph.apps.gateway import GatewayConfig
-    from heliograph.apps.gateway.config.gateway_config import Cluster
-    from heliograph.partisan.wire import ListenAddr
 
 
 def check_state_file(config: GatewayConfig, status: GatewayStatus) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,8 +34,6 @@ from heliograph.modboss.timing import DEFAULT_TIMEOUT
 from heliograph.modboss.transports import full_url, redact_password, with_other_framing
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
     from heliograph.apps.doctor.running_gateway import GatewayStatus
     from heliograph.apps.gateway import DeviceConfig, GatewayConfig
     from heliograph.modboss import AsyncDevice

@@ -4,15 +4,12 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.apps.doctor.findings import Finding, one_line
 from heliograph.apps.doctor.installation import extras, versions
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
 
 DEFAULT_TIMEOUT_S: Final = 5.0
 """The default timeout of each connectivity check, in seconds."""

@@ -7,6 +7,7 @@ import errno
 import os
 import tempfile
 import time
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -25,8 +26,6 @@ from heliograph.store.locations import check_free_space
 from heliograph.store.settings import SIGNALS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from heliograph.apps.doctor.running_gateway import GatewayStatus
     from heliograph.apps.gateway import GatewayConfig
     from heliograph.otel.settings.configuration import Destination, Signal

@@ -5,20 +5,17 @@ from __future__ import annotations
 
 import errno
 import socket
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final
 
 from heliograph.apps.doctor.findings import Finding, unchecked
-from heliograph.apps.doctor.running_gateway import split_address
-from heliograph.apps.gateway.fingerprints import list_listeners
+from heliograph.apps.doctor.running_gateway import GatewayStatus, split_address
+from heliograph.apps.gateway.fingerprints import Listener, list_listeners
 from heliograph.erlang.errors import reason_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from heliograph.apps.doctor.running_gateway import GatewayStatus
     from heliograph.apps.gateway import GatewayConfig
-    from heliograph.apps.gateway.fingerprints import Listener
 
 _NO_SUCH_ADDRESS: Final = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 

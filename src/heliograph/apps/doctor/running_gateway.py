@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
@@ -13,8 +14,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from heliograph._util.hosts import reachable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
     from heliograph.apps.gateway import GatewayConfig
     from heliograph.apps.gateway.fingerprints import DeviceFingerprint
 

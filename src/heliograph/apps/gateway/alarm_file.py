@@ -6,15 +6,13 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+from collections.abc import Iterable
+from pathlib import Path
 from threading import Lock
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
 from heliograph.apps.gateway.alarms import Alarm
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
 
 _VERSION: Final = 1
 _RETRY_DELAY_S: Final = 5.0

@@ -6,24 +6,20 @@ from __future__ import annotations
 import logging
 import time
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
+from typing import Any, Final, Literal, Self, TypeAlias
 
 from heliograph.apps.gateway.config.alarm_limits import comparable_numbers
+from heliograph.apps.gateway.config.gateway_config import DeviceConfig, GatewayConfig
 from heliograph.apps.gateway.events import (
     ALARM_CLEARED,
     ALARM_RAISED,
     DEVICE_ALARM,
     STATE_ALARM,
+    AlarmRaisedMetadata,
 )
 from heliograph.apps.gateway.fault_isolation import FaultIsolator
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
-
-    from heliograph.apps.gateway.config.gateway_config import DeviceConfig, GatewayConfig
-    from heliograph.apps.gateway.events import AlarmRaisedMetadata
 
 Side: TypeAlias = Literal["above", "below"]
 Key: TypeAlias = tuple[str, str, Side]

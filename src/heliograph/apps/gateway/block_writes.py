@@ -7,18 +7,17 @@ client may write, or keep its current value.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.apps.gateway.exception_codes import ILLEGAL_FUNCTION, ILLEGAL_VALUE, RefusedError
 from heliograph.modboss.codecs.numbers import Number
 from heliograph.modboss.links import function_codes as fc
+from heliograph.modboss.object_types import ObjectType
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
     from heliograph.modboss import Mapping
-    from heliograph.modboss.object_types import ObjectType
 
 _ALL_BITS: Final = 0xFFFF
 

@@ -10,14 +10,12 @@ import asyncio
 import json
 import os
 import socket
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 from heliograph.apps.gateway.state_files import state_file_path
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from pathlib import Path
 
 _MAX_LINE_BYTES: Final = 64 * 1024
 """The maximum length of a line. Chosen to be about 100 times the typical length."""

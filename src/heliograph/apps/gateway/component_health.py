@@ -4,13 +4,11 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from heliograph.apps.gateway.events import PART_FAILING, PART_RECOVERED, STATE_PART
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 Part = Literal["health", "line", "mqtt", "page", "peer", "serve", "state", "store"]
 

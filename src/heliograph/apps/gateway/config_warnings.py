@@ -9,18 +9,20 @@ from __future__ import annotations
 import os
 import re
 from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
 from heliograph import modboss
 from heliograph._util.hosts import is_loopback
 from heliograph.apps.gateway.config.alarm_limits import TOLERATED_TEXTS, is_string, labels
+from heliograph.apps.gateway.config.gateway_config import DeviceConfig, GatewayConfig, Group
 from heliograph.apps.gateway.config.settings import DISK_BUFFER, GROUP
 from heliograph.apps.gateway.config.written_values import has_unwritable_type, is_composite
 from heliograph.apps.gateway.devices.connections import differing_options
 from heliograph.apps.gateway.devices.states import MAX_BITS
 from heliograph.apps.gateway.export_settings import is_exported
-from heliograph.apps.gateway.fingerprints import list_listeners
+from heliograph.apps.gateway.fingerprints import Listener, list_listeners
 from heliograph.apps.gateway.meter_registers import meter, standard_unit
 from heliograph.catalog.units import conversion
 from heliograph.modboss.object_types import REGISTERS
@@ -28,10 +30,6 @@ from heliograph.modboss.schemas.combined_values import CombinedCodec
 from heliograph.plain import digits
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from heliograph.apps.gateway.config.gateway_config import DeviceConfig, GatewayConfig, Group
-    from heliograph.apps.gateway.fingerprints import Listener
     from heliograph.modboss import Mapping
 
 _IMPLAUSIBLE_TIMEOUT_S: Final = 100.0

@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.apps.gateway.config.gateway_config import DeviceConfig, WriteRule
 from heliograph.apps.gateway.config.written_values import (
     plain_value,
     to_codec_value,
@@ -15,15 +17,12 @@ from heliograph.modboss import DeviceError, ExceptionReplyError, WriteMismatchEr
 from heliograph.modboss.codecs.bits import BitChange
 from heliograph.modboss.engine.verification import write_once
 from heliograph.modboss.links import function_codes as fc
+from heliograph.modboss.object_types import ObjectType
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Mapping
-
     from heliograph.apps.gateway.block_writes import BlockWrite
-    from heliograph.apps.gateway.config.gateway_config import DeviceConfig, WriteRule
     from heliograph.modboss import AsyncDevice, Schema
     from heliograph.modboss.links.unit import Unit
-    from heliograph.modboss.object_types import ObjectType
 
 _SINGLE_VALUE_FUNCTIONS: Final = fc.SINGLE_WRITES | {fc.MASK_WRITE_REGISTER}
 

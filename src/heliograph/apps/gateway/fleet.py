@@ -5,19 +5,17 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import suppress
+from collections.abc import Iterable, Mapping
+from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING
 
 from heliograph.apps.gateway import events
+from heliograph.apps.gateway.alarms import Alarm, AlarmWatch
+from heliograph.apps.gateway.config.gateway_config import GatewayConfig
 from heliograph.apps.gateway.device_assignment import Sharing, identities, owner
 from heliograph.apps.gateway.peers import Peers, check_membership, make_node
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-    from contextlib import AsyncExitStack
-
-    from heliograph.apps.gateway.alarms import Alarm, AlarmWatch
-    from heliograph.apps.gateway.config.gateway_config import GatewayConfig
     from heliograph.apps.gateway.set_points import SetPoints
     from heliograph.apps.gateway.write_state import SetPoint
     from heliograph.partisan import Node

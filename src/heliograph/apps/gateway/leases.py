@@ -9,12 +9,18 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import (
+    Callable,
+    Iterable,
+    Mapping,
+)
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph import modboss
 from heliograph.apps.gateway import write_state
+from heliograph.apps.gateway.config.gateway_config import GatewayConfig
 from heliograph.apps.gateway.config.written_values import (
     plain_value,
     to_codec_value,
@@ -31,26 +37,18 @@ from heliograph.apps.gateway.exception_codes import (
     RefusedError,
 )
 from heliograph.apps.gateway.write_reports import (
+    RejectionReporter,
     report_adjustment,
     report_overrule,
     report_revert,
     report_write,
 )
-from heliograph.apps.gateway.write_state import Action, Phase
+from heliograph.apps.gateway.write_state import Action, Phase, SetPoint
 from heliograph.modboss import DeviceError, LinkClosedError, UnreachableError
 from heliograph.store.clock_correction import uptime
 
 if TYPE_CHECKING:
-    from collections.abc import (
-        Callable,
-        Iterable,
-        Mapping,
-    )
-
-    from heliograph.apps.gateway.config.gateway_config import GatewayConfig
     from heliograph.apps.gateway.set_point_store import Key, SetPointStore
-    from heliograph.apps.gateway.write_reports import RejectionReporter
-    from heliograph.apps.gateway.write_state import SetPoint
     from heliograph.modboss import AsyncDevice
 
 

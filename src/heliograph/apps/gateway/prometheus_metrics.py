@@ -6,18 +6,14 @@ They are aggregated separately from the metrics that are exported over OTLP.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
+from heliograph import Telemetry
 from heliograph.apps.gateway.tags import with_tags
 from heliograph.catalog import Catalog
 from heliograph.catalog.find import load_installed
 from heliograph.metrics import Aggregate, from_catalog
 from heliograph.metrics.prometheus_text import exposition, target_info
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from heliograph import Telemetry
 
 __all__ = ["PrometheusMetrics"]
 

@@ -11,30 +11,25 @@ import asyncio
 import json
 import logging
 import time
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from collections.abc import (
+    Callable,
+    Collection,
+    Iterator,
+    Mapping,
+)
+from pathlib import Path
+from typing import Any, Final, TypeAlias
 
 from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
 from heliograph.apps.gateway import write_state
 from heliograph.apps.gateway.config.alarm_limits import to_finite_float
+from heliograph.apps.gateway.config.gateway_config import GatewayConfig, WriteRule
 from heliograph.apps.gateway.exception_codes import (
     DEVICE_FAILURE,
     RefusedError,
 )
-from heliograph.apps.gateway.write_state import SetPoint
+from heliograph.apps.gateway.write_state import Plan, SetPoint
 from heliograph.store.clock_correction import uptime
-
-if TYPE_CHECKING:
-    from collections.abc import (
-        Callable,
-        Collection,
-        Iterator,
-        Mapping,
-    )
-    from pathlib import Path
-
-    from heliograph.apps.gateway.config.gateway_config import GatewayConfig, WriteRule
-    from heliograph.apps.gateway.write_state import Plan
-
 
 Key: TypeAlias = tuple[str, str]
 """A device name and a mapping name."""

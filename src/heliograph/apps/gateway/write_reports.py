@@ -15,6 +15,9 @@ from heliograph.apps.gateway.events import (
     WRITE_OVERRULED,
     WRITE_REFUSED,
     WRITE_REVERTED,
+    WriteDoneMetadata,
+    WriteRefusedMetadata,
+    WriteRevertedMetadata,
 )
 from heliograph.apps.gateway.exception_codes import (
     DEVICE_FAILURE,
@@ -24,11 +27,6 @@ from heliograph.apps.gateway.fault_isolation import FaultIsolator
 from heliograph.modboss import ModbossError
 
 if TYPE_CHECKING:
-    from heliograph.apps.gateway.events import (
-        WriteDoneMetadata,
-        WriteRefusedMetadata,
-        WriteRevertedMetadata,
-    )
     from heliograph.apps.gateway.write_state import SetPoint, Step
 
 

@@ -44,16 +44,13 @@ from __future__ import annotations
 import enum
 import math
 import time
+from collections.abc import Mapping
 from dataclasses import MISSING, asdict, dataclass, fields, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.apps.gateway.config.alarm_limits import to_finite_float
+from heliograph.apps.gateway.config.gateway_config import WriteRule
 from heliograph.apps.gateway.exception_codes import BUSY, RefusedError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.apps.gateway.config.gateway_config import WriteRule
 
 SETTLING_TIME_S: Final = 10.0
 """How long a device may take to apply a write. Slow inverters are reported to take a few."""

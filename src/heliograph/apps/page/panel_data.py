@@ -3,19 +3,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.apps.collect.model import ExponentialPoint, HistogramPoint, NumberPoint
+from heliograph.apps.collect.model import (
+    ExponentialPoint,
+    HistogramPoint,
+    Log,
+    Metric,
+    NumberPoint,
+    Point,
+    Source,
+    Span,
+)
 from heliograph.apps.collect.quantiles import quantile
+from heliograph.plain import Plain
 from heliograph.web.panels import display_data as shapes
 from heliograph.web.panels.display_data import attributes, finite
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph.apps.collect.model import Log, Metric, Point, Source, Span
     from heliograph.apps.collect.traces import Trace
-    from heliograph.plain import Plain
 
 _QUANTILES: Final = (0.5, 0.95, 0.99)
 

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable, Mapping, Sequence
 from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -21,8 +22,6 @@ from heliograph._util.hosts import reachable
 from heliograph.apps.collect.started_program import sitecustomize
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
     from heliograph.apps.collect import Address, Receiver
 
 # Per-signal endpoints would override ours, and the credentials are meant for another collector.

@@ -8,14 +8,17 @@ for lookup during validation.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
+from heliograph._util.files.problems import Where
 from heliograph.apps.verdict.span_name_patterns import SpanNamePattern
 from heliograph.catalog.exported import (
     EXCEPTION_MESSAGE,
     EXCEPTION_STACKTRACE,
+    Attribute,
     context_attributes,
     log_attributes,
     log_events,
@@ -25,21 +28,14 @@ from heliograph.catalog.exported import (
     value_type,
 )
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
+from heliograph.catalog.model import (
+    Deprecation,
+    Document,
+    EventSpec,
+    MetricSpec,
+    SpanSpec,
+)
 from heliograph.catalog.span_names import template_of_attributes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-
-    from heliograph._util.files.problems import Where
-    from heliograph.catalog.exported import Attribute
-    from heliograph.catalog.model import (
-        Deprecation,
-        Document,
-        EventSpec,
-        MetricSpec,
-        SpanSpec,
-    )
-
 
 SignalKind: TypeAlias = Literal["span", "metric", "event"]
 

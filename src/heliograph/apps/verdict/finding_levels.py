@@ -6,11 +6,9 @@ Rule IDs match those of OpenTelemetry Weaver's `registry live-check` where the m
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from typing import Final, Literal, TypeAlias
 
 Level: TypeAlias = Literal["error", "warning"]
 

@@ -7,19 +7,17 @@ A violation that occurs 100,000 times is a single finding with a count.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from heliograph._util.files.problems import shorten
 from heliograph._util.files.reading_and_writing import write_bytes
-from heliograph.apps.verdict.finding_levels import RULES
+from heliograph.apps.verdict.finding_levels import RULES, Level
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-    from pathlib import Path
-
     from heliograph.apps.verdict.expected import SignalKind
-    from heliograph.apps.verdict.finding_levels import Level
 
 MAX_FINDINGS: Final = 500
 """The maximum number of distinct findings, which keeps a report below 1 MB."""

@@ -4,12 +4,10 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Mapping
+from typing import Final
 
 from heliograph.catalog.span_names import normalize_span_name
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
 
 _ATTRIBUTE: Final = re.compile(r"\{([\w.-]+)\}")
 _ANY: Final = ".*?"

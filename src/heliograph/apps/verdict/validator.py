@@ -12,12 +12,29 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
+from collections.abc import Collection, Container, Iterable, Mapping
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, Final, get_args
+from typing import Any, Final, get_args
 
 from heliograph._util.files.problems import listing
-from heliograph.apps.collect.model import NumberPoint
-from heliograph.apps.verdict.expected import TYPES, scoped
+from heliograph.apps.collect.model import (
+    Batch,
+    Log,
+    Metric,
+    NumberPoint,
+    Point,
+    Source,
+    Span,
+    Value,
+)
+from heliograph.apps.verdict.expected import (
+    TYPES,
+    Expectations,
+    Expected,
+    KnownAttribute,
+    SignalKind,
+    scoped,
+)
 from heliograph.apps.verdict.findings import MAX_FINDINGS, Findings, mask_numbers
 from heliograph.apps.verdict.spelling import nearest
 from heliograph.catalog import semconv
@@ -26,12 +43,6 @@ from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.model import Severity
 from heliograph.catalog.patterns import compile_pattern
 from heliograph.catalog.redaction import REDACTED, is_secret
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Container, Iterable, Mapping
-
-    from heliograph.apps.collect.model import Batch, Log, Metric, Point, Source, Span, Value
-    from heliograph.apps.verdict.expected import Expectations, Expected, KnownAttribute, SignalKind
 
 # SDKs and agents add these attributes to spans and log events automatically.
 _SDK_ATTRIBUTE_PREFIXES: Final = ("code.", "exception.", "log.", "otel.", "telemetry.", "thread.")

@@ -13,10 +13,11 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.files.problems import FileProblem, FileProblems, Where
 from heliograph._util.files.yaml_tree import Items, Table, plain, read
@@ -24,17 +25,13 @@ from heliograph.apps.verdict.expected import (
     Expectations,
     Expected,
     KnownAttribute,
+    SignalKind,
     index_spans,
     pattern,
 )
 from heliograph.catalog import semconv
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.find import installed, is_path
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from heliograph.apps.verdict.expected import SignalKind
 
 _FORMATS: Final = ("definition/2", "resolved/2.0")
 # The key of an entry that holds the signal's name.

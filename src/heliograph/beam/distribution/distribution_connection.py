@@ -23,6 +23,7 @@ from heliograph._util.name_lookup import addresses
 from heliograph.beam.distribution.distribution_protocol import (
     EPMD_PORT,
     TICK,
+    NodeIdentity,
     Operation,
     control,
     epmd_request,
@@ -32,7 +33,7 @@ from heliograph.beam.distribution.distribution_protocol import (
     parse,
 )
 from heliograph.beam.errors import BeamError, RefusedError, RemoteCallError, UnreachableError
-from heliograph.erlang import Atom, FrameReader, Reference
+from heliograph.erlang import Atom, FrameReader, Reference, Term
 from heliograph.erlang.errors import DecodeError, FrameError, reason_of
 from heliograph.erlang.text import format_term
 
@@ -41,10 +42,6 @@ if TYPE_CHECKING:
 
     from heliograph.beam.connection_interface import RelayCallback
     from heliograph.beam.distribution.cookies import Cookie
-    from heliograph.beam.distribution.distribution_protocol import (
-        NodeIdentity,
-    )
-    from heliograph.erlang import Term
 
 __all__ = ["Link", "open_link"]
 

@@ -21,17 +21,13 @@ from __future__ import annotations
 
 import ast
 import itertools
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
-from heliograph.catalog.checks.python_modules import Import, Local, Module, Project, Scope
+from heliograph.catalog.checks.python_modules import Binding, Import, Local, Module, Project, Scope
 from heliograph.catalog.model import SPAN_EVENTS
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
-
-    from heliograph.catalog.checks.python_modules import Binding
 
 _API_MODULES: Final = frozenset({"heliograph", "heliograph.telemetry"})
 _ATTACH_FUNCTIONS: Final = frozenset({"attach", "attach_many", "on"})

@@ -5,16 +5,13 @@ from __future__ import annotations
 
 import builtins
 import sys
+from collections.abc import Iterable, Iterator
 from importlib import import_module
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.files.problems import did_you_mean
 from heliograph._util.libraries import find_loaded
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from heliograph.catalog.model import SpanSpec
+from heliograph.catalog.model import SpanSpec
 
 # Importing these has side effects: one opens a browser and the other prints a poem.
 _UNSAFE_TO_IMPORT: Final = frozenset({"antigravity", "this"})

@@ -11,33 +11,26 @@ OpenTelemetry specification. `heliograph.catalog.semconv` lists the reserved nam
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
-from heliograph._util.files.problems import did_you_mean, listing
+from heliograph._util.files.problems import Where, did_you_mean, listing
 from heliograph.catalog import semconv
 from heliograph.catalog.checks.expected_exceptions import unknown_exceptions
 from heliograph.catalog.checks.lint_common import (
     VALID_NAME,
+    RawFinding,
     describe_invalid_name,
     is_more_stable,
 )
 from heliograph.catalog.checks.metric_lint import find_metric_collisions, lint_metrics
 from heliograph.catalog.exported import attribute_type
-from heliograph.catalog.model import STANDARD_MEASUREMENTS
+from heliograph.catalog.model import STANDARD_MEASUREMENTS, Document, EventSpec, FieldSpec, Use
 from heliograph.catalog.shared_attributes import attribute_conflicts
 from heliograph.catalog.span_names import name_template_errors
 from heliograph.catalog.units import suggest_ucum_code
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-
-    from heliograph._util.files.problems import Where
-    from heliograph.catalog.checks.lint_common import (
-        RawFinding,
-    )
-    from heliograph.catalog.model import Document, EventSpec, FieldSpec, Use
 
 Level: TypeAlias = Literal["error", "warning", "info"]
 

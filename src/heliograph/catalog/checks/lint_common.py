@@ -4,12 +4,10 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from heliograph._util.files.problems import Where
-
-if TYPE_CHECKING:
-    from heliograph.catalog.model import FieldSpec
+from heliograph.catalog.model import FieldSpec
 
 RawFinding: TypeAlias = tuple[str, str, str, Where | None]
 """A finding as (rule, subject, message, location)."""

@@ -4,27 +4,22 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Iterator, Sequence
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.catalog import semconv
 from heliograph.catalog.checks.alert_lint import lint_alert
 from heliograph.catalog.checks.lint_common import (
     VALID_NAME,
+    RawFinding,
     describe_invalid_name,
     is_more_stable,
 )
 from heliograph.catalog.exported import otel_instrument
+from heliograph.catalog.model import Document, MetricSpec
 from heliograph.catalog.prometheus_names import metric_name
 from heliograph.catalog.units import conversion, is_count, singular
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from heliograph.catalog.checks.lint_common import (
-        RawFinding,
-    )
-    from heliograph.catalog.model import Document, MetricSpec
 
 _MAX_METRIC_NAME_LENGTH: Final = 255  # OpenTelemetry API, instrument name syntax
 

@@ -9,14 +9,12 @@ from __future__ import annotations
 
 import ast
 import itertools
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from heliograph._util.files.directories import files_below
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 _MAX_DEPTH: Final = 300  # traversal uses two or three stack frames per AST level
 

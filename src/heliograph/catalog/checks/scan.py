@@ -7,21 +7,16 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from heliograph._util.files.problems import Where, did_you_mean
 from heliograph.catalog.checks import python_modules
-from heliograph.catalog.checks.events_in_source import executions
-from heliograph.catalog.checks.lint import LEVELS, LintFinding, check_rule_names
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator
-    from pathlib import Path
-
-    from heliograph.catalog.checks.events_in_source import Execution
-    from heliograph.catalog.checks.lint import Level
-    from heliograph.catalog.model import Deprecation, Document, EventSpec, SpanSpec
+from heliograph.catalog.checks.events_in_source import Execution, executions
+from heliograph.catalog.checks.lint import LEVELS, Level, LintFinding, check_rule_names
+from heliograph.catalog.model import Deprecation, Document, EventSpec, SpanSpec
 
 SCAN_RULES: Final[dict[str, tuple[Level, str]]] = {
     "unreadable-source": ("error", "A file is unreadable or is not valid Python"),

@@ -3,21 +3,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from heliograph._util.files.problems import FileProblem, did_you_mean, listing, nearest, shorten
+from heliograph._util.files.problems import (
+    FileProblem,
+    Where,
+    did_you_mean,
+    listing,
+    nearest,
+    shorten,
+)
 from heliograph.catalog.errors import CatalogError
-from heliograph.catalog.model import SPAN_ENDINGS, SPAN_EVENTS
+from heliograph.catalog.model import SPAN_ENDINGS, SPAN_EVENTS, Document, EventSpec, SpanSpec
 from heliograph.catalog.registry import sources_of_namespace
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-    from pathlib import Path
-
-    from heliograph._util.files.problems import Where
     from heliograph.catalog.loading.entry_rules import LoaderState
-    from heliograph.catalog.model import Document, EventSpec, SpanSpec
     from heliograph.catalog.registry import Source
 
 

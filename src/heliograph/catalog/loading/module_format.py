@@ -8,12 +8,10 @@ allowed values and descriptions, and doesn't record which fields are required.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, Literal, NotRequired, TypedDict, cast
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, Literal, NotRequired, TypedDict, cast
 
 from heliograph.catalog.model import ERROR_TYPE, STANDARD_METADATA, UNDER_WAY
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 
 class _LegacyField(TypedDict):

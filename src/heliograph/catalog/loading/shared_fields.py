@@ -4,26 +4,24 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from heliograph._util.files.problems import FileProblem
+from heliograph._util.files.scalar_shapes import ValidatedValue
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.installed_catalogs import (
     Installed,
     is_path,
     resolve_zip_path,
 )
-from heliograph.catalog.loading.entry_rules import AMBIGUOUS_FIELD_HINT
+from heliograph.catalog.loading.entry_rules import AMBIGUOUS_FIELD_HINT, LoaderState
+from heliograph.catalog.model import Document, FieldSpec
 from heliograph.catalog.registry import locate
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph._util.files.scalar_shapes import ValidatedValue
-    from heliograph.catalog.loading.entry_rules import LoaderState
-    from heliograph.catalog.model import Document, FieldSpec
     from heliograph.catalog.registry import Source
 
 _FROM: Final = "from"

@@ -8,14 +8,12 @@ the backend.
 from __future__ import annotations
 
 import re
+from collections.abc import Container, Iterator
 from itertools import chain, count
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.catalog.new import starter
 from heliograph.catalog.redaction import is_secret
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterator
 
 VERSION: Final = "0.1.0"
 """The version of a drafted catalog."""

@@ -4,17 +4,15 @@
 from __future__ import annotations
 
 import keyword
+import os
 import re
+from collections.abc import Container
 from pathlib import Path
 from string import Template
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.catalog import semconv
 from heliograph.catalog.find import installed
-
-if TYPE_CHECKING:
-    import os
-    from collections.abc import Container
 
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*(?:_[a-z0-9]+)*")
 

@@ -7,26 +7,24 @@ default value are omitted.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from heliograph.catalog.exported import own_settings
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
-from heliograph.catalog.model import ERROR_TYPE, UNDER_WAY
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from heliograph.catalog.model import (
-        Alert,
-        Condition,
-        Document,
-        EventSpec,
-        FieldSpec,
-        MetricSpec,
-        SpanSpec,
-        Use,
-    )
+from heliograph.catalog.model import (
+    ERROR_TYPE,
+    UNDER_WAY,
+    Alert,
+    Condition,
+    Document,
+    EventSpec,
+    FieldSpec,
+    MetricSpec,
+    SpanSpec,
+    Use,
+)
 
 Values: TypeAlias = dict[str, Any]
 """A mapping in a catalog file. `loading.grammar` defines its keys."""

@@ -5,14 +5,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from heliograph.catalog.model import Deprecation
+from heliograph._util.files.problems import FileProblem, Where
+from heliograph.catalog.model import Deprecation, Document, EventSpec, MetricSpec, SpanSpec, Use
 
 if TYPE_CHECKING:
-    from heliograph._util.files.problems import FileProblem, Where
     from heliograph.catalog.checks.diff import CatalogChange
     from heliograph.catalog.checks.events_in_source import Execution
     from heliograph.catalog.checks.lint import LintFinding
-    from heliograph.catalog.model import Document, EventSpec, MetricSpec, SpanSpec, Use
 
 
 def _serialize_attributes(of: object, *names: str) -> dict[str, Any]:

@@ -11,8 +11,9 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterable, Iterator
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.catalog.exported import (
     EXCEPTION_MESSAGE,
@@ -22,23 +23,20 @@ from heliograph.catalog.exported import (
     metric_attributes,
     otel_instrument,
 )
-from heliograph.catalog.model import ERROR_TYPE, Use
+from heliograph.catalog.model import (
+    ERROR_TYPE,
+    Alert,
+    Condition,
+    Deprecation,
+    Document,
+    EventSpec,
+    FieldSpec,
+    MetricSpec,
+    SpanSpec,
+    Use,
+)
 from heliograph.catalog.outputs import visible
 from heliograph.catalog.units import seconds
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from heliograph.catalog.model import (
-        Alert,
-        Condition,
-        Deprecation,
-        Document,
-        EventSpec,
-        FieldSpec,
-        MetricSpec,
-        SpanSpec,
-    )
 
 _MARKUP: Final = re.compile(r"([\\*\[\]<>|&~{}$^`]|(?<![^\W_])_|_(?![^\W_]))")
 # Characters that begin a Markdown block at the start of a line.

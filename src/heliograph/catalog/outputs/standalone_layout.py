@@ -5,13 +5,11 @@ from __future__ import annotations
 
 import math
 import textwrap
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, NamedTuple
 
 from heliograph.catalog.outputs import standalone_runtime, visible
 from heliograph.catalog.outputs.python_layout import literal
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
 
 INDENT: Final = "    "
 _LINE_WIDTH: Final = 88

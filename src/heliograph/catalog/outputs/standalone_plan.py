@@ -8,11 +8,20 @@ doesn't have to interpret the catalog. Only that runtime reads the plan.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from heliograph.catalog.exported import attribute_type, otel_instrument, value_type
 from heliograph.catalog.metric_defaults import default_buckets
-from heliograph.catalog.model import STANDARD_MEASUREMENTS, STANDARD_METADATA, UNDER_WAY
+from heliograph.catalog.model import (
+    STANDARD_MEASUREMENTS,
+    STANDARD_METADATA,
+    UNDER_WAY,
+    Document,
+    EventSpec,
+    FieldSpec,
+    MetricSpec,
+    SpanSpec,
+)
 from heliograph.catalog.outcome import error_fields, status_fields
 from heliograph.catalog.outputs.standalone_runtime import (
     Attribute,
@@ -27,11 +36,6 @@ from heliograph.catalog.outputs.standalone_runtime import (
 from heliograph.catalog.redaction import URL_ATTRIBUTES, redacted_urls
 from heliograph.catalog.span_names import naming_keys
 from heliograph.catalog.units import conversion
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from heliograph.catalog.model import Document, EventSpec, FieldSpec, MetricSpec, SpanSpec
 
 
 def build_plan(document: Document) -> ExportPlan:

@@ -4,17 +4,19 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Sequence
+from typing import Final
 
-from heliograph.catalog.model import STANDARD_MEASUREMENTS, STANDARD_METADATA
+from heliograph.catalog.model import (
+    STANDARD_MEASUREMENTS,
+    STANDARD_METADATA,
+    EventSpec,
+    SpanSpec,
+    Use,
+)
 from heliograph.catalog.outputs.python_layout import is_name, python_type
 from heliograph.catalog.outputs.standalone_layout import INDENT, format_call
 from heliograph.spans import SPAN_CONTEXT
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from heliograph.catalog.model import EventSpec, SpanSpec, Use
 
 _STANDARD_FIELDS: Final = frozenset({*STANDARD_MEASUREMENTS, *STANDARD_METADATA})
 # The names that the definitions may use and the runtime doesn't import, by module.

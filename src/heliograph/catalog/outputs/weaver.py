@@ -17,8 +17,9 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterable, Mapping
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.catalog import semconv
 from heliograph.catalog.exported import (
@@ -34,21 +35,17 @@ from heliograph.catalog.exported import (
     span_attributes,
     value_type,
 )
+from heliograph.catalog.model import (
+    Condition,
+    Deprecation,
+    Document,
+    EventSpec,
+    FieldSpec,
+    MetricSpec,
+    SpanSpec,
+)
 from heliograph.catalog.outputs import to_yaml
 from heliograph.catalog.span_names import template_of_attributes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from heliograph.catalog.model import (
-        Condition,
-        Deprecation,
-        Document,
-        EventSpec,
-        FieldSpec,
-        MetricSpec,
-        SpanSpec,
-    )
 
 FILE_FORMAT: Final = "definition/2"
 MANIFEST: Final = "manifest.yaml"

@@ -8,12 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from heliograph.cli.beam.options import CATALOG, connection_options, node_config, run
-from heliograph.cli.output import json_option
+from heliograph.cli.output import Output, json_option
 from heliograph.cli.seconds import Seconds
 
 if TYPE_CHECKING:
     from heliograph.apps.beam import NodeConfig
-    from heliograph.cli.output import Output
 
 __all__ = ["events"]
 

@@ -13,12 +13,11 @@ import click
 from heliograph.cli.beam.options import CATALOG, connection_options, node_config
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.logs import log_to
-from heliograph.cli.output import json_option
+from heliograph.cli.output import Output, json_option
 from heliograph.cli.process_signals import HANG_UP, SIGNALS
 
 if TYPE_CHECKING:
     from heliograph.apps.beam import ExportConfig
-    from heliograph.cli.output import Output
 
 __all__ = ["export"]
 

@@ -6,22 +6,20 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from heliograph.cli.beam.options import CATALOG, connection_options, node_config, run
-from heliograph.cli.output import json_option
+from heliograph.cli.output import Output, json_option
 from heliograph.cli.seconds import Seconds
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
     from heliograph.apps.beam import NodeConfig
     from heliograph.beam import Node
     from heliograph.catalog import Catalog
-    from heliograph.cli.output import Output
 
 _EPILOG: Final = """\b
 Examples:

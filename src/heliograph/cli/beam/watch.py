@@ -6,19 +6,17 @@ from __future__ import annotations
 import asyncio
 import select
 import sys
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from heliograph.cli.beam.options import CATALOG, connection_options, node_config, run
-from heliograph.cli.output import json_option
+from heliograph.cli.output import Output, json_option
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from heliograph.apps.beam import NodeConfig
     from heliograph.beam import Node
-    from heliograph.cli.output import Output
 
 __all__ = ["watch"]
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -11,20 +12,16 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from heliograph.cli.catalog.findings import print_finding, strict_option
-from heliograph.cli.catalog.git_checkout import checkout_catalogs
+from heliograph.cli.catalog.git_checkout import Checkout, checkout_catalogs
 from heliograph.cli.catalog.projects import below_option, chosen_projects
 from heliograph.cli.completion import complete_catalog
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.output import json_option, plural
+from heliograph.cli.output import Output, json_option, plural
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
     from heliograph.catalog.checks.diff import Diff
     from heliograph.catalog.model import Document
     from heliograph.catalog.project_settings import Project
-    from heliograph.cli.catalog.git_checkout import Checkout
-    from heliograph.cli.output import Output
 
 _EPILOG: Final = """\b
 Examples:

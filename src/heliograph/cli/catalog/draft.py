@@ -7,19 +7,15 @@ import os
 import runpy
 import signal
 import sys
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from types import TracebackType
+from typing import Any, Final
 
 import click
 
-from heliograph.cli.output import json_option
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from types import TracebackType
-
-    from heliograph.cli.output import Output
+from heliograph.cli.output import Output, json_option
 
 _EPILOG: Final = """\b
 Examples:

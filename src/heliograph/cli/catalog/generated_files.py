@@ -7,18 +7,14 @@ A file is only overwritten or reported as stale if it has a generator's marker.
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.output import plural
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
-
-    from heliograph.cli.output import Output
+from heliograph.cli.output import Output, plural
 
 # A vmui dashboard and the JSON Schema have no header, so they are recognized by their titles.
 _GENERATED_MARKER: Final = re.compile(

@@ -8,6 +8,7 @@ with the files on disk.
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,14 +18,11 @@ from heliograph.cli.catalog.generated_files import emit_files, find_stale_files
 from heliograph.cli.catalog.projects import below_option, chosen_projects
 from heliograph.cli.completion import complete_catalog
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.output import json_option, output_of
+from heliograph.cli.output import Output, json_option, output_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from heliograph.catalog.model import Document
     from heliograph.catalog.project_settings import Project
-    from heliograph.cli.output import Output
 
     _Command = Callable[..., Any]
 

@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING
 import click
 
 from heliograph.cli.completion import complete_catalog
-from heliograph.cli.output import json_option, plural
+from heliograph.cli.output import Output, json_option, plural
 
 if TYPE_CHECKING:
     from heliograph.catalog.model import EventSpec
-    from heliograph.cli.output import Output
 
 _EPILOG = """\b
 Examples:

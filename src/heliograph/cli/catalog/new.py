@@ -3,15 +3,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.output import json_option
-
-if TYPE_CHECKING:
-    from heliograph.cli.output import Output
+from heliograph.cli.output import Output, json_option
 
 _EPILOG = """\b
 Examples:

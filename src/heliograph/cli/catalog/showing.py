@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from shutil import get_terminal_size
 from textwrap import wrap
@@ -13,14 +14,11 @@ import click
 
 from heliograph.cli.completion import complete_catalog, complete_event
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.output import json_option
+from heliograph.cli.output import Output, json_option
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
     from heliograph.catalog.catalog import Catalog
     from heliograph.catalog.model import EventSpec, MetricSpec, SpanSpec, Use
-    from heliograph.cli.output import Output
 
 _MIN_WRAP_WIDTH: Final = 20  # in columns; a narrower terminal wraps the lines itself
 

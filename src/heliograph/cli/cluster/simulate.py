@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -14,12 +15,9 @@ import click
 from heliograph._util.files.reading_and_writing import write_bytes
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.new_files import NewFile
-from heliograph.cli.output import json_option, plural
+from heliograph.cli.output import Output, json_option, plural
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from heliograph.cli.output import Output
     from heliograph.partisan.simulator.experiments import Progress
 
 _EPILOG = """\b

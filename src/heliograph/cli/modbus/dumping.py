@@ -18,10 +18,9 @@ from heliograph.cli.modbus.target import (
 )
 from heliograph.cli.modbus.values import format_value
 from heliograph.cli.new_files import NewFile
-from heliograph.cli.output import json_option, plural
+from heliograph.cli.output import Output, json_option, plural
 
 if TYPE_CHECKING:
-    from heliograph.cli.output import Output
     from heliograph.modboss import AsyncDevice
     from heliograph.modboss.snapshot import Snapshot
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import suppress
 from shlex import quote
 from typing import TYPE_CHECKING, Any
@@ -19,12 +20,9 @@ from heliograph.cli.modbus.target import (
     transport_of,
 )
 from heliograph.cli.modbus.values import format_value
-from heliograph.cli.output import json_option
+from heliograph.cli.output import Output, json_option
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.cli.output import Output
     from heliograph.modboss.profiles import Identification
 
 _EPILOG = """\b

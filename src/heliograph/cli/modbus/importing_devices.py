@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -19,12 +20,9 @@ from heliograph.cli.modbus.imported_values import (
     check,
 )
 from heliograph.cli.modbus.target import resolve_device
-from heliograph.cli.output import plural
+from heliograph.cli.output import Output, plural
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
-
-    from heliograph.cli.output import Output
     from heliograph.modboss import Schema
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 

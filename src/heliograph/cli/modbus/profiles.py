@@ -10,10 +10,9 @@ import click
 
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.modbus.target import format_location
-from heliograph.cli.output import json_option, plural
+from heliograph.cli.output import Output, json_option, plural
 
 if TYPE_CHECKING:
-    from heliograph.cli.output import Output
     from heliograph.modboss.profiles import Profile
 
 _UNTESTED = "not tested on a device"

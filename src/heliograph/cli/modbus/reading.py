@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from dataclasses import asdict, replace
 from shlex import quote
 from typing import TYPE_CHECKING, Any
@@ -13,12 +14,9 @@ import click
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.modbus.target import Target, format_location, target_options
 from heliograph.cli.modbus.values import format_value
-from heliograph.cli.output import json_option, plural
+from heliograph.cli.output import Output, json_option, plural
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.cli.output import Output
     from heliograph.modboss import Reading
     from heliograph.modboss.plausibility import Doubt
 

@@ -6,14 +6,13 @@ from __future__ import annotations
 import importlib
 import re
 import sys
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
     from heliograph.modboss import ObjectType, Schema
 
 _OBJECT_TYPES: Final[dict[str, ObjectType]] = {

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -17,12 +18,9 @@ from heliograph.cli.modbus.target import (
     link_options,
     transport_of,
 )
-from heliograph.cli.output import json_option, plural
+from heliograph.cli.output import Output, json_option, plural
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
-    from heliograph.cli.output import Output
     from heliograph.modboss import ObjectType
     from heliograph.modboss.links.unit import Unit
 

@@ -9,6 +9,7 @@ import re
 import sys
 import time
 from collections import Counter
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -17,14 +18,12 @@ from heliograph._util.hosts import is_loopback
 from heliograph.cli.modbus.register_arguments import UNIT_ID, load_schema
 from heliograph.cli.modbus.target import SECONDS, require_serial, schema_option
 from heliograph.cli.modbus.values import assignments, format_time_of_day, parse_script
-from heliograph.cli.output import JSON_VERSION, json_option, plural
+from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
 from heliograph.cli.process_signals import shutdown_event
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable
 
-    from heliograph.cli.output import Output
     from heliograph.modboss.virtual import Fault, Request, VirtualDevice, VirtualServer
 
 _PORT: Final = click.IntRange(0, 65535)

@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Callable, Sequence
+from collections.abc import Mapping as MappingOf
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,9 +16,6 @@ from heliograph.cli.modbus.register_arguments import UNIT_ID, load_schema, schem
 from heliograph.cli.seconds import Seconds
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from collections.abc import Mapping as MappingOf
-
     from heliograph.modboss import AsyncDevice, Mapping, Schema
     from heliograph.modboss.transports import Transport
 

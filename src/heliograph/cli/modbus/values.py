@@ -5,13 +5,12 @@ from __future__ import annotations
 
 import ast
 import time
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 import click
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
     from heliograph.modboss import Mapping
     from heliograph.modboss.virtual import Script
 

@@ -14,14 +14,13 @@ import click
 import heliograph
 from heliograph.cli.modbus.target import SECONDS, Target, target_options
 from heliograph.cli.modbus.values import format_time_of_day, format_value
-from heliograph.cli.output import JSON_VERSION, json_option, plural
+from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
 from heliograph.cli.process_signals import shutdown_event
 from heliograph.cli.seconds import Seconds
 
 if TYPE_CHECKING:
     from rich.console import Group
 
-    from heliograph.cli.output import Output
     from heliograph.modboss import PollGroup, Update
 
 # As many readings as fit next to a name and a value.

@@ -4,18 +4,16 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping as MappingOf
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from heliograph.cli.modbus.target import SECONDS, Target, format_location, target_options
 from heliograph.cli.modbus.values import assignments, format_value
-from heliograph.cli.output import json_option
+from heliograph.cli.output import Output, json_option
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.cli.output import Output
     from heliograph.modboss import AsyncDevice, Mapping
 
 _EPILOG = """\b

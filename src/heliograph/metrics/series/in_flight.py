@@ -3,16 +3,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from heliograph.metrics.definitions import Condition, Definition
 from heliograph.metrics.tag_values import matches_any
 from heliograph.spans import SPAN_CONTEXT
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from heliograph.metrics.definitions import Condition, Definition
 
 
 class InFlightSpans:

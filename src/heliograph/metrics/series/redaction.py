@@ -7,16 +7,12 @@ belong to an unreadable catalog, metrics that are defined in code treat all its 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
+from heliograph._core.policy import Policy
 from heliograph.catalog.model import STANDARD_MEASUREMENTS
-from heliograph.metrics.definitions import NO_SCOPE
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from heliograph._core.policy import Policy
-    from heliograph.metrics.definitions import Definition
+from heliograph.metrics.definitions import NO_SCOPE, Definition
 
 
 class Redaction(NamedTuple):

@@ -8,12 +8,10 @@ checksum, which lets a reader detect a copy taken during a write.
 from __future__ import annotations
 
 import struct
+from array import array
+from collections.abc import Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from array import array
-    from collections.abc import Sequence
+from typing import Final
 
 EXEMPLAR_INTERVAL_NS: Final = 1_000_000_000
 """Minimum time between two exemplars of a row. Writing one costs as much as the event itself."""

@@ -10,18 +10,20 @@ histogram with one bucket, whose upper bound is the maximum.
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from heliograph.metrics.definitions import Definition
 from heliograph.metrics.exponential_buckets import ExponentialBuckets
-from heliograph.metrics.points import ExponentialPoint, HistogramPoint, NumberPoint
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from heliograph.metrics.definitions import Definition
-    from heliograph.metrics.points import MetricPoints, Point
+from heliograph.metrics.points import (
+    ExponentialPoint,
+    HistogramPoint,
+    MetricPoints,
+    NumberPoint,
+    Point,
+)
 
 
 def merge_key(definition: Definition) -> tuple[str, str, str, str]:

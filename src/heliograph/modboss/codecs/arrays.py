@@ -3,13 +3,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
-from heliograph.modboss.codecs.base import RegisterCodec
+from heliograph.modboss.codecs.base import Codec, RegisterCodec
 from heliograph.modboss.errors import CodecError, CodecInputError, shown
-
-if TYPE_CHECKING:
-    from heliograph.modboss.codecs.base import Codec
 
 _T = TypeVar("_T")
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 
 import struct
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import (
-    TYPE_CHECKING,
     Any,
     Final,
     Generic,
@@ -19,13 +18,7 @@ from typing import (
 )
 
 from heliograph.modboss.errors import CodecInputError, shown
-from heliograph.modboss.object_types import BITS
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.modboss.object_types import ObjectType
-
+from heliograph.modboss.object_types import BITS, ObjectType
 
 _T = TypeVar("_T")
 

@@ -3,20 +3,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from collections.abc import Mapping as MappingOf
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
-from heliograph.modboss.codecs.base import Codec, is_boolean_bit
-from heliograph.modboss.codecs.enums_and_flags import Choice, IntegerBackedCodec
-from heliograph.modboss.codecs.numbers import integer
+from heliograph.modboss.codecs.base import Codec, Compiled, Endian, Metadata, is_boolean_bit
+from heliograph.modboss.codecs.enums_and_flags import Choice, IntegerBackedCodec, Unlisted
+from heliograph.modboss.codecs.numbers import IntName, Number, Scale, integer
 from heliograph.modboss.errors import CodecError, CodecInputError, listed, shown
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from heliograph.modboss.codecs.base import Compiled, Endian, Metadata
-    from heliograph.modboss.codecs.enums_and_flags import Unlisted
-    from heliograph.modboss.codecs.numbers import IntName, Number, Scale
 
 
 class BitChange(NamedTuple):

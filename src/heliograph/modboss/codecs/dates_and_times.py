@@ -7,15 +7,11 @@ import datetime as dt
 import struct
 from contextlib import suppress
 from copy import copy
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
-from heliograph.modboss.codecs.base import RegisterCodec
-from heliograph.modboss.codecs.numbers import integer
+from heliograph.modboss.codecs.base import Codec, Compiled, Endian, RegisterCodec
+from heliograph.modboss.codecs.numbers import IntName, integer
 from heliograph.modboss.errors import CodecError, CodecInputError, shown
-
-if TYPE_CHECKING:
-    from heliograph.modboss.codecs.base import Codec, Compiled, Endian
-    from heliograph.modboss.codecs.numbers import IntName
 
 _T = TypeVar("_T")
 

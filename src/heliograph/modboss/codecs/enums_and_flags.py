@@ -9,15 +9,11 @@ from abc import abstractmethod
 from collections.abc import Iterable
 from collections.abc import Mapping as MappingOf
 from copy import copy
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeAlias, TypeVar
+from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
 
-from heliograph.modboss.codecs.base import RegisterCodec
-from heliograph.modboss.codecs.numbers import integer
+from heliograph.modboss.codecs.base import Codec, Compiled, Endian, RegisterCodec
+from heliograph.modboss.codecs.numbers import IntName, Number, integer
 from heliograph.modboss.errors import CodecError, CodecInputError, listed, shown
-
-if TYPE_CHECKING:
-    from heliograph.modboss.codecs.base import Codec, Compiled, Endian
-    from heliograph.modboss.codecs.numbers import IntName, Number
 
 Unlisted: TypeAlias = Literal["number"]
 """With `"number"`, an enum value that has no name decodes to its integer."""

@@ -6,13 +6,10 @@ from __future__ import annotations
 import ipaddress
 import re
 from abc import abstractmethod
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal, TypeAlias, TypeVar
 
-from heliograph.modboss.codecs.base import Order, RegisterCodec
+from heliograph.modboss.codecs.base import Endian, Metadata, Order, RegisterCodec
 from heliograph.modboss.errors import CodecError, CodecInputError, shown
-
-if TYPE_CHECKING:
-    from heliograph.modboss.codecs.base import Endian, Metadata
 
 _T = TypeVar("_T")
 

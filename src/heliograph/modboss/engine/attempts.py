@@ -9,25 +9,26 @@ exception wrapped in `Raised`.
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Coroutine, Generator
+from collections.abc import Mapping as MappingOf
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
-from heliograph.modboss.engine.operation_events import build_request_metadata
+from heliograph.modboss.engine.operation_events import Origin, build_request_metadata
 from heliograph.modboss.engine.retrying import is_final
 from heliograph.modboss.errors import DeviceError, listed
-from heliograph.modboss.events import READ_CALLBACK, WRITE_CALLBACK
+from heliograph.modboss.events import (
+    READ_CALLBACK,
+    WRITE_CALLBACK,
+    ReadCallbackHandle,
+    WriteCallbackHandle,
+)
 from heliograph.spans import EMPTY
 from heliograph.values import Error, Ok
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
-    from collections.abc import Mapping as MappingOf
-
     from heliograph.modboss.engine.batches import Batch
-    from heliograph.modboss.engine.operation_events import Origin
     from heliograph.modboss.engine.operation_options import Options
-    from heliograph.modboss.events import ReadCallbackHandle, WriteCallbackHandle
     from heliograph.modboss.object_types import ObjectType
 
 Effect: TypeAlias = "tuple[ObjectType, int, Any] | float"

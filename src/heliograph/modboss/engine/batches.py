@@ -16,15 +16,14 @@ that the device has refused to read across.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Mapping as MappingOf
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
 from heliograph.modboss.errors import BatchTooLargeError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-    from collections.abc import Mapping as MappingOf
-
     from heliograph.modboss.object_types import ObjectType
     from heliograph.modboss.schemas.mapping import Mapping
 

@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable, Sequence
+from collections.abc import Mapping as MappingOf
 from functools import lru_cache
 from itertools import chain
 from operator import itemgetter
@@ -13,9 +15,6 @@ from heliograph.modboss.codecs.bits import Raw
 from heliograph.modboss.object_types import REGISTERS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from collections.abc import Mapping as MappingOf
-
     from heliograph.modboss.engine.batches import Batch
     from heliograph.modboss.schemas.mapping import Mapping
 

@@ -7,11 +7,10 @@ than building one. The per-call values (the context and the attempt limit) are s
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
     from heliograph.modboss.engine.batches import Batch
     from heliograph.modboss.engine.plan_cache import PlanCache
     from heliograph.modboss.object_types import ObjectType

@@ -4,19 +4,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping as MappingOf
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
 from heliograph.modboss.engine.refusals import Refusals
 from heliograph.modboss.engine.retrying import RetryPolicy
 from heliograph.modboss.errors import OptionError, shown
-from heliograph.modboss.object_types import OBJECT_TYPES
+from heliograph.modboss.object_types import OBJECT_TYPES, ObjectType
 from heliograph.spans import EMPTY
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from heliograph.modboss.engine.operation_events import Origin
-    from heliograph.modboss.object_types import ObjectType
     from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
 
 MaxGap: TypeAlias = "int | MappingOf[ObjectType, int] | Sequence[tuple[ObjectType, int]] | None"

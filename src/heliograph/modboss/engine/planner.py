@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping as MappingOf
+from collections.abc import Sequence
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -16,17 +18,13 @@ from heliograph.modboss.errors import (
     NotWritableError,
     unknown_names,
 )
-from heliograph.modboss.object_types import OBJECT_TYPES
+from heliograph.modboss.object_types import OBJECT_TYPES, ObjectType
 from heliograph.modboss.schemas.field import Field
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping as MappingOf
-    from collections.abc import Sequence
-
     from heliograph.modboss.engine.batches import Batch, Fences
     from heliograph.modboss.engine.operation_events import Prepared
     from heliograph.modboss.engine.operation_options import Gaps
-    from heliograph.modboss.object_types import ObjectType
     from heliograph.modboss.schemas.mapping import Mapping
     from heliograph.modboss.schemas.schema import Schema
 

@@ -4,19 +4,23 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Generator, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from heliograph.modboss.engine.attempts import (
     NO_HANDLERS,
     Calls,
+    Effect,
     Raised,
+    Steps,
     has_handlers,
     record_failure,
 )
-from heliograph.modboss.engine.operation_events import Prepared, build_operation_metadata
+from heliograph.modboss.engine.batches import Batch
+from heliograph.modboss.engine.operation_events import Origin, Prepared, build_operation_metadata
 from heliograph.modboss.engine.planner import (
     IDENTITY_LOOKUP_THRESHOLD,
+    Planner,
     ReadPlan,
     planner_of,
     read_measurements,
@@ -41,13 +45,7 @@ from heliograph.spans import EMPTY
 from heliograph.values import Error, Ok
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable
-
-    from heliograph.modboss.engine.attempts import Effect, Steps
-    from heliograph.modboss.engine.batches import Batch
-    from heliograph.modboss.engine.operation_events import Origin
     from heliograph.modboss.engine.operation_options import Gaps, Options
-    from heliograph.modboss.engine.planner import Planner
     from heliograph.modboss.schemas.schema import Schema
 
 

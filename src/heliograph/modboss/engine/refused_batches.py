@@ -3,16 +3,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Generator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.modboss.engine.batches import batch_of
+from heliograph.modboss.engine.batches import Batch, batch_of
 from heliograph.modboss.errors import NO_RESPONSE_REASONS, DeviceError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Sequence
-
     from heliograph.modboss.engine.attempts import Calls, Effect
-    from heliograph.modboss.engine.batches import Batch
     from heliograph.modboss.engine.refusals import Operation, Refusals
     from heliograph.modboss.schemas.mapping import Mapping
 

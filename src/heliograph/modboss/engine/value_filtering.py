@@ -3,16 +3,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping as MappingOf
+from typing import Any
 
+from heliograph.modboss.errors import ImpossibleValueError
 from heliograph.modboss.schemas.combined_values import CombinedCodec
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.modboss.errors import ImpossibleValueError
-    from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
-    from heliograph.modboss.schemas.mapping import Mapping
+from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
+from heliograph.modboss.schemas.mapping import Mapping
 
 
 class ReadingFilter:

@@ -3,30 +3,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Generator, Iterable
 from collections.abc import Mapping as MappingOf
 from typing import TYPE_CHECKING, Any
 
 from heliograph.modboss.codecs.bits import BitChange
-from heliograph.modboss.engine.attempts import NO_HANDLERS, Calls, annotate, has_handlers
+from heliograph.modboss.engine.attempts import (
+    NO_HANDLERS,
+    Calls,
+    Effect,
+    Steps,
+    annotate,
+    has_handlers,
+)
+from heliograph.modboss.engine.batches import Batch
 from heliograph.modboss.engine.operation_events import build_operation_metadata
-from heliograph.modboss.engine.operation_options import check_context
-from heliograph.modboss.engine.planner import planner_of
+from heliograph.modboss.engine.operation_options import Options, check_context
+from heliograph.modboss.engine.planner import Planner, WritePlan, planner_of
 from heliograph.modboss.engine.refusals import Refusals
 from heliograph.modboss.engine.refused_batches import Splitter
 from heliograph.modboss.errors import DeviceError, OptionError, listed, shown
 from heliograph.modboss.events import WRITE, WRITE_CALLBACK
-from heliograph.modboss.object_types import OBJECT_TYPES
+from heliograph.modboss.object_types import OBJECT_TYPES, ObjectType
 from heliograph.modboss.schemas.field import Field
 from heliograph.values import Error, Ok
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable
-
-    from heliograph.modboss.engine.attempts import Effect, Steps
-    from heliograph.modboss.engine.batches import Batch
-    from heliograph.modboss.engine.operation_options import Options
-    from heliograph.modboss.engine.planner import Planner, WritePlan
-    from heliograph.modboss.object_types import ObjectType
     from heliograph.modboss.schemas.mapping import Mapping
     from heliograph.modboss.schemas.schema import Schema
 

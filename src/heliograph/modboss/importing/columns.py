@@ -8,8 +8,10 @@ fit it. Otherwise, it stays unused and the reason is reported. The user's overri
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from fractions import Fraction
+from typing import Final
 
 from heliograph.modboss.importing.cells import (
     FINE_RESOLUTION_UNITS,
@@ -21,19 +23,19 @@ from heliograph.modboss.importing.cells import (
     scale_of,
     unit_of,
 )
-from heliograph.modboss.importing.headings import SCALE_ROLES, heading_key, roles_of
+from heliograph.modboss.importing.headings import (
+    SCALE_ROLES,
+    Overrides,
+    Role,
+    heading_key,
+    roles_of,
+)
 from heliograph.modboss.importing.register_types import (
     is_access,
     is_object_type,
     is_type,
     parse_object_type,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-    from fractions import Fraction
-
-    from heliograph.modboss.importing.headings import Overrides, Role
 
 _PLACEHOLDERS: Final = frozenset({"", "-", "/", "n/a", "na", "none"})
 _YES_OR_NO: Final = frozenset({"yes", "no", "y", "n", "x", "true", "false", "ja", "nein"})

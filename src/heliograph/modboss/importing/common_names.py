@@ -4,15 +4,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping, Sequence
 from fractions import Fraction
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.modboss.importing.cells import is_unit, name_of, to_number
 from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning, usual_words
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 _PREFIXED: Final[Mapping[str, tuple[str, Fraction]]] = MappingProxyType(
     {

@@ -26,11 +26,10 @@ from heliograph.modboss.importing.cells import ucum
 from heliograph.modboss.importing.proposed_device_file import device_file
 from heliograph.modboss.profiles.classification import default_display_name
 from heliograph.modboss.schemas.schema import Schema
-from heliograph.modboss.transports import full_url
+from heliograph.modboss.transports import Transport, full_url
 
 if TYPE_CHECKING:
     from heliograph.modboss.importing.foreign_yaml import YamlMapping
-    from heliograph.modboss.transports import Transport
 
 _MAX_DELAY_S: Final = 3600
 _CASE_SENSITIVE_UNITS: Final = {"mS": "mS", "pA": "pA"}

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
-from heliograph.modboss.importing.configured_devices import Collected
+from heliograph.modboss.importing.configured_devices import Collected, ConfiguredDevice
 from heliograph.modboss.importing.entity_classes import class_options
 from heliograph.modboss.importing.foreign_yaml import (
     Tagged,
@@ -22,12 +24,6 @@ from heliograph.modboss.importing.foreign_yaml import (
     read_yaml,
 )
 from heliograph.modboss.timing import DEFAULT_TIMEOUT
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
 _PLATFORM: Final = "modbus_controller"
 _OBJECT_TYPES: Final = {

@@ -9,18 +9,13 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
-from heliograph.modboss.importing.configured_devices import Collected
+from heliograph.modboss.importing.configured_devices import Collected, ConfiguredDevice
 from heliograph.modboss.importing.foreign_yaml import YamlList, YamlMapping, read_yaml
 from heliograph.modboss.importing.go_durations import seconds_in
-from heliograph.modboss.transports import Serial, transport_from_url
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from heliograph.modboss.importing.configured_devices import ConfiguredDevice
-    from heliograph.modboss.transports import Transport
+from heliograph.modboss.transports import Serial, Transport, transport_from_url
 
 _ATTRIBUTES: Final = {
     "power": ("W", "power", "measurement"),

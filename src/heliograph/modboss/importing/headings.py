@@ -4,14 +4,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
+from collections.abc import Mapping, Sequence
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from heliograph import EMPTY
 from heliograph.modboss.importing.cells import is_numeric
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 Role: TypeAlias = Literal[
     "address",

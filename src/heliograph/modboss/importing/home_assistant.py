@@ -9,10 +9,16 @@ from __future__ import annotations
 import math
 import re
 import struct
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
-from heliograph.modboss.importing.configured_devices import Collected, seconds_from
+from heliograph.modboss.importing.configured_devices import (
+    Collected,
+    ConfiguredDevice,
+    seconds_from,
+)
 from heliograph.modboss.importing.entity_classes import class_options
 from heliograph.modboss.importing.foreign_yaml import (
     Tagged,
@@ -22,14 +28,7 @@ from heliograph.modboss.importing.foreign_yaml import (
     read_yaml,
 )
 from heliograph.modboss.importing.sheets import TableError
-from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Udp
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from heliograph.modboss.importing.configured_devices import ConfiguredDevice
-    from heliograph.modboss.transports import Transport
+from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Transport, Udp
 
 _DEFAULT_INTERVAL_S: Final = 15
 """The polling interval of an entity without a `scan_interval`."""

@@ -6,7 +6,7 @@ from __future__ import annotations
 import itertools
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.modboss.importing.cells import (
     addresses_of,
@@ -14,15 +14,10 @@ from heliograph.modboss.importing.cells import (
     unit_of,
     without_thousands_separators,
 )
-from heliograph.modboss.importing.columns import classify_columns, most_match
-from heliograph.modboss.importing.headings import ROW_NUMBER
+from heliograph.modboss.importing.columns import Column, classify_columns, most_match
+from heliograph.modboss.importing.headings import ROW_NUMBER, Columns, Overrides, Role
 from heliograph.modboss.importing.register_types import encoding_of
-from heliograph.modboss.importing.table_entries import ColumnUse
-
-if TYPE_CHECKING:
-    from heliograph.modboss.importing.columns import Column
-    from heliograph.modboss.importing.headings import Columns, Overrides, Role
-    from heliograph.modboss.importing.table_entries import ParsedTable
+from heliograph.modboss.importing.table_entries import ColumnUse, ParsedTable
 
 # Numbers that vendors assign to the first object of a type.
 _FIRST_ADDRESSES: Final = frozenset({1, 10_001, 30_001, 40_001, 100_001, 300_001, 400_001})

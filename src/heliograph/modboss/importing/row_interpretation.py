@@ -6,6 +6,7 @@ from __future__ import annotations
 import itertools
 import math
 import re
+from fractions import Fraction
 from typing import TYPE_CHECKING, Final
 
 from heliograph import EMPTY
@@ -13,6 +14,7 @@ from heliograph.modboss.importing.cells import (
     FINE_RESOLUTION_UNITS,
     NO_UNIT,
     PRINTF_FORMAT,
+    Scaling,
     addresses_of,
     example_in,
     flags_of,
@@ -31,7 +33,12 @@ from heliograph.modboss.importing.cells import (
     unit_of,
     without_thousands_separators,
 )
-from heliograph.modboss.importing.headings import count_header_rows, merge_header_rows
+from heliograph.modboss.importing.headings import (
+    Overrides,
+    Role,
+    count_header_rows,
+    merge_header_rows,
+)
 from heliograph.modboss.importing.register_table import QUOTIENT, RegisterTable, table_of
 from heliograph.modboss.importing.register_types import (
     encoding_of,
@@ -40,7 +47,7 @@ from heliograph.modboss.importing.register_types import (
     order_of,
     parse_object_type,
 )
-from heliograph.modboss.importing.sheets import MAX_ROWS
+from heliograph.modboss.importing.sheets import MAX_ROWS, Sheet
 from heliograph.modboss.importing.table_entries import (
     Header,
     ParsedTable,
@@ -51,11 +58,6 @@ from heliograph.modboss.importing.table_entries import (
 from heliograph.modboss.importing.text_tables import Aligned
 
 if TYPE_CHECKING:
-    from fractions import Fraction
-
-    from heliograph.modboss.importing.cells import Scaling
-    from heliograph.modboss.importing.headings import Overrides, Role
-    from heliograph.modboss.importing.sheets import Sheet
     from heliograph.modboss.object_types import ObjectType
 
 _WRITABLE: Final = re.compile(

@@ -11,20 +11,15 @@ import re
 import unicodedata
 import zipfile
 from collections import Counter
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph import EMPTY
 from heliograph._util.files.reading_and_writing import decoded, read_bytes
 from heliograph._util.import_errors import Extra
-from heliograph.modboss.importing.headings import count_header_rows
-from heliograph.modboss.importing.text_tables import find_aligned_columns, split_columns
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from heliograph.modboss.importing.headings import Overrides
-    from heliograph.modboss.importing.text_tables import Aligned
+from heliograph.modboss.importing.headings import Overrides, count_header_rows
+from heliograph.modboss.importing.text_tables import Aligned, find_aligned_columns, split_columns
 
 _log: Final = logging.getLogger("heliograph.modboss")
 MAX_ROWS: Final = 10_000

@@ -6,6 +6,7 @@ from __future__ import annotations
 import bisect
 import itertools
 import re
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -13,8 +14,6 @@ from heliograph.modboss.importing.cells import FINE_RESOLUTION_UNITS
 from heliograph.modboss.importing.common_names import qualified_name_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
     from heliograph.modboss.importing.headings import Role
     from heliograph.modboss.object_types import ObjectType
 

@@ -12,21 +12,20 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from heliograph._util.files.reading_and_writing import parse_toml
-from heliograph.modboss.importing.configured_devices import Collected, distinct_names
+from heliograph.modboss.importing.configured_devices import (
+    Collected,
+    ConfiguredDevice,
+    distinct_names,
+)
 from heliograph.modboss.importing.foreign_yaml import YamlMapping
 from heliograph.modboss.importing.go_durations import seconds_in
 from heliograph.modboss.importing.sheets import TableError
-from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from heliograph.modboss.importing.configured_devices import ConfiguredDevice
-    from heliograph.modboss.transports import Transport
+from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Transport
 
 _LINE_KEY: Final = "line in the file"
 _HEADER: Final = r"^[ \t]*\[\[[ \t]*inputs[ \t]*\.[ \t]*modbus\b[^\n]*"

@@ -4,17 +4,19 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from heliograph.modboss.importing.cells import is_numeric, scale_of
 from heliograph.modboss.importing.columns import CONTENT_DETECTORS, most_match
-from heliograph.modboss.importing.headings import SCALE_ROLES, count_header_rows, roles_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from heliograph.modboss.importing.headings import Overrides, Role
+from heliograph.modboss.importing.headings import (
+    SCALE_ROLES,
+    Overrides,
+    Role,
+    count_header_rows,
+    roles_of,
+)
 
 _TEXT: Final = re.compile(r"\S+(?: \S+)*")
 _MIN_BLANK_FRACTION: Final = 0.9

@@ -9,19 +9,19 @@ from __future__ import annotations
 import math
 import re
 from collections import ChainMap
+from collections.abc import Iterator, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
-from heliograph.modboss.importing.configured_devices import Collected, distinct_names, seconds_from
+from heliograph.modboss.importing.configured_devices import (
+    Collected,
+    ConfiguredDevice,
+    distinct_names,
+    seconds_from,
+)
 from heliograph.modboss.importing.foreign_yaml import YamlList, YamlMapping, read_yaml
-from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Tls, Udp
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-    from pathlib import Path
-
-    from heliograph.modboss.importing.configured_devices import ConfiguredDevice
-    from heliograph.modboss.transports import Transport
+from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Tls, Transport, Udp
 
 _SIGNATURE: Final = re.compile(r'"(?:slaves|devices)"\s*:')
 _TYPES: Final = {1: "coil", 2: "discrete_input", 3: "holding_register", 4: "input_register"}

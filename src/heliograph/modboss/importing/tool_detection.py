@@ -3,17 +3,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.modboss.importing import esphome, evcc, home_assistant, telegraf, thingsboard
+from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 from heliograph.modboss.importing.foreign_yaml import read_text
 from heliograph.modboss.importing.sheets import TableError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
 CONFIG_SUFFIXES: Final = frozenset({".yaml", ".yml", ".json", ".conf", ".toml"})
 """Extensions of configuration files, as opposed to register tables."""

@@ -4,12 +4,10 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeAlias
+from collections.abc import Sequence
+from typing import Final, Literal, Protocol, TypeAlias
 
 from heliograph.modboss.links import function_codes as fc
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 End: TypeAlias = Literal["closed", "ended", "reset", "silence", "corrupt"]
 """The reason why a connection was closed."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -22,7 +23,7 @@ from heliograph.modboss.faults import (
     UnreachableError,
 )
 from heliograph.modboss.links import function_codes as fc
-from heliograph.modboss.links.frames import check_response, frames, response_size
+from heliograph.modboss.links.frames import Frame, Frames, check_response, frames, response_size
 from heliograph.modboss.links.late_responses import (
     LateResponses,
     response_byte_count,
@@ -31,14 +32,10 @@ from heliograph.modboss.links.late_responses import (
 )
 from heliograph.modboss.links.ports_and_sockets import open_connection, release_without_loop
 from heliograph.modboss.timing import TURNAROUND_DELAY_S
-from heliograph.modboss.transports import Serial, Udp, character_time
+from heliograph.modboss.transports import Serial, Transport, Udp, character_time
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from heliograph.modboss.links.client_interface import End
-    from heliograph.modboss.links.frames import Frame, Frames
-    from heliograph.modboss.transports import Transport
 
 RequestFields: TypeAlias = tuple[int, int, int, int]
 """A request's unit ID, function code, address and count. Every request creates one, so it is a

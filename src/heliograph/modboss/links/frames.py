@@ -11,13 +11,12 @@ section 6.
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from heliograph.modboss.links import function_codes as fc
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from heliograph.modboss.transports import Framing
 
 _MBAP_HEADER: Final = struct.Struct(">HHHB")  # transaction ID, protocol ID (0), length, unit ID

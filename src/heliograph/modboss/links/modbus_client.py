@@ -10,7 +10,8 @@
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Sequence
+from typing import Any, Final
 
 from heliograph.modboss.faults import (
     DesyncError,
@@ -20,9 +21,6 @@ from heliograph.modboss.faults import (
 )
 from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.exchange import Exchange, describe_request
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 _COIL_ON: Final = 0xFF00
 _MEI_READ_DEVICE_ID: Final = 14

@@ -9,20 +9,16 @@ import os
 import socket
 import ssl
 import sys
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.forks.sockets import close_in_children, transport_descriptors
 from heliograph._util.hosts import explain_strict_verification
 from heliograph._util.name_lookup import addresses
 from heliograph.modboss.faults import UnreachableError
 from heliograph.modboss.links.blocking_calls import start_blocking
-from heliograph.modboss.transports import Serial, Tls, Udp
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph.modboss.transports import RtuOverTcp, Tcp, Transport
+from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Tls, Transport, Udp
 
 # The pyserial URLs that an event loop cannot watch. On Windows, pymodbus polls the port instead.
 _UNSELECTABLE_URLS: Final = ("rfc2217://", "loop://", "cp2110://")

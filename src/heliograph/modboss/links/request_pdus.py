@@ -7,12 +7,10 @@ See MODBUS Application Protocol V1.1b3, section 6.
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 from heliograph.modboss.links import function_codes as fc
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 COIL_ON: Final = 0xFF00
 """The value that means ON in a Write Single Coil request."""

@@ -3,8 +3,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.modboss.events import SERVE
 from heliograph.modboss.faults import exception_reply
@@ -13,9 +14,6 @@ from heliograph.modboss.links.client_interface import FUNCTIONS, OBJECTS
 from heliograph.modboss.links.request_pdus import parse
 from heliograph.spans import EMPTY
 from heliograph.values import Error, Ok
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
 
 _SPAN: Final[Any] = SERVE
 

@@ -7,11 +7,14 @@ register map resolves the inconsistency and other values support that change.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, replace
 from itertools import chain
 from math import isclose
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from heliograph.modboss.plausibility.growth import Flow
 from heliograph.modboss.plausibility.map_changes import (
     ORDERS,
     PERCENT,
@@ -19,6 +22,8 @@ from heliograph.modboss.plausibility.map_changes import (
     SIGNED,
     TEN_TIMES_LARGER,
     TEN_TIMES_SMALLER,
+    Change,
+    Registers,
     inverse_scale_change,
     is_stuck,
     number,
@@ -36,16 +41,11 @@ from heliograph.modboss.plausibility.rules import (
     MAGNITUDES,
     REASON_EMPTY_LOW_WORD,
     REASON_UNSIGNED,
+    Verdict,
     evaluate_rules,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.modboss.plausibility.growth import Flow
-    from heliograph.modboss.plausibility.map_changes import Change, Registers
-    from heliograph.modboss.plausibility.rules import Verdict
     from heliograph.modboss.schemas.mapping import Mapping
 
 

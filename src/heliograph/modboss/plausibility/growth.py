@@ -9,15 +9,11 @@ or swapped words for several consecutive windows.
 
 from __future__ import annotations
 
+from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from heliograph.modboss.plausibility.map_changes import ORDERS, SCALES
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.modboss.plausibility.map_changes import Change
+from heliograph.modboss.plausibility.map_changes import ORDERS, SCALES, Change
 
 _MIN_INCREMENTS: Final = 3
 """Minimum number of counter increments in a window."""

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass
 from decimal import Decimal
 from math import isclose, isfinite
@@ -15,8 +16,6 @@ from heliograph.modboss.errors import ModbossError
 from heliograph.modboss.object_types import REGISTERS
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping as MappingOf
-
     from heliograph.modboss.schemas.mapping import Mapping
 
 Registers: TypeAlias = "dict[tuple[str, int], int]"

@@ -3,21 +3,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Mapping as MappingOf
 from math import log10
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from heliograph.modboss.object_types import REGISTERS
 from heliograph.modboss.plausibility.growth import Flow
-from heliograph.modboss.plausibility.map_changes import number_range, unsigned_range
+from heliograph.modboss.plausibility.map_changes import UnsignedRange, number_range, unsigned_range
 from heliograph.modboss.profiles.classification import classify, standard_names, to_snake_case
-from heliograph.modboss.profiles.vocabulary import QUANTITIES, UNIT_CONVERSIONS, meaning
+from heliograph.modboss.profiles.vocabulary import QUANTITIES, UNIT_CONVERSIONS, Meaning, meaning
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.modboss.plausibility.map_changes import UnsignedRange
-    from heliograph.modboss.profiles.vocabulary import Meaning
     from heliograph.modboss.schemas.mapping import Mapping
 
 _UNDECLARED_UNIT_FACTORS: Final[dict[str, tuple[float, ...]]] = {

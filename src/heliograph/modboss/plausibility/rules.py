@@ -8,23 +8,22 @@ does so in every unit that it might have.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, field
 from math import inf, isclose
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.modboss.plausibility.roles import (
     DC_PARTS,
     MAX_RATIO_ALL_PHASES,
     MAX_RATIO_UNRELATED,
     PHASES,
+    Circuit,
+    Role,
+    Sum,
     possible_ratios,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.modboss.plausibility.roles import Circuit, Role, Sum
 
 # Nominal phase-to-neutral and phase-to-phase voltages up to 690 V, including the secondary
 # voltages of instrument transformers.

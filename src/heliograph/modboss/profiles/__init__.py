@@ -5,7 +5,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from heliograph.modboss.profiles.lookup import Profile, named_schema, profile, profiles
+from heliograph.modboss.profiles.lookup import (
+    Profile,
+    format_reference,
+    named_schema,
+    profile,
+    profiles,
+)
 
 if TYPE_CHECKING:
     from heliograph.modboss.profiles.identification import (
@@ -16,7 +22,6 @@ if TYPE_CHECKING:
         identify,
         implausible,
     )
-    from heliograph.modboss.profiles.lookup import format_reference
 
 __all__ = [
     "UNITS",

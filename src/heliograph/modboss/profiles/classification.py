@@ -9,16 +9,14 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Collection
+from collections.abc import Mapping as MappingOf
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from heliograph.modboss.profiles.vocabulary import PARTS, QUANTITIES, meaning, usual_words
+from heliograph.modboss.profiles.vocabulary import PARTS, QUANTITIES, Meaning, meaning, usual_words
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.modboss.profiles.vocabulary import Meaning
     from heliograph.modboss.schemas.mapping import Mapping
     from heliograph.modboss.schemas.value_types import Kind
 

@@ -13,7 +13,8 @@ Use `:report` instead of `:instead` to also export the gateway's own `gateway.de
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 from heliograph.modboss.profiles.hardware_events import (
     BATTERY_CHARGE,
@@ -24,9 +25,6 @@ from heliograph.modboss.profiles.hardware_events import (
     VOLTAGE,
 )
 from heliograph.modboss.profiles.vocabulary import QUANTITIES, UNIT_CONVERSIONS, meaning
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 __all__ = ["instead", "report"]
 

@@ -9,11 +9,9 @@ from the grid, from a battery, or from PV modules.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from typing import Final, NamedTuple
 
 __all__ = ["PARTS", "QUANTITIES", "Meaning", "Quantity", "meaning"]
 

@@ -8,8 +8,9 @@ names, duplicate addresses, missing encoders, missing decoders.
 from __future__ import annotations
 
 from collections.abc import Mapping as MappingOf
+from collections.abc import Sequence
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final, TypeGuard
+from typing import Any, Final, TypeGuard
 
 from heliograph._util.files.problems import did_you_mean
 from heliograph.modboss.codecs.arrays import Array
@@ -18,6 +19,7 @@ from heliograph.modboss.codecs.bits import Part, Raw
 from heliograph.modboss.codecs.codec_lookup import (
     CODEC_OPTIONS,
     CodecOptionError,
+    Resolved,
     is_builtin,
     resolve,
 )
@@ -31,20 +33,20 @@ from heliograph.modboss.object_types import (
     READ_LIMITS,
     REGISTERS,
     WRITABLE,
+    ObjectType,
 )
 from heliograph.modboss.schemas.combined_values import Composer, normalize_references
 from heliograph.modboss.schemas.impossible_values import Ignore
 from heliograph.modboss.schemas.mapping import Mapping
-from heliograph.modboss.schemas.mapping_options import JOINING, LIMITS, OPTIONS, is_comment_key
+from heliograph.modboss.schemas.mapping_options import (
+    JOINING,
+    LIMITS,
+    OPTIONS,
+    Definition,
+    is_comment_key,
+)
 from heliograph.modboss.schemas.notation import address_fix
 from heliograph.modboss.schemas.value_types import KINDS, QUANTITY_NAMES
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from heliograph.modboss.codecs.codec_lookup import Resolved
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.schemas.mapping_options import Definition
 
 MAX_FAULTS: Final = 1000
 """Validation stops after this many errors, which is more than anyone fixes in one go."""

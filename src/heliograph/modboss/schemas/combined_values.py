@@ -9,29 +9,24 @@ The planner therefore sees one mapping that spans from the first part to the las
 from __future__ import annotations
 
 import enum
+from collections.abc import Mapping as MappingOf
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from decimal import Context, Decimal
 from functools import partial
 from itertools import chain
 from types import NoneType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from heliograph._util.files.problems import did_you_mean
-from heliograph.modboss.codecs.base import Codec
+from heliograph.modboss.codecs.base import Codec, Metadata
 from heliograph.modboss.codecs.enums_and_flags import IntegerBackedCodec
 from heliograph.modboss.codecs.numbers import integer
 from heliograph.modboss.errors import CodecError, EncodeError, Fault, shown
+from heliograph.modboss.object_types import ObjectType
 from heliograph.modboss.schemas.impossible_values import NOTHING
 from heliograph.modboss.schemas.mapping import Mapping
-from heliograph.modboss.schemas.mapping_options import JOINING
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping as MappingOf
-    from collections.abc import Sequence
-
-    from heliograph.modboss.codecs.base import Metadata
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.schemas.mapping_options import Definition
+from heliograph.modboss.schemas.mapping_options import JOINING, Definition
 
 # Codecs for registers that an option references by address instead of by name. SunSpec uses 0x8000
 # for a scale factor that is not implemented.

@@ -3,12 +3,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Mapping as MappingOf
+from typing import Any, Final
 
 from heliograph.modboss.errors import RefusedError, UndecodedError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping as MappingOf
 
 _NONE: Final[MappingOf[str, Any]] = {}
 

@@ -10,23 +10,19 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.files.problems import FileProblems, StopReadingError, Where
 from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
-from heliograph._util.files.scalar_shapes import Anything, Text, ValidatedMapping
+from heliograph._util.files.scalar_shapes import Anything, Text, ValidatedMapping, ValidatedValue
 from heliograph._util.files.shapes import Either, Key, MapOf, Record, check_file, check_values
 from heliograph._util.files.yaml_tree import Table
 from heliograph.modboss.errors import Fault, SchemaError
-from heliograph.modboss.object_types import OBJECT_TYPES
+from heliograph.modboss.object_types import OBJECT_TYPES, ObjectType
 from heliograph.modboss.schemas.csv_files import read_table
 from heliograph.modboss.schemas.mapping_options import JOINING, REMARKS, Definition, is_comment_key
 from heliograph.modboss.schemas.notation import address, bits, names_by_number, references
 from heliograph.modboss.schemas.settings import OPTIONS, Settings
-
-if TYPE_CHECKING:
-    from heliograph._util.files.scalar_shapes import ValidatedValue
-    from heliograph.modboss.object_types import ObjectType
 
 _SECTIONS: Final[dict[str, ObjectType]] = {f"{name}s": name for name in OBJECT_TYPES}
 _NAME: Final = Text("a name", r"[\s\S]+", "name", multiline=True)

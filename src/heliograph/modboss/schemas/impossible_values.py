@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass
 from decimal import Decimal
@@ -16,8 +17,6 @@ from heliograph.plain import digits
 from heliograph.spans import EMPTY
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from heliograph.modboss.object_types import ObjectType
 
 _READINGS_TO_ACCEPT_LEVEL: Final = 5

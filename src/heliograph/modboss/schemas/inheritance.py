@@ -8,23 +8,19 @@ wherever it stands in the method resolution order (MRO).
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.modboss.object_types import READ_LIMITS, WRITE_LIMITS
+from heliograph.modboss.object_types import READ_LIMITS, WRITE_LIMITS, ObjectType
 from heliograph.modboss.schemas.combined_values import normalize_references
-from heliograph.modboss.schemas.mapping_options import JOINING
-from heliograph.modboss.schemas.settings import limits
+from heliograph.modboss.schemas.mapping_options import JOINING, Definition
+from heliograph.modboss.schemas.settings import Settings, limits
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.modboss.object_types import ObjectType
     from heliograph.modboss.schemas.field import Field
-    from heliograph.modboss.schemas.mapping_options import Definition
-    from heliograph.modboss.schemas.settings import Settings
 
 _CODEC_DEFAULTS: Final = ("word_order", "byte_order", "missing")
 """The schema options that are defaults for its fields' codecs."""

@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator, Sequence
+from collections.abc import Mapping as MappingOf
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.codecs.arrays import Array
@@ -18,13 +20,10 @@ from heliograph.modboss.codecs.enums_and_flags import IntegerBackedCodec
 from heliograph.modboss.codecs.numbers import Number
 from heliograph.modboss.errors import listed, shown
 from heliograph.modboss.schemas.combined_values import CombinedCodec, normalize_references
+from heliograph.modboss.schemas.mapping import Mapping
+from heliograph.modboss.schemas.mapping_options import Definition
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.modboss.schemas.mapping import Mapping
-    from heliograph.modboss.schemas.mapping_options import Definition
     from heliograph.modboss.schemas.settings import Settings
 
 _ALL_BITS: Final = 0xFFFF

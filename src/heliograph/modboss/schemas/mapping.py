@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
 
 from heliograph.modboss.codecs.base import Codec, Metadata
 from heliograph.modboss.errors import (
@@ -19,11 +19,8 @@ from heliograph.modboss.errors import (
     EncodeError,
     shown,
 )
-from heliograph.modboss.schemas.impossible_values import NOTHING
-
-if TYPE_CHECKING:
-    from heliograph.modboss.object_types import Mode, ObjectType
-    from heliograph.modboss.schemas.impossible_values import Ignore
+from heliograph.modboss.object_types import Mode, ObjectType
+from heliograph.modboss.schemas.impossible_values import NOTHING, Ignore
 
 EMPTY_CONTEXT: Final[MappingOf[str, Any]] = MappingProxyType({})
 

@@ -4,15 +4,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.modboss.codecs.codec_lookup import CODEC_OPTIONS
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping as MappingOf
-
-    from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss.object_types import ObjectType
 
 REMARKS: Final = "_.*|(?:source|note|remark)s?"
 """A regular expression matching options that are only comments and have no effect."""

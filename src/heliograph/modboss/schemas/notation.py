@@ -7,13 +7,11 @@ A string that cannot be parsed is usually returned unchanged, so that validation
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.modboss.errors import shown
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
 
 FIRST_ADDRESSES: Final[dict[int, tuple[int, int, int, int]]] = {
     0: (0, 0, 0, 0),

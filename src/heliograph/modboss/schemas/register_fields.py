@@ -3,38 +3,34 @@
 
 from __future__ import annotations
 
+import datetime as dt
 import enum
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
+import ipaddress
+from collections.abc import Mapping as MappingOf
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import Any, Literal, TypeVar, Unpack, overload
 
-from heliograph.modboss.schemas.field import Field
-
-if TYPE_CHECKING:
-    import datetime as dt
-    import ipaddress
-    from collections.abc import Mapping as MappingOf
-    from collections.abc import Sequence
-    from decimal import Decimal
-    from typing import Literal
-
-    from heliograph.modboss.codecs.base import Endian
-    from heliograph.modboss.codecs.enums_and_flags import Unlisted
-    from heliograph.modboss.codecs.numbers import FloatName, IntName, Scale
-    from heliograph.modboss.codecs.strings import Pad
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.schemas.field import (
-        Address,
-        Decodes,
-        DecodesWithMetadata,
-        DerivedOptions,
-        Encodes,
-        FieldOptions,
-        Integer,
-        Missing,
-        OrderedFieldOptions,
-        Others,
-        Raw,
-        SumOptions,
-    )
+from heliograph.modboss.codecs.base import Endian
+from heliograph.modboss.codecs.enums_and_flags import Unlisted
+from heliograph.modboss.codecs.numbers import FloatName, IntName, Scale
+from heliograph.modboss.codecs.strings import Pad
+from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss.schemas.field import (
+    Address,
+    Decodes,
+    DecodesWithMetadata,
+    DerivedOptions,
+    Encodes,
+    Field,
+    FieldOptions,
+    Integer,
+    Missing,
+    OrderedFieldOptions,
+    Others,
+    Raw,
+    SumOptions,
+)
 
 _T = TypeVar("_T")
 _E = TypeVar("_E", bound=enum.Enum)

@@ -11,16 +11,19 @@ from collections.abc import Callable
 from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, field, fields, replace
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.files.problems import did_you_mean
 from heliograph.modboss.codecs.base import Order
 from heliograph.modboss.errors import Fault, shown
-from heliograph.modboss.object_types import OBJECT_TYPES, READ_LIMITS, REGISTERS, WRITE_LIMITS
+from heliograph.modboss.object_types import (
+    OBJECT_TYPES,
+    READ_LIMITS,
+    REGISTERS,
+    WRITE_LIMITS,
+    ObjectType,
+)
 from heliograph.modboss.schemas.notation import FIRST_ADDRESSES
-
-if TYPE_CHECKING:
-    from heliograph.modboss.object_types import ObjectType
 
 __all__ = ["OPTIONS", "Connection", "Settings", "limits"]
 

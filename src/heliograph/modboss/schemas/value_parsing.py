@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from typing import TYPE_CHECKING, Any, Final
 
@@ -11,8 +12,6 @@ from heliograph.modboss.codecs.enums_and_flags import Enumeration, IntegerBacked
 from heliograph.modboss.errors import BadValueError, ModbossError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from heliograph.modboss.schemas.mapping import Mapping
 
 _KEYWORDS: Final = {"true": True, "on": True, "false": False, "off": False, "null": None}

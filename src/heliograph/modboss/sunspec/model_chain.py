@@ -7,6 +7,7 @@ such deviation. Readable models are kept, and `Chain.notes` explains why the oth
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
@@ -18,14 +19,10 @@ from heliograph.modboss.faults import (
     LinkLostError,
     ReplyTimeoutError,
 )
-from heliograph.modboss.sunspec.models import Point, decoded, model
+from heliograph.modboss.link import Link
+from heliograph.modboss.sunspec.models import Group, Point, decoded, model
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from heliograph.modboss.link import Link
-    from heliograph.modboss.sunspec.models import Group
-
     Fetch: TypeAlias = Callable[[int, int], Awaitable[list[int]]]
     """Reads holding registers, given a starting address and a count."""
 

@@ -10,12 +10,10 @@ import ipaddress
 import json
 import re
 import struct
+from collections.abc import Mapping, Sequence
 from functools import cache
 from importlib.resources import files
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 
 class Point(NamedTuple):

@@ -8,14 +8,11 @@ for points outside the vocabulary.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
 
+from heliograph.modboss.sunspec.model_chain import ModelInstance
 from heliograph.modboss.sunspec.vendor_quirks import exports_positive
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from heliograph.modboss.sunspec.model_chain import ModelInstance
 
 
 class PointSource(NamedTuple):

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple, Protocol
 
 from heliograph.modboss.errors import (
     DecodeError,
@@ -14,8 +15,10 @@ from heliograph.modboss.errors import (
     unknown_names,
 )
 from heliograph.modboss.schemas.device_values import Reading
+from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
 from heliograph.modboss.schemas.schema import Schema
 from heliograph.modboss.sunspec.model_chain import (
+    Chain,
     NotSunSpecError,
     is_refusal,
     is_register_specific,
@@ -23,12 +26,6 @@ from heliograph.modboss.sunspec.model_chain import (
 )
 from heliograph.modboss.sunspec.register_layout import MAX_REQUEST_REGISTERS, Layout, Window
 from heliograph.modboss.sunspec.sunspec_schema import SunSpec
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
-    from heliograph.modboss.sunspec.model_chain import Chain
 
 _MAX_CACHED_PLANS: Final = 16
 """Maximum number of cached read plans, more than a gateway needs for one device."""

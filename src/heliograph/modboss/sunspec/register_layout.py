@@ -8,18 +8,23 @@ a changed layout is detected.
 
 from __future__ import annotations
 
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from heliograph.modboss.sunspec.models import BLANK, SETTINGS, decoded, factor_of, model, scaled
+from heliograph.modboss.sunspec.model_chain import Chain, ModelInstance
+from heliograph.modboss.sunspec.models import (
+    BLANK,
+    SETTINGS,
+    Group,
+    Point,
+    decoded,
+    factor_of,
+    model,
+    scaled,
+)
 from heliograph.modboss.sunspec.point_names import PointSource, names_of, units
 from heliograph.modboss.sunspec.vendor_quirks import counts_exports_down
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-
-    from heliograph.modboss.sunspec.model_chain import Chain, ModelInstance
-    from heliograph.modboss.sunspec.models import Group, Point
 
 MAX_REQUEST_REGISTERS: Final = 125
 """Maximum number of registers per read request."""

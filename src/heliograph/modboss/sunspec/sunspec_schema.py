@@ -4,8 +4,9 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable, Iterable
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.modboss.schemas.field import Field
 from heliograph.modboss.schemas.mapping import Mapping
@@ -13,11 +14,7 @@ from heliograph.modboss.schemas.schema import Schema
 from heliograph.modboss.schemas.settings import Connection, Settings
 from heliograph.modboss.sunspec.models import SETTINGS, Point, Symbols, model, numbers
 from heliograph.modboss.sunspec.point_names import REPEATED, all_names, units
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from heliograph.modboss.sunspec.register_layout import Layout
+from heliograph.modboss.sunspec.register_layout import Layout
 
 _log: Final = logging.getLogger("heliograph.modboss")
 

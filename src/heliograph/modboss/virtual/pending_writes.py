@@ -7,16 +7,13 @@ follow the device's clock, whether that is real, virtual or advanced by a test.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from decimal import ROUND_DOWN, ROUND_HALF_UP, Decimal
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from heliograph.modboss.errors import ModbossError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.schemas.mapping import Mapping as ObjectMapping
+from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss.schemas.mapping import Mapping as ObjectMapping
 
 
 class Location(NamedTuple):

@@ -5,11 +5,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-if TYPE_CHECKING:
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.virtual.injected_faults import Fault
+from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss.virtual.injected_faults import Fault
 
 
 class Function(NamedTuple):

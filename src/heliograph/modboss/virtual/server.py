@@ -5,22 +5,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ssl
 import threading
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
+from collections.abc import Collection, Container
+from typing import Any, Final, Literal, Self, TypeAlias
 
-from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Tls, Udp
+from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss.transports import Framing, RtuOverTcp, Serial, Tcp, Tls, Transport, Udp
 from heliograph.modboss.virtual import server_connections
-from heliograph.modboss.virtual.injected_faults import FaultPlan
+from heliograph.modboss.virtual.injected_faults import Fault, FaultPlan, Rule
 from heliograph.modboss.virtual.serial_line import NullModem
-
-if TYPE_CHECKING:
-    import ssl
-    from collections.abc import Collection, Container
-
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.transports import Framing, Transport
-    from heliograph.modboss.virtual.injected_faults import Fault, Rule
-    from heliograph.modboss.virtual.virtual_device import VirtualDevice
+from heliograph.modboss.virtual.virtual_device import VirtualDevice
 
 Over: TypeAlias = Literal["tcp", "tls", "udp", "rtu+tcp", "ascii+tcp", "rtu", "ascii"]
 """The supported transports, named by their URL schemes."""

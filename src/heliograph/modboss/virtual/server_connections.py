@@ -11,12 +11,14 @@ import asyncio
 import contextlib
 import logging
 import socket
+import ssl
 import struct
 import time
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
 
 from heliograph.modboss.links import function_codes as fc
-from heliograph.modboss.links.frames import frames
+from heliograph.modboss.links.frames import Frame, Frames, frames
 from heliograph.modboss.links.ports_and_sockets import open_serial
 from heliograph.modboss.links.request_pdus import (
     COIL_ON,
@@ -26,29 +28,25 @@ from heliograph.modboss.links.request_pdus import (
     read_response,
 )
 from heliograph.modboss.links.served_requests import serve_span
+from heliograph.modboss.transports import Framing
 from heliograph.modboss.virtual.injected_faults import (
     Close,
     Corrupt,
     Cut,
     Delay,
     Early,
+    Fault,
+    FaultPlan,
     Garbage,
     Reset,
+    Rule,
     Silence,
     WrongCount,
     WrongTransaction,
     WrongUnit,
 )
 from heliograph.modboss.virtual.request_log import FUNCTIONS
-
-if TYPE_CHECKING:
-    import ssl
-    from collections.abc import Mapping, Sequence
-
-    from heliograph.modboss.links.frames import Frame, Frames
-    from heliograph.modboss.transports import Framing
-    from heliograph.modboss.virtual.injected_faults import Fault, FaultPlan, Rule
-    from heliograph.modboss.virtual.virtual_device import VirtualDevice
+from heliograph.modboss.virtual.virtual_device import VirtualDevice
 
 _log = logging.getLogger(__name__)
 

@@ -19,11 +19,10 @@ from heliograph.otel.delivery.delivery_policy import ExportResult, ExportStatus
 from heliograph.otel.delivery.http_session import SessionClient
 from heliograph.otel.delivery.http_transport import HttpExporter
 from heliograph.otel.process.lazy_imports import import_lock
-from heliograph.otel.settings.configuration import CREDENTIAL_PROVIDER_GROUP
+from heliograph.otel.settings.configuration import CREDENTIAL_PROVIDER_GROUP, Destination, Signal
 
 if TYPE_CHECKING:
     from heliograph.otel.delivery.grpc_transport import GrpcExporter
-    from heliograph.otel.settings.configuration import Destination, Signal
 
 
 class AuthenticatedExporter:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from io import BytesIO
 from typing import TYPE_CHECKING, Any
 
@@ -12,8 +13,6 @@ from urllib3 import HTTPResponse, exceptions
 from heliograph.otel.settings.variable_parsing import loopback_host
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from heliograph.otel.settings.configuration import Destination
 
 

@@ -12,13 +12,12 @@ from typing import TYPE_CHECKING, Any, Final
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.metrics.v1 import metrics_pb2
 
-from heliograph.metrics.points import HistogramPoint, NumberPoint
+from heliograph.metrics import MetricPoints, Scope
+from heliograph.metrics.points import ExponentialPoint, HistogramPoint, NumberPoint, Point
 from heliograph.otel.delivery.protobuf import add_attributes
 from heliograph.otel.recording.exceptions import encodable
 
 if TYPE_CHECKING:
-    from heliograph.metrics import MetricPoints, Scope
-    from heliograph.metrics.points import ExponentialPoint, Point
     from heliograph.otel.delivery.export_queues import MetricBatch
 
 _INT64_LIMIT: Final = 2**63

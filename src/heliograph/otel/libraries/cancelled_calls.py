@@ -7,13 +7,10 @@ would never be exported, leaving the server's spans without a parent.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
 
 from heliograph.otel.process.hooks import guarded
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
 
 _FEATURE: Final = "Ending the spans of canceled gRPC calls"
 

@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
 
-from opentelemetry.sdk.metrics.export import ExponentialHistogram, Gauge, Histogram
+from opentelemetry.sdk.metrics.export import ExponentialHistogram, Gauge, Histogram, Metric
+from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
 from heliograph.metrics.definitions import Definition, Scope
 from heliograph.metrics.points import (
@@ -14,19 +16,12 @@ from heliograph.metrics.points import (
     HistogramPoint,
     MetricPoints,
     NumberPoint,
+    Point,
     omit_on_error,
 )
 from heliograph.metrics.series.values_without_events import as_number, scalars
 from heliograph.otel.libraries.providers import library_metrics
 from heliograph.plain import unwrapped
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from opentelemetry.sdk.metrics.export import Metric
-    from opentelemetry.sdk.util.instrumentation import InstrumentationScope
-
-    from heliograph.metrics.points import Point
 
 _SCOPE_PROPERTIES: Final = ("name", "version", "schema_url")
 

@@ -16,12 +16,14 @@ import json
 import logging
 import sys
 import threading
+from collections import Counter
+from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
 from functools import cache, lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from opentelemetry.context import get_current
+from opentelemetry.context import Context, get_current
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 from opentelemetry.trace import NonRecordingSpan, get_current_span, set_span_in_context
 
@@ -36,7 +38,7 @@ from heliograph.catalog.sensitive_names import sensitive_log_fields
 from heliograph.otel.libraries.log_fields import CORRELATION_FIELDS
 from heliograph.otel.process.forks import PROCESS_INITIALIZED, restart_after_fork
 from heliograph.otel.process.hooks import hook
-from heliograph.otel.recording.attributes import add_text, free_value
+from heliograph.otel.recording.attributes import AttributeLimits, Attributes, add_text, free_value
 from heliograph.otel.recording.exceptions import (
     class_name,
     encodable,
@@ -49,13 +51,7 @@ from heliograph.plain import plain
 from heliograph.spans import EMPTY, now
 
 if TYPE_CHECKING:
-    from collections import Counter
-    from collections.abc import Callable, Container, Mapping
-
-    from opentelemetry.context import Context
-
     from heliograph.otel.logs import OwnLogging
-    from heliograph.otel.recording.attributes import AttributeLimits, Attributes
     from heliograph.otel.recording.bound_fields import BoundFields
 
 # Standard record attributes. Any others were passed as `extra`.

@@ -10,18 +10,16 @@ from __future__ import annotations
 import os
 import sys
 import threading
+from collections.abc import Callable, Iterable
 from functools import cache
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from heliograph.metrics.points import omit_on_error
+from heliograph.metrics import Aggregate, MetricPoints
+from heliograph.metrics.points import Temporality, omit_on_error
 from heliograph.otel.process.hooks import guarded, is_enabled
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from heliograph.metrics import Aggregate, MetricPoints
-    from heliograph.metrics.points import Temporality
     from heliograph.otel.libraries.prometheus.exporter import RegistryExporter
 
 

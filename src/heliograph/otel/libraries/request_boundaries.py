@@ -8,22 +8,18 @@ client disconnects. A request never inherits the span or the bound fields of one
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial, wraps
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from opentelemetry.context import attach, detach, get_current
+from opentelemetry.context import Context, attach, detach, get_current
 
 from heliograph._core.context import leave_ended_scopes
 from heliograph.otel.libraries.streamed_bodies import AsyncBody, SyncBody
 from heliograph.otel.process.hooks import guarded, hook
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from opentelemetry.context import Context
 
 _CLIENT_CLOSED_REQUEST: Final = 499
 """nginx's status code for a client that disconnects before the response."""

@@ -22,7 +22,7 @@ import logging
 import os
 import threading
 import weakref
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache, wraps
 from math import isfinite
@@ -43,10 +43,11 @@ from opentelemetry.sdk.metrics import (
 
 from heliograph.catalog.metric_defaults import DEFAULT_BUCKETS
 from heliograph.catalog.units import same_family
+from heliograph.metrics import Aggregate
 from heliograph.metrics.aggregate import instrument_of
 from heliograph.metrics.definitions import Definition, DefinitionError, Scope
 from heliograph.metrics.points import omit_on_error
-from heliograph.metrics.series.values_without_events import VALUE, as_number, scalars
+from heliograph.metrics.series.values_without_events import VALUE, Record, as_number, scalars
 from heliograph.otel.libraries.duplicate_exporters import is_duplicate_exporter
 from heliograph.otel.libraries.own_pages import HTTP_SERVER_METRIC_PREFIX, without_own_pages
 from heliograph.otel.libraries.request_outcomes import without_disconnect_errors
@@ -54,11 +55,6 @@ from heliograph.otel.process.hooks import guarded
 from heliograph.otel.recording.attributes import coerce_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-
-    from heliograph.metrics import Aggregate
-    from heliograph.metrics.series.values_without_events import Record
-
     _Values = dict[object, tuple[Mapping[str, Any], float]]
     """The observed attributes and value of each series."""
 

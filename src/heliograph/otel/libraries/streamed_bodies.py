@@ -7,17 +7,15 @@ the body would then be missing from the span, and its queries would start new tr
 
 from __future__ import annotations
 
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from opentelemetry.context import attach, detach, get_current
 from opentelemetry.trace import StatusCode, set_span_in_context
 
 from heliograph._core.context import SavedBindings
 from heliograph.otel.recording.exceptions import message_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
 
 _EXHAUSTED: Final = (StopIteration, StopAsyncIteration)
 

@@ -11,20 +11,17 @@ from __future__ import annotations
 
 import atexit
 import threading
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.sdk.metrics import Histogram, UpDownCounter
-from opentelemetry.sdk.metrics.export import Sum
+from opentelemetry.sdk.metrics.export import MetricsData, Sum
 
 from heliograph._util.launcher import is_launcher_component
 from heliograph.otel.metrics import forget
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-
-    from opentelemetry.sdk.metrics.export import MetricsData
-
     from heliograph.otel.settings.configuration import Signal
 
 _SHUTDOWN_TIMEOUT_S: Final = 2.0

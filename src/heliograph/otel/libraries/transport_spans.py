@@ -7,14 +7,12 @@ These are the spans for each ASGI message ("http send"), for each checkout from 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from opentelemetry.trace import StatusCode
 
 from heliograph.otel.libraries.own_pages import OWN_PAGE
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 def without_transport(put: Callable[[Any], None]) -> Callable[[Any], None]:

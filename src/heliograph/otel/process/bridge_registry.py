@@ -5,15 +5,12 @@ from __future__ import annotations
 
 import threading
 import time
-from typing import TYPE_CHECKING, Final, Protocol
+from collections.abc import Callable
+from typing import Final, Protocol
 
 from heliograph._util.forks.locks import hold_during_fork
 from heliograph.otel.process.exits import install_exit_hooks
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph.otel.process.shutdown import ShutdownPhase
+from heliograph.otel.process.shutdown import ShutdownPhase
 
 
 class ShutdownTarget(Protocol):

@@ -10,12 +10,10 @@ from __future__ import annotations
 
 import logging
 import os
+from collections.abc import Callable, Collection, Generator
 from contextlib import contextmanager
 from functools import wraps
-from typing import TYPE_CHECKING, Final, Literal, ParamSpec, TypeAlias, get_args
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Generator
+from typing import Final, Literal, ParamSpec, TypeAlias, get_args
 
 HookName: TypeAlias = Literal[
     "signals",

@@ -14,6 +14,7 @@ import socket
 import sys
 import threading
 import uuid
+from collections.abc import Mapping
 from multiprocessing import parent_process
 from typing import TYPE_CHECKING, Any, Final
 
@@ -32,8 +33,6 @@ from opentelemetry.sdk.resources import (
 from opentelemetry.sdk.version import __version__ as sdk_version
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from heliograph.metrics.shared.workers import Workers
 
 

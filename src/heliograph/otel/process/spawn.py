@@ -16,16 +16,14 @@ from __future__ import annotations
 import logging
 import os
 import pickle
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, chdir, suppress
 from multiprocessing import context, process
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._core.policy import declare_policy, record
 from heliograph.otel.process.hooks import hook
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
 
 _log: Final = logging.getLogger("heliograph.otel")
 

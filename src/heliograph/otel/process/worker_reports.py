@@ -5,14 +5,13 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from heliograph import Telemetry
 from heliograph.events import PROCESS_MEMORY, WORKER_CPU
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph import Telemetry
     from heliograph.metrics import Aggregate
 
 

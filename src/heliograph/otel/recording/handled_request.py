@@ -9,12 +9,10 @@ that any of them binds.
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 from heliograph._core.context import MAX_BOUND_FIELDS, Scope
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 _CONFLICTING: Final = object()
 

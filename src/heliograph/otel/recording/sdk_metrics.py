@@ -3,8 +3,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry.sdk.metrics import Exemplar as SdkExemplar
 from opentelemetry.sdk.metrics.export import (
@@ -22,18 +23,12 @@ from opentelemetry.sdk.metrics.export import (
     ScopeMetrics,
     Sum,
 )
+from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
-from heliograph.metrics.points import HistogramPoint, NumberPoint
+from heliograph.metrics import MetricPoints, Scope
+from heliograph.metrics.points import Exemplar, HistogramPoint, NumberPoint, Point, TagValue
 from heliograph.otel.process.resource import ServiceResource
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from opentelemetry.sdk.resources import Resource
-
-    from heliograph.metrics import MetricPoints, Scope
-    from heliograph.metrics.points import Exemplar, Point, TagValue
 
 _TEMPORALITIES: Final = {
     "cumulative": AggregationTemporality.CUMULATIVE,

@@ -15,13 +15,14 @@ from __future__ import annotations
 
 import logging
 import re
+from collections.abc import Iterable, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote, unquote
 
 from opentelemetry.baggage import get_all, set_baggage
 from opentelemetry.baggage.propagation import W3CBaggagePropagator
-from opentelemetry.context import create_key, get_current, get_value, set_value
+from opentelemetry.context import Context, create_key, get_current, get_value, set_value
 from opentelemetry.propagators.composite import CompositePropagator
 from opentelemetry.propagators.textmap import (
     Getter,
@@ -32,19 +33,13 @@ from opentelemetry.propagators.textmap import (
 )
 
 from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bound
+from heliograph.catalog import Catalog
 from heliograph.catalog.exported import sensitive_keys
 from heliograph.catalog.sensitive_names import sensitive_bindings
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap
 from heliograph.plain import unwrapped
 from heliograph.spans import EMPTY
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from opentelemetry.context import Context
-
-    from heliograph.catalog import Catalog
 
 _log: Final = logging.getLogger("heliograph.otel")
 _NAME_SYMBOLS: Final = "!#$%&'*+.^_`|~-"  # allowed in an HTTP token, besides letters and digits

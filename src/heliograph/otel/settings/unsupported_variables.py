@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import logging
 import re
+from collections.abc import Mapping
 from functools import cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from opentelemetry.sdk import environment_variables
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 _log: Final = logging.getLogger("heliograph.otel")
 

@@ -8,11 +8,8 @@ accept must not crash the application.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from importlib import import_module
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 def import_with_fallback(variable: str, module: str, fallback: Callable[[], str]) -> bool:

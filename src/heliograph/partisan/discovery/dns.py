@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
@@ -16,8 +17,6 @@ from heliograph.partisan.discovery.sources import Found, Source
 from heliograph.partisan.limits import as_tuple
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
-
     from dns.resolver import Resolver
 
 Family: TypeAlias = Literal["any", "a", "aaaa"]

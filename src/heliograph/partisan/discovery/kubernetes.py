@@ -3,16 +3,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.partisan.discovery.dns import DnsSource, SrvSource
-from heliograph.partisan.discovery.sources import Source
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from heliograph.partisan.discovery.sources import Found
+from heliograph.partisan.discovery.sources import Found, Source
 
 _NAMESPACE_FILE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 """The file in which Kubernetes provides a pod's namespace."""

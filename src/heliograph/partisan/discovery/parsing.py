@@ -3,15 +3,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from heliograph.partisan.discovery.dns import DnsSource, SrvSource
+from heliograph.partisan.discovery.dns import DnsSource, Family, SrvSource
 from heliograph.partisan.discovery.kubernetes import KubernetesSource
-from heliograph.partisan.discovery.sources import FileSource, ListSource
-
-if TYPE_CHECKING:
-    from heliograph.partisan.discovery.dns import Family
-    from heliograph.partisan.discovery.sources import Source
+from heliograph.partisan.discovery.sources import FileSource, ListSource, Source
 
 _FAMILIES: dict[str, Family] = {"dns": "any", "a": "a", "aaaa": "aaaa"}
 

@@ -4,17 +4,15 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
 from heliograph.partisan.addresses import check_node_name, parse_address
 from heliograph.partisan.limits import as_tuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 _MAX_FILE_BYTES: Final = 1 << 20  # enough for more than ten thousand nodes
 

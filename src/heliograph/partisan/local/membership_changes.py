@@ -6,15 +6,12 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Self, TypeAlias, cast
+from typing import Final, Literal, NamedTuple, Self, TypeAlias, cast
 
 import anyio
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
 
 ChangeKind: TypeAlias = Literal[
     "join",

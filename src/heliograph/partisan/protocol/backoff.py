@@ -6,11 +6,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from heliograph._util.backoff import exponential_backoff
+from heliograph.partisan.protocol.config import ProtocolConfig
 
 if TYPE_CHECKING:
     from random import Random
 
-    from heliograph.partisan.protocol.config import ProtocolConfig
 
 _MAX_TIMEOUT_DOUBLINGS: Final = 2
 """Maximum number of times that the handshake timeout doubles."""

@@ -21,10 +21,9 @@ to a neighbor that was disconnected when the message was sent, if the message is
 from __future__ import annotations
 
 from struct import Struct
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-if TYPE_CHECKING:
-    from heliograph.partisan.wire import Term
+from heliograph.partisan.wire import Term
 
 MESSAGE: Final = b"hgm"
 EVICTED: Final = b"hge"

@@ -14,12 +14,9 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from heliograph.partisan.protocol.broadcast_ids import EVICTED, RepairRequest
-
-if TYPE_CHECKING:
-    from heliograph.partisan.protocol.broadcast_ids import Stamp
+from heliograph.partisan.protocol.broadcast_ids import EVICTED, RepairRequest, Stamp
 
 _MAX_INT64: Final = 2**63 - 1
 """Greater than any sequence number or timestamp."""

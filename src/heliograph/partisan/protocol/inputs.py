@@ -4,15 +4,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
-from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import UNDEFINED
-
-if TYPE_CHECKING:
-    from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler
-    from heliograph.partisan.wire import ListenAddr, Term
-    from heliograph.partisan.wire.messages import Message
+from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler
+from heliograph.partisan.wire import Atom, ListenAddr, Term
+from heliograph.partisan.wire.messages import UNDEFINED, Message
 
 _NORMAL: Final = Atom("normal")
 

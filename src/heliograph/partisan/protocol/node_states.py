@@ -3,15 +3,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from heliograph.erlang.terms import term_map
 from heliograph.partisan.protocol.effects import Mismatched
 from heliograph.partisan.protocol.heliograph_marks import read_actor, read_epoch
-from heliograph.partisan.wire import Atom, TermMap
-
-if TYPE_CHECKING:
-    from heliograph.partisan.wire import ChannelSpec, NodeSpec, Term
+from heliograph.partisan.wire import Atom, ChannelSpec, NodeSpec, Term, TermMap
 
 _MAX_MANAGER_NAME_LENGTH = 64  # limits a string that the peer controls
 _MAX_CHANNEL_LIST_LENGTH = 255

@@ -63,6 +63,7 @@ Invariants:
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
@@ -71,14 +72,18 @@ from heliograph.partisan.errors import UnknownNodeError
 from heliograph.partisan.protocol import effects as out
 from heliograph.partisan.protocol.base_core import MEMBERSHIP, RETRANSMIT, BaseCore
 from heliograph.partisan.protocol.broadcast_trees import TREE
+from heliograph.partisan.protocol.config import ProtocolConfig
+from heliograph.partisan.protocol.connection import Connection
 from heliograph.partisan.protocol.counter_changes import Tally
+from heliograph.partisan.protocol.effects import Effect
 from heliograph.partisan.protocol.heliograph_marks import mark_tag, new_epoch, read_tag
 from heliograph.partisan.protocol.inputs import TimerKey
 from heliograph.partisan.protocol.node_states import announced, manager_of, other_channels, run_of
 from heliograph.partisan.protocol.overlay import interface as on
+from heliograph.partisan.protocol.overlay.interface import Overlay
 from heliograph.partisan.protocol.overlay.scamp import crashes_erlang_v1
-from heliograph.partisan.protocol.peers import ADDRESSES, Partner
-from heliograph.partisan.wire import Atom, NodeSpec
+from heliograph.partisan.protocol.peers import ADDRESSES, Partner, Peer
+from heliograph.partisan.wire import Atom, Message, NodeSpec, Term
 from heliograph.partisan.wire.messages import (
     UNDEFINED,
     Ack,
@@ -104,16 +109,9 @@ from heliograph.partisan.wire.messages import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
     from random import Random
 
     from heliograph.partisan.protocol import inputs
-    from heliograph.partisan.protocol.config import ProtocolConfig
-    from heliograph.partisan.protocol.connection import Connection
-    from heliograph.partisan.protocol.effects import Effect
-    from heliograph.partisan.protocol.overlay.interface import Overlay
-    from heliograph.partisan.protocol.peers import Peer
-    from heliograph.partisan.wire import Message, Term
 
 _NS_PER_MS: Final = 1_000_000
 _PEER_TIMERS: Final = frozenset({"join", "lost", "linger", "forget", "evicted"})

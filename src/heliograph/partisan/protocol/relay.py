@@ -14,21 +14,20 @@ padding of the process reference, which every node strips.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from heliograph.erlang.terms import exact
-from heliograph.partisan.protocol.time_units import Timed
+from heliograph.partisan.protocol.time_units import Nanoseconds, Timed
+from heliograph.partisan.wire import Atom, Term
 from heliograph.partisan.wire.messages import Forward, Padded, Relay
 from heliograph.partisan.wire.refs import RemoteRef, target
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
     from random import Random
 
-    from heliograph.partisan.protocol.time_units import Nanoseconds
-    from heliograph.partisan.wire import Atom, Term
 
 _SECOND: Final = 1_000_000_000
 _NONCE_BYTES: Final = 8

@@ -28,8 +28,9 @@ Invariants:
 
 from __future__ import annotations
 
+from collections.abc import Callable, Hashable, Iterator
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from heliograph.partisan.protocol.acknowledged_messages import (
     DeliveryConfig,
@@ -37,13 +38,13 @@ from heliograph.partisan.protocol.acknowledged_messages import (
     OutgoingStream,
     Verdict,
 )
-from heliograph.partisan.protocol.heliograph_marks import SEQUENCE_MASK, run_of, stream_key
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Iterator
-
-    from heliograph.partisan.protocol.heliograph_marks import Identity
-    from heliograph.partisan.wire import Atom
+from heliograph.partisan.protocol.heliograph_marks import (
+    SEQUENCE_MASK,
+    Identity,
+    run_of,
+    stream_key,
+)
+from heliograph.partisan.wire import Atom
 
 __all__ = ["Delivery", "DeliveryConfig", "IncomingStream", "OutgoingStream", "Verdict"]
 

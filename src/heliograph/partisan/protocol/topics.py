@@ -15,21 +15,22 @@ they use the wall clock, and follow it when it is corrected.
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Iterator
 from heapq import heapify, heapreplace
 from itertools import islice, takewhile
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler, key_of
-from heliograph.partisan.protocol.broadcast_ids import EVICTED, MESSAGE, Stamp, parse_stamp
+from heliograph.partisan.protocol.broadcast_ids import (
+    EVICTED,
+    MESSAGE,
+    RepairRequest,
+    Stamp,
+    parse_stamp,
+)
 from heliograph.partisan.protocol.broadcast_streams import Missed, Stream
-from heliograph.partisan.wire import decode, encode
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from heliograph.partisan.protocol.broadcast_ids import RepairRequest
-    from heliograph.partisan.protocol.plumtree import PlumtreeConfig
-    from heliograph.partisan.wire import Atom, Term
+from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+from heliograph.partisan.wire import Atom, Term, decode, encode
 
 _STREAM_LIFETIME_NS: Final = 3_600 * 1_000_000_000
 """How long an idle stream is still announced, and may be continued by its sender. Receivers

@@ -7,15 +7,13 @@ import asyncio
 import contextvars
 import inspect
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from heliograph import Error, Ok
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 class CallThread:

@@ -10,15 +10,13 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import anyio
 
 from heliograph import Error, Ok
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
 
 
 async def call_guarded(

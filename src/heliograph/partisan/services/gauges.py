@@ -5,17 +5,16 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from heliograph import Event
 from heliograph.partisan import events
 from heliograph.partisan.errors import NodeClosedError
 from heliograph.partisan.protocol.overlay_core import OverlayCore
 from heliograph.partisan.services.members import members_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from heliograph import Event
     from heliograph.partisan.local.inbox import Inbox
     from heliograph.partisan.transport.driver import Driver
     from heliograph.poller import Poller

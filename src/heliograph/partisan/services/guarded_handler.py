@@ -3,16 +3,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable
+from typing import Any
 
 from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler
 from heliograph.partisan.transport.framing import encode_checked
-from heliograph.partisan.wire import decode, encode
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from heliograph.partisan.wire import Atom, Term
+from heliograph.partisan.wire import Atom, Term, decode, encode
 
 
 class GuardedHandler(BroadcastHandler):

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import replace
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
@@ -19,29 +20,24 @@ from heliograph.partisan.errors import JoinError, MismatchError
 from heliograph.partisan.managers import CustomOverlay
 from heliograph.partisan.own_addresses import advertised_addresses
 from heliograph.partisan.protocol import inputs
+from heliograph.partisan.protocol.base_core import BaseCore
 from heliograph.partisan.protocol.core import NodeCore
 from heliograph.partisan.protocol.overlay_core import OverlayCore
 from heliograph.partisan.transport.dial_failures import DialFailure
 from heliograph.partisan.transport.dialer import describe_unreachable_address
-from heliograph.partisan.transport.driver import Driver, measure_system_offset
+from heliograph.partisan.transport.driver import Driver, Services, Setup, measure_system_offset
+from heliograph.partisan.transport.link import Link
 from heliograph.partisan.transport.listening import Listeners
-from heliograph.partisan.transport.loops import AsyncioLoop
+from heliograph.partisan.transport.loops import AsyncioLoop, Loop
 from heliograph.partisan.transport.tls import Certificates
-from heliograph.partisan.wire import Atom, ChannelSpec, NodeSpec
+from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from anyio.abc import TaskGroup
 
     from heliograph.partisan.local.event_reporter import EventReporter
     from heliograph.partisan.local.membership_changes import ChangeKind
-    from heliograph.partisan.protocol.base_core import BaseCore
-    from heliograph.partisan.transport.driver import Services, Setup
-    from heliograph.partisan.transport.link import Link
-    from heliograph.partisan.transport.loops import Loop
     from heliograph.partisan.transport.statefile import StateFile
-    from heliograph.partisan.wire import ListenAddr, Term
 
 JOIN_TIMEOUT_S: Final = 10.0
 """The default join timeout in seconds, which allows for a peer that starts late."""

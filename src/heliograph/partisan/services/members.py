@@ -4,15 +4,14 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
 from heliograph.partisan.local.event_reporter import addresses
+from heliograph.partisan.protocol.base_core import BaseCore
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from heliograph.partisan.protocol.base_core import BaseCore
     from heliograph.partisan.transport.link import Link
 
 

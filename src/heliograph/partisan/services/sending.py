@@ -16,7 +16,8 @@ round robin, so a second one would make the sender wait for a link or lane that 
 from __future__ import annotations
 
 import time
-from contextlib import nullcontext
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext
 from enum import Enum
 from functools import partial
 from math import inf
@@ -26,27 +27,21 @@ import anyio
 
 from heliograph.partisan.errors import NoReplyError, NotConnectedError
 from heliograph.partisan.events import MESSAGE_DROPPED, MESSAGE_SEND
+from heliograph.partisan.local.inbox import Inbox
 from heliograph.partisan.protocol import inputs
-from heliograph.partisan.services.messaging import require_ack_support
+from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
+from heliograph.partisan.services.messaging import Messaging, require_ack_support
 from heliograph.partisan.services.processes import PendingReply
 from heliograph.partisan.services.trace_context import context_pairs
 from heliograph.partisan.transport.framing import build_frame, encode_checked, registered_name
-from heliograph.partisan.transport.routes import partition_key_error
-from heliograph.partisan.wire import Atom, decode, encode
+from heliograph.partisan.transport.routes import Retained, Route, partition_key_error
+from heliograph.partisan.wire import Atom, Term, decode, encode
 from heliograph.partisan.wire.messages import UNDEFINED, AckedForward, Clock
 from heliograph.partisan.wire.refs import RemoteRef, target
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from contextlib import AbstractContextManager
-
-    from heliograph.partisan.local.inbox import Inbox
-    from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
-    from heliograph.partisan.services.messaging import Messaging
     from heliograph.partisan.transport.link import Link
     from heliograph.partisan.transport.loops import Timer
-    from heliograph.partisan.transport.routes import Retained, Route
-    from heliograph.partisan.wire import Term
 
 _CALL: Final = Atom("$gen_call")
 _PADDED: Final = Atom("$partisan_padded")

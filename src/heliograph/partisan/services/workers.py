@@ -12,6 +12,7 @@ import logging
 import os
 import sys
 import weakref
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -24,8 +25,6 @@ from heliograph.erlang.errors import reason_of
 from heliograph.partisan.errors import ListenError, NodeClosedError, PartisanError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from anyio.abc import TaskGroup
 
     from heliograph.partisan.services.members import Member

@@ -8,29 +8,26 @@ a fresh copy of its views with a separate random number generator.
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from random import Random
 from statistics import fmean
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.partisan.protocol.overlay import interface as on
 from heliograph.partisan.protocol.overlay.hyparview import HyParView
+from heliograph.partisan.protocol.overlay.interface import Overlay
 from heliograph.partisan.protocol.overlay.scamp import ScampV1, ScampV2
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.protocol.overlay.xbot import XBotConfig
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.simulator.graphs import components, figures
 from heliograph.partisan.simulator.places import Places
-from heliograph.partisan.simulator.scale import Cluster, collector_off
+from heliograph.partisan.simulator.scale import Cluster, Node, Spread, collector_off
+from heliograph.partisan.wire import NodeSpec
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from random import Random
-
-    from heliograph.partisan.protocol.overlay.interface import Overlay
-    from heliograph.partisan.simulator.scale import Node, Spread
     from heliograph.partisan.simulator.scenario import Scenario
-    from heliograph.partisan.wire import NodeSpec
 
 _EARLY_BROADCASTS: Final = 10  # broadcasts after a failure that are reported separately
 _PROGRESS_INTERVAL: Final = 250  # joins between progress reports

@@ -4,12 +4,9 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph.partisan.wire import Atom, NodeSpec
+from heliograph.partisan.wire import Atom, NodeSpec
 
 
 class Places:

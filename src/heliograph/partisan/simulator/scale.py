@@ -15,20 +15,24 @@ the sockets.
 from __future__ import annotations
 
 import gc
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from random import Random
+from typing import Any, Final, Literal, TypeAlias
 
 from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler
 from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.plumtree import Plumtree, Push, Wake
-from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec, encode
+from heliograph.partisan.protocol.overlay.interface import Effect, Overlay
+from heliograph.partisan.protocol.plumtree import Plumtree, PlumtreeConfig, Push, TreeEffect, Wake
+from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec, Term, encode
 from heliograph.partisan.wire.messages import (
     UNDEFINED,
     Broadcast,
     Graft,
     IgnoredIHave,
     IHave,
+    Message,
     NeighborAccepted,
     NeighborRejected,
     NeighborRequest,
@@ -36,15 +40,6 @@ from heliograph.partisan.wire.messages import (
     Shuffle,
     ShuffleReply,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-    from random import Random
-
-    from heliograph.partisan.protocol.overlay.interface import Effect, Overlay
-    from heliograph.partisan.protocol.plumtree import PlumtreeConfig, TreeEffect
-    from heliograph.partisan.wire import Term
-    from heliograph.partisan.wire.messages import Message
 
 MILLISECOND: Final = 1_000_000
 MODULE: Final = Atom("simulated")

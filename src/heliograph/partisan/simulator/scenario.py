@@ -6,19 +6,15 @@ Only `kind` is required. Each validation error names the key and how to fix it.
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
-from heliograph._util.files.scalar_shapes import Choice, Flag, Integer, Text
+from heliograph._util.files.scalar_shapes import Choice, Flag, Integer, Shape, Text
 from heliograph._util.files.shapes import Key, ListOf, Record, check_values
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from heliograph._util.files.scalar_shapes import Shape
 
 __all__ = [
     "KINDS",

@@ -19,18 +19,20 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from heliograph.partisan.protocol import MEMBERSHIP, inputs
-from heliograph.partisan.simulator.network import MILLISECOND, SECOND, Network, NetworkConditions
+from heliograph.partisan.simulator.network import (
+    MILLISECOND,
+    SECOND,
+    Network,
+    NetworkConditions,
+    SimulatedNode,
+)
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
 from heliograph.partisan.wire.messages import UNDEFINED
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from heliograph.partisan.simulator.network import SimulatedNode
 
 _DATA: Final = Atom("data")
 _SINK: Final = Atom("sink")

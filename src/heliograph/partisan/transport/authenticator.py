@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
@@ -17,22 +18,20 @@ from typing import TYPE_CHECKING, Final, Protocol
 from heliograph.partisan.transport.dial_failures import Stage
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.peer_admission import peer_host
+from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.authentication import (
     MAX_FRAME_BYTES,
     REJECTED,
     AcceptorExchange,
     AuthenticationError,
     DialerExchange,
+    Keyring,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from heliograph.partisan.limits import Limits
     from heliograph.partisan.transport.link import Link
     from heliograph.partisan.transport.loops import Loop, Timer
-    from heliograph.partisan.wire import Atom
-    from heliograph.partisan.wire.authentication import Keyring
 
 _MAX_PENDING: Final = 1_024
 """Maximum number of incoming connections that have not authenticated yet."""

@@ -11,12 +11,15 @@ from __future__ import annotations
 
 import logging
 import ssl
+from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import anyio
 
-from heliograph.partisan.protocol import inputs
+from heliograph.partisan.errors import MismatchError
+from heliograph.partisan.protocol import effects, inputs
+from heliograph.partisan.protocol.base_core import BaseCore
 from heliograph.partisan.transport.dial_failures import DialFailure, Stage
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.link import Link, LinkOwner
@@ -25,14 +28,9 @@ from heliograph.partisan.wire import Atom, encode
 from heliograph.partisan.wire.messages import UNDEFINED, ClientHello
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
-    from heliograph.partisan.errors import MismatchError
     from heliograph.partisan.faults import Faults
     from heliograph.partisan.limits import Limits
     from heliograph.partisan.local.event_reporter import EventReporter
-    from heliograph.partisan.protocol import effects
-    from heliograph.partisan.protocol.base_core import BaseCore
     from heliograph.partisan.transport.loops import Loop, Timer
     from heliograph.partisan.transport.peer_admission import AdmissionControl
     from heliograph.partisan.transport.tls import Certificates

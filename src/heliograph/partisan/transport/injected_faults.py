@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import heapq
+from collections.abc import Callable, Iterable
 from itertools import count
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -13,7 +14,6 @@ from heliograph.partisan.transport.framing import payload_start
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import Callable, Iterable
 
     from heliograph.partisan.faults import Faults
     from heliograph.partisan.transport.link import Link

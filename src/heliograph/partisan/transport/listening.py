@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+import ssl
 import time
 import warnings
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
@@ -17,9 +19,6 @@ from heliograph.partisan.errors import ListenError
 from heliograph.partisan.wire import ListenAddr
 
 if TYPE_CHECKING:
-    import ssl
-    from collections.abc import Callable, Iterator
-
     from heliograph.partisan.local.event_reporter import EventReporter
     from heliograph.partisan.transport.link import Link
     from heliograph.partisan.transport.loops import Listener, Loop

@@ -9,11 +9,10 @@ Because both nodes then look healthy, a long pause is logged with the inbox that
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from heliograph.partisan.local.inbox import Inbox
     from heliograph.partisan.transport.link import Link
     from heliograph.partisan.transport.loops import Loop

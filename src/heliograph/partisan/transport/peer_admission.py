@@ -6,14 +6,12 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from heliograph.partisan.transport.tls import certified_names
-from heliograph.partisan.wire.messages import ClientHello
+from heliograph.partisan.transport.tls import Tls, certified_names
+from heliograph.partisan.wire.messages import ClientHello, Message
 
 if TYPE_CHECKING:
     from heliograph.partisan.limits import Admission, Limits
     from heliograph.partisan.transport.link import Link
-    from heliograph.partisan.transport.tls import Tls
-    from heliograph.partisan.wire.messages import Message
 
 _MAX_MESSAGES_BEFORE_HELLO: Final = 64
 """How many control messages are buffered from a peer that has not identified itself."""

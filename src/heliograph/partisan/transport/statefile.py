@@ -4,20 +4,16 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
 
 import anyio
 
 from heliograph._util.files.reading_and_writing import read_bytes, write_bytes
 from heliograph.partisan.errors import DecodeError, StateError
 from heliograph.partisan.protocol.membership import MembershipState
-from heliograph.partisan.wire import decode, encode
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from heliograph.partisan.wire import Term
+from heliograph.partisan.wire import Term, decode, encode
 
 _log: Final = logging.getLogger("heliograph.partisan")
 

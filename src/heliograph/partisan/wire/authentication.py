@@ -23,12 +23,10 @@ from __future__ import annotations
 
 import hmac
 import secrets
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterable
+from typing import Final, NamedTuple
 
 from heliograph.partisan.errors import RemoteError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 MAGIC: Final = b"PAUTH1"
 MAX_FRAME_BYTES: Final = 4_096

@@ -18,10 +18,10 @@ decorator specifies its tag and envelope, and its field annotations select the c
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, fields
 from enum import Enum, auto
 from typing import (
-    TYPE_CHECKING,
     Any,
     ClassVar,
     Final,
@@ -32,13 +32,8 @@ from typing import (
     dataclass_transform,
 )
 
-from heliograph.erlang.terms import Atom
+from heliograph.erlang.terms import Atom, Term
 from heliograph.partisan.wire.specs import NodeSpec
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph.erlang.terms import Term
 
 MANAGER: Final = Atom("partisan_pluggable_peer_service_manager")
 """The server that receives full-mesh membership messages."""

@@ -8,15 +8,10 @@ terms. Parsing therefore preserves everything, including omitted options and unk
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Final
 
-from heliograph.erlang.terms import Atom, exact
-
-if TYPE_CHECKING:
-    from ipaddress import IPv4Address, IPv6Address
-
-    from heliograph.erlang.terms import Term
+from heliograph.erlang.terms import Atom, Term, exact
 
 _NAME: Final = Atom("name")
 _LISTEN_ADDRS: Final = Atom("listen_addrs")

@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+import sqlite3
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.web.history.deploys import count_requests
 from heliograph.web.history.failure_attribution import adopt_logged_exception, attribute_failure
@@ -13,13 +15,8 @@ from heliograph.web.history.outcomes import put_outcomes
 from heliograph.web.history.packing import as_json, pack_spans
 from heliograph.web.history.request_fields import fields_of, is_request
 from heliograph.web.history.summaries import summarize
+from heliograph.web.history.worker import Worker
 from heliograph.web.panels.display_data import series_key
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Collection, Mapping
-
-    from heliograph.web.history.worker import Worker
 
 # SQL: whether the new spans include the trace's first span, judging by the spans seen so far.
 _IS_FIRST: Final = "excluded.rooted > rooted OR excluded.rooted = rooted AND excluded.start < start"

@@ -3,17 +3,15 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable
+from typing import Any, Final
 
 from heliograph.web.history.failure_overview import requests_with_same_failure
 from heliograph.web.history.outcomes import FAILED, STATUS
 from heliograph.web.history.packing import expand_outline, outline_spans
 from heliograph.web.history.request_fields import is_request
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Iterable
 
 _MAX_COMPARED_REQUESTS: Final = 100  # per group (failed and successful)
 _MIN_SAMPLE_SIZE: Final = 3

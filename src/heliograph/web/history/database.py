@@ -14,14 +14,12 @@ import sqlite3
 import threading
 import time
 import zlib
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from heliograph._util.files.filesystems import overwrites_in_place
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 # How long to wait for another worker's lock. The application's own requests never wait for it.
 _BUSY_TIMEOUT_S: Final = 5.0

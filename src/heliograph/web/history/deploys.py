@@ -11,20 +11,17 @@ from __future__ import annotations
 import json
 import math
 import os
+import sqlite3
 from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.web.history.fingerprints import find_cause, mask_numbers
 from heliograph.web.history.outcomes import counts_as_request
 from heliograph.web.history.route_statistics import is_unmatched_route
 from heliograph.web.history.summaries import describe_failure
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Mapping, Sequence
-
-    from heliograph.web.history.worker import Worker
+from heliograph.web.history.worker import Worker
 
 MS_PER_HOUR: Final = 3_600_000
 HOURS_PER_DAY: Final = 24

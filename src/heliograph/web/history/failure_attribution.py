@@ -11,9 +11,12 @@ whose error has been chosen so far.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+import sqlite3
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from heliograph.web.history.fingerprints import (
+    Cause,
     class_name,
     describes_exception,
     find_cause,
@@ -25,12 +28,6 @@ from heliograph.web.history.packing import unpack_log
 from heliograph.web.history.request_fields import is_request
 from heliograph.web.history.summaries import describe_failure, format_exception
 from heliograph.web.panels.stack_traces import names_exception
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from heliograph.web.history.fingerprints import Cause
 
 _NS_PER_MS: Final = 1_000_000
 _SELECT_CHOSEN: Final = """

@@ -3,15 +3,13 @@
 
 from __future__ import annotations
 
+import sqlite3
+from collections.abc import Collection
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.web.history.fingerprints import class_name, mask_numbers
 from heliograph.web.history.outcomes import FAILED, IS_POSSIBLE_CAUSE, IS_REQUEST, IS_WEBSOCKET
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Collection
 
 _MS_PER_MINUTE: Final = 60_000
 # Only the most recent failed or slow traces are grouped. The same limit applies to logged

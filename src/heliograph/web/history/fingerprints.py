@@ -4,14 +4,12 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, NamedTuple
 
 from heliograph.web.history.request_fields import is_request
 from heliograph.web.history.summaries import MAX_FAILURE_LENGTH, format_exception
 from heliograph.web.panels.stack_traces import failure_location, has_own_frames
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 _STACKTRACE: Final = "exception.stacktrace"
 _NUMBER_OR_ID: Final = re.compile(r"\b[0-9a-f-]*\d[0-9a-f-]*\b", re.IGNORECASE)

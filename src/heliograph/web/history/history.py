@@ -12,8 +12,10 @@ import json
 import logging
 import sqlite3
 import time
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 from heliograph.catalog.redaction import Secrets
 from heliograph.metrics.shared.directory import DirectoryError
@@ -36,12 +38,7 @@ from heliograph.web.history.stored_traces import (
     load_summaries,
     load_trace,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping
-    from pathlib import Path
-
-    from heliograph.web.history.worker import Worker
+from heliograph.web.history.worker import Worker
 
 _log: Final = logging.getLogger("heliograph.web")
 _NO_FILTER: Final[Mapping[str, str]] = {}

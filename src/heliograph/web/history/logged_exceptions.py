@@ -3,15 +3,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+import sqlite3
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, NamedTuple
 
 from heliograph.web.history.fingerprints import mask_numbers, parse_cause
 from heliograph.web.history.packing import pack_log
 from heliograph.web.history.summaries import format_exception
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Iterable, Mapping
 
 ERROR_SEVERITY: Final = 17
 """OpenTelemetry's lowest severity number for errors."""

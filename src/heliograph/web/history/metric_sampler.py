@@ -8,21 +8,22 @@ snapshot, and any other metric as its value.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
 
 from heliograph.metrics.aggregate import attached, instrument_of
-from heliograph.metrics.points import HistogramPoint, NumberPoint
-from heliograph.metrics.quantiles import explicit, exponential, quantile
+from heliograph.metrics.points import (
+    ExponentialPoint,
+    HistogramPoint,
+    MetricPoints,
+    NumberPoint,
+    Point,
+)
+from heliograph.metrics.quantiles import Bucket, explicit, exponential, quantile
 from heliograph.otel.libraries.library_points import library_points
 from heliograph.otel.libraries.prometheus_metrics import prometheus_client_points
 from heliograph.web.history.batches import Series
 from heliograph.web.panels import display_data as shapes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from heliograph.metrics.points import ExponentialPoint, MetricPoints, Point
-    from heliograph.metrics.quantiles import Bucket
 
 _MAX_SERIES_PER_WORKER: Final = 500
 _QUANTILES: Final = {"p50": 0.5, "p95": 0.95, "p99": 0.99}

@@ -7,14 +7,12 @@ that was retried, or a background task that continued after the response.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
 
 from heliograph.web.history.request_fields import ENTRY_SPAN_KINDS, is_request
 from heliograph.web.panels.calls import METHOD_ATTRIBUTES
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Mapping, Sequence
 
 # If a trace contains several requests, the one with the highest weight determines its outcome. A
 # failed job outweighs the request that enqueued it, because the job is not listed separately.

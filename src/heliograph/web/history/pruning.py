@@ -7,15 +7,13 @@ write in between.
 
 from __future__ import annotations
 
+import sqlite3
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from heliograph.web.history.database import write_transaction
 from heliograph.web.history.deploys import prune_deploys
 from heliograph.web.history.logged_exceptions import ERROR_SEVERITY
-
-if TYPE_CHECKING:
-    import sqlite3
 
 RETENTION_MS: Final = 3_600_000
 """How long all data is retained."""

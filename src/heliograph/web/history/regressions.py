@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 import math
+import sqlite3
 from collections import Counter, defaultdict
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from collections.abc import Container, Iterator, Sequence
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from heliograph.web.history.deploys import (
     ALL_HOURS,
@@ -15,10 +17,6 @@ from heliograph.web.history.deploys import (
     Tally,
     decode_latencies,
 )
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Container, Iterator, Sequence
 
 # Routes with fewer requests are not compared.
 _MIN_REQUESTS: Final = 20

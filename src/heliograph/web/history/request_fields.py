@@ -6,13 +6,11 @@ A filter is applied to the connection, so every query on it only sees the matchi
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+import sqlite3
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any, Final
 
 from heliograph.catalog import semconv
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Collection, Iterator, Mapping, Sequence
 
 SERVICE: Final = "service"
 PROCESS: Final = "process"

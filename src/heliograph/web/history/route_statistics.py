@@ -3,13 +3,11 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.web.history.outcomes import FAILED, HAS_FAILED_JOB, IS_REQUEST
-
-if TYPE_CHECKING:
-    import sqlite3
 
 _MAX_ROUTES: Final = 20
 _SELECT_REQUESTS: Final = f"""

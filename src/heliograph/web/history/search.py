@@ -8,15 +8,13 @@ occasional scan. Decompression releases the GIL, so a search does not stall the 
 from __future__ import annotations
 
 import json
+import sqlite3
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from heliograph.web.history.packing import searchable_text
-
-if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Sequence
 
 # Headers, which contain the IDs, are only scanned for words that are at least this long.
 _SPAN_ID_LENGTH: Final = 16

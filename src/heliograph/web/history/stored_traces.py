@@ -4,15 +4,13 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any, Final
+import sqlite3
+from typing import Any, Final
 
 from heliograph.web.history.logged_exceptions import LOGGED_FAILURE
 from heliograph.web.history.outcomes import FAILED, IS_POSSIBLE_CAUSE
 from heliograph.web.history.packing import as_json, expand_outline, outline_spans, unpack_log
 from heliograph.web.panels import display_data
-
-if TYPE_CHECKING:
-    import sqlite3
 
 _MAX_LOGS_PER_TRACE: Final = 500
 # The names of the result's columns are the keys of a summary.

@@ -3,12 +3,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
 
 from heliograph.web.history.outcomes import CANCELLED, STATUS, describe_request
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 MAX_FAILURE_LENGTH: Final = 200
 

@@ -9,19 +9,15 @@ from __future__ import annotations
 import inspect
 import logging
 import secrets
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry import context
 from opentelemetry.trace import NonRecordingSpan, SpanContext, set_span_in_context
 
 from heliograph.web.asgi import run_in_thread
-from heliograph.web.routes import Access, restrict
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from heliograph.web.routes import Routes
+from heliograph.web.routes import Access, Routes, restrict
 
 _log: Final = logging.getLogger("heliograph.web")
 _DENIED_MESSAGE: Final = (

@@ -7,13 +7,10 @@ that shows a sign of one. An HTTP/1.1 proxy that adds no header, or a TCP forwar
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.hosts import is_loopback
-from heliograph.web.routes import restrict
-
-if TYPE_CHECKING:
-    from heliograph.web.routes import Routes, WebRequest
+from heliograph.web.routes import Routes, WebRequest, restrict
 
 _PROXY_HEADERS: Final = frozenset({"via", "cdn-loop", "x-real-ip", "x-scheme"})
 _PROXY_HEADER_PREFIXES: Final = ("forwarded", "x-forwarded", "x-original-", "x-envoy-")

@@ -7,21 +7,16 @@ import json
 import socket
 import sqlite3
 import time
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
 
 from heliograph.metrics.shared.directory import DirectoryError
+from heliograph.web.history import History
 from heliograph.web.history.deploys import has_exited
 from heliograph.web.history.fingerprints import is_bare_status
 from heliograph.web.panels import versioned_file_routes
 from heliograph.web.panels.display_data import failed_code
-from heliograph.web.routes import HEADERS, Response
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from heliograph.web.history import History
-    from heliograph.web.routes import Route, Routes, WebRequest
+from heliograph.web.routes import HEADERS, Response, Route, Routes, WebRequest
 
 # The maximum number of items of each kind in a response.
 _MAX_ITEMS: Final = {"traces": 200, "kept": 100, "logs": 300, "series": 1000}

@@ -13,16 +13,12 @@ from __future__ import annotations
 
 import hmac
 import time
+from collections.abc import Callable
 from importlib.resources import files
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.web.panels import File, file_route
-from heliograph.web.routes import HEADERS, Response
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph.web.routes import Route, Routes, WebRequest
+from heliograph.web.routes import HEADERS, Response, Route, Routes, WebRequest
 
 _SESSION_LIFETIME_S: Final = 7 * 86_400
 # The login script can't use `Authorization`, which a proxy may need for HTTP Basic authentication.

@@ -6,15 +6,13 @@ from __future__ import annotations
 import os
 import re
 import sys
+from collections.abc import Sequence
 from functools import lru_cache
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.application_code import packages
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 # An import string, such as `shop.wsgi:application` or `shop:create_app()`.
 _IMPORT_STRING: Final = re.compile(r"[A-Za-z_][\w.]*:[A-Za-z_][\w.]*(?:\(.*\))?")

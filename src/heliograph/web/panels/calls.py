@@ -8,11 +8,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+from typing import Any, Final
 
 STATEMENT_ATTRIBUTES: Final = ("db.query.text", "db.statement")
 METHOD_ATTRIBUTES: Final = ("http.request.method", "http.method")

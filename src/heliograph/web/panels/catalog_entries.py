@@ -4,14 +4,11 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from heliograph.catalog import Use
+from heliograph.catalog import Catalog, MetricSpec, Use
 from heliograph.catalog.outputs import json_entries as entries
 from heliograph.plain import Limits, plain
-
-if TYPE_CHECKING:
-    from heliograph.catalog import Catalog, MetricSpec
 
 _LIMITS: Final = Limits(depth=8, items=200, nodes=10_000)
 

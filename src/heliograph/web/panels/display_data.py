@@ -5,10 +5,11 @@ from __future__ import annotations
 
 import hashlib
 import math
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.catalog.redaction import redact_text
-from heliograph.plain import Limits, pairs, plain, rendered
+from heliograph.plain import Limits, Plain, pairs, plain, rendered
 from heliograph.web.panels.calls import (
     MAX_STATEMENT_LENGTH,
     STATEMENT_ATTRIBUTES,
@@ -17,6 +18,7 @@ from heliograph.web.panels.calls import (
     summarize_queries,
 )
 from heliograph.web.panels.stack_traces import (
+    DisplayLine,
     failed_line_first,
     has_own_frames,
     names_exception,
@@ -25,11 +27,6 @@ from heliograph.web.panels.stack_traces import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-
-    from heliograph.plain import Plain
-    from heliograph.web.panels.stack_traces import DisplayLine
-
     _Span: TypeAlias = Mapping[str, Any]
     """The result of `span`, or a summary of it."""
     _SpanEvent: TypeAlias = tuple[int, str, Mapping[str, Any]]

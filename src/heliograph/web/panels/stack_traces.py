@@ -22,16 +22,14 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from heliograph.catalog.redaction import Secrets
 from heliograph.web.panels.application_packages import application_packages
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
 
 # In an exception group, each line starts with a margin such as "    | ".
 _GROUP_MARGIN: Final = re.compile(r" *\| ?")

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from heliograph.apps.gateway.config.new_file import Entries
@@ -10,8 +11,6 @@ from heliograph.modboss.importing.proposed_device_file import inline_yaml
 from heliograph.modboss.transports import transport_from_url, unit_problem
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
 _MAX_INTERVAL_S: Final = 86400.0

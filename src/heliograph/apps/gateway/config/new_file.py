@@ -5,21 +5,20 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import count
 from shlex import quote
 from typing import TYPE_CHECKING, Final
 
 from heliograph import EMPTY
+from heliograph.apps.gateway.config.gateway_config import DeviceConfig
 from heliograph.modboss import AsyncDevice, ModbossError
 from heliograph.modboss.plausibility import inspect, summaries
 from heliograph.modboss.profiles import find_devices
 from heliograph.modboss.transports import full_url, with_other_framing
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-
-    from heliograph.apps.gateway.config.gateway_config import DeviceConfig
     from heliograph.modboss import Transport
     from heliograph.modboss.profiles import Identification, Profile
 

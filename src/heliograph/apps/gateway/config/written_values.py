@@ -11,6 +11,7 @@ from math import isnan
 from numbers import Integral
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.apps.gateway.config.gateway_config import WriteRule
 from heliograph.apps.gateway.exception_codes import ILLEGAL_VALUE, RefusedError
 from heliograph.modboss import ModbossError
 from heliograph.modboss.codecs.enums_and_flags import Enumeration
@@ -18,7 +19,6 @@ from heliograph.modboss.schemas.value_parsing import parse_for_mapping
 from heliograph.plain import digits
 
 if TYPE_CHECKING:
-    from heliograph.apps.gateway.config.gateway_config import WriteRule
     from heliograph.modboss import Mapping, Schema
 
 _MAX_VALUE_CHARS: Final = 250

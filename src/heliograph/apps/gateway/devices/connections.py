@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Collection, Mapping
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any
 
@@ -11,8 +12,6 @@ from heliograph.apps.gateway.retries import retry_policy
 from heliograph.modboss import AsyncDevice
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
-
     from heliograph.apps.gateway.config.gateway_config import DeviceConfig
     from heliograph.modboss import Link, Transport
 

@@ -7,11 +7,9 @@ finally goes offline. Each step is an event, but the log should contain a single
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
 
 STABLE_AFTER_S: Final = 600.0
 """How long a state must last before it is logged, if it is not urgent or the device is flapping.

@@ -3,14 +3,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from heliograph.apps.gateway.fault_isolation import FaultIsolator
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
 
 Value: TypeAlias = "int | float | str | frozenset[str]"
 """A number, a boolean, a string, or the names of the bits that are set."""

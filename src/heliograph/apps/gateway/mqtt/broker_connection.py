@@ -11,6 +11,7 @@ import asyncio
 import ssl
 import threading
 import time
+from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -19,8 +20,6 @@ from paho.mqtt.client import MQTT_ERR_SUCCESS, Client
 from paho.mqtt.enums import CallbackAPIVersion
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable
-
     from paho.mqtt.client import MQTTMessage, SocketLike
     from paho.mqtt.reasoncodes import ReasonCode
 

@@ -5,13 +5,10 @@ from __future__ import annotations
 
 import json
 import secrets
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
 from heliograph.apps.gateway.state_files import location_digest
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def load_client_id(file: Path, name: str) -> str:

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.apps.gateway.config.alarm_limits import labels
+from heliograph.apps.gateway.config.gateway_config import DeviceConfig, WriteRule
 from heliograph.apps.gateway.mqtt.device_classes import device_class
 from heliograph.modboss.importing.cells import ucum
 from heliograph.modboss.profiles.classification import METERED_QUANTITIES, classify
@@ -20,9 +22,6 @@ from heliograph.modboss.profiles.vocabulary import meaning
 from heliograph.modboss.schemas.value_types import BOOLEAN_QUANTITIES
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from heliograph.apps.gateway.config.gateway_config import DeviceConfig, WriteRule
     from heliograph.modboss import Mapping
 
 

@@ -9,17 +9,16 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Callable, Iterable, Mapping
 from importlib.metadata import version
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph import modboss
+from heliograph.apps.gateway.config.gateway_config import DeviceConfig
 from heliograph.apps.gateway.mqtt.entities import entities, series_of
 from heliograph.modboss.profiles.classification import default_display_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from heliograph import modboss
-    from heliograph.apps.gateway.config.gateway_config import DeviceConfig
     from heliograph.apps.gateway.mqtt.latest_values import DeviceValues
 
 DISCOVERY_TOPICS: Final = "homeassistant/device/+/config"

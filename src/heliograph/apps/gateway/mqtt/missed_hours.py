@@ -14,16 +14,14 @@ import asyncio
 import datetime as dt
 import json
 import time
+from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 from websockets.asyncio.client import connect
 
 from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-    from pathlib import Path
 
 _HOUR_S: Final = 3600
 _RETENTION_HOURS: Final = 10 * 24

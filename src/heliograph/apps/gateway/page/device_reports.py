@@ -6,28 +6,32 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, cast
 from weakref import WeakKeyDictionary
 
+from heliograph import modboss
 from heliograph.apps.gateway.config.alarm_limits import to_finite_float
+from heliograph.apps.gateway.config.gateway_config import DeviceConfig, GatewayConfig
 from heliograph.apps.gateway.devices.states import NO_BITS, to_text_value
-from heliograph.apps.gateway.page.entries import RequestStats, as_stale, to_ms
-from heliograph.apps.gateway.page.event_stats import device_address
+from heliograph.apps.gateway.page.entries import (
+    DeviceEntry,
+    LineEntry,
+    RequestStats,
+    ValueEntry,
+    as_stale,
+    to_ms,
+)
+from heliograph.apps.gateway.page.event_stats import EventStats, device_address
 from heliograph.apps.gateway.page.traffic import STALE_AFTER_S
 from heliograph.apps.gateway.page.value_layout import ValueLayout
 from heliograph.modboss.errors import WrongCountError
 from heliograph.modboss.faults import CorruptReplyError, DesyncError, ExceptionReplyError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-
-    from heliograph import modboss
     from heliograph.apps.gateway.alarms import AlarmWatch
-    from heliograph.apps.gateway.config.gateway_config import DeviceConfig, GatewayConfig
     from heliograph.apps.gateway.devices.polls import Polls, Status
     from heliograph.apps.gateway.fleet import Fleet
-    from heliograph.apps.gateway.page.entries import DeviceEntry, LineEntry, ValueEntry
-    from heliograph.apps.gateway.page.event_stats import EventStats
     from heliograph.modboss.poll_groups import PollGroup
 
 OVERVIEW_VALUES: Final = 4

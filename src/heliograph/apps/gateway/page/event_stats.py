@@ -6,18 +6,16 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import heliograph
 from heliograph.apps.gateway import events
-from heliograph.apps.gateway.page.entries import to_ms
+from heliograph.apps.gateway.page.entries import Attempt, RequestStats, Row, to_ms
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
     from heliograph.apps.gateway.devices.polls import Polls
-    from heliograph.apps.gateway.page.entries import Attempt, RequestStats, Row
 
 DeviceAddress: TypeAlias = tuple[object, object, object]
 """A device's address: the host or serial port, the TCP port and the unit ID."""

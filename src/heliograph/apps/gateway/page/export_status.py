@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
@@ -11,8 +12,6 @@ from urllib.parse import urlsplit
 from heliograph.apps.gateway.export_settings import settings
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
     from heliograph.apps.gateway.config.gateway_config import GatewayConfig
     from heliograph.apps.gateway.mqtt.publisher import Publisher
 

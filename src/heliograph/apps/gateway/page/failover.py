@@ -3,12 +3,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from heliograph.apps.gateway.page.entries import as_stale
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway.page.entries import DeviceEntry
+from heliograph.apps.gateway.page.entries import DeviceEntry, as_stale
 
 
 def carry_over_state(before: DeviceEntry | None, now: DeviceEntry) -> DeviceEntry:

@@ -7,11 +7,13 @@ import asyncio
 import logging
 import os
 import time
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property, partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from heliograph.apps.gateway.config.gateway_config import GatewayConfig
 from heliograph.apps.gateway.config.written_values import format_value
 from heliograph.apps.gateway.page.device_reports import (
     OVERVIEW_VALUES,
@@ -19,23 +21,18 @@ from heliograph.apps.gateway.page.device_reports import (
     leading_values,
     summarize_lines,
 )
-from heliograph.apps.gateway.page.entries import to_ms
+from heliograph.apps.gateway.page.entries import DeviceEntry, Row, to_ms
 from heliograph.apps.gateway.page.event_stats import EventStats, device_address, latest_writes
 from heliograph.apps.gateway.page.failover import carry_over_state
-from heliograph.apps.gateway.page.traffic import Traffic, to_rows
+from heliograph.apps.gateway.page.traffic import Report, Traffic, to_rows
 from heliograph.apps.gateway.page.value_history import ValueHistory
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping
-
     from heliograph.apps.gateway.alarms import AlarmWatch
     from heliograph.apps.gateway.component_health import ComponentHealth
-    from heliograph.apps.gateway.config.gateway_config import GatewayConfig
     from heliograph.apps.gateway.devices.polls import Polls
     from heliograph.apps.gateway.fleet import Fleet
-    from heliograph.apps.gateway.page.entries import DeviceEntry, Row
     from heliograph.apps.gateway.page.export_status import ExportStatusReporter
-    from heliograph.apps.gateway.page.traffic import Report
     from heliograph.apps.gateway.write_state import SetPoint
 
 _log: Final = logging.getLogger("heliograph.gateway")

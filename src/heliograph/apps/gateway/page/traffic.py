@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple, TypeAlias
 
 from heliograph.apps.gateway.page.entries import Row
 from heliograph.apps.gateway.page.event_stats import latest_writes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 Report: TypeAlias = dict[str, list[Row]]
 """A gateway's lists by name, such as its clients and its problems."""

@@ -5,10 +5,8 @@ from __future__ import annotations
 
 import math
 from array import array
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from collections.abc import Mapping
+from typing import Final
 
 MAX_POINTS: Final = 72
 """The maximum number of points per series, which is about as many as a sparkline can show."""

@@ -5,14 +5,13 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Collection, Iterable
 from enum import IntEnum, auto
 from typing import TYPE_CHECKING, Final
 
 from heliograph.modboss.profiles.classification import classify, is_qualified, standard_names
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
     from heliograph.apps.gateway.page.entries import ValueAttributes
     from heliograph.modboss import Schema
 

@@ -7,7 +7,8 @@ import asyncio
 import socket
 import struct
 import time
-from ipaddress import ip_address
+from collections.abc import Collection, Mapping
+from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from heliograph.apps.gateway.events import (
@@ -15,6 +16,7 @@ from heliograph.apps.gateway.events import (
     CLIENT_DISCONNECTED,
     CLIENT_REFUSED,
     CLIENT_SERVED,
+    ClientConnectedMetadata,
 )
 from heliograph.apps.gateway.exception_codes import (
     DEVICE_FAILURE,
@@ -27,10 +29,6 @@ from heliograph.modboss.links.request_pdus import exception_response
 from heliograph.modboss.links.served_requests import serve_span
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
-    from ipaddress import IPv4Network, IPv6Network
-
-    from heliograph.apps.gateway.events import ClientConnectedMetadata
     from heliograph.apps.gateway.serving.shared_link import Source
 
 _HEADER: Final = struct.Struct(">HHHB")

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING
 
 from heliograph.apps.gateway.config.alarm_limits import to_finite_float
@@ -15,14 +16,11 @@ from heliograph.apps.gateway.exception_codes import (
     ILLEGAL_VALUE,
     RefusedError,
 )
-from heliograph.apps.gateway.meter_registers import conversion_factor
+from heliograph.apps.gateway.meter_registers import DeviceValues, Meter, conversion_factor
 from heliograph.modboss import ModbossError
 from heliograph.modboss.links.request_pdus import parse, read_response
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
-
-    from heliograph.apps.gateway.meter_registers import DeviceValues, Meter
     from heliograph.apps.gateway.serving.shared_link import Source
     from heliograph.modboss import PollGroup
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from heliograph.apps.gateway.exception_codes import BUSY, RefusedError, to_client_exception
@@ -21,8 +22,6 @@ from heliograph.modboss import DeviceError, ExceptionReplyError, Link, LinkError
 from heliograph.modboss.links import function_codes as fc
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine, Mapping, Sequence
-
     from heliograph.modboss import AsyncDevice
     from heliograph.modboss.links.request_queue import Terms
     from heliograph.modboss.links.unit import Unit

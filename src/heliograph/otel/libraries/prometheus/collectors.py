@@ -8,15 +8,13 @@ import sys
 import threading
 import time
 from collections import deque
+from collections.abc import Iterable
 from functools import lru_cache
 from traceback import format_exception_only
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.otel.process.gevent_support import is_patched_late
 from heliograph.otel.process.hooks import guarded
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 _log: Final = logging.getLogger("heliograph.otel")
 _EXCLUDED_MODULE_PREFIXES: Final = ("heliograph.", "opentelemetry.")

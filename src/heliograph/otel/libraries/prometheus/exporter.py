@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import threading
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from heliograph.metrics.points import NumberPoint
+from heliograph.metrics import Aggregate, MetricPoints
+from heliograph.metrics.points import NumberPoint, Temporality
 from heliograph.otel.libraries.prometheus.collectors import CollectorReader, collectors, registry
 from heliograph.otel.libraries.prometheus.internals import children_of, has_plain_totals
 from heliograph.otel.libraries.prometheus.ledger import FORK_FEATURE, Baseline, ledger
@@ -24,10 +25,6 @@ from heliograph.otel.libraries.prometheus.write_through import (
 )
 from heliograph.otel.metrics import sampled_span
 from heliograph.otel.process.hooks import guarded
-
-if TYPE_CHECKING:
-    from heliograph.metrics import Aggregate, MetricPoints
-    from heliograph.metrics.points import Temporality
 
 
 class RegistryExporter:

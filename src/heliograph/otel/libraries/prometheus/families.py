@@ -8,12 +8,14 @@ encoder, so `/metrics` keeps the names, types, labels and exemplars that a servi
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Iterable, Mapping
 from copy import copy
 from importlib import import_module
 from math import inf, isfinite, nan
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from heliograph.catalog.model import Instrument
 from heliograph.catalog.prometheus_names import metric_name
 from heliograph.metrics.definitions import Definition
 from heliograph.metrics.points import (
@@ -23,16 +25,11 @@ from heliograph.metrics.points import (
     HistogramPoint,
     MetricPoints,
     NumberPoint,
+    Point,
 )
 from heliograph.metrics.series.values_without_events import VALUE, as_number, scalars
 from heliograph.otel.libraries.prometheus.collectors import report
 from heliograph.otel.libraries.prometheus.scope import PROMETHEUS_CLIENT
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from heliograph.catalog.model import Instrument
-    from heliograph.metrics.points import Point
 
 _MAX_SERIES: Final = 100_000
 """The cardinality limit for multiprocess metrics. prometheus_client itself has none."""

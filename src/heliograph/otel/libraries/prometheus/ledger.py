@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 import weakref
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from importlib import import_module
@@ -16,6 +17,7 @@ from itertools import accumulate, pairwise
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, get_args
 
+from heliograph.metrics import MetricPoints
 from heliograph.otel.libraries.prometheus.collectors import report
 from heliograph.otel.libraries.prometheus.families import (
     points_of,
@@ -27,10 +29,6 @@ from heliograph.otel.libraries.prometheus.internals import CUMULATIVE_TYPES, cel
 from heliograph.otel.process.hooks import guarded
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from heliograph.metrics import MetricPoints
-
     _Key = tuple[str, str]
 
 _Destination = Literal["cumulative", "delta", "shared"]

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import logging
 import weakref
+from collections.abc import Iterable, Mapping
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from heliograph.metrics import Aggregate, Definition, MetricPoints
 from heliograph.metrics.definitions import DefinitionError
 from heliograph.metrics.points import HistogramPoint, NumberPoint
 from heliograph.otel.libraries.prometheus.collectors import collectors, report
@@ -25,11 +27,6 @@ from heliograph.otel.libraries.prometheus.write_through import (
     stores_values,
     write_all,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from heliograph.metrics import Aggregate, Definition, MetricPoints
 
 _log: Final = logging.getLogger("heliograph.otel")
 _GAUGE_MODES: Final[Mapping[str, str]] = {

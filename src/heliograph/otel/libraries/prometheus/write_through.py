@@ -9,13 +9,16 @@ methods may record anything.
 from __future__ import annotations
 
 import weakref
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import wraps
 from math import inf, isfinite
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from heliograph.metrics import Aggregate, Definition
+from heliograph.metrics.series.values_without_events import Record
 from heliograph.otel.libraries.prometheus.collectors import is_registry, report
 from heliograph.otel.libraries.prometheus.internals import (
     builtin_class,
@@ -25,12 +28,6 @@ from heliograph.otel.libraries.prometheus.internals import (
 )
 from heliograph.otel.libraries.prometheus.ledger import Totals, ledger
 from heliograph.otel.process.hooks import guarded, hook
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Mapping, Sequence
-
-    from heliograph.metrics import Aggregate, Definition
-    from heliograph.metrics.series.values_without_events import Record
 
 
 class SharedSeries:

@@ -25,11 +25,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from heliograph.partisan.protocol.heliograph_marks import read_epoch
+from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import Disconnection
 
 if TYPE_CHECKING:
     from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-    from heliograph.partisan.wire import Atom
 
 NEVER: Final = Disconnection(1, 0)
 """The ID that Erlang Partisan echoes if there has been no disconnect."""

@@ -14,16 +14,12 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar, Final, TypeAlias, TypeVar, dataclass_transform
+from typing import ClassVar, Final, TypeAlias, TypeVar, dataclass_transform
 
-from heliograph.partisan.wire import Atom
+from heliograph.partisan.wire import Atom, NodeSpec, Term
 from heliograph.partisan.wire.messages import MANAGER, UNDEFINED, Message, Unknown
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from heliograph.partisan.wire import NodeSpec, Term
 
 __all__ = [
     "CancelTimer",

@@ -19,14 +19,12 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from heliograph.partisan.protocol.node_states import run_of
-from heliograph.partisan.protocol.overlay.interface import Peek, SetTimer
+from heliograph.partisan.protocol.overlay.interface import Effect, Peek, SetTimer
 from heliograph.partisan.protocol.overlay.sampling import draw
-from heliograph.partisan.wire import NodeSpec, TermMap
+from heliograph.partisan.wire import Atom, NodeSpec, Term, TermMap
 
 if TYPE_CHECKING:
-    from heliograph.partisan.protocol.overlay.interface import Effect
     from heliograph.partisan.protocol.overlay.views import Neighborhood
-    from heliograph.partisan.wire import Atom, Term
 
 
 class Islands:

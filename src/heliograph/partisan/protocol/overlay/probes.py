@@ -35,19 +35,17 @@ send messages, and `HyParView` handles the responses.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from heliograph.partisan.protocol.overlay.history import insert_bounded
-from heliograph.partisan.protocol.overlay.interface import Send
+from heliograph.partisan.protocol.overlay.interface import Effect, Send
 from heliograph.partisan.protocol.overlay.sampling import draw
+from heliograph.partisan.wire import Atom, NodeSpec
 from heliograph.partisan.wire.messages import Join, Shuffle
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from heliograph.partisan.protocol.overlay.interface import Effect
     from heliograph.partisan.protocol.overlay.views import Neighborhood
-    from heliograph.partisan.wire import Atom, NodeSpec
 
 _MIN_MASS_FAILURE_LOSSES = 2  # minimum number of lost neighbors that counts as a mass failure
 

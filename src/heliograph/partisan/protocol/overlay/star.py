@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Literal
+from collections.abc import Iterable
+from typing import Final, Literal
 
 from heliograph.erlang.terms import term_map
 from heliograph.partisan.protocol.overlay import interface as on
@@ -11,7 +12,9 @@ from heliograph.partisan.protocol.overlay.interface import (
     CancelTimer,
     Connect,
     Custom,
+    Effect,
     Hangup,
+    Input,
     Left,
     NeighborDown,
     NeighborUp,
@@ -19,14 +22,8 @@ from heliograph.partisan.protocol.overlay.interface import (
     Send,
     SetTimer,
 )
-from heliograph.partisan.wire import Atom, NodeSpec
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from heliograph.partisan.protocol.overlay.interface import Effect, Input
-    from heliograph.partisan.wire import Term
-    from heliograph.partisan.wire.messages import Message
+from heliograph.partisan.wire import Atom, NodeSpec, Term
+from heliograph.partisan.wire.messages import Message
 
 _SECOND: Final = 1_000_000_000
 _RECONNECT_INTERVAL_NS: Final = 10 * _SECOND

@@ -21,10 +21,12 @@ The wire format is Erlang Partisan's, although its own implementation crashes on
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from heliograph.partisan.protocol.overlay.interface import Connect, Send, SetTimer
+from heliograph.partisan.protocol.overlay.interface import Connect, Effect, Send, SetTimer
 from heliograph.partisan.protocol.overlay.settings import XBotConfig
+from heliograph.partisan.wire import NodeSpec
 from heliograph.partisan.wire.messages import (
     UNDEFINED,
     Optimization,
@@ -36,11 +38,7 @@ from heliograph.partisan.wire.messages import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from heliograph.partisan.protocol.overlay.interface import Effect
     from heliograph.partisan.protocol.overlay.views import Neighborhood
-    from heliograph.partisan.wire import NodeSpec
 
 __all__ = ["SPEAKERS", "XBot", "XBotConfig"]
 
