@@ -36,6 +36,14 @@ REQUIRED_DATA = {
         "samples/imported-devices.tar.gz",
         "samples/page-database.tar.gz",
     ],
+    "fb52768c": [
+        "samples/disk-buffer.tar.gz",
+        "samples/gateway-buffer.tar.gz",
+        "samples/gateway-state.tar.gz",
+        "samples/multiprocess-metrics.tar.gz",
+        "samples/page-database.tar.gz",
+        "samples/standalone-module.tar.gz",
+    ],
 }
 
 
