@@ -36,7 +36,7 @@ REQUIRED_DATA = {
         "samples/imported-devices.tar.gz",
         "samples/page-database.tar.gz",
     ],
-    "fb52768c": [
+    "50a0d4d4": [
         "samples/disk-buffer.tar.gz",
         "samples/gateway-buffer.tar.gz",
         "samples/gateway-state.tar.gz",
