@@ -18,6 +18,8 @@ class Rename(NamedTuple):
 
 
 GATEWAY_CONFIG = "apps.gateway.config.gateway_config"
+PEERS = "partisan.protocol.peers"
+STREAMS = "partisan.protocol.acknowledged_messages"
 
 CLASSES = [
     Rename("metrics", "Test", "Condition"),
@@ -92,6 +94,16 @@ ATTRIBUTES = [
     Rename("modboss.profiles.Profile", "also", "aliases"),
     Rename("partisan.Node", "knows_all", "has_full_view"),
     Rename("partisan.Node", "unsaved", "save_error"),
+    Rename(f"{STREAMS}.IncomingStream", "answered_on", "ack_connection"),
+    Rename(f"{STREAMS}.IncomingStream", "apart", "is_per_name"),
+    Rename(f"{STREAMS}.IncomingStream", "last", "last_delivered"),
+    Rename(f"{STREAMS}.IncomingStream", "over", "closed"),
+    Rename(f"{STREAMS}.OutgoingStream", "apart", "per_name_streams"),
+    Rename(f"{STREAMS}.OutgoingStream", "spare", "idle_streams"),
+    Rename(f"{PEERS}.Partner", "kept", "retain_until"),
+    Rename(f"{PEERS}.Partner", "parting", "pending_close_reason"),
+    Rename(f"{PEERS}.Partner", "tried", "failed_address_count"),
+    Rename(f"{PEERS}.Partner", "used", "last_used_at"),
 ]
 
 VARIABLES = [

@@ -187,7 +187,7 @@ def test_table_has_every_alias_in_the_source():
         for path in (REPOSITORY / "src").rglob("*.py")
         if path.name != "aliases.py"
     )
-    declared = set(re.findall(r'(\w+): [^=\n]+ = alias\(\s*"(\w+)"', source))
+    declared = set(re.findall(r'(\w+)(?:: [^=\n]+)? = alias\(\s*"(\w+)"', source))
     listed = {(rename.former, rename.current) for rename in (*PARAMETERS, *ATTRIBUTES)}
     key_aliases = {
         Rename(record.name, key.alias, key.name)
@@ -226,6 +226,8 @@ def write_program_with_former_names() -> str:
         lines.append(f"    heliograph.{rename.owner}({arguments})")
     for number, rename in enumerate(ATTRIBUTES):
         annotation = f"heliograph.{rename.owner}"
+        if type_parameters := getattr(resolve(rename.owner), "__parameters__", ()):
+            annotation += f"[{', '.join('Any' for _ in type_parameters)}]"
         lines += [
             f"def read_{number}(instance: {annotation}) -> None:",
             f"    [instance.{rename.current}].append(instance.{rename.former})",
