@@ -316,3 +316,51 @@ def test_access_cell_sets_the_mode(imported, access, mode):
 def test_resolution_with_a_compound_unit_is_applied(imported):
     [mapping] = imported("Address,Name,Type,Unit,Notes", "0,Wind,U16,m/s,Unit: 0.1m/s").mappings
     assert (mapping["unit"], mapping["scale"]) == ("m/s", 0.1)
+
+
+@pytest.mark.parametrize(
+    ("note", "unit", "scale"),
+    [
+        ("Unit: 0.25 V", "V", 0.25),
+        ("Unit: 0.125", None, 0.125),
+        ("Unit: 0.0625 °C", "Cel", 0.0625),
+        ("Unit: 0.1V (r/w)", "V", 0.1),
+        ("in 0.1 m/s", "m/s", 0.1),
+        ("in 0.1 l/min", "l/min", 0.1),
+        ("in 0.1 V/bit", "V", 0.1),
+        ("in 0.1 Hz/s", None, 0.1),
+        ("km/h*10", "km/h", 0.1),
+        ("100 = 10.0 m/s", "m/s", 0.1),
+    ],
+)
+def test_scale_and_unit_in_a_note_are_not_truncated(imported, note, unit, scale):
+    [mapping] = imported("Address,Name,Type,Notes", f"0,Level,U16,{note}").mappings
+    assert (mapping.get("unit"), mapping.get("scale")) == (unit, scale)
+
+
+def test_unusual_resolution_in_a_note_is_reported(imported):
+    proposal = imported("Address,Name,Type,Unit,Notes", "0,Cell,U16,V,in 0.25 V")
+    assert "in 0.25 V" in proposal.review_notes["cell"]
+
+
+@pytest.mark.parametrize("name", ["Aux10 state", "Box10 current", "Rx100 errors"])
+def test_numbered_name_that_ends_in_x_is_not_scaled(imported, name):
+    [mapping] = imported("Address,Name,Type", f"0,{name},U16").mappings
+    assert "scale" not in mapping
+
+
+@pytest.mark.parametrize("access", ["Non-writable", "No write", "nicht beschreibbar"])
+def test_negated_access_is_not_writable(imported, access):
+    proposal = imported(
+        "Address,Name,Type,Access", f"0,Level,U16,{access}", "1,A,U16,R", "2,B,U16,R"
+    )
+    assert "mode" not in proposal.mappings[0]
+
+
+def test_word_order_column_applies_without_a_type_column(imported):
+    proposal = imported(
+        "Address,Name,Count,Word order", "0,Heat,2,CDAB", "2,Flow,2,ABCD", "4,Level,1,CDAB"
+    )
+    mappings = proposal.schema().mappings
+    assert (mappings["heat"].decode([1, 0]), mappings["flow"].decode([0, 1])) == (1, 1)
+    assert mappings["level"].decode([1]) == 1

@@ -215,14 +215,29 @@ def scale_of(text: str, scaling: Scaling = "multiplier") -> Fraction | None:
 
 
 _WORD: Final = r"([^\W\d][\w°]*|[%°℃]C?)"
+_COMPOUND_WORD: Final = r"((?:[^\W\d][\w°]*|[%°℃]C?)(?:/(?![0-9])[\w°^]+)?)"  # also `m/s`
+_PER_STEP: Final = re.compile(r"/(?:bit|lsb|digit|count|step)$", re.IGNORECASE)
+_DECIMAL_FRACTION: Final = r"0[.,][0-9]*[1-9]"
 _UNIT_LABEL: Final = r"\b(?i:unit|单位|einheit): ?"
 # The letter x as a multiplication sign, as in `V x 10` or `Vx10`, but not in `Index 10` or `max10`.
 _TIMES_LETTER: Final = r"(?:(?<![^\W\d])x|(?<!(?-i:[Mm]a|MA))x(?! ))"
-# After a label, a unit such as `m/s` is skipped, because only its `m` would match.
+# Without a label, only 0.1, 0.02, 0.5 and the like count, because other numbers may be ratings.
 _STEPS: Final = re.compile(
-    rf"(?:\bin |{_UNIT_LABEL}(?![^;]*/)|(?:[\[(*×]|{_TIMES_LETTER}) ?)(0[.,]0*[125]) ?{_WORD}"
+    rf"(?:{_UNIT_LABEL}|(?:\bin |(?:[\[(*×]|{_TIMES_LETTER}) ?)(?=0[.,]0*[125](?![0-9])))"
+    rf"({_DECIMAL_FRACTION}) ?{_COMPOUND_WORD}"
 )
-_EXAMPLES: Final = re.compile(rf"([0-9]+) ?(?:=|-+>) ?\+?({NUMERAL}) ?{_WORD}")
+_EXAMPLES: Final = re.compile(rf"([0-9]+) ?(?:=|-+>) ?\+?({NUMERAL}) ?{_COMPOUND_WORD}")
+_WEIGHT: Final = re.compile(rf"((?:[^\W\d]+/)?[^\W\d]+)( ?(?:[*×]|{_TIMES_LETTER})) ?(10+)\b(?!\^)")
+
+
+def _names_unit(word: str) -> bool:
+    """Return whether a word is a known unit, or a known unit per something, such as `Hz/s`."""
+    return bool(ucum(word) or ucum(word.partition("/")[0]))
+
+
+def _unit_in_prose(word: str) -> str | None:
+    """Return the UCUM code for a word, which may specify a resolution as in `V/bit`."""
+    return ucum(_PER_STEP.sub("", word))
 
 
 def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
@@ -231,23 +246,28 @@ def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
     Examples are `temperature in 0.1 °C`, `Unit: 0.1V` and `Value weight: Volt*10`.
     """
     for match in _STEPS.finditer(text):
-        if (unit := ucum(match[2])) is not None:
-            return match[0].strip("( "), parse_fraction(match[1]), unit
+        if _names_unit(match[2]):
+            return match[0].strip("( "), parse_fraction(match[1]), _unit_in_prose(match[2])
     if bare_scale := re.search(r"[\[(](0\.0*1|0,0+1)[\])]", text):  # `[0,1]` is a range
         return bare_scale[0], parse_fraction(bare_scale[1]), None
-    if step := re.search(rf"{_UNIT_LABEL}(0[.,]0*[125])", text):
+    if step := re.search(rf"{_UNIT_LABEL}({_DECIMAL_FRACTION})", text):
         return step[0], parse_fraction(step[1]), None
-    if weight := re.search(rf"([^\W\d]+) ?(?:[*×]|{_TIMES_LETTER}) ?(10+)\b(?!\^)", text):
-        return weight[0], Fraction(1, int(weight[2])), ucum(weight[1])
+    for weight in _WEIGHT.finditer(text):
+        word, sign, factor = weight.groups()
+        may_be_a_name = sign == "x" and ucum(word) is None  # such as `Aux10`
+        if not may_be_a_name:
+            return weight[0], Fraction(1, int(factor)), ucum(word)
     return None
 
 
 def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
     """Like `scale_in_prose`, but for text such as `325 = 32.5 °C` or `Factor 1000`."""
-    examples = [match for match in _EXAMPLES.finditer(text) if int(match[1]) and ucum(match[3])]
+    examples = [
+        match for match in _EXAMPLES.finditer(text) if int(match[1]) and _names_unit(match[3])
+    ]
     ratios = {parse_fraction(match[2]) / int(match[1]) for match in examples} - {Fraction(0)}
     if len(ratios) == 1 and max(ratios) < 1:  # otherwise they are enum entries, such as `1 = 16 A`
-        return examples[0][0], ratios.pop(), ucum(examples[0][3])
+        return examples[0][0], ratios.pop(), _unit_in_prose(examples[0][3])
     if weight := re.search(r"\b[Ff]a[ck]tor:? ?(10+)\b", text):
         return weight[0], Fraction(1, int(weight[1])), None
     return None
@@ -256,6 +276,7 @@ def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
 # Phrases that hint at a scale factor, although they are too vague to apply one.
 _SCALE_HINT: Final = re.compile(
     r"d[ei]vided? by|multipl\w+ by|\b10+ times|10\^"
+    rf"|\bin {_DECIMAL_FRACTION}"
     rf"|(?:[*×/÷]|(?<!\b0){_TIMES_LETTER}) ?10+\b(?!/)|(?:[*×]|{_TIMES_LETTER}) ?0[.,]0*[125]"
     r"|\bfa[ck]tor:? ?-?[0-9]|\b(?:tenths|hundredths|thousandths)\b"
     r"|\b(?:scal(?:e|ing)|gain|resolution)[:=]? ?(?:0[.,]0*[125]|10+)\b",

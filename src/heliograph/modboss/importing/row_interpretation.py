@@ -61,7 +61,10 @@ if TYPE_CHECKING:
     from heliograph.modboss.object_types import ObjectType
 
 _WRITABLE: Final = re.compile(
-    r"r ?/? ?w|(?<!not )(?:w ?/? ?r|^w)(?!r?ite.?protect)|schreib(?!gesch)", re.IGNORECASE
+    r"r ?/? ?w"
+    r"|(?<!no[tn][ -])(?<!no )(?<!un)(?:w ?/? ?r|^w)(?!r?ite.?protect)"
+    r"|(?<!nicht )(?<!nicht be)schreib(?!gesch)",
+    re.IGNORECASE,
 )
 _WRITE_ONLY: Final = re.compile(r"w/?[o0]|write[ -]only", re.IGNORECASE)
 _YES: Final = re.compile(r"y|yes|x|true|ja|oui|r/?w|w", re.IGNORECASE)
@@ -315,6 +318,7 @@ class _RowParser:
         kind = allowed[2] if allowed else kind
         self._parse_size(entry, row, addresses[1])
         self._parse_type(entry, kind, row)
+        self._parse_order(entry, row)
         if entry.count is None and not entry.codec and lists_several_addresses(address):
             entry.add_review_note(f"the size, since the address is {address!r}")
         self._parse_scale(entry, row)
@@ -427,6 +431,9 @@ class _RowParser:
             entry.codec = f"{entry.codec}[]"
         elif _is_array(entry, text):
             entry.add_review_note("its other elements, since only the first one is imported")
+
+    def _parse_order(self, entry: TableEntry, row: list[str]) -> None:
+        """Apply the row's word and byte order, unless its type has already specified them."""
         order = self._table.cell(row, "word_order")
         if not order and entry.registers > 1 and entry.codec != "text":
             order = next((cell for cell in row if cell in _ORDER_LETTERS), "")
