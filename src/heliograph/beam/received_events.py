@@ -46,6 +46,8 @@ class OpenSpan(NamedTuple):
     metadata: Mapping[str, Any]
     """The metadata of the start event."""
     started_ns: int
+    """The node's system time at the start."""
+    started_monotonic_ns: int
 
 
 class Crash(NamedTuple):
@@ -112,6 +114,7 @@ class EventReceiver:
         self.counts: Counter[str] = Counter()
         self._routes = plan.routes
         self._failures = plan.failures
+        self._dated = plan.dated
         self._telemetry = telemetry
         self._execute = telemetry.execute
         self.processes: dict[bytes, Process] = {}
@@ -212,9 +215,9 @@ class EventReceiver:
             has_parent = bool(process.span_contexts)
         carrier = {} if has_parent else headers  # a local parent takes precedence over the headers
 
-        system_time = measurements.get("system_time")
-        started_ns = system_time if type(system_time) is int else 0
-        process.open.append(OpenSpan(span, span_context, metadata, started_ns))
+        started_ns = _read_time(measurements, "system_time")
+        monotonic_ns = _read_time(measurements, "monotonic_time")
+        process.open.append(OpenSpan(span, span_context, metadata, started_ns, monotonic_ns))
         process.context.run(self._emit_start, carrier, route.names[0], measurements, metadata)
         process.span_contexts[span, span_context] = process.context.copy()
 
@@ -300,7 +303,12 @@ class EventReceiver:
             metadata[SPAN_CONTEXT] = open_span.context
             metadata.update(kind="exit", reason=crash.reason, stacktrace=StackSummary())
             duration = max(crash.time_ns - open_span.started_ns, 0)
-            measurements = {"duration": duration, "system_time": crash.time_ns}
+            measurements = {
+                "duration": duration,
+                "monotonic_time": open_span.started_monotonic_ns + duration,
+            }
+            if self._dated:
+                measurements["system_time"] = crash.time_ns
             process.context.run(
                 self._execute, f"{open_span.span}.exception", measurements, metadata
             )
@@ -395,6 +403,12 @@ class EventReceiver:
         start_metadata = {key: value for key, value in metadata.items() if key in route.at_start}
         context.run(self._execute, route.names[0], start, start_metadata)
         context.run(self._execute, route.names[1], measurements, metadata)
+
+
+def _read_time(measurements: Mapping[str, Any], key: str) -> int:
+    """Return a time in nanoseconds, or 0 if the emitter didn't supply a valid one."""
+    time = measurements.get(key)
+    return time if type(time) is int else 0
 
 
 def _complete_exception(metadata: dict[str, Any]) -> None:
