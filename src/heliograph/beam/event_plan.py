@@ -132,7 +132,7 @@ class Plan:
         self.native: Convert = nanoseconds(frequency)
         """Converts the node's native time units to nanoseconds."""
         self._fetch_values = values
-        self.dated: bool = dated
+        self._include_system_time = dated
         self.failures: dict[str, frozenset[str]] = {
             name: frozenset([use.key for use in span.exception.metadata])
             for name, span in catalog.spans.items()
@@ -180,7 +180,7 @@ class Plan:
                 Field(use.key, self._measurement_converter(use), _absent_atoms(use))
             )
             measurement_extractors.append(_build_extractor(measurement_kind, remote_key))
-        needs_time = whole_span or self.dated or event.kind in {"point", "start"}
+        needs_time = whole_span or self._include_system_time or event.kind in {"point", "start"}
         if needs_time and not any(use.key == "system_time" for use in event.measurements):
             measurements.append(Field("system_time", self.native, _ABSENT))
             measurement_extractors.append(_build_extractor("system_time", "system_time"))

@@ -114,7 +114,6 @@ class EventReceiver:
         self.counts: Counter[str] = Counter()
         self._routes = plan.routes
         self._failures = plan.failures
-        self._dated = plan.dated
         self._telemetry = telemetry
         self._execute = telemetry.execute
         self.processes: dict[bytes, Process] = {}
@@ -306,9 +305,8 @@ class EventReceiver:
             measurements = {
                 "duration": duration,
                 "monotonic_time": open_span.started_monotonic_ns + duration,
+                "system_time": crash.time_ns,
             }
-            if self._dated:
-                measurements["system_time"] = crash.time_ns
             process.context.run(
                 self._execute, f"{open_span.span}.exception", measurements, metadata
             )
