@@ -12,7 +12,7 @@ whose error has been chosen so far.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from heliograph.web.history.fingerprints import (
@@ -30,13 +30,23 @@ from heliograph.web.history.summaries import describe_failure, format_exception
 from heliograph.web.panels.stack_traces import names_exception
 
 _NS_PER_MS: Final = 1_000_000
+_MAX_EXAMINED_LOGS: Final = 10
 _SELECT_CHOSEN: Final = """
 SELECT failure, on_request, is_error, failure_source.start, failure_source.end
 FROM failure_source JOIN trace ON id = failure_source.trace WHERE id = ?"""
-_SELECT_ERROR_LOGS: Final = """
-SELECT data FROM log WHERE trace = :id AND severity >= :error
+# In `verdict`, a negative weight marks a query or an outgoing call, rather than a request.
+_SELECT_REQUEST_INTERVAL: Final = "SELECT began, began + took FROM verdict WHERE trace = ?"
+_SELECT_ERROR_LOGS: Final = f"""
+SELECT data FROM log WHERE trace = :id AND severity >= {ERROR_SEVERITY}
     AND EXISTS (SELECT 1 FROM verdict WHERE trace = :id AND failed AND weight >= 0)
-ORDER BY id DESC LIMIT 10"""
+ORDER BY id DESC LIMIT {_MAX_EXAMINED_LOGS}"""
+
+
+class _Interval(NamedTuple):
+    """The start and end of a span, in nanoseconds since the Unix epoch."""
+
+    start: int
+    end: int
 
 
 class _SpanError(NamedTuple):
@@ -56,6 +66,13 @@ class _SpanError(NamedTuple):
     start: int
     end: int
 
+    def overlaps(self, other: _SpanError) -> bool:
+        """Return whether both spans were open at the same time."""
+        return other.start <= self.end and other.end >= self.start
+
+
+# -- Errors on spans ------------------------------------------------------------------------------
+
 
 def attribute_failure(
     connection: sqlite3.Connection, trace_id: str, spans: Sequence[Mapping[str, Any]]
@@ -67,13 +84,71 @@ def attribute_failure(
     previous = _load_chosen(connection, trace_id)
     if previous is not None:
         errors.append(previous)
-    request_times = connection.execute(
-        "SELECT began, began + took FROM verdict WHERE trace = ?", (trace_id,)
-    ).fetchone()
-    chosen = _choose_error(errors, request_times)
+    request = _load_request_interval(connection, trace_id)
+    best, *others = _rank_errors(errors, request)
+    chosen = _add_detail(best, others)
     if previous is not None and not describes_exception(previous.text, chosen.text):
+        # The stored location is that of the previous error.
         connection.execute("DELETE FROM cause WHERE trace = ?", (trace_id,))
-    _store_chosen(connection, trace_id, chosen, find_cause(spans, chosen.text))
+    cause = find_cause(spans, chosen.text)
+    _store_chosen(connection, trace_id, chosen, cause)
+
+
+def _collect_errors(spans: Iterable[Mapping[str, Any]]) -> Iterator[_SpanError]:
+    """Yield the error of each span that has failed or has recorded an exception."""
+    for span in spans:
+        text = describe_failure(span)
+        is_error = span["status"] == "error"
+        # Spans such as ASGI's "http send" only repeat the status of their request's response.
+        if is_bare_status(text) and span["kind"] != "client" and not is_request(span):
+            continue
+        if text or is_error:
+            yield _SpanError(
+                text=text,
+                on_request=is_error and is_request(span),
+                is_error=is_error,
+                start=span["start"],
+                end=span["start"] + span["took"],
+            )
+
+
+def _rank_errors(errors: Iterable[_SpanError], request: _Interval | None) -> list[_SpanError]:
+    """Sort errors by how likely they are to be the cause: the request's own, and then the latest.
+
+    Args:
+        errors: The candidates.
+        request: The request that determines the trace's outcome, or None if it hasn't ended yet.
+    """
+    candidates = []
+    for error in errors:
+        if _Interval(error.start, error.end) == request:
+            candidates.append(error)
+        else:
+            # The requests that this one makes to other services are just steps within it.
+            candidates.append(error._replace(on_request=False))
+
+    def priority(error: _SpanError) -> tuple[bool, bool, bool, int]:
+        # Background work that starts after the response can't have caused the failure.
+        started_in_time = request is None or error.start <= request.end
+        return error.on_request, error.is_error, started_in_time, error.end
+
+    return sorted(candidates, key=priority, reverse=True)
+
+
+def _add_detail(error: _SpanError, others: Iterable[_SpanError]) -> _SpanError:
+    """Replace or complete an uninformative error with the first of `others` that explains it."""
+    for other in others:
+        if not error.text or is_bare_status(error.text):
+            # A status doesn't say what went wrong, but an error during the same span may.
+            if other.text and other.overlaps(error):
+                error = other
+        elif describes_exception(error.text, other.text):
+            # Some spans only report the class of the exception that passes through them.
+            error = error._replace(text=other.text)
+    return error
+
+
+# -- Exceptions in log records --------------------------------------------------------------------
 
 
 def adopt_logged_exception(connection: sqlite3.Connection, trace_id: str) -> None:
@@ -84,68 +159,50 @@ def adopt_logged_exception(connection: sqlite3.Connection, trace_id: str) -> Non
     chosen = _load_chosen(connection, trace_id)
     if chosen is None:
         return
-    has_location = connection.execute("SELECT 1 FROM cause WHERE trace = ?", (trace_id,)).fetchone()
+    has_location = _has_location(connection, trace_id)
     if chosen.on_request and has_location:
         return
     # An exception leaves a span when it ends. Any lesser error may be explained by a log within it.
-    occurred_at_ms = (chosen.end if has_location else chosen.start) // _NS_PER_MS
-    rows = connection.execute(_SELECT_ERROR_LOGS, {"id": trace_id, "error": ERROR_SEVERITY})
-    for record in [unpack_log(data) for (data,) in rows]:
-        if not chosen.on_request and record["at"] < occurred_at_ms:
+    occurred_at_ns = chosen.end if has_location else chosen.start
+    for record in _load_error_logs(connection, trace_id):
+        if not chosen.on_request and record["at"] < occurred_at_ns // _NS_PER_MS:
             return  # the span's error is the later one
         text = format_exception(record["attributes"])
-        if text and (cause := parse_cause(record["attributes"])):
-            is_confirmed = chosen.on_request and class_name(text) == class_name(chosen.text)
-            if chosen.on_request and names_exception(chosen.text) and not is_confirmed:
-                continue  # the application handled this one, and then failed with another
-            logged = chosen._replace(text=text, on_request=is_confirmed)
-            if not is_confirmed:
-                logged = logged._replace(end=record["at"] * _NS_PER_MS)
-            _store_chosen(connection, trace_id, logged, cause)
+        if not text:
+            continue
+        cause = parse_cause(record["attributes"])
+        merged = _merge_logged_exception(chosen, text, record["at"] * _NS_PER_MS)
+        if cause is not None and merged is not None:
+            _store_chosen(connection, trace_id, merged, cause)
             return
 
 
-def _collect_errors(spans: Iterable[Mapping[str, Any]]) -> Iterable[_SpanError]:
-    for span in spans:
-        text = describe_failure(span)
-        is_error = span["status"] == "error"
-        # Spans such as ASGI's "http send" only repeat the status of their request's response.
-        if is_bare_status(text) and span["kind"] != "client" and not is_request(span):
-            continue
-        if text or is_error:
-            end = span["start"] + span["took"]
-            yield _SpanError(text, is_error and is_request(span), is_error, span["start"], end)
+def _merge_logged_exception(error: _SpanError, text: str, logged_at_ns: int) -> _SpanError | None:
+    """Return the error that a logged exception turns `error` into, or None if it is unrelated."""
+    if error.on_request and class_name(text) == class_name(error.text):
+        return error._replace(text=text)  # the request's span confirms the exception
+    if error.on_request and names_exception(error.text):
+        return None  # the application handled the logged exception, and then failed with another
+    return error._replace(text=text, on_request=False, end=logged_at_ns)  # a possible cause
 
 
-def _choose_error(errors: list[_SpanError], request_times: tuple[int, int] | None) -> _SpanError:
-    """Return the request's own error or else the last one, with as much detail as is available.
+# -- Storage --------------------------------------------------------------------------------------
 
-    Args:
-        errors: The candidates.
-        request_times: The start and end of the request that determines the trace's outcome, or
-            None if it hasn't ended yet.
-    """
-    # The requests that this one makes to other services are just steps within it.
-    errors = [
-        error._replace(on_request=error.on_request and (error.start, error.end) == request_times)
-        for error in errors
-    ]
 
-    def priority(error: _SpanError) -> tuple[bool, bool, bool, int]:
-        started_in_time = request_times is None or error.start <= request_times[1]
-        return error.on_request, error.is_error, started_in_time, error.end
+def _load_request_interval(connection: sqlite3.Connection, trace_id: str) -> _Interval | None:
+    row = connection.execute(_SELECT_REQUEST_INTERVAL, (trace_id,)).fetchone()
+    return None if row is None else _Interval(*row)
 
-    chosen, *others = sorted(errors, key=priority, reverse=True)
-    for other in others:
-        if not chosen.text or is_bare_status(chosen.text):
-            # A status doesn't say what went wrong, but an error during the same span may.
-            overlaps = other.start <= chosen.end and other.end >= chosen.start
-            if overlaps and other.text:
-                chosen = other
-        elif describes_exception(chosen.text, other.text):
-            # Some spans only report the class of the exception that passes through them.
-            chosen = chosen._replace(text=other.text)
-    return chosen
+
+def _load_error_logs(connection: sqlite3.Connection, trace_id: str) -> list[dict[str, Any]]:
+    """Return a trace's last error logs, newest first, or none unless its request has failed."""
+    rows = connection.execute(_SELECT_ERROR_LOGS, {"id": trace_id})
+    return [unpack_log(data) for (data,) in rows]
+
+
+def _has_location(connection: sqlite3.Connection, trace_id: str) -> bool:
+    row = connection.execute("SELECT 1 FROM cause WHERE trace = ?", (trace_id,)).fetchone()
+    return row is not None
 
 
 def _load_chosen(connection: sqlite3.Connection, trace_id: str) -> _SpanError | None:

@@ -166,7 +166,8 @@ def _parse_blocks(text: str) -> list[_Block]:
     for line in text.rstrip("\n").split("\n"):
         previous = blocks[-1] if blocks else None
         if frame := _FRAME.fullmatch(line):
-            file, function = frame["file"], frame["function"]
+            file = frame["file"]
+            function = frame["function"]
             library = _library_name(file, function)
             blocks.append(_Frame(frame["margin"], file, frame["line"], function, library))
         elif isinstance(previous, _Frame) and line.startswith(f"{previous.margin} "):
