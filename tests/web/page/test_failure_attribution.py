@@ -60,6 +60,11 @@ BACKGROUND = failed_span("mail", "order", 110, 120, "OSError: no mail server")
 UNDECLARED = build_span("order", status="error", message="ValueError", end=NOW_NS + 100 * NS_PER_MS)
 CHARGE = failed_span("charge", "order", 10, 60, "TimeoutError: bank")
 TIMED_OUT = failed_span("cache", "order", 10, 20, "TimeoutError: ")
+QUERY = failed_span(
+    "query", "order", 10, 20, "KeyError: a", kind="client", attributes={"db.system": "sqlite"}
+)
+# If one task of `asyncio.gather` fails the request, the others keep running.
+OUTLASTING = failed_span("sibling", "order", 10, 120, "TimeoutError: ")
 
 
 def write(history, items):
@@ -84,6 +89,8 @@ def displayed_failure(history):
         ([HANDLED, request("ValueError: no")], ("ValueError: no", "order", False)),
         ([HANDLED, CALL, request()], ("502", "", True)),
         ([HANDLED, DOWNSTREAM, CALL, request()], ("KeyError: sku", "stock", True)),
+        ([QUERY, CALL, request()], ("502", "", True)),
+        ([request("TimeoutError: "), OUTLASTING], ("TimeoutError: ", "order", False)),
         ([SEND, request()], ("503", "", False)),
         ([CALL, SEND, request()], ("502", "", True)),
         ([request(), BACKGROUND], ("503", "", False)),
@@ -141,6 +148,20 @@ def test_failed_code_is_that_of_an_exception_without_a_message(history, handled)
     response = page_routes(history, dict)["trace"](WebRequest("GET", "/trace", query={"id": "t"}))
     (_, location), *_ = json.loads(response.body)["code"]
     assert location.endswith("in order")
+
+
+def test_failed_code_is_not_that_of_a_task_that_outlasts_the_request(history):
+    write(history, [request("TimeoutError: "), OUTLASTING])
+    response = page_routes(history, dict)["trace"](WebRequest("GET", "/trace", query={"id": "t"}))
+    (_, location), *_ = json.loads(response.body)["code"]
+    assert location.endswith("in order")
+
+
+def test_task_that_outlasts_the_request_does_not_make_its_failure_new(history):
+    failed = request("TimeoutError: ")
+    history.write([("t1", failed)], [], Worker("old", "shop:1", 0, version="1"))
+    history.write([("t2", failed), ("t2", OUTLASTING)], [], Worker("new", "shop:2", 0, version="2"))
+    assert [service["changes"] for service in history.changes()] == [[]]
 
 
 def test_new_failure_after_a_deploy_is_labeled_as_a_guess(history):

@@ -125,7 +125,8 @@ def _tally_requests(
             failure = ""
             if request["status"] == "error":
                 # The trace's failure may be that of another request or job in it.
-                if cause := find_cause(spans, describe_failure(request)):
+                end_ns = request["start"] + request["took"]
+                if cause := find_cause(spans, describe_failure(request), until_ns=end_ns):
                     failure = cause.fingerprint
                 else:
                     failure = fingerprint or mask_numbers(message) or "failed"

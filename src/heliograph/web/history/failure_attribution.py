@@ -35,7 +35,10 @@ _SELECT_CHOSEN: Final = """
 SELECT failure, on_request, is_error, failure_source.start, failure_source.end
 FROM failure_source JOIN trace ON id = failure_source.trace WHERE id = ?"""
 # In `verdict`, a negative weight marks a query or an outgoing call, rather than a request.
-_SELECT_REQUEST_INTERVAL: Final = "SELECT began, began + took FROM verdict WHERE trace = ?"
+# Unless it is the root, it only stands in for a request that hasn't ended yet.
+_SELECT_REQUEST_INTERVAL: Final = """
+SELECT began, began + took FROM verdict JOIN trace ON id = verdict.trace
+WHERE id = ? AND (weight >= 0 OR rooted)"""
 _SELECT_ERROR_LOGS: Final = f"""
 SELECT data FROM log WHERE trace = :id AND severity >= {ERROR_SEVERITY}
     AND EXISTS (SELECT 1 FROM verdict WHERE trace = :id AND failed AND weight >= 0)
@@ -90,7 +93,7 @@ def attribute_failure(
     if previous is not None and not describes_exception(previous.text, chosen.text):
         # The stored location is that of the previous error.
         connection.execute("DELETE FROM cause WHERE trace = ?", (trace_id,))
-    cause = find_cause(spans, chosen.text)
+    cause = find_cause(spans, chosen.text, until_ns=chosen.end)
     _store_chosen(connection, trace_id, chosen, cause)
 
 

@@ -29,12 +29,18 @@ class Cause(NamedTuple):
     location: str
 
 
-def find_cause(spans: Iterable[Mapping[str, Any]], failure: str) -> Cause | None:
-    """Return the cause of a failure, or None if no span has a stack trace for it."""
+def find_cause(spans: Iterable[Mapping[str, Any]], failure: str, *, until_ns: int) -> Cause | None:
+    """Return the cause of a failure, or None if no span has a stack trace for it.
+
+    Spans that end after `until_ns` are ignored. They can't have caused a failure at that time,
+    although they may fail in the same way, like the other tasks of an `asyncio.gather`.
+    """
     with_application_frames = []
     on_request_span = []
     # The latest comes first, because the application may have handled an identical earlier error.
     for span in sorted(spans, key=lambda span: span["start"] + span["took"], reverse=True):
+        if span["start"] + span["took"] > until_ns:
+            continue
         for event in reversed(span["events"]):
             attributes = event["attributes"]
             text = format_exception(attributes)

@@ -234,9 +234,7 @@ def failed_code(trace: Mapping[str, Any]) -> list[DisplayLine]:
     frames, then the latest. A framework that handles the exception may only report it in a log
     record. If the failure names an exception, the stack traces of other classes are ignored.
     """
-    spans = sorted(
-        trace["spans"], key=lambda span: (span["status"] == "error", span["start"] + span["took"])
-    )
+    spans = _sort_by_relevance(trace["spans"])
     records = [*trace["logs"], *(event for span in spans for event in span["events"])]
     failure = trace.get("failure") or trace.get("logged") or ""
     exceptions = [
@@ -251,6 +249,23 @@ def failed_code(trace: Mapping[str, Any]) -> list[DisplayLine]:
     if names_exception(failure) and not has_same_class:
         return []
     return failed_line_first(best[_STACKTRACE], failure)
+
+
+def _sort_by_relevance(spans: Collection[_Span]) -> list[_Span]:
+    """Sort spans so that the last failed one that doesn't outlast the failed request comes last."""
+    request_ends = [
+        span["start"] + span["took"]
+        for span in spans
+        if span["status"] == "error"
+        and (span["parent"] is None or span["kind"] in {"server", "consumer"})
+    ]
+    request_end = max(request_ends, default=math.inf)
+
+    def relevance(span: _Span) -> tuple[bool, bool, int]:
+        end = span["start"] + span["took"]
+        return span["status"] == "error", end <= request_end, end
+
+    return sorted(spans, key=relevance)
 
 
 def _rank_exception(exception: Mapping[str, Any], failure: str) -> tuple[bool, bool, bool]:
