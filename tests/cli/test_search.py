@@ -218,6 +218,31 @@ def test_log_record_of_an_unsampled_request_is_found(run_cli, workdir):
     assert [log["body"] for log in result["requests"][0]["logs"]] == ["refund granted"]
 
 
+def test_log_records_beyond_the_limit_are_not_loaded(run_cli, workdir, monkeypatch):
+    logs = [
+        samples.build_log(body=f"tick {number}", time=samples.NOW_NS + number * 10**6)
+        for number in range(300)
+    ]
+    request = samples.build_span("tick", start=samples.NOW_NS + 10**9)
+    History(workdir / FILE_NAME).write([("t", request)], logs, samples.build_worker())
+    loaded = []
+    search = History.search
+
+    def recording_search(*args, **kwargs):
+        page = search(*args, **kwargs)
+        loaded.extend(page["logs"])
+        return page
+
+    monkeypatch.setattr(History, "search", recording_search)
+
+    output = run_cli("search", "tick", "--limit", "3", "--directory", ".", "--json").stdout
+
+    result = json.loads(output)
+    assert [request["id"] for request in result["requests"]] == ["t"]
+    assert [log["body"] for log in result["logs"]] == ["tick 299", "tick 298"]
+    assert len(loaded) < len(logs)
+
+
 def test_timeout_is_not_reported_as_no_matches(run_cli, workdir, monkeypatch):
     monkeypatch.setattr("heliograph.cli.search._SEARCH_TIMEOUT_S", 0.0)
     History(workdir / FILE_NAME).write([("t", samples.build_span("a"))], [], samples.build_worker())

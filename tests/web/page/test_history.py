@@ -666,7 +666,15 @@ def test_search_matches_an_attribute_whose_value_has_several_words(history):
 
 
 @pytest.mark.parametrize(
-    "query", ['"connection refused"', 'customer="Acme Corp"', "/orders?page=2", '{"id":7}']
+    "query",
+    [
+        '"connection refused"',
+        'customer="Acme Corp"',
+        "/orders?page=2",
+        '"/orders?page=2"',
+        '{"id":7}',
+        '"T1"',
+    ],
 )
 def test_search_accepts_quotes_and_a_path_with_its_query(history, query):
     attributes = {"url.path": "/orders", "url.query": "page=2", "customer": "Acme Corp"}

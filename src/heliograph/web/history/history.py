@@ -351,9 +351,10 @@ class History:
                 for row_id in matches.logs
                 for (data,) in connection.execute("SELECT data FROM log WHERE id = ?", (row_id,))
             ]
+            possible_id = text.strip().strip('"').lower()
             traces = [
                 summary
-                for trace_id in dict.fromkeys((text.strip(), *matches.traces))
+                for trace_id in dict.fromkeys((possible_id, *matches.traces))
                 for summary in load_summaries(connection, "id = ?", trace_id)
             ]
         return {"traces": traces, "logs": logs, "rest": matches.rest}

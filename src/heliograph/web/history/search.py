@@ -60,6 +60,12 @@ def search(
     return SearchResult(list(dict.fromkeys(spans.trace_ids + logs.trace_ids)), logs.row_ids, rest)
 
 
+def skip_remaining_logs(cursor: str) -> str:
+    """Return a cursor that continues a search in the spans only."""
+    span_cursor, _, _ = cursor.partition("-")
+    return f"{span_cursor}-0"
+
+
 def _parse_cursor(digits: str) -> int:
     is_valid = digits.isascii() and digits.isdigit() and len(digits) <= _MAX_CURSOR_DIGITS
     return int(digits) if is_valid else _MAX_ROW_ID
@@ -88,7 +94,7 @@ def _find_missing(terms: Sequence[_Term], text: bytes) -> list[_Term]:
 def _split_words(text: str) -> list[str]:
     words: list[str] = []
     for word in text.split():
-        if word.startswith("/"):
+        if word.lstrip('"').startswith("/"):
             # The page displays `/orders?page=2`, but the path and the query may be two attributes.
             words += filter(None, word.split("?", 1))
         else:
