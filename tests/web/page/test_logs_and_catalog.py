@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import Worker
+from heliograph.web.history import Series, Worker
 from heliograph.web.history.database import connected
 from tests.apps.demo.browser import Browser, Page
 from tests.support.history_samples import NOW_NS, build_log
@@ -106,3 +106,16 @@ def test_new_record_is_shown_after_all_earlier_ones_have_expired(chromium):
             received.history.write([], [record], worker)
 
             page.wait("document.querySelector('#event-list').textContent.includes('disk full')")
+
+
+def test_metric_links_to_its_own_entry_if_an_event_has_the_same_name(chromium):
+    gauge = {"name": "hw.power", "kind": "gauge", "unit": "W", "from": "shop:1", "attributes": {}}
+    with ReceivedPage(Address("127.0.0.1", 0)) as received:
+        received.history.write([], [], Worker("1", "shop:1", 0), [Series(gauge | {"value": 5}, 5)])
+        with chromium.page(received.url) as page:
+            page.wait("document.querySelector('#metric-list summary')")
+            page.wait("document.querySelector('#entry-list button')")
+
+            page.do("document.querySelector('#metric-list button').click()")
+
+            assert page.text("#entry-list [aria-current] .tag").lower() == "metric"

@@ -10,7 +10,7 @@ import pytest
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from tests.apps.demo.browser import Browser, Page
-from tests.support.history_samples import NOW_NS, build_span, build_worker
+from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 
 MARKUP = "<img src=x>"
 
@@ -70,3 +70,25 @@ def test_recorded_text_is_never_parsed_as_markup(page: Page) -> None:
     added = "Object.assign(document.createElement('style'), {textContent: 'main {opacity: 0}'})"
     page.do(f"void document.head.append({added})")
     assert page.do("getComputedStyle(document.querySelector('main')).opacity") == "1"
+
+
+@pytest.mark.slow
+def test_unlisted_trace_that_failed_to_load_is_retried_on_the_next_click(chromium):
+    show_trace = "document.querySelector('#event-list .about button').click()"
+    with ReceivedPage(Address("127.0.0.1", 0)) as received:
+        received.history.write([("t", build_span("order"))], [], build_worker())
+        received.history.write([], [build_log(body="migrating", trace_id="query")], build_worker())
+        with chromium.page(received.url) as page:
+            page.wait("document.querySelector('#event-list summary')")
+            page.wait("document.querySelector('#waterfall .span')")
+            page.do("document.querySelector('#event-list summary').click()")
+            page.wait("document.querySelector('#event-list .about button')")
+            page.do(show_trace)
+            page.wait("document.querySelector('#waterfall .empty')")
+
+            # A query outside of a request is stored, but not listed.
+            query = build_span("migration", kind="client", attributes={"db.system": "sqlite"})
+            received.history.write([("query", query)], [], build_worker())
+            page.do(show_trace)
+
+            page.wait("document.querySelector('#waterfall').textContent.includes('migration')")

@@ -37,9 +37,9 @@ const [
 const catalogBrowser = catalogPanel();
 const catalog = {
   has: catalogBrowser.has,
-  open(name) {
+  open(name, type) {
     goTo("#catalog");
-    catalogBrowser.open(name);
+    catalogBrowser.open(name, type);
   },
 };
 search = searchPanel(ask, (hadTraces) => {

@@ -177,9 +177,10 @@ export function catalogPanel() {
   return {
     /** Returns whether an entry has this name. Libraries also report names that are in no catalog. */
     has: (name) => entries.some((entry) => entry.name === name),
-    /** Shows the entry with this name, even if the filters hide it. */
-    open(name) {
-      const entry = entries.find((candidate) => candidate.name === name);
+    /** Shows the entry with this name, even if the filters hide it. `type` decides between an event and a metric of one name. */
+    open(name, type) {
+      const named = entries.filter((candidate) => candidate.name === name);
+      const entry = named.find((candidate) => candidate.type === type) ?? named[0];
       if (entry === undefined) return;
       reveal(entry);
       at("catalog").scrollIntoView({ block: "start" });

@@ -32,7 +32,7 @@ function logDetails(log, catalog, showTrace) {
     attributeTable(log.attributes),
     h("p", { class: "quiet" }, `from ${log.from}`, log.trace ? `, in trace ${log.trace}` : ""),
     log.trace ? h("button", { type: "button", onclick: () => showTrace(log.trace) }, "Show trace") : null,
-    catalog.has(log.name) ? h("button", { type: "button", onclick: () => catalog.open(log.name) }, "Show in catalog") : null,
+    catalog.has(log.name) ? h("button", { type: "button", onclick: () => catalog.open(log.name, "event") }, "Show in catalog") : null,
   );
 }
 

@@ -65,7 +65,7 @@ class Metric {
     this.body = h("tbody");
     this.more = h("p", { class: "quiet" });
     this.catalog = catalog;
-    this.link = h("button", { type: "button", onclick: () => catalog.open(name) }, "Show in catalog");
+    this.link = h("button", { type: "button", onclick: () => catalog.open(name, "metric") }, "Show in catalog");
     this.cache = new ElementCache((key, data) => new Series(key, data));
     this.series = [];
     this.element = h(

@@ -36,7 +36,7 @@ export function tracesPanel(store, { load, searchResults }) {
   const textFilter = at("trace-name");
   const entries = new ElementCache((_, trace) => listEntry(trace, () => selectAndLink(trace.id)));
   let selectedId = null;
-  // The ID, span count and log count of the trace that the waterfall is showing or loading.
+  // The ID, span count and log count of the trace that the waterfall is showing or loading, and whether loading failed.
   let displayed = null;
   let databaseId = "";
   let listedTraces = [];
@@ -53,7 +53,7 @@ export function tracesPanel(store, { load, searchResults }) {
     const spanCount = findSummary(id)?.count ?? 0;
     const logCount = [...store.of("log").values()].filter((log) => log.trace === id).length;
     if (displayed?.id === id && displayed.spanCount >= spanCount && displayed.logCount >= logCount) return;
-    const request = { id, spanCount: spanCount || Infinity, logCount };
+    const request = { id, spanCount: spanCount || Infinity, logCount, hasFailed: false };
     displayed = request;
     try {
       const trace = await load(id);
@@ -62,12 +62,14 @@ export function tracesPanel(store, { load, searchResults }) {
       if (displayed === request) waterfall.replaceChildren(...renderWaterfall(trace, showOccurrence));
     } catch (error) {
       request.spanCount = 0; // retry on the next redraw if the trace is in the list
+      request.hasFailed = true;
       if (displayed === request) waterfall.replaceChildren(h("p", { class: "empty" }, error.message));
     }
   }
 
   function selectAndLink(id) {
     putTraceInUrl(id);
+    if (displayed?.hasFailed) displayed = null; // a redraw doesn't retry an unlisted trace, but a click does
     return select(id);
   }
 
