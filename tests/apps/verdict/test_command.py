@@ -24,6 +24,8 @@ def test_environment_directs_all_exporters_to_the_receiver() -> None:
         "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": "https://collector.example/traces",
         "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL": "grpc",
         "OTEL_METRICS_EXPORTER": "none",
+        "OTEL_CONFIG_FILE": "otel.yaml",
+        "OTEL_EXPERIMENTAL_CONFIG_FILE": "otel.yaml",
         "no_proxy": "shop.example",
     }
 

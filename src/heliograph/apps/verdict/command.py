@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 # Per-signal endpoints would override ours, and the credentials are meant for another collector.
 _REMOVED_SUFFIXES: Final = ("ENDPOINT", "HEADERS", "CERTIFICATE", "CLIENT_KEY", "INSECURE")
+# Earlier SDKs, such as Java's, read the second name.
+_CONFIG_FILE_VARIABLES: Final = ("OTEL_CONFIG_FILE", "OTEL_EXPERIMENTAL_CONFIG_FILE")
 _SIGNAL_NAMES: Final = ("TRACES", "METRICS", "LOGS")
 _PR_SET_CHILD_SUBREAPER: Final = 36  # from <linux/prctl.h>
 _KILL_TIMEOUT_S: Final = 10.0
@@ -50,14 +52,14 @@ def environment(base_env: Mapping[str, str], address: Address, *, grpc: bool) ->
     """Return `base_env` with the environment variables that direct OTLP exporters to a receiver.
 
     A protocol set in `base_env` is preserved. `grpc` means that the receiver only accepts gRPC.
-    OTEL_CONFIG_FILE is removed, because that file would point to another collector.
+    A configuration file is unset, because it would point to another collector.
     """
     prefix = "OTEL_EXPORTER_OTLP_"
     variables = {
         name: value
         for name, value in base_env.items()
         if not (name.startswith(prefix) and name.endswith(_REMOVED_SUFFIXES))
-        and name != "OTEL_CONFIG_FILE"
+        and name not in _CONFIG_FILE_VARIABLES
     }
     host = reachable(address.host)
     variables[f"{prefix}ENDPOINT"] = f"http://{type(address)(host, address.port)}"
