@@ -21,11 +21,12 @@ _SPAN_FIELDS: Final = _SPAN_HEADER + _SPAN_CONTENT
 _LOG_HEADER: Final = ("at", "severity", "from", "trace", "span")
 _LOG_CONTENT: Final = ("name", "body", "attributes")
 _decode: Final = json.JSONDecoder().raw_decode
+_encode: Final = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
 
 
 def as_json(data: object) -> str:
     """Serialize plain data as compact, single-line JSON."""
-    return json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    return _encode(data)
 
 
 def escape_surrogates(data: Any) -> Any:

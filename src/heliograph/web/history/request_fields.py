@@ -43,7 +43,7 @@ def fields_of(spans: Sequence[Mapping[str, Any]], named: Collection[str] = ()) -
         for span in spans
         if is_request(span)
         for name, value in span["attributes"].items()
-        if isinstance(value, str | int | float) and _is_application_field(name)
+        if isinstance(value, (str, int, float)) and _is_application_field(name)
     }
     fields = dict(list(custom.items())[:_MAX_FIELDS_PER_REQUEST])
     for attributes in (span["attributes"] for span in spans):
