@@ -10,11 +10,15 @@ Connections are not modeled. Sending to a failed node produces a connection loss
 later, and keep-alive pings detect failures on idle links. With `detection="reset"`, all neighbors
 of a failed node notice after one latency, as they do when a process is killed and its host closes
 the sockets.
+
+`Cluster.step` and the methods that it calls run millions of times in an experiment. They trade some
+plainness for speed: events are plain tuples, and deliveries are written directly into the wheel.
 """
 
 from __future__ import annotations
 
 import gc
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -22,7 +26,7 @@ from random import Random
 from typing import Any, Final, Literal, TypeAlias
 
 from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler
-from heliograph.partisan.protocol.overlay import interface as on
+from heliograph.partisan.protocol.overlay import interface
 from heliograph.partisan.protocol.overlay.interface import Effect, Overlay
 from heliograph.partisan.protocol.plumtree import Plumtree, PlumtreeConfig, Push, TreeEffect, Wake
 from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec, Term, encode
@@ -42,39 +46,56 @@ from heliograph.partisan.wire.messages import (
 )
 
 MILLISECOND: Final = 1_000_000
+"""The length of a tick in nanoseconds, the unit of the state machines."""
 MODULE: Final = Atom("simulated")
 """The handler's name on the wire."""
+
 _PAYLOAD: Final = b"x" * 100
-_WHEEL_SIZE: Final = 1 << 11  # must span more than a lazy tick
+_PORT: Final = 10_200
+_LENGTH_PREFIX_BYTES: Final = 4
+_WHEEL_TICKS: Final = 2_048
+"""The span of the timing wheel. It must exceed the maximum latency, which scenarios limit."""
 
-
-def _size(message: Message) -> int:
-    """Return a message's size on the wire in bytes, including its length prefix."""
-    return 4 + len(encode(message.term()))
-
-
-def _tree_sizes() -> dict[type, int]:
-    name = Atom("n00000@10.0.0.0")
-    number = 1_000
-    messages = (
-        Broadcast(number, _PAYLOAD, MODULE, 10, name, name),
-        Prune(name, name),
-        IHave(number, MODULE, 10, name, name),
-        IgnoredIHave(number, MODULE, 10, name, name),
-        Graft(number, MODULE, 10, name, name),
-    )
-    return {type(message): _size(message) for message in messages}
-
-
-_TREE_MESSAGE_SIZES: Final = _tree_sizes()
-"""The wire size of each Plumtree message type."""
-
-_EXCHANGING: Final = frozenset(
+_MESSAGES_WITH_NODE_LIST: Final = frozenset(
     {Shuffle, ShuffleReply, NeighborRequest, NeighborAccepted, NeighborRejected}
 )
-"""The messages whose sizes depend on how many nodes they name."""
+"""The messages whose sizes depend on how many nodes their `exchange` field names."""
 
 Detection: TypeAlias = Literal["send", "reset"]
+
+_Event: TypeAlias = tuple[Any, Any, Any]
+"""An entry of the timing wheel, in one of three forms:
+
+    (recipients, sender, message)   Deliver a message. The recipients and the sender are `Name`s.
+    (node, failed_peer, None)       A `Node` detects that a peer has failed.
+    (node, None, None)              A `Node`'s lazy tick, Plumtree's only timer, is due.
+"""
+
+_SizeClass: TypeAlias = tuple[type, int]
+"""An overlay message's type and the length of its node list, which determine its size."""
+
+
+def _wire_size(message: Message) -> int:
+    """Return a message's size on the wire in bytes, including its length prefix."""
+    return _LENGTH_PREFIX_BYTES + len(encode(message.term()))
+
+
+def _measure_tree_messages() -> dict[type, int]:
+    """Return the wire size of a typical message of each Plumtree type."""
+    name = Atom("n00000@10.0.0.0")
+    message_id = 1_000
+    hops = 10
+    messages = (
+        Broadcast(message_id, _PAYLOAD, MODULE, hops, name, name),
+        Prune(name, name),
+        IHave(message_id, MODULE, hops, name, name),
+        IgnoredIHave(message_id, MODULE, hops, name, name),
+        Graft(message_id, MODULE, hops, name, name),
+    )
+    return {type(message): _wire_size(message) for message in messages}
+
+
+_TREE_MESSAGE_SIZES: Final = _measure_tree_messages()
 
 
 class Name(Atom):
@@ -85,11 +106,15 @@ class Name(Atom):
     node: Node
 
 
+def _as_name(name: Atom) -> Name:
+    assert isinstance(name, Name)  # the state machines only pass on the names from `spec_of`
+    return name
+
+
 def spec_of(index: int) -> NodeSpec:
     """Return the spec for a node index, with a zero-padded name and a unique address."""
-    name = Name(f"n{index:05}@10.{index >> 16}.{index >> 8 & 255}.{index & 255}")
-    address = ListenAddr(f"10.{index >> 16}.{index >> 8 & 255}.{index & 255}", 10_200)
-    return NodeSpec(name, (address,), ())
+    host = f"10.{index >> 16}.{(index >> 8) & 0xFF}.{index & 0xFF}"
+    return NodeSpec(Name(f"n{index:05}@{host}"), (ListenAddr(host, _PORT),), ())
 
 
 @contextmanager
@@ -130,43 +155,43 @@ class Spread:
     @property
     def redundancy(self) -> float:
         """Relative message redundancy (RMR): the number of redundant payloads per receiver."""
-        return self.payloads / (self.reached - 1) - 1 if self.reached > 1 else 0.0
+        receivers = self.reached - 1
+        if receivers <= 0:
+            return 0.0
+        return self.payloads / receivers - 1
 
 
-class _Handler(BroadcastHandler):
-    """Tracks a node's received messages, which are numbered from 0, in a bitmask."""
+class _BitmaskHandler(BroadcastHandler):
+    """Tracks which broadcasts a node has seen. Bit `n` stands for the broadcast with the ID `n`."""
 
-    __slots__ = ("_cluster", "_seen")
+    __slots__ = ("_cluster", "_seen_bits")
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._seen = 0
+        self._seen_bits = 0
 
     def broadcast_data(self, broadcast: Any) -> tuple[Term, Term]:
-        self._seen |= 1 << broadcast
-        return broadcast, _PAYLOAD
+        message_id = broadcast  # `Cluster.broadcast` passes nothing but the ID
+        self._seen_bits |= 1 << message_id
+        return message_id, _PAYLOAD
 
     def merge(self, message_id: Any, payload: Term) -> bool:  # noqa: ARG002 - fixed payload
-        seen = self._seen
-        if seen >> message_id & 1:
+        if (self._seen_bits >> message_id) & 1:  # `is_stale`, inlined for speed
             return False
-        self._seen = seen | 1 << message_id
+        self._seen_bits |= 1 << message_id
         self._cluster.delivered(message_id)
         return True
 
     def is_stale(self, message_id: Any) -> bool:
-        return bool(self._seen >> message_id & 1)
+        return bool((self._seen_bits >> message_id) & 1)
 
     def graft(self, message_id: Any) -> Term:  # noqa: ARG002 - fixed payload
         return _PAYLOAD
 
     def exchange(self, peer: Atom) -> Iterable[Term]:  # noqa: ARG002 - same for all peers
-        first = max(0, self._cluster.broadcasts - self._cluster.exchanged)
-        return [
-            message_id
-            for message_id in range(first, self._cluster.broadcasts)
-            if self._seen >> message_id & 1
-        ]
+        next_id = self._cluster.broadcasts
+        recent_ids = range(max(0, next_id - self._cluster.exchanged), next_id)
+        return [message_id for message_id in recent_ids if self.is_stale(message_id)]
 
 
 class Flood:
@@ -207,15 +232,25 @@ class Flood:
         if not self._handler.merge(message.id, message.payload):
             return []
         next_hops = tuple([name for name in self.neighbors if name != peer])
-        round_ = message.round + 1
+        next_round = message.round + 1
         forwarded = Broadcast(
-            message.id, message.payload, message.module, round_, message.root, self.name
+            message.id, message.payload, message.module, next_round, message.root, self.name
         )
         return [Push(next_hops, forwarded, UNDEFINED)]
 
 
 class Node:
-    """One simulated node."""
+    """One simulated node.
+
+    Attributes:
+        spec: The node's name and address.
+        name: The node's name.
+        overlay: The state machine that chooses the node's neighbors.
+        tree: The state machine that forwards broadcasts to them.
+        alive: False once the node has failed.
+        hear: `overlay.received`, bound in advance for speed.
+        take: `tree.received`, bound in advance for speed.
+    """
 
     __slots__ = ("alive", "hear", "name", "overlay", "spec", "take", "tree")
 
@@ -261,21 +296,23 @@ class Cluster:
         self.events: int = 0
         self.broadcasts: int = 0
         self.exchanged = exchanged
-        self._latency = latency
+        self._min_latency, self._max_latency = latency
         self._detection = detection
-        self._keep_alive = keep_alive
-        # Events are plain tuples for speed. A delivery is `(recipients, sender, message)`, a
-        # detected failure is `(node, failed peer, None)`, and a lazy tick is `(node, None, None)`.
-        self._wheel: list[list[tuple[Any, ...]]] = [[] for _ in range(_WHEEL_SIZE)]
-        self._overflow: dict[int, list[tuple[Any, ...]]] = {}  # events beyond the wheel's span
-        self._pending = 0
-        self._spread = Spread(-1, 0)
-        self._round = 0
-        self._sizes: dict[tuple[type, int], int] = {}
-        self._tree_sent: dict[type, int] = dict.fromkeys(_TREE_MESSAGE_SIZES, 0)
-        self._sent: dict[tuple[type, int], int] = {}
+        self._keep_alive_ms = keep_alive
 
-    # --- nodes ---
+        # The events of a tick are in the bucket `tick % _WHEEL_TICKS`, or else in `_distant_events`
+        # if they were scheduled further ahead than the wheel spans.
+        self._wheel: list[list[_Event]] = [[] for _ in range(_WHEEL_TICKS)]
+        self._distant_events: dict[int, list[_Event]] = {}
+        self._pending_count = 0
+
+        self._latest_spread = Spread(id=-1, living=0)  # a placeholder until the first broadcast
+        self._delivery_round = 0  # the `round` of the `Broadcast` that is being delivered
+        self._tree_counts: dict[type, int] = dict.fromkeys(_TREE_MESSAGE_SIZES, 0)
+        self._overlay_counts: dict[_SizeClass, int] = {}
+        self._overlay_sizes: dict[_SizeClass, int] = {}  # measured on the first message of each
+
+    # -- Nodes -------------------------------------------------------------------------------------
 
     def add(
         self,
@@ -293,17 +330,17 @@ class Cluster:
         """
         if spec is None:
             spec = spec_of(len(self.nodes))
-        handler = _Handler(self)
-        broadcasting: Plumtree | Flood = (
-            Flood(spec.name, handler)
-            if tree is None
-            else Plumtree(spec.name, {MODULE: handler}, random=self.random, config=tree)
-        )
-        node = Node(spec, make_overlay(spec), broadcasting)
+        handler = _BitmaskHandler(self)
+        broadcaster: Plumtree | Flood
+        if tree is None:
+            broadcaster = Flood(spec.name, handler)
+        else:
+            broadcaster = Plumtree(spec.name, {MODULE: handler}, random=self.random, config=tree)
+        node = Node(spec, make_overlay(spec), broadcaster)
         _as_name(spec.name).node = node
         self.nodes.append(node)
-        for name in node.overlay.neighbors:
-            broadcasting.neighbor_up(name, 0)
+        for neighbor in node.overlay.neighbors:
+            broadcaster.neighbor_up(neighbor, now=0)
         return node
 
     @property
@@ -316,27 +353,40 @@ class Cluster:
         for node in nodes:
             node.alive = False
         for node in self.living:
-            for name in node.overlay.neighbors:
-                if _as_name(name).node.alive:
-                    continue
-                if self._detection == "reset":
-                    self._schedule_loss(node, name)
-                elif self._keep_alive:
-                    wait = int(self.random.random() * self._keep_alive)
-                    self._schedule(self.now + self._latency[0] + wait, (node, name, None))
+            for neighbor in node.overlay.neighbors:
+                if not _as_name(neighbor).node.alive:
+                    self._schedule_idle_detection(node, neighbor)
 
-    def tell(self, node: Node, happened: on.Input) -> None:
-        """Give a node's overlay an input."""
-        self._apply_overlay_effects(node, node.overlay.handle(happened, self.now * MILLISECOND))
+    def _schedule_idle_detection(self, node: Node, failed_peer: Atom) -> None:
+        """Schedule when `node` notices a failure without sending anything, if it ever does."""
+        if self._detection == "reset":
+            self._schedule_loss(node, failed_peer)
+        elif self._keep_alive_ms:
+            until_next_ping = int(self.random.random() * self._keep_alive_ms)
+            detected_at = self.now + until_next_ping + self._min_latency
+            self._schedule(detected_at, (node, failed_peer, None))
+
+    def tell(self, node: Node, happened: interface.Input) -> None:
+        """Pass an input to a node's overlay, and apply the effects."""
+        effects = node.overlay.handle(happened, self.now * MILLISECOND)
+        self._apply_overlay_effects(node, effects)
 
     def cycle(self, timers: Sequence[str] = ("shuffle", "promotion")) -> None:
         """Fire each of the periodic timers on all live nodes, and wait for quiescence."""
         for timer in timers:
             for node in self.living:
-                self.tell(node, on.Fired(timer))
+                self.tell(node, interface.Fired(timer))
             self.settle()
 
-    # --- broadcasts ---
+    def close(self) -> None:
+        """Break the reference cycles, so that memory is freed without the garbage collector."""
+        for node in self.nodes:
+            del _as_name(node.name).node
+        self.nodes.clear()
+        self._wheel.clear()
+        self._distant_events.clear()
+
+    # -- Broadcasts --------------------------------------------------------------------------------
 
     def broadcast(self, sender: Node, living: int, interval: int | None = None) -> Spread:
         """Broadcast a message, and count the nodes that it reaches.
@@ -346,45 +396,41 @@ class Cluster:
             living: The number of live nodes.
             interval: Milliseconds to simulate, or None to run until quiescence.
         """
-        spread = self._spread = Spread(self.broadcasts, living, reached=1)
+        spread = Spread(id=self.broadcasts, living=living, reached=1)
+        self._latest_spread = spread
         self.broadcasts += 1
-        before = dict(self._tree_sent)
-        now = self.now * MILLISECOND
-        self._apply_tree_effects(sender, sender.tree.broadcast(MODULE, spread.id, now))
+        counts_before = dict(self._tree_counts)
+
+        effects = sender.tree.broadcast(MODULE, spread.id, self.now * MILLISECOND)
+        self._apply_tree_effects(sender, effects)
         if interval is None:
             self.settle()
         else:
             self.run(interval)
-        for kind, count in self._tree_sent.items():
-            increment = count - before[kind]
-            if kind is Broadcast:
-                spread.payloads += increment
+
+        for message_type, total in self._tree_counts.items():
+            count = total - counts_before[message_type]
+            if message_type is Broadcast:
+                spread.payloads += count
             else:
-                spread.control += increment
-                spread.control_bytes += increment * _TREE_MESSAGE_SIZES[kind]
+                spread.control += count
+                spread.control_bytes += count * _TREE_MESSAGE_SIZES[message_type]
         return spread
 
     def delivered(self, message_id: int) -> None:
-        """Record the first delivery of a message to a node."""
-        spread = self._spread
+        """Record the first delivery of a message to a node, unless a newer broadcast has begun."""
+        spread = self._latest_spread
         if message_id == spread.id:
             spread.reached += 1
-            if self._round >= spread.hops:
-                spread.hops = self._round + 1
+            hops = self._delivery_round + 1  # rounds count from 0
+            if hops > spread.hops:  # noqa: PLR1730 - faster than `max`
+                spread.hops = hops
 
-    def close(self) -> None:
-        """Break the reference cycles, so that memory is freed without the garbage collector."""
-        for node in self.nodes:
-            del _as_name(node.name).node
-        self.nodes.clear()
-        self._wheel.clear()
-        self._overflow.clear()
-
-    # --- time ---
+    # -- Time --------------------------------------------------------------------------------------
 
     def settle(self) -> None:
         """Run until no message is in flight and no timer is pending."""
-        while self._pending:
+        while self._pending_count:
             self.step()
 
     def run(self, ticks: int) -> None:
@@ -395,116 +441,137 @@ class Cluster:
     def step(self) -> None:
         """Advance by one tick and process its events."""
         self.now += 1
-        slot = self.now & (_WHEEL_SIZE - 1)
-        bucket = self._wheel[slot]
+        slot = self.now % _WHEEL_TICKS
+        due_events = self._wheel[slot]
         self._wheel[slot] = []
-        bucket += self._overflow.pop(self.now, ())
-        self._pending -= len(bucket)
-        now = self.now * MILLISECOND
-        for to, sender, message in bucket:
-            if message is None:
-                self._on_timer(to, sender, now)
-                self.events += 1
-                continue
-            self.events += len(to)
-            kind = type(message)
-            if kind is Broadcast:
-                self._round = message.round
-            for name in to:
-                node = name.node
-                if not node.alive:
-                    self._schedule_loss(sender.node, name)
-                elif kind in _TREE_MESSAGE_SIZES:
-                    self._apply_tree_effects(node, node.take(sender, message, now))
-                else:
-                    self._apply_overlay_effects(node, node.hear(sender, message, now))
+        due_events += self._distant_events.pop(self.now, ())
+        self._pending_count -= len(due_events)
+        now_ns = self.now * MILLISECOND
+        for target, peer, message in due_events:  # see `_Event`
+            if message is not None:
+                self._deliver(target, peer, message, now_ns)
+            elif peer is not None:
+                self._report_loss(target, peer, now_ns)
+            else:
+                self._run_lazy_tick(target, now_ns)
 
-    def _on_timer(self, node: Node, lost: Atom | None, now: int) -> None:
-        if not node.alive:
-            return
-        if lost is None:
+    def _deliver(
+        self, recipients: tuple[Name, ...], sender: Name, message: Any, now_ns: int
+    ) -> None:
+        """Pass a message to its live recipients. The sender detects those that have failed."""
+        self.events += len(recipients)
+        message_type = type(message)
+        if message_type is Broadcast:
+            self._delivery_round = message.round
+        for recipient in recipients:
+            node = recipient.node
+            if not node.alive:
+                self._schedule_loss(sender.node, recipient)
+            elif message_type in _TREE_MESSAGE_SIZES:
+                effects = node.take(sender, message, now_ns)
+                if effects:  # saves a call if there are none
+                    self._apply_tree_effects(node, effects)
+            else:
+                self._apply_overlay_effects(node, node.hear(sender, message, now_ns))
+
+    def _report_loss(self, node: Node, failed_peer: Atom, now_ns: int) -> None:
+        self.events += 1
+        if node.alive:
+            effects = node.overlay.handle(interface.Lost(failed_peer), now_ns)
+            self._apply_overlay_effects(node, effects)
+
+    def _run_lazy_tick(self, node: Node, now_ns: int) -> None:
+        self.events += 1
+        if node.alive:
             assert isinstance(node.tree, Plumtree)  # flooding never sets a timer
-            self._apply_tree_effects(node, node.tree.lazy_tick(now))
-        else:
-            self._apply_overlay_effects(node, node.overlay.handle(on.Lost(lost), now))
+            self._apply_tree_effects(node, node.tree.lazy_tick(now_ns))
 
-    # --- node effects ---
+    # -- Effects -----------------------------------------------------------------------------------
 
     def _apply_tree_effects(self, node: Node, effects: Iterable[TreeEffect]) -> None:
         for effect in effects:
             if isinstance(effect, Push):
-                self._tree_sent[type(effect.message)] += len(effect.to)
-                self._post(node.name, effect.to, effect.message)
+                self._tree_counts[type(effect.message)] += len(effect.to)
+                self._schedule_delivery(node.name, effect.to, effect.message)
             else:
                 assert isinstance(effect, Wake)  # simulated nodes send no invalid messages
-                self._schedule(-(-effect.at // MILLISECOND), (node, None, None))
+                tick = (effect.at + MILLISECOND - 1) // MILLISECOND  # rounded up
+                self._schedule(tick, (node, None, None))
 
     def _apply_overlay_effects(self, node: Node, effects: list[Effect]) -> None:
+        """Apply an overlay's effects. Its timers are ignored, because `cycle` fires them."""
         for effect in effects:
-            if isinstance(effect, on.Send):
-                self._send(node.name, effect.to, effect.message)
-            elif isinstance(effect, on.Check):
+            if isinstance(effect, interface.Send):
+                self._send_overlay_message(node.name, effect.to, effect.message)
+            elif isinstance(effect, interface.Check):
                 self._check_liveness(node, effect.peers)
-            elif isinstance(effect, on.NeighborUp):
-                up = effect.spec.name
-                self._apply_tree_effects(node, node.tree.neighbor_up(up, self.now * MILLISECOND))
-            elif isinstance(effect, on.NeighborDown):
+            elif isinstance(effect, interface.NeighborUp):
+                tree_effects = node.tree.neighbor_up(effect.spec.name, self.now * MILLISECOND)
+                self._apply_tree_effects(node, tree_effects)
+            elif isinstance(effect, interface.NeighborDown):
                 node.tree.neighbor_down(effect.spec.name)
 
-    def _send(self, sender: Atom, specs: tuple[NodeSpec, ...], message: Any) -> None:
-        to = (specs[0].name,) if len(specs) == 1 else tuple([spec.name for spec in specs])
-        kind = type(message)
-        key = (kind, len(message.exchange) if kind in _EXCHANGING else 0)
+    def _send_overlay_message(
+        self, sender: Atom, specs: tuple[NodeSpec, ...], message: Any
+    ) -> None:
+        """Count a message for `sent`, and schedule its delivery."""
+        # A single recipient is the usual case, and is faster without a comprehension.
+        recipients = (specs[0].name,) if len(specs) == 1 else tuple([spec.name for spec in specs])
+        message_type = type(message)
+        node_count = len(message.exchange) if message_type in _MESSAGES_WITH_NODE_LIST else 0
+        size_class = (message_type, node_count)
         try:
-            self._sent[key] += len(to)
+            self._overlay_counts[size_class] += len(recipients)
         except KeyError:
-            self._sent[key] = len(to)
-            self._sizes[key] = _size(message)
-        self._post(sender, to, message)
-
-    def _post(self, sender: Atom, to: tuple[Atom, ...], message: Message) -> None:
-        min_latency, max_latency = self._latency
-        if min_latency == max_latency:
-            self._wheel[(self.now + min_latency) & (_WHEEL_SIZE - 1)].append((to, sender, message))
-            self._pending += 1
-            return
-        span = max_latency - min_latency + 1
-        for name in to:
-            arrives_at = self.now + min_latency + int(self.random.random() * span)
-            self._wheel[arrives_at & (_WHEEL_SIZE - 1)].append(((name,), sender, message))
-            self._pending += 1
+            self._overlay_counts[size_class] = len(recipients)
+            self._overlay_sizes[size_class] = _wire_size(message)
+        self._schedule_delivery(sender, recipients, message)
 
     def _check_liveness(self, node: Node, peers: tuple[Atom, ...]) -> None:
-        for name in peers:
-            if not _as_name(name).node.alive:
-                self._schedule_loss(node, name)
+        for peer in peers:
+            if not _as_name(peer).node.alive:
+                self._schedule_loss(node, peer)
 
-    def _schedule_loss(self, node: Node, peer: Atom) -> None:
-        """Schedule `node` to detect the failure of `peer` after the minimum latency."""
-        self._schedule(self.now + self._latency[0], (node, peer, None))
+    # -- Scheduling --------------------------------------------------------------------------------
 
-    def _schedule(self, at: int, entry: tuple[Any, ...]) -> None:
-        self._pending += 1
-        if at - self.now < _WHEEL_SIZE:
-            self._wheel[at & (_WHEEL_SIZE - 1)].append(entry)
+    def _schedule_delivery(
+        self, sender: Atom, recipients: tuple[Atom, ...], message: Message
+    ) -> None:
+        """Schedule a message's arrival. This bypasses `_schedule`, as latencies fit the wheel."""
+        earliest_tick = self.now + self._min_latency
+        if self._min_latency == self._max_latency:
+            self._wheel[earliest_tick % _WHEEL_TICKS].append((recipients, sender, message))
+            self._pending_count += 1
+            return
+        possible_latencies = self._max_latency - self._min_latency + 1
+        for recipient in recipients:
+            tick = earliest_tick + int(self.random.random() * possible_latencies)
+            self._wheel[tick % _WHEEL_TICKS].append(((recipient,), sender, message))
+            self._pending_count += 1
+
+    def _schedule_loss(self, node: Node, failed_peer: Atom) -> None:
+        """Schedule `node` to detect the failure of a peer after the minimum latency."""
+        self._schedule(self.now + self._min_latency, (node, failed_peer, None))
+
+    def _schedule(self, tick: int, event: _Event) -> None:
+        self._pending_count += 1
+        if tick - self.now < _WHEEL_TICKS:
+            self._wheel[tick % _WHEEL_TICKS].append(event)
         else:
-            self._overflow.setdefault(at, []).append(entry)
+            self._distant_events.setdefault(tick, []).append(event)
 
-    # --- statistics ---
+    # -- Statistics --------------------------------------------------------------------------------
 
     def sent(self) -> dict[str, tuple[int, int]]:
         """Return the number of messages and bytes sent so far, sorted by message type."""
-        totals: dict[str, tuple[int, int]] = {}
-        for kind, count in self._tree_sent.items():
+        message_counts: Counter[str] = Counter()
+        byte_counts: Counter[str] = Counter()
+        for message_type, count in self._tree_counts.items():
             if count:
-                totals[kind.__name__] = (count, count * _TREE_MESSAGE_SIZES[kind])
-        for (kind, length), count in self._sent.items():
-            messages, size = totals.get(kind.__name__, (0, 0))
-            increment = count * self._sizes[kind, length]
-            totals[kind.__name__] = (messages + count, size + increment)
-        return dict(sorted(totals.items()))
-
-
-def _as_name(name: Atom) -> Name:
-    assert isinstance(name, Name)
-    return name
+                message_counts[message_type.__name__] += count
+                byte_counts[message_type.__name__] += count * _TREE_MESSAGE_SIZES[message_type]
+        for size_class, count in self._overlay_counts.items():
+            message_type, _ = size_class
+            message_counts[message_type.__name__] += count
+            byte_counts[message_type.__name__] += count * self._overlay_sizes[size_class]
+        return {name: (message_counts[name], byte_counts[name]) for name in sorted(message_counts)}
