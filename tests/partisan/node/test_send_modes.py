@@ -25,11 +25,15 @@ each_mode = pytest.mark.parametrize(
 @each_mode
 @pytest.mark.parametrize(
     "name",
-    [StrEnum("Name", {"SINK": "sink"}).SINK, Enum("Name", {"SINK": "sink"}, type=str).SINK],
-    ids=["StrEnum", "str and Enum"],
+    [
+        StrEnum("Name", {"SINK": "sink"}).SINK,
+        Enum("Name", {"SINK": "sink"}, type=str).SINK,
+        type("Name", (str,), {})("sink"),
+    ],
+    ids=["StrEnum", "str and Enum", "plain subclass"],
 )
 @virtual_time
-async def test_enum_member_addresses_the_inbox_named_by_its_value(name, mode):
+async def test_str_subclass_addresses_the_inbox_named_by_its_value(name, mode):
     async with cluster("a", "b", causal_labels=["talk"]) as (a, b):
         for receiver in (a, b):
             inbox = receiver.register(name)

@@ -414,8 +414,8 @@ def _wire_target(to: Term) -> Term:
         return to.target.term()
     if type(to) is str:
         return Atom(to)
-    if isinstance(to, Enum) and isinstance(to, str):
-        return Atom(to.value)
+    if isinstance(to, str) and not isinstance(to, Atom):
+        return Atom(to.value if isinstance(to, Enum) else to)
     return to
 
 
