@@ -8,8 +8,10 @@ from dataclasses import replace
 import anyio
 import pytest
 
+from heliograph.partisan import ProtocolConfig
 from tests.partisan.node.support import receive_exactly
 from tests.support.cluster import NO_PINGS, cluster
+from tests.support.virtual_time import virtual_time
 
 
 def test_inbox_can_fill_up_more_often_than_the_stream_limit(run):
@@ -62,3 +64,21 @@ def test_redelivered_messages_stay_in_order_after_the_inbox_was_full(run, read_c
             assert await a.flush() == 0
 
     run(main)
+
+
+@virtual_time
+async def test_contents_of_a_full_inbox_are_redelivered_without_waiting_for_retransmissions():
+    async with cluster("a", "b", protocol=ProtocolConfig()) as nodes:
+        a, b = nodes
+        b.register("jobs", capacity=600)
+        messages = [(number, bytes(1000)) for number in range(610)]
+        for message in messages:
+            await a.send(b.name, "jobs", message, ack=True)
+        await anyio.sleep(1)
+
+        b = await nodes.restart(b, crash=True)
+        jobs = b.register("jobs")
+
+        assert await jobs.receive() == messages[0]
+        with anyio.fail_after(0.5):
+            assert await receive_exactly(jobs, len(messages) - 1) == messages[1:]
