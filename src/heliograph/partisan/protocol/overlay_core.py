@@ -35,10 +35,11 @@ A peer's state follows from its `Partner` record in `peers`:
 | temporary           | any other `Hangup`, idle timeout, or no address works  | released  |
 | closing             | the dial completes, or no address works                | released  |
 | closing             | `Send`                                                 | temporary |
-| retained            | the `forget` timer                                     | absent    |
+| retained            | the `forget` timer, if the overlay keeps dialing it    | temporary |
+| retained            | any other `forget` timer                               | absent    |
 
-A *released* peer is retained if it has unacknowledged messages or the overlay keeps dialing it.
-Otherwise, or if it is disconnected because of a leave, it becomes absent.
+A *released* peer is retained if it has unacknowledged or unread messages, or if the overlay keeps
+dialing it. Otherwise, or if it is disconnected because of a leave, it becomes absent.
 
 | timer     | set when                          | action                                           |
 | --------- | --------------------------------- | ------------------------------------------------ |
@@ -385,8 +386,18 @@ class OverlayCore(BaseCore):
         if partner is None:
             return []
         if kind == "forget":
-            return self._remove_peer(partner)
+            return self._on_retention_expired(partner, now)
         return self._close_if_idle(partner, now)
+
+    def _on_retention_expired(self, partner: Partner, now: int) -> list[Effect]:
+        """Drop a retained peer and its messages."""
+        if not partner.retain_until:
+            return []  # the timer is from an earlier outage
+        effects = self._remove_peer(partner)
+        if effects and self._is_reconnecting_to(partner.name):
+            # This creates a new record, without which the application couldn't send to the peer.
+            effects += self.reach_out(partner.spec, now)
+        return effects
 
     def _close_if_idle(self, partner: Partner, now: int) -> list[Effect]:
         """Close the connection to a non-neighbor if it has been idle for long enough."""
@@ -484,12 +495,13 @@ class OverlayCore(BaseCore):
             if name in self._joins:
                 self._joins[name].has_responded = False
             return effects
-        if not partner.neighbor:
-            deadline = now + self.config.linger
-            return [*effects, out.SetTimer(TimerKey("linger", name), deadline)]
-        if not was_connected:
-            effects += self.trees.reached(name, now)
-        effects += self._connect(partner, now)
+        if partner.neighbor:
+            if not was_connected:
+                effects += self.trees.reached(name, now)
+            effects += self._connect(partner, now)
+        else:
+            effects.append(out.SetTimer(TimerKey("linger", name), now + self.config.linger))
+        # A retained peer may only become a neighbor after its connection has opened.
         if announcement:
             effects += self._resend(name, None, now)
         elif is_first_of_channel:
@@ -758,10 +770,12 @@ class OverlayCore(BaseCore):
 
     def _retain_or_remove(self, partner: Partner, now: int) -> list[Effect]:
         """Release a peer: retain its record if it is still needed, and otherwise remove it."""
-        has_unacknowledged = any(len(stream) for stream in self.delivery.streams_to(partner.name))
-        if not has_unacknowledged:
-            # The application can send to a server that is down, as to a member of a full mesh.
-            return [] if self._is_reconnecting_to(partner.name) else self._remove_peer(partner)
+        streams = self.delivery.streams_to(partner.name)
+        if not any(len(stream) for stream in streams):
+            if self._is_reconnecting_to(partner.name):
+                return []  # the application can send to it, as to a member of a full mesh
+            if not any(stream.unread for stream in streams):
+                return self._remove_peer(partner)
         partner.retain_until = partner.retain_until or now + self.config.retain
         return [out.SetTimer(TimerKey("forget", partner.name), partner.retain_until)]
 
