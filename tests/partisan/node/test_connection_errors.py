@@ -3,14 +3,16 @@
 
 from __future__ import annotations
 
+import ssl
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 
 import anyio
 import anyio.abc
 import pytest
 from anyio.streams.buffered import BufferedByteReceiveStream
 
-from heliograph.partisan import Atom, HyParView, JoinError
+from heliograph.partisan import Atom, HyParView, JoinError, Tls
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import decode
 from heliograph.partisan.wire.authentication import AcceptorExchange, Keyring
@@ -89,6 +91,30 @@ def test_peer_that_closes_before_its_hello_names_the_hello_stage(run):
     async def main():
         async with fake_peer(closes=True) as (address, _), make_node("a") as a:
             await assert_join_fails(a, PEER, address, "hello exchange .* it closed the connection")
+
+    run(main)
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_rejected_certificate_is_named_with_each_tls_version(
+    run, issue_certificate, monkeypatch, version
+):
+    create_context = Tls.client_context
+
+    def create_limited_context(tls):
+        context = create_context(tls)
+        context.maximum_version = version
+        return context
+
+    monkeypatch.setattr(Tls, "client_context", create_limited_context)
+    trusted = issue_certificate(PEER)
+    untrusted = replace(
+        issue_certificate("a@127.0.0.1", authority="other"), ca_file=trusted.ca_file
+    )
+
+    async def main():
+        async with make_node("a", tls=untrusted) as a, make_node("b", tls=trusted) as b:
+            await assert_join_fails(a, b.name, *b.listen_addrs, "unknown CA")
 
     run(main)
 

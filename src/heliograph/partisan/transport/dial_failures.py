@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import ssl
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
@@ -20,6 +21,7 @@ class Stage(StrEnum):
     MEMBERSHIP = "membership exchange"
 
 
+_CLOSED_BY_PEER: Final = (ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
 _DETAIL_BY_CLOSE_REASON: Final = {
     "closed": "it closed the connection",
     "protocol_error": "it sent data that is not a valid Partisan handshake",
@@ -63,11 +65,12 @@ class DialFailure:
 
     @property
     def _tls_hint(self) -> str:
-        """A hint for the two TLS problems that are only visible as a missing hello."""
-        closed = self.cause == "closed" or isinstance(self.cause, ConnectionResetError)
-        if self.stage is not Stage.HELLO or not (closed or self._timed_out):
-            return ""
-        if not self.tls_refusal:
+        """A hint for the two TLS problems that the peer doesn't report."""
+        closed = self.cause == "closed" or isinstance(self.cause, _CLOSED_BY_PEER)
+        # TLS 1.2 verifies the client's certificate during the handshake, and TLS 1.3 after the
+        # client's part of it has finished.
+        if self.tls_refusal and closed and self.stage in {Stage.TLS, Stage.HELLO}:
+            return f"; check whether {self.tls_refusal}"
+        if not self.tls_refusal and self.stage is Stage.HELLO and (closed or self._timed_out):
             return "; check that it is a responsive node, and whether it expects TLS"
-        # TLS 1.3 verifies the client's certificate after the client's handshake has finished.
-        return f"; check whether {self.tls_refusal}" if closed else ""
+        return ""
