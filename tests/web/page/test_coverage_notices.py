@@ -25,8 +25,8 @@ pytestmark = pytest.mark.slow
 def create_replica(tmp_path, monkeypatch):
     """Return the routes of a page on a host, which has recorded one request."""
 
-    def create(host, status="unset"):
-        history = History(tmp_path / f"{host}.sqlite")
+    def create(host, status="unset", database=None):
+        history = History(tmp_path / f"{database or host}.sqlite")
         request = build_span("request", name=f"GET /{host}", kind="server", status=status)
         history.write([(f"trace-of-{host}", request)], [], build_worker())
         with monkeypatch.context() as patch:
@@ -84,6 +84,17 @@ def test_single_instance_is_named_without_a_warning(chromium, create_replica):
         page.wait(text_is_visible("#waterfall", "GET /web-1"))
         assert page.do("document.querySelector('#instances-warning').hidden")
         assert page.errors == []
+
+
+def test_new_host_name_with_the_same_database_is_not_another_instance(chromium, create_replica):
+    """A container gets a new host name when it is recreated, but keeps its volume."""
+    balancer = LoadBalancer(create_replica("web-1", database="volume"))
+    with serve(balancer) as url, chromium.page(url) as page:
+        page.wait(text_is_visible("#recording-status", "host web-1"))
+
+        balancer.use(create_replica("web-2", database="volume"))
+        page.wait(text_is_visible("#recording-status", "host web-2"))
+        assert page.do("document.querySelector('#instances-warning').hidden")
 
 
 def test_failing_access_check_replaces_the_headline(chromium, create_replica):

@@ -19,9 +19,13 @@ export class Instance {
     return performance.now() - this.#otherSeenAt < WARNING_DURATION_MS;
   }
 
-  /** Records which instance the page shows. A new ID on the same host is only a new database. */
+  /**
+   * Records which instance the page shows. Another instance differs in both respects: a new ID on the same host is only
+   * a new database, and a new host with the same ID is a container that was recreated with its volume.
+   */
   show(id, host) {
-    if (this.host && host !== this.host) this.#otherSeenAt = performance.now();
+    const isOtherInstance = this.host && host !== this.host && id !== this.id;
+    if (isOtherInstance) this.#otherSeenAt = performance.now();
     this.id = id;
     this.host = host;
   }
