@@ -109,8 +109,8 @@ def test_copy_on_write_file_system_is_rejected(
 @pytest.mark.parametrize(
     ("written", "message"),
     [
-        ("{", "is corrupt; stop the service, delete"),
-        ("[]", "is corrupt; stop the service, delete"),
+        ("{", "is corrupt"),
+        ("[]", "is corrupt"),
         (
             json.dumps({"format": 0, "service": "shop", "instance": "a"}),
             "another version of heliograph uses",
@@ -127,6 +127,17 @@ def test_foreign_or_corrupt_service_file_is_rejected(
     (tmp_path / "service.json").write_text(written)
 
     assert message in rejection_message(tmp_path)
+
+
+def test_applications_service_file_is_kept_and_deletion_is_not_suggested(tmp_path: Path) -> None:
+    file = tmp_path / "service.json"
+    file.write_text('{"port": 80}')
+
+    message = rejection_message(tmp_path)
+
+    assert "another application" in message
+    assert "delete" not in message
+    assert file.read_text() == '{"port": 80}'
 
 
 def test_first_service_name_replaces_unknown_service(tmp_path: Path) -> None:

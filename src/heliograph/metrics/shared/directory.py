@@ -228,8 +228,9 @@ def _load_instance_id(file: Path, service: str) -> str:
         owner = stored["service"]
         instance = str(stored["instance"])
     except (ValueError, KeyError, TypeError) as failure:
+        # The directory may hold an application's files, so don't suggest deleting it.
         raise DirectoryError(
-            f"{file} is corrupt; stop the service, delete {file.parent} and start it again"
+            f"{file} is corrupt or belongs to another application; use a new, empty directory"
         ) from failure
     if version != FORMAT_VERSION:
         raise DirectoryError(
