@@ -1,54 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-// Overview panels for the last hour: requests per minute, grouped errors, changes since a deploy, and route statistics.
+// Overview panels for the last hour: requests per minute, grouped errors, changes since a deploy,
+// and route statistics.
 
 import { arrange, at, h, prose, routeName, s, say, walkable } from "./dom.js";
 import { clock, describeFailure, duration, number, plural, withoutModule } from "./format.js";
 import { throttle } from "./poll.js";
 
+const MS_PER_MINUTE = 60_000;
+
+// The chart's coordinates. Each minute is one unit wide.
 const CHART_MINUTES = 60;
 const CHART_HEIGHT = 60;
+const BAR_WIDTH = 0.8;
+const BAR_MARGIN = 0.1;
+// This keeps one failure among thousands of requests visible.
+const MIN_FAILED_HEIGHT = 2;
 
-/**
- * Sets up a list of buttons that open traces, as a single tab stop. Returns a function that renders its rows.
- * Unchanged rows and the focus position are preserved, because a redraw would otherwise swallow clicks and keystrokes.
- */
-function traceLinks(id, showTrace) {
-  const list = at(id);
-  list.addEventListener("click", ({ target }) => {
-    const button = target.closest("button");
-    if (button) showTrace(button.value, button.dataset);
-  });
-  walkable(list, "button");
-  return (lines) => {
-    const previousRows = [...list.children];
-    const focused = previousRows.indexOf(document.activeElement);
-    arrange(list, lines.map((line, index) => (line.isEqualNode(previousRows[index]) ? previousRows[index] : line)));
-    list.children[focused]?.focus({ preventScroll: true });
-  };
-}
-
-function bar(index, top, height, kind) {
-  return s("rect", { class: kind, x: index + 0.1, width: 0.8, y: top, height });
-}
-
-function chart(minutes, now) {
-  const currentMinute = Math.floor(now / 60000);
-  const maxCount = Math.max(1, ...minutes.map(([, count]) => count));
-  const bars = minutes.flatMap(([minute, count, failed]) => {
-    const index = CHART_MINUTES - 1 - (currentMinute - minute);
-    const totalHeight = (count / maxCount) * CHART_HEIGHT;
-    // The minimum height keeps one failure among thousands visible.
-    const failedHeight = failed ? Math.max(2, (failed / maxCount) * CHART_HEIGHT) : 0;
-    return [bar(index, CHART_HEIGHT - totalHeight, totalHeight, "all"), failedHeight ? bar(index, CHART_HEIGHT - failedHeight, failedHeight, "bad") : null];
-  });
-  return s(
-    "svg",
-    { viewBox: `0 0 ${CHART_MINUTES} ${CHART_HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": "Requests per minute" },
-    bars,
-  );
-}
-
-const SETUP_HINT = 'call `otel.configure("none", auto_instrument=True)` before you create the application.';
+const SETUP_HINT =
+  'call `otel.configure("none", auto_instrument=True)` before you create the application.';
 // The first checklist item on an empty page, by the source of its spans.
 const SOURCE_MESSAGES = {
   libraries: "✓ heliograph records the spans of libraries that have an instrumentation.",
@@ -57,114 +26,314 @@ const SOURCE_MESSAGES = {
   nothing: `! No spans are recorded. To see requests, ${SETUP_HINT}`,
 };
 
-function checklist(observed) {
-  if (observed === "received") return ["→ Send data to the address that `heliograph collect` printed."];
-  return [SOURCE_MESSAGES[observed], "✓ This page's own requests are excluded.", `→ Send a request to the service, such as \`curl ${location.origin}/\``];
-}
+// The chip's label and CSS class for each kind of change.
+const CHANGE_CHIPS = {
+  new: { label: "new", style: "bad" },
+  gone: { label: "gone", style: "quiet" },
+  slower: { label: "slower", style: "warn" },
+  failing: { label: "fails more", style: "bad" },
+};
 
-function describeGroup({ failure, possible_cause: isPossibleCause, failed, handled, logged, took }) {
-  const error = describeFailure(withoutModule(failure), isPossibleCause);
-  if (failed) return h("b", {}, error || "failed");
-  if (logged) return `logged ${error}`;
-  return handled ? `succeeded despite ${error || "an error"}` : `slow, up to ${duration(took)}`;
+// Helpers for all three panels
+
+/** Returns whether the page's URL selects a request filter. */
+function isFiltered() {
+  return location.search.includes("only.");
 }
 
 /**
- * `showTrace(id)` shows a trace, and `searchLogs(text)` searches the logs for an exception that has no trace.
- * `isStale()` returns whether polling fails, and `hasOtherInstances()` whether the data only covers a part of the service.
+ * Sets up a list of buttons as a single tab stop, and returns a function that renders its rows.
+ *
+ * A click calls `onSelect` with the button's value and its data attributes. Unchanged rows and the
+ * focus position are preserved, because a redraw would otherwise swallow clicks and keystrokes.
+ */
+function createButtonList(id, onSelect) {
+  const list = at(id);
+  list.addEventListener("click", ({ target }) => {
+    const button = target.closest("button");
+    if (button) onSelect(button.value, button.dataset);
+  });
+  walkable(list, "button");
+
+  return function renderRows(newRows) {
+    const previousRows = [...list.children];
+    const focusedIndex = previousRows.indexOf(document.activeElement);
+    const rows = newRows.map((row, index) => {
+      const previousRow = previousRows[index];
+      return row.isEqualNode(previousRow) ? previousRow : row;
+    });
+    arrange(list, rows);
+    list.children[focusedIndex]?.focus({ preventScroll: true });
+  };
+}
+
+// The last hour
+
+/** Renders a bar that stands on the chart's baseline. */
+function renderBar(column, height, className) {
+  return s("rect", {
+    class: className,
+    x: column + BAR_MARGIN,
+    width: BAR_WIDTH,
+    y: CHART_HEIGHT - height,
+    height,
+  });
+}
+
+/** Renders requests per minute. Each item of `minutes` is `[minute, requests, failures]`. */
+function renderChart(minutes, now) {
+  const currentMinute = Math.floor(now / MS_PER_MINUTE);
+  const maxRequests = Math.max(1, ...minutes.map(([, requests]) => requests));
+  const heightOf = (count) => (count / maxRequests) * CHART_HEIGHT;
+
+  const bars = [];
+  for (const [minute, requests, failures] of minutes) {
+    const minutesAgo = currentMinute - minute;
+    const column = CHART_MINUTES - 1 - minutesAgo;
+    bars.push(renderBar(column, heightOf(requests), "all"));
+    if (failures) {
+      const height = Math.max(MIN_FAILED_HEIGHT, heightOf(failures));
+      bars.push(renderBar(column, height, "bad"));
+    }
+  }
+
+  const attributes = {
+    viewBox: `0 0 ${CHART_MINUTES} ${CHART_HEIGHT}`,
+    preserveAspectRatio: "none",
+    role: "img",
+    "aria-label": "Requests per minute",
+  };
+  return s("svg", attributes, bars);
+}
+
+/** Returns the setup steps to show on an empty page. */
+function checklistItems(spanSource) {
+  if (spanSource === "received") {
+    return ["→ Send data to the address that `heliograph collect` printed."];
+  }
+  return [
+    SOURCE_MESSAGES[spanSource],
+    "✓ This page's own requests are excluded.",
+    `→ Send a request to the service, such as \`curl ${location.origin}/\``,
+  ];
+}
+
+/** Shows the setup steps until something is recorded. */
+function drawChecklist(spanSource, hasData) {
+  const checklist = at("checklist");
+  checklist.hidden = isFiltered() || hasData;
+  // The items are only rendered once, so that redraws don't clear the user's text selection.
+  if (checklist.children.length === 0) {
+    const items = checklistItems(spanSource).map((item) => h("li", {}, prose(item)));
+    checklist.append(...items);
+  }
+}
+
+/** Returns the headline, such as "4 of 30 requests failed". */
+function summarizeRequests(minutes, groups) {
+  let requestCount = 0;
+  let failureCount = 0;
+  for (const [, requests, failures] of minutes) {
+    requestCount += requests;
+    failureCount += failures;
+  }
+
+  const total = plural(number(requestCount), "request");
+  const hasErrors = failureCount > 0 || groups.some((group) => group.failed || group.handled);
+  if (hasErrors) return `${number(failureCount)} of ${total} failed`;
+  if (requestCount > 0) return `No failures in ${total}`;
+  return isFiltered() ? "No requests match these filters" : "Waiting for a request";
+}
+
+/** Describes what happened to a group of failed or slow requests. */
+function describeGroup(group) {
+  const error = describeFailure(withoutModule(group.failure), group.possible_cause);
+  if (group.failed) return h("b", {}, error || "failed");
+  if (group.logged) return `logged ${error}`;
+  if (group.handled) return `succeeded despite ${error || "an error"}`;
+  return `slow, up to ${duration(group.took)}`;
+}
+
+/** Describes where a group occurred: its routes and, for an error, its line of code. */
+function describeGroupOrigin(group) {
+  let routes = "outside a request";
+  if (group.name) {
+    routes = group.name;
+    if (group.routes > 1) routes += ` and ${plural(group.routes - 1, "more route")}`;
+  }
+  const isError = group.failed || group.handled;
+  return isError && group.place ? `${group.place} · ${routes}` : routes;
+}
+
+function renderGroupRow(group) {
+  const [exceptionType] = group.failure.split(":");
+  const latestTime = clock(group.at).slice(0, "hh:mm:ss".length);
+  return h(
+    "button",
+    { type: "button", value: group.trace, "data-exception": exceptionType },
+    h("span", { class: "count" }, `${number(group.count)}×`),
+    h("span", { class: "what" }, describeGroup(group)),
+    h("span", { class: "at" }, latestTime),
+    h("span", { class: "more" }, describeGroupOrigin(group)),
+  );
+}
+
+/**
+ * Shows the headline, the requests per minute, and the groups of failed or slow requests.
+ *
+ * - `showTrace(id)` shows a trace.
+ * - `searchLogs(text)` searches the logs, for an exception that has no trace.
+ * - `isStale()` returns whether polling fails.
+ * - `hasOtherInstances()` returns whether the data only covers a part of the service.
  */
 export function overviewPanel(store, { showTrace, searchLogs, isStale, hasOtherInstances }) {
-  const renderRows = traceLinks("trouble-list", (id, { exception }) => (id ? showTrace(id) : searchLogs(`exception.type=${exception}`)));
+  const renderRows = createButtonList("trouble-list", (traceId, { exception }) => {
+    if (traceId) showTrace(traceId);
+    else searchLogs(`exception.type=${exception}`);
+  });
 
-  function line(group) {
-    const others = group.routes > 1 ? ` and ${plural(group.routes - 1, "more route")}` : "";
-    const slow = !group.failed && !group.handled;
-    return h(
-      "button",
-      { type: "button", value: group.trace, "data-exception": group.failure.split(":")[0] },
-      h("span", { class: "count" }, `${number(group.count)}×`),
-      h("span", { class: "what" }, describeGroup(group)),
-      h("span", { class: "at" }, clock(group.at).slice(0, 8)),
-      h("span", { class: "more" }, [!slow && group.place, group.name ? group.name + others : "outside a request"].filter(Boolean).join(" · ")),
-    );
+  function headline(minutes, groups) {
+    if (isStale()) return "Current status unknown";
+    const summary = summarizeRequests(minutes, groups);
+    return hasOtherInstances() ? `${summary} on this instance` : summary;
   }
 
-  return {
-    draw() {
-      const { minutes, troubles } = store.one("overview");
-      const { now, observed } = store.one("head");
-      const requestCount = minutes.reduce((total, [, count]) => total + count, 0);
-      const failureCount = minutes.reduce((total, [, , failed]) => total + failed, 0);
-      const requests = plural(number(requestCount), "request");
-      const filtered = location.search.includes("only.");
-      at("checklist").hidden = filtered || minutes.length + troubles.length > 0;
-      // Rendered only once, so that redraws don't clear the user's text selection.
-      if (!at("checklist").children.length) at("checklist").append(...checklist(observed).map((item) => h("li", {}, prose(item))));
-      const hasErrors = failureCount > 0 || troubles.some((group) => group.failed || group.handled);
-      let summary = filtered ? "No requests match these filters" : "Waiting for a request";
-      if (hasErrors) summary = `${number(failureCount)} of ${requests} failed`;
-      else if (requestCount > 0) summary = `No failures in ${requests}`;
-      const scope = hasOtherInstances() ? " on this instance" : "";
-      say(at("overview-title"), isStale() ? "Current status unknown" : summary + scope);
-      at("minutes").replaceChildren(chart(minutes, now), h("p", {}, "an hour ago"), h("p", {}, "now"));
-      const emptyText = minutes.length ? "No failed or slow requests." : "Nothing has been recorded yet.";
-      const empty = h("p", { class: "empty" }, isStale() ? "The page isn't receiving updates." : emptyText);
-      renderRows(troubles.length ? troubles.map(line) : [empty]);
-    },
-  };
+  function emptyListMessage(minutes) {
+    if (isStale()) return "The page isn't receiving updates.";
+    return minutes.length > 0 ? "No failed or slow requests." : "Nothing has been recorded yet.";
+  }
+
+  function draw() {
+    const { minutes, troubles: groups } = store.one("overview");
+    const { now, observed: spanSource } = store.one("head");
+
+    drawChecklist(spanSource, minutes.length > 0 || groups.length > 0);
+    say(at("overview-title"), headline(minutes, groups));
+    at("minutes").replaceChildren(
+      renderChart(minutes, now),
+      h("p", {}, "an hour ago"),
+      h("p", {}, "now"),
+    );
+    if (groups.length > 0) renderRows(groups.map(renderGroupRow));
+    else renderRows([h("p", { class: "empty" }, emptyListMessage(minutes))]);
+  }
+
+  return { draw };
 }
 
-/** Shows changes since the last deploy, or since yesterday. `ask(path)` fetches JSON, and `showTrace(id)` shows a trace. */
+// Changes since a deploy
+
+function formatLatency(nanoseconds) {
+  return duration(Math.round(nanoseconds));
+}
+
+function formatPercent(ratio) {
+  return `${number(100 * ratio, 2)} %`;
+}
+
+/** Returns what has changed, as `subject`, and by how much, as `amount`. */
+function describeChange({ kind, text, possible_cause: isPossibleCause, before, now }) {
+  switch (kind) {
+    case "new":
+      return {
+        subject: h("b", {}, describeFailure(text, isPossibleCause)),
+        amount: `${number(now)}×`,
+      };
+    case "gone":
+      return {
+        subject: describeFailure(text, isPossibleCause),
+        amount: `${number(before)}× before`,
+      };
+    case "slower":
+      return {
+        subject: "p95 latency",
+        amount: `${formatLatency(before)} → ${formatLatency(now)}`,
+      };
+    case "failing":
+      return {
+        subject: "error rate",
+        amount: `${formatPercent(before)} → ${formatPercent(now)}`,
+      };
+  }
+}
+
+function renderChangeRow(change) {
+  const chip = CHANGE_CHIPS[change.kind];
+  const { subject, amount } = describeChange(change);
+  return h(
+    "button",
+    { type: "button", value: change.trace },
+    h("span", { class: `chip ${chip.style}` }, chip.label),
+    routeName(change.name),
+    h("span", { class: "number" }, amount),
+    h("span", { class: "more" }, subject),
+  );
+}
+
+/** Returns when the compared period started, as the words that follow "since". */
+function describePeriodStart(comparison) {
+  if (comparison.at === null) return "yesterday at this time";
+  const event = comparison.version ? `${comparison.version} was deployed` : "the restart";
+  const time = clock(comparison.at).slice(0, "hh:mm".length);
+  return `${event} at ${time}`;
+}
+
+/** Returns the heading and the rows for the changes of one service. */
+function renderComparison(comparison, showsServiceName) {
+  const since = showsServiceName ? `${comparison.service}, since` : "Since";
+  // These statistics are only aggregated per deploy, so filters don't apply.
+  const filterNote = isFiltered() ? " (unfiltered)" : "";
+  const rows = [h("h3", {}, `${since} ${describePeriodStart(comparison)}`, filterNote)];
+
+  const hasRegressions = comparison.changes.some((change) => change.kind !== "gone");
+  if (!hasRegressions) rows.push(h("p", { class: "quiet" }, "No new failures or slower routes."));
+  rows.push(...comparison.changes.map(renderChangeRow));
+  return rows;
+}
+
+/**
+ * Shows changes since the last deploy, or since yesterday.
+ *
+ * `ask(path)` fetches JSON, and `showTrace(id)` shows a trace.
+ */
 export function changesPanel(ask, { showTrace }) {
-  const renderRows = traceLinks("change-list", showTrace);
-  const percent = (value) => `${number(100 * value, 2)} %`;
-  const failureOf = (change) => describeFailure(change.text, change.possible_cause);
-  // Each returns the text of the chip, the description and the amount.
-  const describeByKind = {
-    new: (change) => ["new", h("b", {}, failureOf(change)), `${number(change.now)}×`],
-    gone: (change) => ["gone", failureOf(change), `${number(change.before)}× before`],
-    slower: (change) => ["slower", "p95 latency", `${duration(Math.round(change.before))} → ${duration(Math.round(change.now))}`],
-    failing: (change) => ["fails more", "error rate", `${percent(change.before)} → ${percent(change.now)}`],
-  };
+  const renderRows = createButtonList("change-list", showTrace);
 
-  function line(change) {
-    const [kind, text, amount] = describeByKind[change.kind](change);
-    const chip = h("span", { class: `chip ${{ slower: "warn", gone: "quiet" }[change.kind] ?? "bad"}` }, kind);
-    const name = routeName(change.name);
-    return h("button", { type: "button", value: change.trace }, chip, name, h("span", { class: "number" }, amount), h("span", { class: "more" }, text));
+  async function refresh() {
+    const comparisons = await ask("changes"); // at most one per service
+    const showsServiceName = comparisons.length > 1;
+    at("changes").hidden = comparisons.length === 0;
+    renderRows(comparisons.flatMap((comparison) => renderComparison(comparison, showsServiceName)));
   }
 
-  function show(services) {
-    const when = ({ version, at: time }) =>
-      time === null ? "yesterday at this time" : `${version ? `${version} was deployed` : "the restart"} at ${clock(time).slice(0, 5)}`;
-    const since = (service) => `${services.length > 1 ? `${service.service}, since` : "Since"} ${when(service)}`;
-    at("changes").hidden = !services.length;
-    const parts = services.map((service) => [
-      // These statistics are only aggregated per deploy, so filters don't apply.
-      h("h3", {}, since(service), location.search.includes("only.") ? " (unfiltered)" : ""),
-      service.changes.every(({ kind }) => kind === "gone") ? [h("p", { class: "quiet" }, "No new failures or slower routes.")] : [],
-      service.changes.map(line),
-    ]);
-    renderRows(parts.flat(2));
-  }
-
-  return { draw: throttle(() => ask("changes").then(show)) };
+  return { draw: throttle(refresh) };
 }
 
-/** Shows statistics per route. `ask(path)` fetches JSON, and `showTrace(id)` shows a trace. */
-export function routesPanel(ask, { showTrace }) {
-  const renderRows = traceLinks("route-list", showTrace);
+// Routes
 
-  function line(route) {
-    return h(
-      "button",
-      { type: "button", title: "Show the slowest request", value: route.slowest },
-      routeName(route.name),
-      h("span", { class: "number" }, number(route.count)),
-      h("span", { class: "number" }, route.failed ? h("b", {}, number(route.failed)) : "0"),
-      h("span", { class: "number" }, duration(route.under)),
-    );
+function renderRouteRow({ name, count, failed, under: p95Latency, slowest: slowestTraceId }) {
+  return h(
+    "button",
+    { type: "button", title: "Show the slowest request", value: slowestTraceId },
+    routeName(name),
+    h("span", { class: "number" }, number(count)),
+    h("span", { class: "number" }, failed ? h("b", {}, number(failed)) : "0"),
+    h("span", { class: "number" }, duration(p95Latency)),
+  );
+}
+
+/**
+ * Shows statistics per route.
+ *
+ * `ask(path)` fetches JSON, and `showTrace(id)` shows a trace.
+ */
+export function routesPanel(ask, { showTrace }) {
+  const renderRows = createButtonList("route-list", showTrace);
+
+  async function refresh() {
+    const routes = await ask("routes");
+    renderRows(routes.map(renderRouteRow));
   }
 
-  return { draw: throttle(() => ask("routes").then((routes) => renderRows(routes.map(line)))) };
+  return { draw: throttle(refresh) };
 }
