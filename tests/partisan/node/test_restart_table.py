@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from heliograph.partisan import Channel
-from heliograph.partisan.managers import ClientServer, FullMesh, HyParView, ScampV2
+from heliograph.partisan.managers import ClientServer, FullMesh, HyParView, ScampV1, ScampV2, Static
 from tests.support.cluster import NO_PINGS, Cluster
 from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
@@ -29,7 +29,9 @@ RESTARTS = {
 OVERLAYS = {
     "client-server": (ClientServer("server"), ClientServer("client")),
     "hyparview": (HyParView(), HyParView()),
-    "scamp": (ScampV2(), ScampV2()),
+    "scamp-v1": (ScampV1(), ScampV1()),
+    "scamp-v2": (ScampV2(), ScampV2()),
+    "static": (Static([]), Static([])),
 }
 """The managers of the server and the client."""
 
@@ -97,9 +99,12 @@ def is_up(node, peer):
 
 async def run_across_restart(operation, restarted, changes, *, crash, delay_s, managers):
     server_manager, client_manager = managers
+    is_static = isinstance(server_manager, Static)
     async with Cluster(causal_labels=["jobs"], protocol=NO_PINGS) as nodes:
         server = await nodes.start("server", manager=server_manager)
         client = await nodes.start("client", join=server, manager=client_manager)
+        if is_static:  # a static node only connects to the nodes that it lists or joins
+            await server.join(client.name, client.listen_addrs[0])
         await operation(client, server, 1)
         await async_wait_until(lambda: is_up(server, client))
         await operation(server, client, 2)
@@ -113,6 +118,9 @@ async def run_across_restart(operation, restarted, changes, *, crash, delay_s, m
         else:
             server = await nodes.restart(server, **changes)
         await client.join(server.name, server.listen_addrs[0])
+        server_knows_client = restarted == "client" and not changes.keys() & {"name", "new_address"}
+        if is_static and not server_knows_client:
+            await server.join(client.name, client.listen_addrs[0])
         if delay_s:
             await anyio.sleep(delay_s)
 
@@ -154,7 +162,7 @@ async def test_operation_works_after_a_restart_in_a_full_mesh(
 async def test_operation_works_after_a_restart_in_an_overlay(
     overlay, operation, restarted, restart, delay_s
 ):
-    if overlay == "scamp" and restart == "renamed":
+    if overlay.startswith("scamp") and restart == "renamed":
         delay_s += 1  # SCAMP's links are one way, and a contact doesn't link back immediately
     await run_across_restart(
         operation,

@@ -449,9 +449,12 @@ class OverlayCore(BaseCore):
         connected = out.Connected(connection.number, name, channel, connection.dialled)
         partner = self.peers.get(name)
         if not connection.dialled:
+            effects: list[Effect] = [connected]
+            if partner is not None and not partner.connected and self._is_reconnecting_to(name):
+                # The peer is back, so skip the backoff, during which responses would be dropped.
+                effects += self._dial_peer(partner, now)
             # If an outbound dial is pending, `Met` is sent when it completes and the tag is known.
             dialling = partner is not None and partner.dialling
-            effects: list[Effect] = [connected]
             if self.detecting is not None and partner is not None:
                 effects += self.detecting.connected(name, now)
             return effects if dialling else [*effects, *self._notify_overlay(on.Met(name), now)]

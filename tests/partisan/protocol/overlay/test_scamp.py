@@ -159,8 +159,14 @@ def test_subscription_is_dropped_after_too_many_passes() -> None:
 
 
 def test_subscription_is_not_forwarded_to_its_subscriber() -> None:
-    assert receive(node(ScampV1, 3), 3, ForwardSubscription(node_spec(3))) == []
+    assert not sent_messages(receive(node(ScampV1, 3), 3, ForwardSubscription(node_spec(3))))
     assert receive(node(ScampV1, 3), 9, ForwardSubscription(node_spec(3))) == []
+
+
+def test_version_1_reconnects_to_a_subscriber_that_is_still_in_its_view() -> None:
+    effects = receive(node(ScampV1, 3), 3, ForwardSubscription(node_spec(3)))
+
+    assert effects == [on.Connect((node_spec(3),))]
 
 
 def test_erlang_emulation_may_forward_a_subscription_to_its_subscriber() -> None:
