@@ -568,6 +568,13 @@ def test_type_mismatch_names_the_array_type(value, type_name):
     assert f"is {type_name}," in finding.problem
 
 
+@pytest.mark.parametrize(("tags", "other_type"), [(["A", 1], "int"), (["A", None], "empty")])
+def test_type_mismatch_names_every_item_type_of_a_mixed_array(tags, other_type):
+    [finding] = findings_for(span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.tags": tags}))
+
+    assert f"is (string | {other_type})[], not string[]" in finding.problem
+
+
 def test_sdk_attribute_does_not_stand_in_for_a_required_one():
     catalog = SHOP_CATALOG.replace("shop.order.id", "shop.thread.id")
     validator = Validator(of_documents([load_text(catalog, "shop.yaml")]))

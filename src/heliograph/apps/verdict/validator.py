@@ -583,11 +583,16 @@ def _has_declared_type(declared: KnownAttribute, value: Value) -> bool:
 
 def _type_name(value: Value) -> str:
     """Return the OpenTelemetry name of a value's type."""
-    if isinstance(value, list):
-        return f"{_type_name(value[0])}[]" if value else "an empty array"
     if value is None:
         return "empty"
-    return _TYPE_NAMES.get(type(value), "map")
+    if not isinstance(value, list):
+        return _TYPE_NAMES.get(type(value), "map")
+    if not value:
+        return "an empty array"
+    item_types = list(dict.fromkeys(_type_name(item) for item in _items_to_check(value)))
+    if len(item_types) == 1:
+        return f"{item_types[0]}[]"
+    return f"({' | '.join(item_types)})[]"
 
 
 def _describe_highest_cardinality(points: Iterable[Point]) -> str:
