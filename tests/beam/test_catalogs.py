@@ -113,6 +113,40 @@ async def test_nil_query_source_is_omitted_and_plug_exception_is_unwrapped(shop)
     assert type(failed.metadata["reason"]).__name__ == "ArgumentError"
 
 
+@pytest.mark.anyio
+@pytest.mark.parametrize(
+    "repositories",
+    [
+        "['Elixir.Shop.Repo', replica]",
+        "[replica]",
+        "[self()]",
+        "[stopped, misconfigured, 'Elixir.Shop.Repo']",
+    ],
+)
+async def test_ecto_queries_are_detected_under_any_repository_name(shop, repositories) -> None:
+    shop.evaluate(f"persistent_term:put(running_repositories, {repositories})")
+    try:
+        async with shop.connect() as node:
+            libraries = await node.libraries()
+    finally:
+        shop.evaluate("persistent_term:erase(running_repositories)")
+
+    assert "shop.repo.query" in libraries
+
+
+@pytest.mark.anyio
+async def test_live_view_params_that_are_not_a_map_are_passed_on(shop) -> None:
+    async with shop.connect() as node:
+        catalog = await node.catalog(["phoenix"], sensitive=True)
+        with capture(telemetry=node.telemetry) as events:
+            async with node.events(catalog, sensitive=True):
+                shop.evaluate("web:nested_live_view()")
+                await events.until("phoenix.live_view.handle_event.stop", timeout=WAIT_TIMEOUT_S)
+
+    params = [event.metadata["params"] for event in events if event.event.endswith(".start")]
+    assert params == ["not_mounted_at_router", [3, 1, 2]]
+
+
 @pytest.mark.medium
 @pytest.mark.anyio
 async def test_misspelled_catalog_name_gets_a_suggestion(shop) -> None:

@@ -972,9 +972,26 @@ prefixes() ->
     end.
 
 repository_prefixes() ->
+    try 'Elixir.Ecto.Repo':all_running() of
+        Processes ->
+            Modules = lists:usort(lists:flatmap(fun repository_module/1, Processes)),
+            lists:flatmap(fun telemetry_prefix/1, Modules)
+    catch
+        _:_ -> [] % Ecto hasn't started
+    end.
+
+%% A repository's process may have any name, or none. Returns a list with its module, unless it has just stopped.
+repository_module(NameOrPid) ->
     try
-        Repos = [Repo || Repo <- 'Elixir.Ecto.Repo':all_running(), is_atom(Repo)],
-        [Prefix || Repo <- Repos, {telemetry_prefix, Prefix} <- Repo:config()]
+        [maps:get(repo, 'Elixir.Ecto.Adapter':lookup_meta(NameOrPid))]
+    catch
+        _:_ -> []
+    end.
+
+%% Returns a list with a repository's prefix, unless its `init` callback fails.
+telemetry_prefix(Module) ->
+    try
+        [Prefix || {telemetry_prefix, Prefix} <- Module:config()]
     catch
         _:_ -> []
     end.

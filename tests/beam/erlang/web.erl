@@ -2,7 +2,7 @@
 %%
 %% Emits events in the form that Phoenix, Ecto, Oban and Finch do.
 -module(web).
--export([request/1, failure/0, job/0, call/0]).
+-export([request/1, failure/0, nested_live_view/0, job/0, call/0]).
 
 execute(Event, Measurements, Metadata) -> telemetry:execute(Event, Measurements, Metadata).
 
@@ -52,6 +52,14 @@ failure() ->
     Reason = #{'__exception__' => true, '__struct__' => 'Elixir.ArgumentError', message => <<"a secret">>},
     Wrapper = #{'__exception__' => true, '__struct__' => 'Elixir.Plug.Conn.WrapperError', reason => Reason, kind => error},
     execute([phoenix, router_dispatch, exception], #{duration => 5}, Route#{kind => error, reason => Wrapper, stacktrace => []}).
+
+%% A live view that another one renders, so it has no URL parameters. Its client then pushes a JSON array.
+nested_live_view() ->
+    Socket = #{'__struct__' => 'Elixir.Phoenix.LiveView.Socket', view => 'Elixir.ShopWeb.CartLive'},
+    Mount = #{socket => Socket, params => not_mounted_at_router, session => #{}, uri => nil},
+    stop([phoenix, live_view, mount], start([phoenix, live_view, mount], Mount), Mount),
+    Event = #{socket => Socket, event => <<"reorder">>, params => [3, 1, 2]},
+    stop([phoenix, live_view, handle_event], start([phoenix, live_view, handle_event], Event), Event).
 
 %% A job that fails.
 job() ->
