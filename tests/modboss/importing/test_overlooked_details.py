@@ -364,3 +364,18 @@ def test_word_order_column_applies_without_a_type_column(imported):
     mappings = proposal.schema().mappings
     assert (mappings["heat"].decode([1, 0]), mappings["flow"].decode([0, 1])) == (1, 1)
     assert mappings["level"].decode([1]) == 1
+
+
+@pytest.mark.parametrize("note", ["ramps in 0.5 %/s", "in 0.1 kW/phase", "Power/kW*10"])
+def test_scale_of_another_compound_unit_is_reported_instead_of_applied(imported, note):
+    proposal = imported("Address,Name,Type,Unit,Notes", f"0,Limit,U16,W,{note}")
+    assert "scale" not in proposal.mappings[0]
+    assert "scale" in proposal.review_notes["limit"]
+
+
+@pytest.mark.parametrize(
+    ("unit", "note"), [("A", "in 0.1 A/phase"), ("Hz/s", "Unit: 0.1Hz/s"), ("V", "Voltage/V*10")]
+)
+def test_scale_of_a_compound_unit_that_includes_the_column_unit_is_applied(imported, unit, note):
+    [mapping] = imported("Address,Name,Type,Unit,Notes", f"0,Limit,U16,{unit},{note}").mappings
+    assert (mapping["unit"], mapping["scale"]) == (unit, 0.1)

@@ -240,6 +240,12 @@ def _unit_in_prose(word: str) -> str | None:
     return ucum(_PER_STEP.sub("", word))
 
 
+def names_other_compound_unit(text: str, unit: str) -> bool:
+    """Return whether text has a compound unit, such as `kW/phase`, that doesn't involve `unit`."""
+    compound = re.search(rf"{_WORD}/{_WORD}", text)
+    return compound is not None and unit not in {compound[0], ucum(compound[1]), ucum(compound[2])}
+
+
 def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
     """Find a scale in prose, and return the matching text, the scale and the unit.
 

@@ -24,6 +24,7 @@ from heliograph.modboss.importing.cells import (
     lists_several_addresses,
     mentions_bits,
     missing_sentinel_of,
+    names_other_compound_unit,
     protocol_addresses_in,
     scale_hint_in,
     scale_in_prose,
@@ -588,7 +589,12 @@ class _RowParser:
         text = f"{entry.title} ; {entry.notes}"
         if (prose_scale := scale_in_prose(text)) is not None:
             words, scale, unit = prose_scale
-            if options.setdefault("unit", unit) in {unit, None} or unit is None:
+            column_unit = options.setdefault("unit", unit)
+            if unit is None and column_unit is not None:
+                unit_matches = not names_other_compound_unit(words, column_unit)
+            else:
+                unit_matches = column_unit in {unit, None}
+            if unit_matches:
                 if options.setdefault("scale", to_number(scale)) != to_number(scale):
                     entry.add_review_note(f"the scale, which contradicts the text: {words!r}")
                 self._example = self._example or words
