@@ -6,10 +6,18 @@ from __future__ import annotations
 import anyio
 import pytest
 
+from heliograph.partisan import NotConnectedError
 from tests.support.cluster import cluster
 from tests.support.virtual_time import virtual_time
 
 ROUND_TRIP_S = 0.1
+RECONNECT_S = 1.0
+
+
+def abort_outgoing_connections(node):
+    for number, link in list(node._driver.links.items()):
+        if node._core.connections[number].dialled:
+            link.abort("failure")
 
 
 @pytest.mark.parametrize("delay_s", [0, ROUND_TRIP_S], ids=["unconfirmed", "confirmed"])
@@ -49,3 +57,34 @@ async def test_unconfirmed_monitor_reports_a_crash_as_noconnection():
         await nodes.crash(b)
 
         assert await monitor.down() == "noconnection"
+
+
+@virtual_time
+async def test_unconfirmed_monitor_fires_when_the_peer_loses_its_connections():
+    async with cluster("a", "b") as (a, b):
+        b.register("orders")
+        monitor = a.monitor(b.name, "orders")
+        abort_outgoing_connections(b)
+
+        with anyio.fail_after(RECONNECT_S):
+            assert await monitor.down() == "noconnection"
+
+
+@virtual_time
+async def test_monitor_is_rejected_until_the_peer_has_reconnected():
+    async with cluster("a", "b") as (a, b):
+        inbox = b.register("orders")
+        monitor = a.monitor(b.name, "orders")
+        await anyio.sleep(ROUND_TRIP_S)
+        abort_outgoing_connections(b)
+        assert await monitor.down() == "noconnection"
+
+        with pytest.raises(NotConnectedError, match="lost its connections"):
+            a.monitor(b.name, "orders")
+
+        await anyio.sleep(RECONNECT_S)
+        assert await a.monitor(b.name, "missing").down() == "noproc"
+        monitor = a.monitor(b.name, "orders")
+        await anyio.sleep(ROUND_TRIP_S)
+        inbox.close()
+        assert await monitor.down() == "normal"
