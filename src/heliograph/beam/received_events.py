@@ -47,7 +47,7 @@ class OpenSpan(NamedTuple):
     """The metadata of the start event."""
     started_ns: int
     """The node's system time at the start."""
-    started_monotonic_ns: int
+    started_monotonic_ns: int = 0
 
 
 class Crash(NamedTuple):
