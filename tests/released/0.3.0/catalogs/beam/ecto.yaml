@@ -17,7 +17,7 @@ fields:
     {type: string, brief: Query text, attribute: db.query.text, cardinality: high, examples: ["SELECT o0.id FROM orders AS o0 WHERE o0.id = $1"],
      note: "Parameters appear as placeholders, unless the application interpolates values into the text"}
   params: {type: any, brief: Query parameters, attribute: ecto.params, cardinality: high, sensitivity: sensitive}
-  result: {type: result, brief: "`{:ok, result}` or `{:error, exception}`; the rows stay on the node"}
+  result: {type: result, brief: "`{:ok, result}` or `{:error, exception}`; the rows stay on the node unless you request sensitive data"}
   queue_time: {type: int, unit: ns, brief: Time spent waiting for a connection, attribute: ecto.queue_time, examples: [12000]}
   query_time: {type: int, unit: ns, brief: Time spent executing the query, attribute: ecto.query_time, examples: [800000]}
   decode_time: {type: int, unit: ns, brief: Time spent decoding the result, attribute: ecto.decode_time, examples: [30000]}

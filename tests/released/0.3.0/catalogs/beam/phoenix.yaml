@@ -41,7 +41,9 @@ fields:
   topic: {key: socket__topic, type: string, brief: Channel topic, attribute: phoenix.channel.topic, cardinality: high, sensitivity: sensitive}
   # Event names are client-controlled.
   event: {type: string, brief: Event name of the message, attribute: phoenix.event, cardinality: high, examples: [new_order]}
-  params: {type: map, brief: Parameters sent by the client, attribute: phoenix.params, cardinality: high, sensitivity: sensitive}
+  params:
+    {type: map, brief: Parameters sent by the client, attribute: phoenix.params, cardinality: high, sensitivity: sensitive,
+     note: "May also be any JSON value, or `not_mounted_at_router` when a live view mounts"}
   result: {type: result, brief: "`ok` or `error`"}
   drained: {key: count, type: int, unit: "{socket}", brief: Sockets drained in this round, attribute: none, examples: [100]}
   sockets: {key: total, type: int, unit: "{socket}", brief: Total number of sockets to drain, attribute: none, examples: [1000]}
