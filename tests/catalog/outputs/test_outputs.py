@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -36,11 +37,10 @@ def test_write_creates_directories_and_returns_changed_files(tmp_path: Path) -> 
 def test_up_to_date_file_is_not_touched(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write({path: "text\n"})
-    path.chmod(0o444)
-    before = path.stat()
+    os.utime(path, (0, 0))
 
     assert write({path: "text\n"}) == []
-    assert path.stat() == before
+    assert path.stat().st_mtime == 0
 
 
 def test_up_to_date_files_have_no_drift(tmp_path: Path) -> None:
