@@ -286,15 +286,18 @@ async def test_calls_and_pings_to_the_observer_do_not_hang(shop) -> None:
             await anyio.sleep_forever()
 
 
-async def test_reconnecting_creates_no_new_atoms(shop) -> None:
-    async def count_atoms() -> int:
+async def test_reconnecting_does_not_leak_atoms(shop) -> None:
+    """A leak would raise the count with every connection.
+
+    A few increases are normal: the node loads code on first use, and it creates a second name for
+    the observer if it hasn't yet released that of the previous connection.
+    """
+    atom_counts = []
+    for _ in range(10):
         async with shop.connect() as node, node.events([SHOP_CATALOG]):
-            return int(shop.evaluate("erlang:system_info(atom_count)"))
+            atom_counts.append(int(shop.evaluate("erlang:system_info(atom_count)")))
 
-    await count_atoms()
-    first = await count_atoms()
-
-    assert [await count_atoms() for _ in range(3)] == [first] * 3
+    assert len(set(atom_counts)) <= 5, atom_counts
 
 
 @pytest.mark.medium
