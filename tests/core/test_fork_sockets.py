@@ -13,6 +13,7 @@ import pytest
 
 from heliograph.apps.asgi_server import HttpServer
 from heliograph.modboss import Device, Schema, Tcp, holding_register
+from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
@@ -62,7 +63,7 @@ def test_closing_a_device_closes_its_connection_despite_a_child():
 
 def test_closing_a_server_frees_its_port_despite_a_child():
     async def main():
-        server = HttpServer(None, "127.0.0.1", 0)
+        server = HttpServer(None, "127.0.0.1", free_port())
         await server.listen()
         port = server.port
         with idle_child():

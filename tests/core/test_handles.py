@@ -109,6 +109,7 @@ class TestExecuteMany:
         ]
         assert seen == self.BATCH
 
+    @pytest.mark.usefixtures("clock")  # the quarantine must not expire during the batch
     def test_failure_policy_applies_within_a_batch(self, telemetry: Telemetry) -> None:
         calls: dict[str, int] = {"detach": 0, "quarantine": 0, "keep": 0}
 

@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 import enum
 import sys
-import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -604,20 +603,24 @@ class TestSources:
     def test_preemption_between_clock_reads_does_not_shift_the_span(
         self, telemetry: Telemetry, seen: Seen, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        waits = [0.2]
+        clock = FrozenClock(time_ns=2_000 * SECOND)
+        pauses = [0.2]
 
-        def interrupted() -> int:
-            while waits:
-                time.sleep(waits.pop())
-            return time.time_ns()
+        def read_after_pause() -> int:
+            if pauses:
+                clock.advance(pauses.pop())
+            return clock.time_ns()
 
-        monkeypatch.setattr("heliograph._core.spans._time_ns", interrupted)
-        before = time.time_ns()
+        # The correction only applies to the real monotonic clock, so replace that as well.
+        monotonic_ns = clock.monotonic_ns
+        monkeypatch.setattr("heliograph._core.spans.monotonic_ns", monotonic_ns)
+        monkeypatch.setattr("heliograph._core.spans._monotonic_ns", monotonic_ns)
+        monkeypatch.setattr("heliograph._core.spans._time_ns", read_after_pause)
 
         with telemetry.span("a.b"):
             pass
 
-        assert before <= seen.measurements[0]["system_time"] < before + SECOND // 10
+        assert seen.measurements[0]["system_time"] == 2_000 * SECOND
 
 
 def test_malformed_prefix_is_rejected(telemetry: Telemetry) -> None:

@@ -140,11 +140,14 @@ def test_terminal_lines_wrap_between_fields(columns: int, lines: list[str]) -> N
         Console(terminal, color=False)(
             "shop.order.placed", {"count": 1}, {"order_id": "A-1047", "method": "card"}
         )
-        terminal.flush()
-        printed = os.read(ours, 1000).decode()
+        # The kernel forwards the output in pieces, so read up to an end marker.
+        print("END", end="", file=terminal, flush=True)
+        printed = b""
+        while not printed.endswith(b"END"):
+            printed += os.read(ours, 1000)
     os.close(ours)
 
-    first, *rest = printed.splitlines()
+    first, *rest = printed.decode().removesuffix("END").splitlines()
     assert [first.partition("shop.order.placed")[2].strip(), *map(str.strip, rest)] == lines
 
 

@@ -279,12 +279,12 @@ class TestFile:
             emit(lines, 2)
             # The descriptor's number is now reused for another file.
             descriptor = lines._file.descriptor
-            os.close(descriptor)
             other = os.open(tmp_path / "other", os.O_RDWR | os.O_CREAT)
-            assert other == descriptor
-            emit(lines, 3)
-            os.write(other, b"still open")
+            os.dup2(other, descriptor)
             os.close(other)
+            emit(lines, 3)
+            os.write(descriptor, b"still open")
+            os.close(descriptor)
         assert numbers(path) == [1, 2, 3]
         assert (tmp_path / "other").read_text() == "still open"
 

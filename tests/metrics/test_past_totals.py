@@ -57,6 +57,16 @@ def test_cumulative_totals_survive_delta_collection() -> None:
         assert orders.points[0].exemplars
 
 
+def test_deltas_are_discarded_unless_totals_are_shown(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(past_totals, "_totals_required", False)
+    telemetry = Telemetry()
+    with Aggregate([metrics.counter("shop.orders", **TAGGED)], telemetry=telemetry) as aggregate:
+        telemetry.execute(ORDER, {}, {"country": "de"})
+        assert aggregate.collect("delta")
+
+        assert scrape(aggregate) == {}
+
+
 def test_accumulated_deltas_respect_the_cardinality_limit() -> None:
     telemetry = Telemetry()
     orders = metrics.counter("shop.orders", **TAGGED, cardinality_limit=2)

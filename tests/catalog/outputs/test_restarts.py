@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import subprocess
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -128,6 +129,9 @@ class Depot:
                 self._url + urllib.parse.quote(query), timeout=WAIT_TIMEOUT_S
             ) as answer:
                 found = json.load(answer)["data"]["result"]
+        except urllib.error.HTTPError as error:  # it isn't ready yet
+            error.close()
+            return []
         except OSError:  # it has only just started
             return []
         return [
