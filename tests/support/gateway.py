@@ -38,6 +38,7 @@ from tests.support.virtual_time import is_virtual
 from tests.support.waiting import async_wait_until
 
 if TYPE_CHECKING:
+    import pytest
     from pymodbus.client import AsyncModbusTcpClient
 
 Config = dict[str, Any]
@@ -315,6 +316,25 @@ async def gateway_with_proxy(
 def proxy_entry(**settings: Any) -> Config:
     """Return an entry for a device's `serve` list that listens on a free port."""
     return {"listen": f"127.0.0.1:{free_port()}", **settings}
+
+
+def shorten_discovery_delay(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
+    """Announce devices to Home Assistant sooner, but only after the retained messages have arrived.
+
+    The regular delay also gives the broker time to deliver the previous run's discovery messages.
+    It sends them before it acknowledges anything that the gateway published after subscribing.
+    """
+    from heliograph.apps.gateway.mqtt import publisher
+
+    announce = publisher.Publisher._announce
+
+    async def announce_after_acks(self: publisher.Publisher, *arguments: Any) -> None:
+        connection = self._connection
+        await connection.wait_for_acks(list(connection._unacknowledged))
+        await announce(self, *arguments)
+
+    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", seconds)
+    monkeypatch.setattr(publisher.Publisher, "_announce", announce_after_acks)
 
 
 @asynccontextmanager

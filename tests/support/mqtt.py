@@ -7,6 +7,7 @@ import json
 import subprocess
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
@@ -102,7 +103,9 @@ class Subscriber:
     def close(self) -> None:
         """Disconnect from the broker."""
         self.client.disconnect()
-        self.client.loop_stop()
+        # Paho's thread clears its own attribute on exit, which may happen just before it is joined.
+        with suppress(AttributeError):
+            self.client.loop_stop()
         # Break the reference cycle, because the client only closes its sockets when it is freed.
         self.client.on_connect = self.client.on_message = None
 

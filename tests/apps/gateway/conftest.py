@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.apps.gateway.mqtt import publisher
+from tests.support.gateway import shorten_discovery_delay
 
 
 @pytest.fixture(autouse=True)
 def short_discovery_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the delay that Home Assistant needs between discovery messages."""
-    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.1)
+    shorten_discovery_delay(monkeypatch, 0.1)

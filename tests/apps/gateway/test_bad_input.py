@@ -28,6 +28,7 @@ from tests.support.ports import free_port
 from tests.support.processes import run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import run_in_virtual_time, virtual_time
+from tests.support.waiting import wait_until
 
 GATEWAY_NAME = GATEWAY_NAMES[0]
 
@@ -94,11 +95,7 @@ async def test_unreachable_peer_is_reported_once_until_it_joins(tmp_path: Path) 
 @pytest.mark.slow
 def test_health_port_in_use_is_reported_and_retried(fleet: Fleet) -> None:
     document = standalone_config(fleet)
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        taken.listen()
-        fleet.health_ports[GATEWAY_NAME] = taken.getsockname()[1]
-        document["health"] = f"127.0.0.1:{fleet.health_ports[GATEWAY_NAME]}"
+    with socket.create_server(("127.0.0.1", fleet.health_ports[GATEWAY_NAME])):
         process = fleet.start_gateway(GATEWAY_NAME, document)
         process.wait_for_event("gateway.part.failing", part="health")
         wait_for_polls(fleet)
@@ -127,7 +124,9 @@ def test_unwritable_membership_file_is_reported_and_retried(fleet: Fleet) -> Non
     resource.prlimit(process.popen.pid, resource.RLIMIT_FSIZE, before)
     process.wait_for_event("gateway.part.recovered", part="state")
     assert (fleet.directory / "membership").stat().st_size > 0
-    assert failures(fleet) == {}
+    assert "state" not in failures(fleet)
+    # If the second gateway was slow to start, it is reported until the next attempt to join it.
+    wait_until(lambda: failures(fleet) == {}, describe=lambda: failures(fleet))
     assert process.stop() == 0
 
 

@@ -140,16 +140,16 @@ async def test_serial_device_follows_its_symlink_through_unplugging(tmp_path, ca
             await plant.exports(1)
             await plant.keeps_polling()
             first_port = symlink.readlink()
+            # While this is open, the next adapter gets a different port.
+            reservation = os.open(first_port, os.O_RDWR | os.O_NOCTTY)
         await plant.reaches("failing")
         await plant.keeps_polling()
-        taken = os.openpty()  # so that the adapter gets a different port
         async with adapter(symlink, 2):
             assert symlink.readlink() != first_port
             await plant.exports(2)
             await plant.keeps_polling()
             assert plant.device("tank")["state"] == "ok"
-        for descriptor in taken:
-            os.close(descriptor)
+        os.close(reservation)
     assert plant.count("gateway.device.given_up", "tank") == 1
     assert [record for record in tracebacks(caplog) if record.startswith("tank")] == []
 

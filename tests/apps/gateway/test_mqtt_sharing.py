@@ -252,7 +252,7 @@ def test_state_is_retained_and_repeated(
                     assert ("heliograph/pump/state", True) in {(t, r) for t, _, r in later.messages}
                 # The value does not change, but it is read again.
                 await async_wait_until(lambda: len(times(subscriber)) > 2)
-            assert len(times(subscriber)) == len(subscriber.payloads("heliograph/pump/state"))
+        assert len(times(subscriber)) == len(subscriber.payloads("heliograph/pump/state"))
 
     asyncio.run(main())
 

@@ -19,6 +19,7 @@ from tests.apps.gateway.page.sample_plants import (
     with_cluster,
 )
 from tests.support.gateway import run_gateway, serve_device
+from tests.support.ports import free_port
 from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.slow
@@ -332,7 +333,8 @@ def test_url_fragment_selects_a_device(chromium: Browser) -> None:
 
 def test_page_reports_an_outage_and_reconnects(chromium: Browser) -> None:
     state = sample_plant(3)
-    with serve_plant(state) as url:
+    port = free_port()
+    with serve_plant(state, port) as url:
         page = chromium.page(url)
         page.wait("document.querySelector('.live .card')")
     with page:
@@ -341,7 +343,7 @@ def test_page_reports_an_outage_and_reconnects(chromium: Browser) -> None:
         assert page.count(".card") == 3
         assert page.text("#lost").startswith("The gateway is not responding. Showing data from ")
         assert page.do("document.title") == "no response · dairy north"
-        with serve_plant(state, int(url.rpartition(":")[2].strip("/"))):
+        with serve_plant(state, port):
             page.wait("document.querySelector('body.live')")
 
 
