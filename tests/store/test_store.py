@@ -417,6 +417,7 @@ def test_journal_is_reopened_after_a_full_disk_recovers(tmp_path: Path) -> None:
         from heliograph.store import Frame, DiskBuffer, Store, locations
 
         locations._DISK_RETRY_DELAY_S = 0
+        Store._run = lambda _: None  # a kill during the thread's commit would cause duplicates
         disk = Path(sys.argv[1])
         disk_buffer = DiskBuffer(disk / "buffer", journal=disk, batch=60)  # as in a container
         if os.fork() == 0:
@@ -669,7 +670,8 @@ def test_deleted_directory_is_recreated_between_syncs(
     store = open_store(sync=3600)
     store.away.add("metrics")
     put_requests(store, 1)
-    shutil.rmtree(directory)
+    # Rename it first, or the store could recreate files while they are being deleted.
+    shutil.rmtree(directory.rename(directory.with_name("deleted")))
     wait_until(lambda: (disk := store.places.disk) is not None and disk.exists())
 
 
@@ -677,7 +679,7 @@ def test_deleted_directory_is_recreated_between_syncs(
 def test_permission_error_is_logged_once_and_recovered_from(tmp_path: Path) -> None:
     program = textwrap.dedent(
         """
-        import logging, os, sys
+        import logging, os, sys, threading
         from pathlib import Path
         from heliograph.store import DiskBuffer, Store, locations
         from heliograph.store import store as stores
@@ -687,6 +689,9 @@ def test_permission_error_is_logged_once_and_recovered_from(tmp_path: Path) -> N
         logging.basicConfig(format="%(message)s", stream=sys.stdout)
         locations._DISK_RETRY_DELAY_S = 0
         stores._STEPS_PER_ROTATION = 1000
+        # Hold the store's thread back, or it could report the result of an outdated check.
+        run, resume = Store._run, threading.Event()
+        Store._run = lambda store: resume.wait() and run(store)
         directory = Path(sys.argv[1], "buffer")
         store = Store(DiskBuffer(directory, journal=sys.argv[1] + "/memory", batch=60, sync=0))
         put_requests(store, 1)
@@ -702,6 +707,8 @@ def test_permission_error_is_logged_once_and_recovered_from(tmp_path: Path) -> N
         assert store.problem is None, store.problem
         assert drain(store, live=True) == list(range(1, 10))
 
+        store._wake.clear()
+        resume.set()
         os.chmod(store.places.disk, 0o500)  # nothing is pending, so nothing is written
         wait_until(lambda: store.problem is not None)
         assert "Permission denied" in store.problem, store.problem

@@ -141,6 +141,7 @@ def test_delta_metrics_pass_through_a_real_collector(protocol: Protocol, tmp_pat
 
     assert {item.temporality for item in customers} == {"delta"}
     points = [point for item in customers for point in item.points]
+    points.sort(key=lambda point: point.time)  # rotel forwards requests concurrently
     assert [point.value for point in points if isinstance(point, NumberPoint)] == [1, 2]
 
 

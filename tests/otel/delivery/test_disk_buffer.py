@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -15,7 +16,7 @@ from google.rpc.error_details_pb2 import RetryInfo  # type: ignore[import-untype
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge
 from heliograph.otel.delivery.delivery_policy import DeliveryPolicy
-from heliograph.store import DiskBuffer, clock_correction
+from heliograph.store import DiskBuffer, Store, clock_correction
 from heliograph.store.inspection import inspect_buffer
 from heliograph.testing import capture
 from tests.support.plant import (
@@ -193,8 +194,8 @@ def test_collector_that_accepts_nothing_causes_no_loss(
         (message,) = logged_warnings(caplog)
         assert "All data is buffered in" in message
 
+        receiver.received.clear()  # first, because a retry may be accepted at any time after this
         collector.reply = None
-        receiver.received.clear()
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
 
     assert sorted(accepted_numbers(receiver, "metrics")) == list(range(10))
@@ -308,12 +309,15 @@ def test_revoked_api_key_loses_no_data(status, start, telemetry):
 
 
 @pytest.mark.medium
-def test_partially_rejected_items_are_counted(start: Start, telemetry: Telemetry) -> None:
+def test_partially_rejected_items_are_counted(
+    start: Start, telemetry: Telemetry, tmp_path: Path
+) -> None:
+    disk_buffer = DiskBuffer(tmp_path / "kept", batch=60)  # so that the readings form one request
     response = RESPONSE_TYPES["metrics"]()
     response.partial_success.rejected_data_points = 2
     with serve_otlp_http() as receiver:
         receiver.enqueue(Response(body=response.SerializeToString()))
-        bridge = start(receiver.port, signals=["metrics"])
+        bridge = start(receiver.port, signals=["metrics"], disk_buffer=disk_buffer)
         emit_numbered(telemetry, 1, 2, 3)
         bridge.flush(WAIT_TIMEOUT_S)
 
@@ -327,7 +331,7 @@ def test_retry_after_is_honored(start: Start, telemetry: Telemetry) -> None:
         start(receiver.port, signals=["metrics"])
         began = time.monotonic()
         emit_numbered(telemetry, 1)
-        receiver.wait_until(lambda: len(receiver.requests("metrics")) == 1)
+        receiver.wait_until(lambda: receiver.requests("metrics"))
         emit_numbered(telemetry, 2)
         wait_for(receiver, 2, "metrics")
         assert time.monotonic() - began > 0.9
@@ -365,11 +369,16 @@ def test_live_data_overtakes_the_backlog_which_stays_in_order(
         emit_numbered(telemetry, number, number + 1)
         bridge.flush(WAIT_TIMEOUT_S)
 
-    with serve_otlp_http(port) as receiver:
+    # The backlog must not drain while the test emits the live reading.
+    committed = threading.Event()
+    receiver = ScriptedCollector()
+    receiver.enqueue(Response(release=committed))
+    with serve_otlp_http(port, receiver=receiver):
         wait_for(receiver, 1, "metrics")  # the collector is back: what comes now is live
         emit_numbered(telemetry, 100)
         assert bridge.store is not None
         bridge.store.commit()
+        committed.set()
         wait_for(receiver, 21, "metrics")
 
     numbers = accepted_numbers(receiver, "metrics")
@@ -383,7 +392,7 @@ def test_live_data_overtakes_the_backlog_which_stays_in_order(
 def test_recent_deliveries_are_resent_after_a_connection_failure_if_enabled(
     start: Start, telemetry: Telemetry, tmp_path: Path
 ) -> None:
-    with serve_otlp_http() as receiver:
+    with serve_otlp_http(free_port()) as receiver:
         disk_buffer = DiskBuffer(tmp_path / "kept", resend_window=30)
         bridge = start(receiver.port, signals=["metrics"], disk_buffer=disk_buffer)
         emit_numbered(telemetry, 1, 2)
@@ -403,6 +412,9 @@ def test_forked_child_uses_a_separate_store(
     start: Start, telemetry: Telemetry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The store is in the parent's directory, even if the working directory has changed."""
+    # The store's thread could otherwise take over the child's directory before it is inspected.
+    inherit = Store.inherit
+    monkeypatch.setattr(Store, "inherit", lambda _: None)
     port = free_port()
     monkeypatch.chdir(tmp_path)
     bridge = start(port, disk_buffer=DiskBuffer("kept", batch=0.05, journal="memory"))
@@ -426,7 +438,7 @@ def test_forked_child_uses_a_separate_store(
     }
     with serve_otlp_http(port) as receiver:
         assert bridge.store is not None
-        bridge.store.inherit()
+        inherit(bridge.store)
         wait_for(receiver, 6)
     for signal in SIGNALS:
         assert sorted(accepted_numbers(receiver, signal)) == [1, 2, 3, 4, 5, 6]

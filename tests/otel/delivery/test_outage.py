@@ -119,10 +119,11 @@ class TestDeadline:
     ) -> None:
         connected = threading.Event()
         with raw_server(lambda _connection: connected.set()) as port:
-            bridge = start(port, protocol=protocol)
+            # A full batch starts the request, because the flush may expire before it sends one.
+            bridge = start(port, protocol=protocol, batch_size=1)
             bake(telemetry)
-            assert bridge.flush(0.1).status == "timed out"
             assert connected.wait(WAIT_TIMEOUT_S)
+            assert bridge.flush(0.1).status == "timed out"
             assert bridge._parts.pipeline is not None
             (sender,) = bridge._parts.pipeline._senders.values()
 
@@ -525,7 +526,7 @@ def test_export_resumes_automatically_with_all_queued_items(
         "delay": 0.01,
         "backoff": Backoff(0.02, 0.02),
     }
-    with serve(receiver=receiver):
+    with serve(port=free_port(), receiver=receiver):
         bridge = start(receiver.port, **options)
         bake(telemetry, 20)
         receiver.wait_until(lambda: len(receiver.accepted("traces")) == 20)

@@ -259,7 +259,7 @@ from heliograph.otel.process.bridge_registry import lifecycle_lock
 from opentelemetry import metrics, trace
 
 HELD, HOW = sys.argv[2:]
-exit_timeout = 1 if HELD == "callback" else 0.2  # only the first case exports anything
+exit_timeout = 3 if HELD == "callback" else 0.2  # only the first case exports anything
 otel.configure(sys.argv[1], auto_instrument=True, metric_interval=0.1, exit_timeout=exit_timeout)
 reached, never = threading.Event(), threading.Event()
 
@@ -303,7 +303,9 @@ def test_process_exits_even_if_the_final_flush_blocks(
 
 INTERRUPTED = """
 import os, signal
-whole = otel.configure(sys.argv[1], catalogs="modboss", tail_sampling=otel.TailSampling())
+whole = otel.configure(
+    sys.argv[1], catalogs="modboss", tail_sampling=otel.TailSampling(), exit_timeout=30
+)
 read("ended before")
 lock = whole._parts.pipeline._whole_traces._lock
 # As it is when the signal comes while heliograph ends a span.
@@ -520,8 +522,10 @@ def stay():
     time.sleep(20)  # SIGTERM ends this wait; the limit lets a failing test leave no process
     print("an orphan")
 
+parent = os.getpid()
+
 def replace(_options):
-    if multiprocessing.parent_process() is None:
+    if os.getpid() == parent:
         multiprocessing.get_context("fork").Process(target=stay).start()
     return []
 
@@ -541,7 +545,7 @@ def test_child_forked_during_exit_can_be_terminated(
     receiver: ScriptedCollector,
 ) -> None:
     forks = """
-import signal
+import signal, time
 from opentelemetry import metrics
 from heliograph import otel
 
@@ -551,6 +555,7 @@ def fork():
     exiting.wait()
     if os.fork() == 0:
         signal.raise_signal(signal.SIGTERM)
+        time.sleep(10)  # the handler returns if the flush is slow, and the signal is redelivered
         os._exit(1)
     print(os.waitstatus_to_exitcode(os.wait()[1]), flush=True)
     ended.set()

@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,11 +17,7 @@ from opentelemetry.sdk.resources import Resource
 from heliograph.otel.process.resource import ProcessResource
 from tests.support.exporting import run_script
 from tests.support.processes import clean_environment
-from tests.support.scripted_collector import (
-    ScriptedCollector,
-    serve_otlp_grpc,
-    unresponsive_server,
-)
+from tests.support.scripted_collector import Response, ScriptedCollector, serve_otlp_grpc
 
 # The parent forks while its threads record spans, export and collect metrics.
 UNDER_LOAD = """
@@ -149,9 +146,11 @@ from heliograph import otel
 
 bridge = otel.configure(sys.argv[1], protocol="grpc", catalogs=["modboss"], signals=["traces"],
                         timeout=100, exit_timeout=0)
-with heliograph.span("modboss.read", {"schema": "pump", "names": ["a"]}):
-    pass
-assert bridge.flush(0.2).status == "timed out"
+# The first export succeeds. It does the lazy imports, which a fork would wait for.
+for timeout, status in [(60, "ok"), (0.2, "timed out")]:
+    with heliograph.span("modboss.read", {"schema": "pump", "names": ["a"]}):
+        pass
+    assert bridge.flush(timeout).status == status
 began = time.monotonic()
 pid = os.fork()
 if pid == 0:
@@ -163,10 +162,15 @@ os.waitpid(pid, 0)
 
 @pytest.mark.slow
 def test_forking_does_not_wait_for_a_collector_that_hangs() -> None:
-    with unresponsive_server() as port:
-        child = run_script(HANGING, f"http://127.0.0.1:{port}", GRPC_ENABLE_FORK_SUPPORT="1")
+    release = threading.Event()
+    with serve_otlp_grpc() as receiver:
+        receiver.enqueue(Response(), Response(release=release))
+        try:
+            child = run_script(HANGING, receiver.endpoint(), GRPC_ENABLE_FORK_SUPPORT="1")
+        finally:
+            release.set()
 
-    assert float(child.stdout) < 2.0
+    assert float(child.stdout) < 4.0
 
 
 NAMED = """

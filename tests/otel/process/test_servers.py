@@ -64,26 +64,29 @@ def test_uwsgi_warning_recommends_lazy_apps(
 
 
 @pytest.mark.parametrize(
-    "command",
+    ("command", "workers"),
     [
-        "uvicorn shop:asgi --port {port}",
-        "uvicorn shop:asgi --port {port} --workers 2",
-        "gunicorn shop:wsgi -b 127.0.0.1:{port}",
-        "gunicorn shop:wsgi -b 127.0.0.1:{port} --threads 2 --preload",
+        ("uvicorn shop:asgi --port {port}", 1),
+        ("uvicorn shop:asgi --port {port} --workers 2", 2),
+        ("gunicorn shop:wsgi -b 127.0.0.1:{port}", 1),
+        ("gunicorn shop:wsgi -b 127.0.0.1:{port} --threads 2 --preload", 1),
     ],
 )
 def test_draining_server_flushes_before_it_is_killed(
-    command: str, tmp_path: Path, receiver: ScriptedCollector
+    command: str, workers: int, tmp_path: Path, receiver: ScriptedCollector
 ) -> None:
+    """Each worker sells one order: the blocked one for its request, and an idle one at shutdown."""
     with (
         running_shop(command, receiver, tmp_path) as server,
         socket.create_connection(("127.0.0.1", server.port)) as client,
     ):
+        if workers > 1:
+            server.wait_for_output("Application startup complete", workers)
         client.sendall(b"GET /endless HTTP/1.1\r\nhost: shop\r\n\r\n")
         server.wait_for_output("request is blocked")
         assert count_received(receiver) == (0, 0, 0)
         server.process.terminate()
-        receiver.wait_until(lambda: count_received(receiver) == (1, 1, 1))
+        receiver.wait_until(lambda: count_received(receiver) == (workers, workers, workers))
 
 
 @pytest.mark.parametrize("options", [["--max-tasks-per-child", "1"], []], ids=["one task", "many"])
