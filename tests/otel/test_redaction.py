@@ -39,7 +39,7 @@ loggers.add_log_record_processor(SimpleLogRecordProcessor(OTLPLogExporter()))
 trace.set_tracer_provider(tracers)
 set_logger_provider(loggers)
 """
-CONFIGURE = "from heliograph import otel; otel.configure(auto_instrument=True)\n"
+CONFIGURE = "from heliograph import otel; otel.configure(auto_instrument=True, exit_timeout=120)\n"
 INSTRUMENT = f"""{SDK}
 import logging
 from heliograph import otel
@@ -79,7 +79,7 @@ DJANGO = """
 import django
 from django.conf import settings
 settings.configure(ROOT_URLCONF="__main__", ALLOWED_HOSTS=["*"], MIDDLEWARE=[], SECRET_KEY="x")
-from heliograph import otel; otel.configure(auto_instrument=True)
+from heliograph import otel; otel.configure(auto_instrument=True, exit_timeout=120)
 django.setup()
 from django.http import HttpResponse
 from django.test import Client

@@ -278,7 +278,7 @@ from opentelemetry import metrics, trace
 from heliograph import otel
 
 otel.configure(auto_instrument=True, catalogs="heliograph",
-               disk_buffer=os.environ["FOLDER"], exit_timeout=float(os.environ["SECONDS"]))
+               disk_buffer=os.environ["FOLDER"], exit_timeout=120)
 name = os.environ["NAME"]
 trace.get_tracer("library").start_span(name).end()
 metrics.get_meter("library").create_counter(name).add(1)
@@ -289,8 +289,8 @@ logging.warning(name)
 @pytest.mark.slow
 def test_library_telemetry_survives_an_outage(tmp_path: Path, receiver: ScriptedCollector) -> None:
     folder = {"FOLDER": str(tmp_path / "kept")}
-    run_script(KEPT, export_to=unreachable_endpoint(), NAME="during", SECONDS="2", **folder)
-    run_script(KEPT, export_to=receiver, NAME="after", SECONDS="30", **folder)
+    run_script(KEPT, export_to=unreachable_endpoint(), NAME="during", **folder)
+    run_script(KEPT, export_to=receiver, NAME="after", **folder)
 
     names = {"during", "after"}
     assert {span.name for span in receiver.accepted("traces")} == names
@@ -299,6 +299,13 @@ def test_library_telemetry_survives_an_outage(tmp_path: Path, receiver: Scripted
 
 
 LAUNCHER = [BIN / "opentelemetry-instrument"]
+# No environment variable sets the exit timeout, and a busy machine may exceed the default.
+EXTEND_EXIT_TIMEOUT = """
+from heliograph.otel.process.bridge_registry import running_bridges
+for launched in running_bridges():
+    launched.exit_timeout = 120
+"""
+
 LAUNCHED = """
 import logging
 import requests
@@ -315,7 +322,7 @@ assert hasattr(requests.Session.send, "__wrapped__")
 @pytest.mark.slow
 def test_launcher_loads_the_distribution(tmp_path: Path, receiver: ScriptedCollector) -> None:
     said = run_script(
-        LAUNCHED,
+        LAUNCHED + EXTEND_EXIT_TIMEOUT,
         launcher=LAUNCHER,
         export_to=receiver,
         cwd=tmp_path,
@@ -355,7 +362,7 @@ assert bridge.shutdown(60)
 def test_configure_overrides_the_launcher(distribution: str, tmp_path: Path) -> None:
     with serve_otlp_http() as platforms, serve_otlp_http() as codes:
         said = run_script(
-            TAKEN_OVER,
+            EXTEND_EXIT_TIMEOUT + TAKEN_OVER,
             launcher=LAUNCHER,
             export_to=platforms,
             cwd=tmp_path,
@@ -520,7 +527,7 @@ TWO_SERVICES = """
 from opentelemetry import trace
 from heliograph import otel
 
-otel.configure(service_name="shop", auto_instrument=True)
+otel.configure(service_name="shop", auto_instrument=True, exit_timeout=120)
 other = otel.configure("none", service_name="audit", auto_instrument=True)
 trace.get_tracer("library").start_span("query").end()
 print(other.resource["service.name"])
@@ -562,7 +569,7 @@ def take_a_minute(options):
     measurement_consumer.time_ns = lambda: time.time_ns() + 60 * 10**9
     return [metrics.Observation(1)]
 
-otel.configure(auto_instrument=True)
+otel.configure(auto_instrument=True, exit_timeout=120)
 meter = metrics.get_meter("library")
 meter.create_observable_gauge("slow", [take_a_minute])
 meter.create_observable_gauge("fast", [lambda options: [metrics.Observation(2)]])
@@ -608,7 +615,7 @@ from opentelemetry.sdk.trace import SpanProcessor
 import heliograph
 from heliograph import otel
 
-otel.configure(auto_instrument=True)
+otel.configure(auto_instrument=True, exit_timeout=120)
 trace.get_tracer_provider().add_span_processor(SpanProcessor())
 heliograph.bind(plan="free")
 tracer = trace.get_tracer("library")

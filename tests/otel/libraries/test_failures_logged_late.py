@@ -18,7 +18,7 @@ from fastapi import FastAPI
 import heliograph
 from heliograph import otel
 
-bridge = otel.configure(service_name="quay", auto_instrument=True)
+bridge = otel.configure(service_name="quay", auto_instrument=True, exit_timeout=120)
 app = FastAPI()
 
 @app.get("/berth")

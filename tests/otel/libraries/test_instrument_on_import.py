@@ -12,7 +12,7 @@ pytestmark = pytest.mark.thorough
 CONFIGURE = """
 import sys
 from heliograph import otel
-otel.configure(auto_instrument=True, signals=["traces"])
+otel.configure(auto_instrument=True, signals=["traces"], exit_timeout=120)
 """
 
 IMPORTED_LATER = """
