@@ -229,7 +229,11 @@ def test_unreadable_attribute_does_not_affect_the_others(caplog: pytest.LogCaptu
 
 
 @pytest.mark.parametrize("signal", ["traces", "metrics", "logs"])
-def test_provider_flush_and_shutdown_flush_the_bridge(signal: str) -> None:
+def test_provider_flush_and_shutdown_flush_the_bridge(
+    signal: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The bridge gets what the processors leave of the timeout, so no time may pass.
+    monkeypatch.setattr("heliograph.otel.libraries.providers.time", Mock(monotonic=lambda: 0.0))
     settings = resolve_settings(Options(), {})
     provider: Any = {"traces": _Tracers, "logs": _LoggerProvider}.get(
         signal, lambda made, _: Meters(made)
@@ -241,9 +245,9 @@ def test_provider_flush_and_shutdown_flush_the_bridge(signal: str) -> None:
 
     assert provider.force_flush() is True
     provider.shutdown()
-    assert asked == [pytest.approx(30 if flushes else 10, abs=1), 10.0]
+    assert asked == [30 if flushes else 10, 10.0]
     assert provider.force_flush(500) is False, "the collector has not taken all"
-    assert asked[2:] == [pytest.approx(0.5, abs=0.1)]
+    assert asked[2:] == [0.5]
 
 
 @pytest.mark.parametrize("signal", ["traces", "logs"])

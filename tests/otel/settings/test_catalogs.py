@@ -13,7 +13,7 @@ import pytest
 
 from heliograph import Telemetry
 from heliograph.otel import configure
-from tests.support.exporting import exporting, run_script
+from tests.support.exporting import NEVER_S, exporting, run_script
 from tests.support.scripted_collector import serve_otlp_http
 
 SHOP = Path(__file__).parents[1] / "process" / "shop.yaml"
@@ -30,7 +30,7 @@ events:
 SERVICE = """
 from heliograph import execute, otel
 
-with otel.configure(service_name="ferry"):
+with otel.configure(service_name="ferry", exit_timeout=120):
     execute("ferry.left", {}, {"port": "north", "captain": "Ada"})
 """
 TABLE = '[[tool.heliograph.catalogs]]\ncatalog = "own.yaml"\n'
@@ -119,7 +119,8 @@ def test_explicit_catalogs_exclude_all_others(project, caplog):
 def test_undeclared_event_is_logged_on_first_occurrence(project, caplog):
     telemetry = Telemetry()
     returned = telemetry.event("shop.order.returned")
-    with configure("none", telemetry=telemetry) as bridge:
+    # Each scheduled export would also log the names seen so far.
+    with configure("none", telemetry=telemetry, delay=NEVER_S) as bridge:
         for number in range(12):
             telemetry.execute(f"mail.sent.{number}", {"count": 1})
         bridge.flush()
@@ -147,7 +148,7 @@ def test_dynamic_event_names_are_tracked_up_to_a_limit(project, caplog):
 
 def test_misspelled_events_and_fields_are_logged(caplog):
     telemetry = Telemetry()
-    with configure("none", telemetry=telemetry, catalogs=SHOP):
+    with configure("none", telemetry=telemetry, catalogs=SHOP, delay=NEVER_S):
         for _ in range(3):
             telemetry.execute("shop.order.plcaed", {"count": 1}, {"order": "A-1"})
             telemetry.execute("shop.order.placed", {"count": 1, "lins": 2}, {"ordr": "A-1"})
