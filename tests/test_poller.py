@@ -918,6 +918,7 @@ class TestRunningInAThread:
             barrier.wait()
             poller.remove("a.plain")
             poller.remove("a.async")
+            barrier.abort()  # releases the runs that started before the removal
         assert [*states, poller.running] == [True, False]
         assert {"heliograph-poller", "heliograph-poller:a.plain"} <= set(threads)
 
@@ -957,7 +958,7 @@ class TestRunningInAThread:
         poller.stop()
         for _ in range(2):
             ran = threading.Event()
-            poller.add("a.b", ran.set, on_failure="remove")
+            poller.add("a.b", ran.set, timeout=math.inf, on_failure="remove")
             poller.start()
             assert ran.wait(WAIT_TIMEOUT_S)
             poller.stop()

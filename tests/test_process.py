@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import errno
 import gc
+import mmap
 import os
 import resource
 import sys
@@ -31,6 +32,7 @@ from heliograph.process import (
     threads,
 )
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 WITHOUT_LOOP = (
     "heliograph.process.memory",
@@ -49,9 +51,11 @@ def seen(telemetry: Telemetry) -> list[tuple[str, Mapping[str, Any], Mapping[str
 
 def test_memory_grows_with_an_allocation() -> None:
     before = memory()["rss"]
-    held = bytearray(b"x" * 64 * 2**20)
-    assert memory()["rss"] - before > 32 * 2**20
-    assert held
+    # Unlike malloc, a new mapping can't reuse resident memory that earlier tests have freed.
+    with mmap.mmap(-1, 64 * 2**20) as held:
+        for _ in range(64):
+            held.write(b"x" * 2**20)
+        assert memory()["rss"] - before > 32 * 2**20
 
 
 def test_memory_falls_back_to_the_peak_without_proc(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -69,11 +73,14 @@ def test_maxrss_unit_depends_on_the_platform(platform: str, unit: int) -> None:
 
 
 def test_files_reports_open_descriptors_and_the_limit(tmp_path: Path) -> None:
-    before = files()
-    with (tmp_path / "one").open("w"), (tmp_path / "two").open("w"):
-        assert files()["open"] == before["open"] + 2
-    assert files() == before
-    assert before["limit"] == resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    def counts_two_files() -> bool:
+        before = files()
+        with (tmp_path / "one").open("w"), (tmp_path / "two").open("w"):
+            during = files()
+        return during["open"] == before["open"] + 2 and files() == before
+
+    wait_until(counts_two_files)  # a thread of an earlier test may open or close a file meanwhile
+    assert files()["limit"] == resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
 def test_files_omits_an_infinite_limit(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -83,12 +90,20 @@ def test_files_omits_an_infinite_limit(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_files_falls_back_to_dev_fd_without_proc(monkeypatch: pytest.MonkeyPatch) -> None:
-    before = files()
-    monkeypatch.setattr(process, "_FD_DIRECTORIES", (Path("/nonexistent"), Path("/dev/fd")))
-    assert files() == before
+    def fallback_agrees() -> bool:
+        before = files()
+        with monkeypatch.context() as patch:
+            patch.setattr(process, "_FD_DIRECTORIES", (Path("/nonexistent"), Path("/dev/fd")))
+            return files() == before
+
+    wait_until(fallback_agrees)  # a thread of an earlier test may open or close a file meanwhile
 
 
-def test_threads_excludes_the_pollers_measurement_threads() -> None:
+def test_threads_excludes_the_pollers_measurement_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Hide the threads of earlier tests, such as Trio's idle workers, which may exit at any time.
+    enumerate_all = threading.enumerate
+    earlier = set(enumerate_all())
+    monkeypatch.setattr(threading, "enumerate", lambda: list(set(enumerate_all()) - earlier))
     release = threading.Event()
     before = threads()["count"]
     started = [

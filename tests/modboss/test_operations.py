@@ -398,12 +398,14 @@ def test_failed_operations_create_no_reference_cycles() -> None:
         with suppress(DeviceError):
             write(Boiler, {"power": 1}, fail)
 
-    attempt()
-    gc.collect()
+    def count_garbage() -> int:
+        attempt()
+        return gc.collect()
+
     gc.disable()
     try:
-        attempt()
-        assert gc.collect() == 0
+        # Earlier tests and their threads also leave garbage, but a cycle here does so every time.
+        assert any(count_garbage() == 0 for _ in range(10))
     finally:
         gc.enable()
 
