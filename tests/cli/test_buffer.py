@@ -10,6 +10,7 @@ import os
 import re
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -22,6 +23,7 @@ from heliograph.cli import ExitCode
 from heliograph.cli.buffer import _format_size
 from heliograph.otel import Bridge
 from heliograph.store import DiskBuffer
+from heliograph.store.inspection import inspect_buffer
 from tests.support.cli import RunCli
 from tests.support.exporting import configure_app, exporting, unreachable_endpoint
 from tests.support.plant import (
@@ -39,6 +41,7 @@ from tests.support.scripted_collector import (
     serve_otlp_http,
 )
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 
 def start_exporter(workdir: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
@@ -115,6 +118,16 @@ def test_send_skips_stores_in_use(run_cli: RunCli, workdir: Path) -> None:
 def test_show_estimates_the_drain_time(
     run_cli: RunCli, workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    def pending_readings() -> int:
+        (store,) = inspect_buffer("spool", "memory")
+        return store.waiting["metrics"].items
+
+    def wait_for_a_delivery(_seconds: float) -> None:
+        before = pending_readings()
+        wait_until(lambda: pending_readings() < before)
+
+    # On a busy machine, the exporter may deliver nothing within a fixed interval.
+    monkeypatch.setattr("heliograph.cli.buffer.time", SimpleNamespace(sleep=wait_for_a_delivery))
     monkeypatch.setattr("heliograph.cli.buffer._SAMPLE_INTERVAL_S", 0.5)
     port = free_port()
     bridge, telemetry = start_exporter(workdir, port, rate=10)
@@ -158,9 +171,9 @@ def test_export_writes_otlp_json(run_cli: RunCli) -> None:
         "buffer", "export", "spool", "--journal", "memory", "--signal", "traces", "--json"
     )
 
-    (line,) = result.stdout.splitlines()
     spans = [
         span
+        for line in result.stdout.splitlines()  # on a busy machine, there are several batches
         for resource in json.loads(line)["resourceSpans"]
         for scope in resource["scopeSpans"]
         for span in scope["spans"]

@@ -321,6 +321,7 @@ def test_invalid_options_are_usage_errors(
 
 
 def test_port_in_use_is_reported(run_cli: RunCli) -> None:
+    earlier_threads = set(threading.enumerate())
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -329,7 +330,8 @@ def test_port_in_use_is_reported(run_cli: RunCli) -> None:
 
     assert f"heliograph: can't listen for HTTP at {address}: " in result.stderr
     assert result.exit_code == ExitCode.UNREACHABLE
-    assert not [item for item in threading.enumerate() if "collect" in item.name]
+    new_threads = set(threading.enumerate()) - earlier_threads
+    assert not [thread for thread in new_threads if "collect" in thread.name]
 
 
 SEND_WITHOUT_WAITING = """

@@ -20,7 +20,10 @@ from heliograph.modboss.virtual.serial_line import NullModem
 from tests.support.cli import RunCli
 from tests.support.modbus import serve_on_virtual_time
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
+# The default is so short that a response on a real socket may miss it on a busy machine.
+LONG_TIMEOUT = f"--timeout={WAIT_TIMEOUT_S}"
 METER = {"frequency": 50.0, "voltage_l1": 230.0}
 THREE_PHASE_METER = {**METER, "voltage_l2": 231.0, "voltage_l3": 229.0, "power_factor_l1": 1.0}
 
@@ -55,7 +58,7 @@ def test_init_lists_recognized_devices_and_comments_on_the_others(
 def test_implausible_values_get_a_comment(run_cli: RunCli, workdir: Path) -> None:
     values = {**THREE_PHASE_METER, "current_l1": 1.0, "active_power_l1": 230000.0}
     with VirtualServer(VirtualDevice(named_schema("eastron/sdm630"), values)) as server:
-        assert run_cli("gateway", "init", server.url).exit_code == ExitCode.OK
+        assert run_cli("gateway", "init", server.url, LONG_TIMEOUT).exit_code == ExitCode.OK
 
     assert "    # the profile may be wrong: active_power_l1 is 230000 W: " in Path(
         "gateway.yaml"
@@ -140,7 +143,7 @@ def test_device_that_responds_only_to_unit_0_is_found(run_cli: RunCli, workdir: 
     with VirtualServer(
         VirtualDevice(named_schema("eastron/sdm630"), THREE_PHASE_METER, unit=0)
     ) as server:
-        assert run_cli("gateway", "init", server.url).exit_code == 0
+        assert run_cli("gateway", "init", server.url, LONG_TIMEOUT).exit_code == 0
     assert [device.unit for device in load("gateway.yaml").devices.values()] == [0]
 
 
@@ -148,7 +151,7 @@ def test_unit_1_overrides_the_default_unit_of_the_profile(run_cli: RunCli, workd
     values = {**THREE_PHASE_METER, "temperature": 40, "battery_charge": 0.5}
     del values["power_factor_l1"]
     with VirtualServer(VirtualDevice(named_schema("goodwe/et"), values, unit=1)) as server:
-        assert run_cli("gateway", "init", server.url, "--units", "1").exit_code == 0
+        assert run_cli("gateway", "init", server.url, LONG_TIMEOUT, "--units", "1").exit_code == 0
 
     [device] = load("gateway.yaml").devices.values()
     assert (device.place, device.unit) == ("goodwe/et", 1)
@@ -158,10 +161,10 @@ def test_unit_1_overrides_the_default_unit_of_the_profile(run_cli: RunCli, workd
 def test_device_that_responds_to_every_unit_is_listed_once(run_cli: RunCli, workdir: Path) -> None:
     schema = named_schema("eastron/sdm630")
     with VirtualServer(*(VirtualDevice(schema, METER, unit=n) for n in range(1, 248))) as server:
-        assert run_cli("gateway", "init", server.url).exit_code == 0
+        assert run_cli("gateway", "init", server.url, LONG_TIMEOUT).exit_code == 0
         assert [device.unit for device in load("gateway.yaml").devices.values()] == [1]
         more = ["--units", "3,5-6", "--file", "b.yaml"]
-        assert run_cli("gateway", "init", server.url, *more).exit_code == 0
+        assert run_cli("gateway", "init", server.url, LONG_TIMEOUT, *more).exit_code == 0
     assert [device.unit for device in load("b.yaml").devices.values()] == [3, 5, 6]
 
 
@@ -212,7 +215,7 @@ def test_add_preserves_the_rest_of_the_file(
         VirtualDevice(named_schema("eastron/sdm630"), THREE_PHASE_METER, unit=3)
     ) as server:
         for new in (1, 0):  # the second run finds the device in the file
-            result = run_cli("gateway", "init", server.url, "--units", "3", "--add")
+            result = run_cli("gateway", "init", server.url, LONG_TIMEOUT, "--units", "3", "--add")
             assert result.exit_code == 0, result.stderr
             assert f"gateway.yaml: {new} new device" in result.stderr
             after = path.read_bytes().decode()
@@ -233,7 +236,7 @@ def test_add_leaves_a_file_with_an_unsupported_layout_unchanged(
     before = "devices: {\n  a: {address: 'tcp://127.0.0.1:9', schema: sunspec},  # the roof\n}\n"
     Path("gateway.yaml").write_text(before)
     with VirtualServer(VirtualDevice(named_schema("eastron/sdm630"), THREE_PHASE_METER)) as server:
-        result = run_cli("gateway", "init", server.url, "--units", "1", "--add")
+        result = run_cli("gateway", "init", server.url, LONG_TIMEOUT, "--units", "1", "--add")
 
     assert "Add this under `devices` manually" in result.stderr
     assert Path("gateway.yaml").read_text() == before
@@ -243,9 +246,9 @@ def test_configured_device_is_not_reported_as_unrecognized(run_cli: RunCli, work
     with VirtualServer(VirtualDevice(Boiler), VirtualDevice(Boiler, unit=2)) as server:
         existing = f"devices:\n  own: {{address: '{server.url}', schema: sunspec}}\n"
         Path("gateway.yaml").write_text(existing)
-        result = run_cli("gateway", "init", server.url, "--units", "1", "--add")
+        result = run_cli("gateway", "init", server.url, LONG_TIMEOUT, "--units", "1", "--add")
         assert result.exit_code == 0, result.stderr
-        result = run_cli("gateway", "init", server.url, "--units", "1-2", "--add")
+        result = run_cli("gateway", "init", server.url, LONG_TIMEOUT, "--units", "1-2", "--add")
     assert "unit 2 responds" in result.stderr
     assert "unit 1 responds" not in result.stderr
 

@@ -170,15 +170,15 @@ def test_broken_pipe_exits_silently_with_0(arguments: list[str]) -> None:
 def test_interrupt_exits_with_130(tmp_path: Path) -> None:
     pipe = tmp_path / "slow.yaml"
     os.mkfifo(pipe)
-    with (
-        subprocess.Popen(
-            [sys.executable, "-m", "heliograph", "catalog", "list", str(pipe)],
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-        ) as process,
-        pipe.open("wb"),  # blocks until the command has opened the FIFO for reading
-    ):
-        process.send_signal(signal.SIGINT)
+    with subprocess.Popen(
+        [sys.executable, "-m", "heliograph", "catalog", "list", str(pipe)],
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+    ) as process:
+        # Close the FIFO, because Python only handles a signal that arrives just before a blocking
+        # read when that read returns.
+        with pipe.open("wb"):  # blocks until the command has opened the FIFO for reading
+            process.send_signal(signal.SIGINT)
         assert process.stderr is not None
         stderr = process.stderr.read()
 

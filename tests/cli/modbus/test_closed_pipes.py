@@ -35,7 +35,7 @@ def start_command():
 
 
 def test_watch_exits_when_its_pipe_is_closed(start_command, url, device):
-    device["flow_temp"] = ramp(0, 100, 10)
+    device["flow_temp"] = ramp(0, 100, 10, repeat=True)  # only a change is printed
     process = start_command("watch", url, "input:1", "--every", "0.05")
 
     process.stdout.readline()

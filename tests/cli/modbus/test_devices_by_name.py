@@ -17,8 +17,11 @@ from heliograph.modboss.virtual import Close, VirtualDevice, VirtualServer
 from tests.support.cli import RunCli
 from tests.support.modbus import serve_on_virtual_time
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 DATA = Path(__file__).parents[2] / "data" / "devices"
+# The default is so short that a response on a real socket may miss it on a busy machine.
+LONG_TIMEOUT = f"--timeout={WAIT_TIMEOUT_S}"
 
 
 def test_profiles_are_listed_and_shown(run_cli: RunCli, run_cli_json: Callable[..., Any]) -> None:
@@ -66,7 +69,7 @@ def test_identify_detects_the_device_without_writing(
 ) -> None:
     virtual = Snapshot.load(DATA / f"{dump}.json").virtual()
     with VirtualServer(virtual) as server:
-        result = run_cli("modbus", "identify", server.url)
+        result = run_cli("modbus", "identify", server.url, LONG_TIMEOUT)
 
     assert result.exit_code == ExitCode.OK
     assert schema in result.stdout
@@ -76,7 +79,7 @@ def test_identify_detects_the_device_without_writing(
 
 def test_identify_reports_an_unknown_device(run_cli: RunCli) -> None:
     with VirtualServer(VirtualDevice(raw={"holding_register": {0: [1, 2, 3]}})) as server:
-        result = run_cli("modbus", "identify", server.url, "--unit", "1")
+        result = run_cli("modbus", "identify", server.url, LONG_TIMEOUT, "--unit", "1")
 
     assert result.exit_code == ExitCode.FINDINGS
     assert "unknown device" in result.stdout
@@ -85,7 +88,7 @@ def test_identify_reports_an_unknown_device(run_cli: RunCli) -> None:
 def test_identify_suggests_a_scan_for_an_unusual_unit_id(run_cli: RunCli) -> None:
     virtual = Snapshot.load(DATA / "eastron-sdm630.json").virtual()
     with VirtualServer(virtual) as server:
-        result = run_cli("modbus", "identify", server.url)
+        result = run_cli("modbus", "identify", server.url, LONG_TIMEOUT)
 
     assert result.exit_code == ExitCode.FINDINGS
     assert f"heliograph modbus scan {server.url}" in result.stderr
@@ -94,7 +97,7 @@ def test_identify_suggests_a_scan_for_an_unusual_unit_id(run_cli: RunCli) -> Non
 def test_identify_marks_a_possible_match_as_uncertain(run_cli: RunCli) -> None:
     virtual = Snapshot.load(DATA / "sma-modbus-battery.json").virtual()
     with VirtualServer(virtual) as server:
-        result = run_cli("modbus", "identify", server.url)
+        result = run_cli("modbus", "identify", server.url, LONG_TIMEOUT)
 
     assert result.exit_code == ExitCode.FINDINGS
     assert "Not sure" in result.stderr

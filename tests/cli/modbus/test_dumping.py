@@ -26,6 +26,10 @@ from heliograph.modboss.virtual import (
 from tests.cli.cli_reference import assert_documented
 from tests.support.cli import RunCli
 from tests.support.modbus import serve_on_virtual_time
+from tests.support.timeouts import WAIT_TIMEOUT_S
+
+# The default is so short that a response on a real socket may miss it on a busy machine.
+LONG_TIMEOUT = f"--timeout={WAIT_TIMEOUT_S}"
 
 
 def test_schema_is_dumped_to_a_file(run_cli: RunCli, url: str, workdir: Path) -> None:
@@ -147,7 +151,9 @@ def test_scan_prints_a_table_on_a_terminal(
     monkeypatch.setenv("FORCE_COLOR", "1")
     monkeypatch.setenv("NO_COLOR", "1")
     with VirtualServer(VirtualDevice(raw={"coil": {3: [1, 0]}})) as server:
-        result = run_cli("modbus", "scan", server.url, "--units", "1", "--probe", "coil:3:2")
+        result = run_cli(
+            "modbus", "scan", server.url, "--units", "1", "--probe", "coil:3:2", LONG_TIMEOUT
+        )
 
     assert [line.split() for line in result.stdout.splitlines()][-2] == ["1", "value", "[1,", "0]"]
 
@@ -171,7 +177,7 @@ def test_json_keys_are_documented(
 ) -> None:
     read = run_cli_json("modbus", "read", url, "coil:1")
     written = run_cli_json("modbus", "write", url, "coil:1=on")
-    scanned = run_cli_json("modbus", "scan", url, "--units", "1")
+    scanned = run_cli_json("modbus", "scan", url, "--units", "1", LONG_TIMEOUT)
     dumped = run_cli_json("modbus", "dump", url, "coil:1")
     compared = run_cli_json("modbus", "diff", "before.json", "after.json", code=1)
 
