@@ -57,8 +57,17 @@ def values(collector: FakeCollector, metric: str, *attributes: str) -> dict[tupl
 @pytest.mark.slow
 def test_gateway_exports_five_devices_with_standard_value_names(tmp_path: Path) -> None:
     series = ("gateway.device.value", "gateway.device.name", "gateway.device.mapping")
+    expected = {
+        ("roof", "active_power"),
+        ("roof", "voltage_l1"),
+        ("charger", "active_power"),
+        ("garage", "active_power"),
+        ("barn", "active_power"),
+        ("cellar", "battery_charge"),
+    }
     with exporting(tmp_path) as collector:
-        collector.wait_until(lambda: len({device for device, _ in values(collector, *series)}) == 5)
+        # The values of one device may arrive in several requests.
+        collector.wait_until(lambda: values(collector, *series).keys() >= expected)
         latest = values(collector, *series)
 
     assert 0 < latest["roof", "active_power"] <= 1395  # it follows the clouds
@@ -72,8 +81,9 @@ def test_gateway_exports_five_devices_with_standard_value_names(tmp_path: Path) 
 @pytest.mark.slow
 def test_hardware_handler_replaces_the_device_value_metric(tmp_path: Path) -> None:
     series = ("hw.power", "hw.parent", "hw.name")
+    expected = {("garage", "active_power"), ("garage", "grid_active_power")}
     with exporting(tmp_path, HARDWARE) as collector:
-        collector.wait_until(lambda: ("garage", "grid_active_power") in values(collector, *series))
+        collector.wait_until(lambda: values(collector, *series).keys() >= expected)
         latest = values(collector, *series)
         names = {metric.name for metric in collector.metrics}
 

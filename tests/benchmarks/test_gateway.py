@@ -34,12 +34,13 @@ def test_gateway_under_load_reports_results_and_drops_nothing(tmp_path: Path) ->
     ]
     assert cases["CPU (% of one core)"] > 0
     assert cases["dropped telemetry items"] == 0
-    assert found["expected"] == 150
+    # On a busy machine, the measurement may last longer than the three seconds requested.
+    assert found["expected"] == 50 * round(60 * found["minutes"]) >= 150
     # Each poll changes all 40 values, and the count also includes the warm-up.
     assert found["values"] >= 40 * found["readings"] > 0
     assert found["exit_code"] == 0
     page = (tmp_path / "load.md").read_text(encoding="utf-8")
-    assert f"Of 150 scheduled polls, {found['readings']} succeeded" in page
+    assert f"Of {found['expected']} scheduled polls, {found['readings']} succeeded" in page
 
 
 def test_plant_counts_the_registers_it_serves() -> None:

@@ -137,14 +137,11 @@ class PageRunner:
 
     def to_actual_addresses(self, text: str) -> str:
         """Replace the page's addresses in `text` with the ones that are actually used."""
-        for documented, actual in self.addresses.items():
-            text = text.replace(documented, actual)
-        return text
+        return _replace_addresses(text, self.addresses)
 
     def _to_documented_addresses(self, text: str) -> str:
-        for documented, actual in self.addresses.items():
-            text = text.replace(actual, documented)
-        return text
+        documented = {actual: address for address, actual in self.addresses.items()}
+        return _replace_addresses(text, documented)
 
     def _run_collect(self, command: str, expected: str) -> None:
         # Spans, metrics and log records arrive in any order.
@@ -172,6 +169,11 @@ class PageRunner:
         assert address, line
         self.addresses["127.0.0.1:1502"] = address[0]
         _assert_output(command, expected, self._to_documented_addresses(line))
+
+
+def _replace_addresses(text: str, replacements: dict[str, str]) -> str:
+    # Match whole addresses, because a free port such as 43187 may start with a documented one.
+    return re.sub(r"127\.0\.0\.1:\d+", lambda match: replacements.get(match[0], match[0]), text)
 
 
 def _assert_output(command: str, expected: str, output: str) -> None:
