@@ -171,9 +171,9 @@ def test_export_writes_otlp_json(run_cli: RunCli) -> None:
         "buffer", "export", "spool", "--journal", "memory", "--signal", "traces", "--json"
     )
 
+    (line,) = result.stdout.splitlines()
     spans = [
         span
-        for line in result.stdout.splitlines()  # on a busy machine, there are several batches
         for resource in json.loads(line)["resourceSpans"]
         for scope in resource["scopeSpans"]
         for span in scope["spans"]
