@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The shared test configuration: missing external tools, and which tests may be retried."""
+"""The shared test configuration: missing external tools, retries and seeded examples."""
 
 from __future__ import annotations
 
@@ -25,6 +25,26 @@ SKIPPING_TESTS = """
 
     def test_passes(foreign_tool):
         assert foreign_tool("sh", "dash").name == "sh"
+"""
+
+PROPERTY_TEST = """
+    from hypothesis import given, strategies as st
+
+    def generate_examples():
+        examples = []
+
+        @given(st.lists(st.integers() | st.text()))
+        def record(example):
+            examples.append(example)
+
+        record()
+        return examples
+
+    def test_examples_are_repeatable():
+        before = generate_examples()
+        import heliograph.partisan.node
+
+        assert generate_examples() == before
 """
 
 SKIPPING_MODULE = """
@@ -130,3 +150,11 @@ def test_flaky_marker_is_validated(pytester, path, marker, message, workers):
 
     result.assert_outcomes(errors=1)
     result.stdout.fnmatch_lines(f"*{message}*")
+
+
+@pytest.mark.thorough
+def test_seeded_examples_do_not_depend_on_the_loaded_modules(pytester: pytest.Pytester) -> None:
+    pytester.makeconftest(CONFTEST)
+    pytester.makepyfile(PROPERTY_TEST)
+
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)
