@@ -166,3 +166,36 @@ def test_broadcasts_on_a_slow_link_are_not_reported_as_a_gap(run_asyncio, large_
             proxy.heal()
 
     run_asyncio(main)
+
+
+@pytest.mark.medium
+def test_burst_that_overflows_a_slow_link_arrives_completely(run_asyncio):
+    """Repeated announcements must not take the bandwidth that the payloads need."""
+    protocol = ProtocolConfig()
+    count = 2_000
+
+    async def publish(node):
+        for number in range(count):
+            await node.broadcast("readings", (number, bytes(1_000)))
+
+    async def main():
+        async with (
+            FaultProxy() as proxy,
+            make_node("a", protocol=protocol) as a,
+            make_node("edge", protocol=protocol, **proxy.node_options) as edge,
+        ):
+            inbox = edge.subscribe("readings", gaps=True)
+            await a.sync_join(edge.name, *edge.listen_addrs)
+            await anyio.sleep(2)
+
+            proxy.delay_s = 2  # 32 kB/s, at which the payloads alone take about 70 s
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(publish, a)
+                with anyio.fail_after(140):
+                    messages = [await inbox.receive() for _ in range(count)]
+            proxy.heal()
+
+            assert not any(isinstance(message, Gap) for message in messages)
+            assert sorted(number for number, _ in messages) == list(range(count))
+
+    run_asyncio(main)
