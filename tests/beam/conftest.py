@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from heliograph.beam import cluster_connection, connect
+from heliograph.beam import cluster_connection, connect, node_metrics, relay
 from heliograph.beam.distribution import distribution_connection
 from tests.beam.erlang_nodes import (
     BEAM_EXAMPLES,
@@ -17,8 +17,10 @@ from tests.beam.erlang_nodes import (
     NodeLauncher,
     run_epmd,
 )
+from tests.support.waiting import wait_until
 
 CALL_TIMEOUT_S = 120.0
+STOP_TIMEOUT_S = 30.0
 
 # Lists the processes that were spawned since `put(before, processes())` and don't exit in time. It
 # ignores those of OTP's applications, which have ancestors, and the one that resolves host names.
@@ -50,6 +52,8 @@ def long_call_timeouts() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(distribution_connection, "_CALL_TIMEOUT_S", CALL_TIMEOUT_S)
         patch.setattr(cluster_connection, "_CALL_TIMEOUT_S", CALL_TIMEOUT_S)
+        patch.setattr(relay, "_STOP_TIMEOUT_S", STOP_TIMEOUT_S)
+        patch.setattr(node_metrics, "_STOP_TIMEOUT_S", STOP_TIMEOUT_S)
         patch.setitem(connect.__wrapped__.__kwdefaults__, "timeout", CALL_TIMEOUT_S)
         yield
 
@@ -81,3 +85,5 @@ def shop(shared_node: ErlangNode) -> Iterator[ErlangNode]:
     yield shared_node
     shared_node.evaluate(_STOP_COUNTING)
     assert shared_node.evaluate(_LIST_LEAKED_PROCESSES) == "[]"
+    # The next test may look up its own connection there.
+    wait_until(lambda: shared_node.evaluate("nodes(hidden)") == "[]")

@@ -25,11 +25,20 @@ BEAM_EXAMPLES = EXAMPLES / "beam"
 SHOP_CATALOG = Path(__file__).parent / "shop.yaml"
 COOKIE = "a secret of the tests"
 
-AWAIT_HANDLER_REMOVAL = (
-    "(fun Wait(N) -> case [Relay || #{config := {_, _, Relay, _}} <- telemetry:list_handlers([])] of [] -> gone; _ when N > 0 ->"
-    " timer:sleep(5), Wait(N - 1); _ -> there end end)(4000)"
-)
-"""Evaluates to `gone` once no handler forwards events, or to `there` after 20 seconds."""
+AWAIT_HANDLER_REMOVAL = """
+    (fun Wait(N) ->
+        Handlers = [Relay || #{config := {_, _, Relay, _}} <- telemetry:list_handlers([])],
+        RelayTables = [T || T <- ets:all(), ets:info(T, name) =:= heliograph, ets:info(T, protection) =:= protected],
+        case Handlers ++ RelayTables of
+            [] -> gone;
+            _ when N > 0 -> timer:sleep(5), Wait(N - 1);
+            _ -> there end
+    end)(4000)
+"""
+"""Evaluates to `gone` once no handler forwards events, or to `there` after 20 seconds.
+
+It also waits for the relays to exit, because they store their losses after detaching their handlers.
+"""
 
 # Reads an expression from each line of standard input, and prints its value after "= ".
 _EVAL_LOOP = """

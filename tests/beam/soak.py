@@ -43,9 +43,11 @@ DISRUPTIONS = (
     "stop the export",
     "stop the collector",
 )
+# Each of the exporter's calls runs in a short-lived process, so this takes the lowest process count.
 RESOURCE_USAGE = """
+    Processes = lists:min([begin timer:sleep(10), erlang:system_info(process_count) end || _ <- lists:seq(1, 10)]),
     [garbage_collect(P) || P <- processes()],
-    {erlang:system_info(atom_count), erlang:system_info(process_count), erlang:memory(total)}
+    {erlang:system_info(atom_count), Processes, erlang:memory(total)}
 """
 
 

@@ -17,6 +17,7 @@ import pytest
 from click.testing import CliRunner
 
 from heliograph.apps.beam import DEFAULT, load
+from heliograph.beam.node import FLOW_CONTROL_WINDOW
 from heliograph.catalog import ConfigError
 from heliograph.catalog import load as load_catalog
 from heliograph.cli.root import root
@@ -174,17 +175,17 @@ def test_export_survives_restarts_of_the_node(start, shop, start_node, collector
     )  # fmt: skip
 
     exporter.wait_for_stderr("store@127.0.0.1 is observed: phoenix, ecto")
-    # The second request never ends, and the third one's process crashes. The final sleep lets the
-    # relay send its last batch.
+    # The second request's process crashes, and the third request never ends.
     store.evaluate("""
         web:request(<<"1">>),
-        telemetry:execute([phoenix, router_dispatch, start], #{}, #{route => <<"/stuck">>}),
-        spawn(fun() ->
+        Crashing = spawn(fun() ->
             telemetry:execute([phoenix, router_dispatch, start], #{},
                 #{route => <<"/killed">>, telemetry_span_context => make_ref()}),
-            timer:sleep(100), exit(broken) end),
-        timer:sleep(500)
+            await:monitored(), exit(broken) end),
+        await:exit_reported(Crashing),
+        telemetry:execute([phoenix, router_dispatch, start], #{}, #{route => <<"/stuck">>})
     """)
+    assert store.evaluate(f"await:events_handled({FLOW_CONTROL_WINDOW})") == "ok"
     store.kill()
     exporter.wait_for_stderr("has closed the connection; retrying")
     killed_at = time.time_ns()
@@ -348,6 +349,7 @@ def test_buffered_spans_of_a_killed_exporter_are_sent_after_a_restart(
         lambda: sum(item.waiting["traces"].items for item in inspect_buffer(buffer_directory)) >= 2
     )
     exporter.process.kill()
+    exporter.process.wait(WAIT_TIMEOUT_S)  # it locks the buffer until it has exited
 
     file.write_text(f"endpoint: {endpoint}\n{text}")
     restarted = start("beam", "export", "--file", str(file))

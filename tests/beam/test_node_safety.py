@@ -17,6 +17,7 @@ from heliograph.beam import (
     ObserveError,
     Progress,
     UnreachableError,
+    relay,
 )
 from heliograph.beam.distribution import distribution_connection
 from heliograph.testing import capture
@@ -71,9 +72,10 @@ async def test_handlers_and_relays_are_removed_after_the_block(shop) -> None:
     async with shop.connect() as node:
         async with node.events([SHOP_CATALOG]), node.events([SHOP_CATALOG], "shop.order.*"):
             assert int(shop.evaluate(COUNT_HANDLERS)) == 10
-            assert int(shop.evaluate(relays)) == 2
+            await async_wait_until(lambda: shop.evaluate(relays) == "2")
         assert int(shop.evaluate(COUNT_HANDLERS)) == 0
-        assert int(shop.evaluate(relays)) == 0
+        # A relay confirms that it has stopped just before it exits.
+        await async_wait_until(lambda: shop.evaluate(relays) == "0")
 
 
 @pytest.mark.medium
@@ -97,7 +99,9 @@ def test_stalled_observer_neither_blocks_processes_nor_grows_memory(shop, observ
             Pids = [spawn(fun() ->
                 [telemetry:execute([shop, order, placed], #{total => N}, #{item => binary:copy(<<"x">>, 2000)})
                  || N <- lists:seq(1, 20000)], Self ! {done, self()} end) || _ <- [1, 2, 3, 4]],
-            [receive {done, P} -> ok after 60000 -> exit(suspended) end || P <- Pids],
+            Timer = erlang:start_timer(60000, Self, suspended),
+            [receive {done, P} -> ok; {timeout, Timer, Reason} -> exit(Reason) end || P <- Pids],
+            erlang:cancel_timer(Timer),
             (fun Wait(N) -> case {process_info(Relay, message_queue_len), Memory() - Before} of
                 {{_, 0}, More} when More < 1 bsl 20 -> bounded;
                 Seen when N =:= 0 -> Seen;
@@ -209,7 +213,11 @@ async def test_events_captured_before_the_stop_are_delivered(shop) -> None:
     assert taken <= observation.counts.total() <= taken + 1
 
 
-async def test_killed_relay_raises_observe_error_and_its_handler_is_detached(shop) -> None:
+async def test_killed_relay_raises_observe_error_and_its_handler_is_detached(
+    shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The connection closes before the cleanup call returns, so that call always times out.
+    monkeypatch.setattr(relay, "_STOP_TIMEOUT_S", 2.0)
     with pytest.raises(ObserveError, match="exited"):  # noqa: PT012
         async with shop.connect() as node, node.events([SHOP_CATALOG]):
             shop.evaluate("""
@@ -217,7 +225,7 @@ async def test_killed_relay_raises_observe_error_and_its_handler_is_detached(sho
             """)
             await anyio.sleep_forever()
 
-    assert int(shop.evaluate(COUNT_HANDLERS)) == 0
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.medium
