@@ -277,8 +277,10 @@ def test_shutdown_does_not_wait_for_a_pending_connect(
     async def main() -> None:
         with full_backlog_address() as address:
             async with make_node("a", limits=Limits(closing=100.0)) as a:
-                with pytest.raises(JoinError):
-                    await a.join(PEER, address, deadline=0.1)
+                async with anyio.create_task_group() as tasks:
+                    tasks.start_soon(a.join, PEER, address)
+                    await async_wait_until(lambda: not a._driver.dialer.idle)
+                    tasks.cancel_scope.cancel()
                 before = anyio.current_time()
             assert anyio.current_time() - before < 50
 
