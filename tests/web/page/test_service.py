@@ -15,6 +15,7 @@ import pytest
 
 from tests.apps.demo.browser import Browser
 from tests.docs.page_runner import CODE_BLOCK, PageRunner
+from tests.support.http_client import http_get
 from tests.support.processes import REPOSITORY
 from tests.support.waiting import wait_until
 from tests.web.page.layout_checks import text_is_visible, wait_across_reload
@@ -22,6 +23,10 @@ from tests.web.page.page_server import PageServer
 
 for_each_width = pytest.mark.parametrize("width", [1280, 390])
 MIN_REQUEST_COUNT = 30
+# A search also finds longer numbers, so these exceed all others that the tests request.
+FAILING_ORDER = 700_000
+SEARCHED_ORDER = 700_001
+COPIED_ORDER = 700_002
 
 
 @pytest.fixture(scope="module")
@@ -43,6 +48,11 @@ def kiosk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PageServer]:
         yield server
 
 
+def contains_text(selector: str, text: str) -> str:
+    """Return a JavaScript condition: the first element that matches has this text."""
+    return f"document.querySelector({selector!r}).innerText.includes({text!r})"
+
+
 def request_until_both_workers_respond(service: PageServer) -> int:
     """Request orders until both workers have responded, and return the number of requests."""
     seen: set[int] = set()
@@ -55,14 +65,23 @@ def request_until_both_workers_respond(service: PageServer) -> int:
     return number
 
 
+def request_and_wait_until_stored(service: PageServer, path: str) -> None:
+    """Send a request, and wait for its trace, because a page only searches and selects once."""
+    service.get(path)
+    wait_until(lambda: json.loads(http_get(f"{service.page_url}search?text={path}"))["traces"])
+
+
 @for_each_width
 @pytest.mark.thorough
 def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: int) -> None:
     count = request_until_both_workers_respond(service)
+    path = f"/orders/{SEARCHED_ORDER}"
+    request_and_wait_until_stored(service, f"/orders/{FAILING_ORDER}")
+    request_and_wait_until_stored(service, path)
     with chromium.page(service.page_url, width=width, height=900) as page:
         # The latest failure is selected first, with its cause, spans and log events.
         page.wait("document.querySelector('#waterfall .span.failed')")
-        assert "LookupError: order" in page.text("#waterfall .whole")
+        page.wait(contains_text("#waterfall .whole", "LookupError: order"))
         page.wait(f"document.querySelectorAll('#trace-list button').length >= {min(count, 150)}")
         senders = "[...document.querySelectorAll('#event-list .who')].map((e) => e.textContent)"
         page.wait(f"new Set({senders}).size >= 2")
@@ -75,12 +94,12 @@ def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: 
         assert "/orders/{number}" in page.text("#route-list")
 
         # Searching for an order's ID finds its request, and a click shows its spans.
-        page.write("#search-text", "/orders/13")
+        page.write("#search-text", path)
         page.wait("document.querySelector('#search-status').textContent.includes('found')")
         page.click("#trace-list button")
-        page.wait("document.querySelector('#waterfall .whole').innerText.includes('/orders/13')")
+        page.wait(contains_text("#waterfall .whole", path))
         page.wait("document.querySelector('#waterfall .event.warn')")
-        assert "order 13 was requested" in page.text("#waterfall .event.warn")
+        assert f"order {SEARCHED_ORDER} was requested" in page.text("#waterfall .event.warn")
 
         # The metrics of the framework's instrumentation are listed too.
         page.wait("document.querySelectorAll('#metric-list details').length > 2")
@@ -98,28 +117,29 @@ def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: 
 def test_request_can_be_copied_as_text_and_as_a_link(
     service: PageServer, chromium: Browser
 ) -> None:
-    for number in (7, 8):
-        service.get(f"/orders/{number}")
+    path = f"/orders/{COPIED_ORDER}"
+    request_and_wait_until_stored(service, f"/orders/{FAILING_ORDER}")
+    request_and_wait_until_stored(service, path)
     with chromium.page(service.page_url) as page:
         page.wait("document.querySelector('#waterfall .span.failed')")
-        page.write("#search-text", "/orders/8")
+        page.write("#search-text", path)
         page.wait("document.querySelector('#search-status').textContent.includes('found')")
         page.click("#trace-list button")
-        page.wait("document.querySelector('#waterfall .whole').innerText.includes('/orders/8')")
+        page.wait(contains_text("#waterfall .whole", path))
         address = page.do("location.href")
 
         # Capture the text that goes to the clipboard.
         page.do("addEventListener('copy', (event) => { window.copied = event.target.value; })")
         page.do("document.querySelectorAll('#waterfall .links button')[1].click()")
         text = page.do("window.copied")
-        assert "order 8 was requested" in text
+        assert f"order {COPIED_ORDER} was requested" in text
         assert text.count("```") == 2
         page.do("document.querySelector('#waterfall .links button').click()")
         assert page.do("window.copied") == address
         assert "Only this machine can open the link." in page.text("#waterfall .links")
 
     with chromium.page(address) as page:
-        page.wait("document.querySelector('#waterfall .whole')?.innerText.includes('/orders/8')")
+        page.wait(contains_text("#waterfall .whole", path))
         page.wait("document.querySelector('#trace-list button')")
         page.do("document.querySelector('#trace-list button').focus()")
         page.press("Tab")
@@ -206,7 +226,7 @@ def test_example_of_the_guide_shows_its_failure(tmp_path: Path, chromium: Browse
         service.get("/orders/7")
         with chromium.page(f"{service.page_url}#token=the-token-of-the-guide") as page:
             wait_across_reload(page, "document.querySelector('#waterfall .span.failed')")
-            assert "LookupError: order 7 has no customer" in page.text("#trouble-list")
+            page.wait(contains_text("#trouble-list", "LookupError: order 7 has no customer"))
             page.wait(text_is_visible("#waterfall .stack .code", "raise LookupError"))
     assert list((tmp_path / "page-data").iterdir())
 
@@ -220,8 +240,9 @@ def test_django_under_asgi_has_its_routes(tmp_path: Path, chromium: Browser) -> 
     ):
         page.wait(text_is_visible("#checklist li", "heliograph records the spans of libraries"))
         service.get("/orders/7")
-        service.get("/observed/orders/1")
         page.wait(text_is_visible("#waterfall .stack .code", "raise LookupError"))
+        # The page keeps the first trace selected, and another worker might store this one earlier.
+        service.get("/observed/orders/1")
         for name in ("GET orders/<int:number>", "GET /orders/<int:number>"):
             page.wait(text_is_visible("#trace-list .what", name))
 
