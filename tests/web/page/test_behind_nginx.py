@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 import trustme
@@ -121,7 +121,8 @@ def test_link_logs_in_and_leaves_no_token_behind(service, nginx, chromium, tmp_p
     assert "/ops/token/login" in (tmp_path / "access.log").read_text()
     assert "/token/login" in service.read_log()
     for file in (tmp_path / "access.log", *service.log_file.parent.iterdir()):
-        assert b"battery" not in file.read_bytes(), file
+        with suppress(FileNotFoundError):  # SQLite deletes its temporary files after each write
+            assert b"battery" not in file.read_bytes(), file
 
 
 def test_form_logs_in_and_keeps_the_requested_view(service, chromium):

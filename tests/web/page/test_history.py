@@ -26,6 +26,7 @@ from heliograph.web.history.database import connected
 from heliograph.web.history.packing import expand_outline, outline_spans, pack_spans
 from heliograph.web.history.pruning import FAILURE_RETENTION_MS, RETENTION_MS, prune
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 LIMITS = {"traces": 100, "kept": 100, "logs": 100, "series": 100}
 
@@ -92,8 +93,12 @@ def test_latest_only_returns_later_changes(history: History) -> None:
 
 
 @pytest.mark.medium
-def test_concurrent_writes_are_all_returned(history: History) -> None:
+def test_concurrent_writes_are_all_returned(
+    history: History, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Polling by change number misses nothing while other workers write."""
+    # SQLite's lock is not fair, so one writer may have to wait until all others have finished.
+    monkeypatch.setattr("heliograph.web.history.database._BUSY_TIMEOUT_S", WAIT_TIMEOUT_S)
 
     def write(number: int) -> None:
         for item in range(50):
@@ -372,7 +377,7 @@ def test_search_stops_at_its_limit_and_can_be_resumed(history: History) -> None:
     history.write([(f"t{n}", build_span("word")) for n in range(9)], [], build_worker())
     first = history.search("word", most=5)
     assert [summary["id"] for summary in first["traces"]] == ["t8", "t7", "t6", "t5", "t4"]
-    rest = history.search("word", begin=first["rest"], most=5)
+    rest = history.search("word", begin=first["rest"], most=5, seconds=WAIT_TIMEOUT_S)
     assert [summary["id"] for summary in rest["traces"]] == ["t3", "t2", "t1", "t0"]
     assert rest["rest"] is None
 

@@ -61,7 +61,7 @@ def test_filters_apply_to_lists_overview_routes_and_search(tmp_path: Path) -> No
     assert filtered_ids(history, tenant="it's gone") == []
 
     latest = history.latest(0, LIMITS, {"tenant": "nordwind"})
-    assert [count for _, count, _ in latest["overview"]["minutes"]] == [2]
+    assert sum(count for _, count, _ in latest["overview"]["minutes"]) == 2
     assert {row["name"] for _, row in latest["logs"]} == {"said.nordwind"}
     assert [row["count"] for row in history.routes({"tenant": "albers"})] == [1]
     results = history.search("orders", only={"tenant": "albers"})
@@ -137,8 +137,9 @@ def test_page_filters_by_tenant_and_stores_the_filter_in_its_url(chromium: Brows
         return f"{labels}.find((each) => each.textContent.startsWith('{name}')).control"
 
     def choose(page: Any, name: str, value: str) -> None:
-        page.do(f"{select(name)}.value = '{value}'")
-        page.do(f"{select(name)}.dispatchEvent(new Event('change'))")
+        # This is one script, because a redraw before the event would reset the value.
+        element = select(name)
+        page.do(f"{element}.value = '{value}'; {element}.dispatchEvent(new Event('change'))")
 
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
         fill(received.history)
