@@ -8,6 +8,7 @@ import os
 import re
 import signal
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import quote
 
@@ -69,7 +70,8 @@ def test_every_worker_serves_the_totals_of_all_workers(kind: str, tmp_path: Path
             for number in range(REQUEST_COUNT):
                 served.append(int(get_from_any_worker(port, f"/{number}")))
                 if number == REQUEST_COUNT // 2:
-                    os.kill(served[-1], signal.SIGKILL)
+                    with suppress(ProcessLookupError):  # it has reached its request limit
+                        os.kill(served[-1], signal.SIGKILL)
                 if number % 10 == 0:
                     page = get_from_any_worker(port, "/ops/metrics")
                     assert sum_samples(page, "shop_orders_total") == number + 1
@@ -147,12 +149,15 @@ def test_prometheus_sees_no_resets_when_workers_are_recycled(
         for number in range(300):  # so that the workers differ in age
             get_from_any_worker(port, f"/{number}")
         wait_until(lambda: query("shop_orders_total") == 300, process=prometheus.process)
-        started_at = query("timestamp(shop_orders_total)")
+        # A scrape may time out while workers restart, which hides the series until the next one.
+        started_at = wait_until(lambda: query("timestamp(shop_orders_total)"))
         for number in range(REQUEST_COUNT):
             get_from_any_worker(port, f"/{number}")
         total = 300 + REQUEST_COUNT
         wait_until(lambda: query("shop_orders_total") == total, process=prometheus.process)
-        increased = query(f"shop_orders_total - shop_orders_total @ {started_at}")
+        increased = wait_until(
+            lambda: query(f"shop_orders_total - shop_orders_total @ {started_at}")
+        )
         resets = query("resets(shop_orders_total[10m])")
 
     assert resets == 0
