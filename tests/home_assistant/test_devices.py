@@ -15,16 +15,16 @@ from unicodedata import normalize
 
 import pytest
 
-from heliograph.apps.gateway.mqtt import publisher
 from heliograph.apps.gateway.mqtt.device_classes import UNITS_BY_CLASS
 from heliograph.apps.gateway.mqtt.missed_hours import MissedHours, Total
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 from tests.home_assistant.client import HOME_ASSISTANT_PYTHON, HomeAssistant, run_home_assistant
-from tests.support.gateway import run_gateway
+from tests.support.gateway import run_gateway, shorten_discovery_delay
 from tests.support.mqtt import Broker, Subscriber
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def home(tmp_path: Path, broker: Broker) -> Iterator[HomeAssistant]:
 def test_devices_of_three_manufacturers_appear_with_their_values(
     tmp_path: Path, broker: Broker, home: HomeAssistant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
+    shorten_discovery_delay(monkeypatch, 0.5)
     meter = VirtualDevice(
         named_schema("eastron/sdm630"), {"voltage_l1": 230.5, "energy_import": 4200000}
     )
@@ -92,7 +92,7 @@ def test_devices_of_three_manufacturers_appear_with_their_values(
 def test_values_can_be_set_and_missed_hours_are_backfilled(
     tmp_path: Path, broker: Broker, home: HomeAssistant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
+    shorten_discovery_delay(monkeypatch, 0.5)
     (tmp_path / "pump.yaml").write_text(
         "holding_registers:\n"
         "  limit: {address: 0, codec: uint16, unit: W, mode: rw}\n"
@@ -106,6 +106,11 @@ def test_values_can_be_set_and_missed_hours_are_backfilled(
 
     def follow() -> None:
         home.wait_for_states(lambda states: float(states["number.pump_limit"]["state"]) == 5000)
+        # Each platform loads separately, and Home Assistant ignores calls to unavailable entities.
+        others = ("select.pump_level", "switch.pump_valve", energy)
+        home.wait_for_states(
+            lambda states: all(states[name]["state"] != "unavailable" for name in others)
+        )
         for entity, service, data in (
             ("number.pump_limit", "set_value", {"value": 3000}),
             ("select.pump_level", "select_option", {"option": "high"}),
@@ -244,7 +249,7 @@ def wait_for_pump(home: HomeAssistant, wanted: dict[str, str]) -> dict[str, Any]
 def test_values_appear_once_and_match_the_device_file(
     tmp_path: Path, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
+    shorten_discovery_delay(monkeypatch, 0.5)
     (tmp_path / "pump.yaml").write_text(PUMP, encoding="utf-8")
     pump = VirtualDevice(Schema.from_file(tmp_path / "pump.yaml"), VALUES)
 
@@ -291,7 +296,7 @@ def test_values_appear_once_and_match_the_device_file(
 def test_changed_or_removed_value_leaves_no_stale_entity(
     tmp_path: Path, broker: Broker, home: HomeAssistant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
+    shorten_discovery_delay(monkeypatch, 0.5)
     rows = "holding_registers: {{speed: {{address: 0, codec: uint16, mode: rw}}, {}: 1}}"
     (tmp_path / "before.yaml").write_text(rows.format("power"))
     (tmp_path / "after.yaml").write_text(rows.format("load"))
@@ -321,7 +326,10 @@ def test_changed_or_removed_value_leaves_no_stale_entity(
                 await asyncio.to_thread(
                     home.wait_for_states, lambda states: states["number.motor_speed"]
                 )
-                assert registered() == {"number.motor_speed", "sensor.motor_load"}
+                motor = {"number.motor_speed", "sensor.motor_load"}
+                await asyncio.to_thread(
+                    wait_until, lambda: registered() == motor, describe=registered
+                )
 
     asyncio.run(main())
 
