@@ -38,18 +38,26 @@ TEST_TIMEOUT_S = 3600.0
 
 # Each reading advances the clock, so that durations are positive and timestamps are distinct.
 _READ_STEP_NS = 100
+_SECOND_NS = 1_000_000_000
 _THREAD_POLL_INTERVAL_S = 0.001
 _UPTIME_CLOCKS = {getattr(time, name, None) for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")}
 _real_monotonic = time.monotonic
 _real_clock_gettime = getattr(time, "clock_gettime", None)  # Windows has none
 
 
+def _next_whole_second(time_ns: int) -> int:
+    return time_ns - time_ns % _SECOND_NS + _SECOND_NS
+
+
 class _VirtualClock(FrozenClock):
     """A manual clock that event loops advance, unless they are waiting for a thread."""
 
     def __init__(self) -> None:
+        # Polls align to the clock, so a test is only repeatable if it starts in the same phase.
         super().__init__(
-            monotonic_ns=time.monotonic_ns(), time_ns=time.time_ns(), step_ns=_READ_STEP_NS
+            monotonic_ns=_next_whole_second(time.monotonic_ns()),
+            time_ns=_next_whole_second(time.time_ns()),
+            step_ns=_READ_STEP_NS,
         )
         self._stopped_at: list[float] = []
         """The real start time of each open `stopped()` block."""
