@@ -31,6 +31,8 @@ class _Probe:
 
     key: Hashable
     answered: bool = False
+    repeated: bool = False
+    """Whether the backlog that it belongs to was sent on an earlier tick."""
 
 
 class RepeatPacer:
@@ -58,6 +60,7 @@ class RepeatPacer:
         for destination, backlog in backlogs.items():
             probe = previous_probes.get(destination)
             if probe is not None and not probe.answered and probe.key in backlog:
+                probe.repeated = True
                 self._probes[destination] = probe
                 unanswered[destination] = probe.key
             elif len(backlog) > _MAX_UNPACED_BACKLOG:
@@ -66,6 +69,12 @@ class RepeatPacer:
                     key = backlog[-2]  # responses to the previous probe may still be in transit
                 self._probes[destination] = _Probe(key)
         return unanswered
+
+    def record_unsent(self, destination: Destination) -> None:
+        """Record that this tick's announcements were discarded instead of being sent."""
+        probe = self._probes.get(destination)
+        if probe is not None and not probe.repeated:
+            del self._probes[destination]  # no backlog is in transit, so there is nothing to await
 
     def record_response(self, destination: Destination, key: Hashable) -> None:
         """Record that a destination has requested an announced message, or doesn't need it."""
