@@ -20,7 +20,7 @@ import click
 
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
-from heliograph.cli.process_signals import stop_on_signals
+from heliograph.cli.process_signals import SIGNAL_POLL_INTERVAL_S, stop_on_signals
 from heliograph.cli.seconds import Seconds
 from heliograph.cli.verdict import (
     print_lines,
@@ -349,9 +349,9 @@ class _CollectSession:
                 for deadline in (self._viewer.next_due(), stop_at, idle_at, next_poll)
                 if deadline is not None
             ]
+            wake_at = min([*deadlines, now + SIGNAL_POLL_INTERVAL_S])
             try:
-                # On some platforms, a wait without a timeout can't be interrupted.
-                batch = batches.get(timeout=max(0.0, min([*deadlines, now + 3600.0]) - now))
+                batch = batches.get(timeout=max(0.0, wake_at - now))
             except queue.Empty:
                 pass
             else:

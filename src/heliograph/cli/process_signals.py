@@ -21,6 +21,13 @@ if sys.platform == "win32":
 else:
     HANG_UP: Final = signal.SIGHUP
 
+SIGNAL_POLL_INTERVAL_S: Final = 0.25
+"""The maximum time for which a command's main thread should block.
+
+Python only runs signal handlers in the main thread. That thread isn't woken by a signal that
+arrives just before it blocks, or that another thread receives, as when a suspended job is killed.
+"""
+
 
 class Signals:
     """Queues SIGHUPs that arrive before the event loop starts, and ignores signals after it."""
@@ -106,9 +113,15 @@ def shutdown_event() -> Iterator[asyncio.Event]:
     def end(_signum: int, _frame: object) -> None:  # Windows has no `add_signal_handler`
         loop.call_soon_threadsafe(ended.set)
 
+    async def poll_for_signals() -> None:
+        while True:  # noqa: ASYNC110 - the event is only set if the loop wakes up
+            await asyncio.sleep(SIGNAL_POLL_INTERVAL_S)
+
     before = {signum: signal.signal(signum, end) for signum in (signal.SIGINT, signal.SIGTERM)}
+    poll_task = loop.create_task(poll_for_signals())
     try:
         yield ended
     finally:
+        poll_task.cancel()
         for signum, handler in before.items():
             signal.signal(signum, handler)

@@ -43,7 +43,8 @@ _DESCENDANTS_REMAIN: Final = "left"
 # Longer than the 5 seconds for which OpenTelemetry SDKs batch spans.
 _DEFAULT_IDLE_S: Final = 7.0
 _DRAIN_TIMEOUT_S: Final = 10.0
-_MAX_WAIT_S: Final = 3600.0
+# A signal that another thread has received is only handled when the main thread wakes up.
+_MAX_WAIT_S: Final = 0.25
 # A command that received the signal directly may need this long to flush its data.
 _SIGNAL_FORWARD_DELAY_S: Final = 10.0
 
