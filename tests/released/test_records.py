@@ -36,7 +36,7 @@ REQUIRED_DATA = {
         "samples/imported-devices.tar.gz",
         "samples/page-database.tar.gz",
     ],
-    "88c17c65": [
+    "69167834": [
         "samples/disk-buffer.tar.gz",
         "samples/gateway-buffer.tar.gz",
         "samples/gateway-state.tar.gz",
