@@ -120,13 +120,12 @@ def exporting(sampler: Sampler = DEFAULT_ON) -> Iterator[None]:
     telemetry = heliograph.default()
     spans = own_spans(catalog, telemetry, sampler)
     aggregate = Aggregate(from_catalog(catalog), telemetry=telemetry, exemplar=sampled_span())
-    before = {info.handler_id for info in heliograph.list_handlers()}
     attach(catalog, spans, aggregate)
     try:
         yield
     finally:
-        for attached in {info.handler_id for info in heliograph.list_handlers()} - before:
-            heliograph.detach(attached)
+        spans.detach()
+        aggregate.detach()
 
 
 class HandInstrumentedRead:

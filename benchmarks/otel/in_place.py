@@ -52,9 +52,9 @@ def main(rounds: int = 400) -> None:
     print(f"{'cold CPU caches':56} {'heliograph':>11} {'SDK':>11} {'ratio':>7}")
     print(f"{'metrics of a Modbus read, configure()':56} {compare(own, by_hand, rounds)}")
     print(f"{'metrics of a Modbus read, instrument()':56} {compare(given, by_hand, rounds)}")
-    calls = spans.calls()
-    for name, (baseline, _) in spans.THRESHOLDS.items():
-        print(f"{name:56} {compare(calls[name], calls[baseline], rounds)}")
+    for name in spans.THRESHOLDS:
+        with spans.calls(name) as (read, _, baseline):
+            print(f"{name:56} {compare(read, baseline, rounds)}")
 
 
 if __name__ == "__main__":
