@@ -179,9 +179,9 @@ def _decode(raw: bytes, file: str, problems: FileProblems) -> str:
 
 
 # The characters that YAML forbids. They are checked before parsing, because PyYAML's C and Python
-# parsers report them differently.
+# parsers report them differently. A negated class would be far slower to compile.
 _UNPRINTABLE: Final = re.compile(
-    "[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufefe\uff00-\ufffd\U00010000-\U0010ffff]"
+    "[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufeff\ufffe\uffff]"
 )
 
 _NO_BREAK_SPACE: Final = "\xa0"
