@@ -9,7 +9,6 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -74,7 +73,7 @@ def check_collector(
     destinations = settings(config).destinations if is_exported(config) else {}
     for signal, destination in destinations.items():
         timeout = min(timeout_s, destination.timeout)
-        yield _check_destination(signal, replace(destination, timeout=timeout))
+        yield _check_destination(signal, destination._replace(timeout=timeout))
     if not destinations and status.exports:
         text = "not checked, because the running gateway has other export settings"
         yield unchecked("collector", "unknown", text, "run the doctor with its OTEL_* variables")
