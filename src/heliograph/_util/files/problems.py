@@ -9,14 +9,15 @@ from itertools import islice
 from typing import Final, NoReturn
 
 from heliograph._util.aliases import alias, resolve_aliases
+from heliograph._util.value_objects import ValueObject
 
 # These limits bound the time that a suggestion takes.
 _MAX_CANDIDATES: Final = 2000
 _MAX_COMPARED_LENGTH: Final = 100
 
 
-@dataclass(frozen=True, slots=True)
-class Where:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Where(ValueObject):
     """A location in a file.
 
     Lines and columns start at 1. They are 0 for TOML, whose parser doesn't report positions.
@@ -67,8 +68,8 @@ def did_you_mean(word: str, candidates: Iterable[str], otherwise: str = "") -> s
 
 
 @resolve_aliases
-@dataclass(frozen=True, slots=True)
-class FileProblem:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class FileProblem(ValueObject):
     """A validation error, with its location and a suggested fix."""
 
     message: str

@@ -9,14 +9,15 @@ from typing import Final
 
 from heliograph._util.aliases import alias, resolve_aliases
 from heliograph._util.backoff import exponential_backoff
+from heliograph._util.value_objects import ValueObject
 
 MAX_RETRY_AFTER_S: Final = 300.0
 """Upper limit on the retry delay that a collector can request."""
 
 
 @resolve_aliases
-@dataclass(frozen=True, slots=True)
-class Backoff:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Backoff(ValueObject):
     """Exponential backoff between export attempts while the collector is unavailable.
 
     Attributes:

@@ -5,9 +5,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from heliograph._util.value_objects import ValueObject
 
-@dataclass(frozen=True, slots=True)
-class OpenSpanLimits:
+
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class OpenSpanLimits(ValueObject):
     """Limits for spans that have started but not ended.
 
     Attributes:
