@@ -18,7 +18,7 @@ from benchmarks.harness import Baseline, Case
 from benchmarks.otel.spans import own_queue
 from benchmarks.otel.yardstick import tracer_provider
 from heliograph.catalog.catalog import Catalog
-from heliograph.otel.libraries.providers import (
+from heliograph.otel.auto_instrumentation.providers import (
     GlobalProviders,
     LibraryMetrics,
     with_shared_resource,

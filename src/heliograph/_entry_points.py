@@ -59,7 +59,7 @@ def create_pymodbus_instrumentor() -> object:
     """Return the instrumentor for pymodbus, which auto-instrumentation also loads."""
     if not (_is_requested() or "heliograph.otel" in sys.modules):
         return _NoOpInstrumentor()
-    from heliograph.modboss.pymodbus_requests import PymodbusInstrumentor
+    from heliograph.modboss.pymodbus_instrumentor import PymodbusInstrumentor
 
     return PymodbusInstrumentor()
 

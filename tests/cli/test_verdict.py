@@ -137,7 +137,7 @@ def test_run_without_telemetry_does_not_pass(shop: Path) -> None:
 
 # -- The official SDKs -----------------------------------------------------------------------------
 
-PROGRAMS = Path(__file__).parents[1] / "apps" / "verdict"
+PROGRAMS = Path(__file__).parents[1] / "apps" / "collect" / "conformance"
 MISTAKES = {
     "undeclared": ("missing_attribute", "shop.checkout", "shop.coupon"),
     "misspelt": ("missing_attribute", "shop.checkout", "shop.metod"),
@@ -251,7 +251,7 @@ while True:
 # If only `collect` is interrupted, it waits ten seconds before it forwards the signal.
 CLI_WITH_SHORT_FORWARD_DELAY = """
 import sys
-from heliograph.apps.verdict import command
+from heliograph.apps.collect.conformance import command
 from heliograph.cli import main
 command._SIGNAL_FORWARD_DELAY_S = 0.1
 sys.exit(main())

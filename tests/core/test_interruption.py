@@ -19,13 +19,13 @@ from typing import Any
 import pytest
 
 from heliograph import HandlerNotFoundError, Observation, Telemetry
-from heliograph._core import dispatcher, events
+from heliograph._core import dispatcher, router
 from heliograph._core.handlers import AttachedHandler
 
 pytestmark = pytest.mark.usefixtures("clock", "disabled_logging")
 
 NAMES = ("a.a", "a.b", "a.c", "a.new", "never.attached")
-WRITING = (dispatcher.__file__, events.__file__)
+WRITING = (dispatcher.__file__, router.__file__)
 FAILING = (
     AttachedHandler.handle_failure.__code__,
     AttachedHandler._apply_failure_policy.__code__,

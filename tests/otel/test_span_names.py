@@ -12,8 +12,8 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from heliograph import Telemetry, otel
-from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.validator import Validator
+from heliograph.apps.collect.conformance.expected import of_documents
+from heliograph.apps.collect.conformance.validator import Validator
 from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.checks.lint import lint
 from tests.support.collectors import FakeCollector

@@ -4,7 +4,7 @@
 Read the modules in this order:
 
 *   `dispatcher`: the public API, `Telemetry` with its `Event` and `Span` handles.
-*   `events`: the `execute` loop, and the table that routes event names to handlers.
+*   `router`: the `execute` loop, and the table that routes event names to handlers.
 *   `handlers`: an attached handler, and what happens when it raises.
 *   `spans`: the context manager that emits `start`, `stop` and `exception` events.
 *   `context`: fields that `bind` adds to all events in the current context.

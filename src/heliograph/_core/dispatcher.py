@@ -8,7 +8,6 @@ arguments and delegate the work to `events.Router` and `spans.ActiveSpan`.
 
 from __future__ import annotations
 
-from heliograph._core.events import Router, enabling_entries
 from heliograph._core.generics import SD, SM, D, EventTypes, M, SpanTypes, final, overload
 from heliograph._core.handlers import (
     BATCH_ATTRIBUTE,
@@ -18,6 +17,7 @@ from heliograph._core.handlers import (
     write_lock,
 )
 from heliograph._core.propagation import Propagator
+from heliograph._core.router import Router, enabling_entries
 from heliograph._core.spans import ActiveSpan, make_span
 from heliograph._core.validation import (
     check_callable,
@@ -40,9 +40,9 @@ if TYPE_CHECKING:
 
     from typing_extensions import TypeVar
 
-    from heliograph._core.events import Entries
     from heliograph._core.handlers import HandlerInfo
     from heliograph._core.protocols import Execute, Handler, Observer, OnFailure, OpenSpan
+    from heliograph._core.router import Entries
 
     _F = TypeVar("_F", bound=Callable[..., Any])
     _SpansByPrefix: TypeAlias = dict[str, "Span[Any, Any]"]

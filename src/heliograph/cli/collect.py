@@ -32,9 +32,9 @@ from heliograph.cli.verdict import (
 
 if TYPE_CHECKING:
     from heliograph.apps.collect import Address, Batch, Receiver
+    from heliograph.apps.collect.conformance.command import Command
     from heliograph.apps.collect.printed_views import View
     from heliograph.apps.collect.terminal_text import Line
-    from heliograph.apps.verdict.command import Command
 
 
 BatchQueue: TypeAlias = "queue.SimpleQueue[Batch | None]"

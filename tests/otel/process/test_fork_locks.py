@@ -16,7 +16,7 @@ from heliograph._util.forks import locks
 from heliograph.metrics import Aggregate, counter, histogram
 from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.metrics import MeterBridge
-from heliograph.otel.settings.propagation import install_propagator, release_propagator
+from heliograph.otel.propagation.propagator import install_propagator, release_propagator
 from tests.support.processes import run_in_child
 from tests.support.timeouts import WAIT_TIMEOUT_S
 

@@ -22,10 +22,10 @@ from opentelemetry.sdk.trace.sampling import DEFAULT_ON
 from opentelemetry.test import test_base
 
 from heliograph.metrics import Aggregate
+from heliograph.otel.auto_instrumentation import shared_instruments
+from heliograph.otel.auto_instrumentation.providers import LibraryMetrics, _Ids, _Tracers
+from heliograph.otel.auto_instrumentation.shared_instruments import Meters
 from heliograph.otel.delivery.protobuf import REQUESTS, encode_spans
-from heliograph.otel.libraries import shared_instruments
-from heliograph.otel.libraries.providers import LibraryMetrics, _Ids, _Tracers
-from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import sampled_span, to_metrics_data
 from heliograph.otel.recording.recorded_span import OwnSpan, readable
 from heliograph.otel.recording.sdk_metrics import scoped_metrics_data

@@ -36,7 +36,7 @@ def examine(
 def _check_libraries() -> Iterator[Finding]:
     """Report installed libraries whose auto-instrumentation package is missing."""
     try:
-        from heliograph.otel.libraries import missing_instrumentations
+        from heliograph.otel.auto_instrumentation import missing_instrumentations
     except ImportError:  # without the extra, nothing is exported
         return
     for library, package in missing_instrumentations.missing_installed_packages():

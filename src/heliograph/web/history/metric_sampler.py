@@ -20,8 +20,8 @@ from heliograph.metrics.points import (
     Point,
 )
 from heliograph.metrics.quantiles import Bucket, explicit, exponential, quantile
-from heliograph.otel.libraries.library_points import library_points
-from heliograph.otel.libraries.prometheus_metrics import prometheus_client_points
+from heliograph.otel.auto_instrumentation.library_points import library_points
+from heliograph.otel.auto_instrumentation.prometheus_metrics import prometheus_client_points
 from heliograph.web.history.batches import Series
 from heliograph.web.panels import display_data as shapes
 

@@ -1,0 +1,174 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A faster tracer for spans that libraries create through the OpenTelemetry API.
+
+The tracer is the SDK's, but it creates heliograph's lightweight spans, because SDK spans take locks
+and are copied when they end. It falls back to SDK spans once the application adds a span processor,
+which may depend on them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from types import TracebackType
+from typing import Any, Final
+
+from opentelemetry.context import Context
+from opentelemetry.sdk.trace import ReadableSpan, Tracer
+from opentelemetry.sdk.trace.sampling import DEFAULT_ON
+from opentelemetry.trace import (
+    Link,
+    NonRecordingSpan,
+    Span,
+    SpanContext,
+    SpanKind,
+    Status,
+    StatusCode,
+    TraceFlags,
+)
+
+from heliograph._core.context import bound, ever_bound
+from heliograph.otel.auto_instrumentation.request_outcomes import correct_outcome
+from heliograph.otel.recording.attributes import coerce_name
+from heliograph.otel.recording.bound_fields import is_request
+from heliograph.otel.recording.current_span import KNOWN_FLAGS, SAMPLED, run_sampler, trace_of
+from heliograph.otel.recording.handled_request import HandledRequest
+from heliograph.otel.recording.recorded_span import Operation, OwnSpan
+from heliograph.spans import EMPTY, now
+
+# Spans with the same name share a cached `Operation`. Names that contain IDs would leak memory.
+_MAX_CACHED_OPERATIONS: Final = 1024
+
+
+class _ApiSpan(OwnSpan, ReadableSpan):  # type: ignore[misc] # `OwnSpan` overrides the properties
+    """A span created by a library. Applications may check that it is a `ReadableSpan`."""
+
+    __slots__ = ("_monotonic_start", "_records_exception", "_sets_status")
+    _monotonic_start: int | None
+    """The start on the monotonic clock, or None if the library supplied the start time."""
+    _records_exception: bool
+    _sets_status: bool
+
+    def __init__(self) -> None:
+        """Skip `ReadableSpan.__init__`, because the tracer sets all attributes."""
+
+    def to_json(self, indent: int | None = 4) -> str:
+        return str(self.readable().to_json(indent))
+
+    def end(self, end_time: int | None = None) -> None:
+        if self.request is not None and not self._ended:
+            correct_outcome(self)
+        if end_time is None and self._monotonic_start is not None:
+            # Use the monotonic clock, because the system clock may have been adjusted.
+            end_time = self.start_time + now()[0] - self._monotonic_start
+        super().end(end_time)
+        if self.request is not None:
+            self.request.end()
+
+    def __exit__(
+        self,
+        exc_type: type[BaseException] | None,
+        exc_val: BaseException | None,
+        exc_tb: TracebackType | None,
+    ) -> None:
+        if exc_val is not None:
+            if self._records_exception:
+                self.record_exception(exc_val, escaped=True)
+            if self._sets_status:
+                text = f"{type(exc_val).__name__}: {exc_val}"
+                self.set_status(Status(StatusCode.ERROR, text))
+        self.end()
+
+
+class UnsampledApiSpan(NonRecordingSpan):
+    """An unsampled span. It keeps the request scope, so that log records get its fields."""
+
+    request: HandledRequest | None = None
+    has_ended: bool = False
+
+    def end(self, end_time: int | None = None) -> None:  # noqa: ARG002 - the API's signature
+        self.has_ended = True
+        if self.request is not None:
+            self.request.end()
+
+
+class ApiTracer(Tracer):
+    """An SDK tracer that creates lightweight spans. `span_processor` belongs to our provider."""
+
+    def start_span(
+        self,
+        name: str,
+        context: Context | None = None,
+        kind: SpanKind = SpanKind.INTERNAL,
+        attributes: Any = None,
+        links: Sequence[Link] | None = None,
+        start_time: int | None = None,
+        record_exception: bool = True,
+        set_status_on_exception: bool = True,
+    ) -> Span:
+        processor: Any = self.span_processor
+        if processor.has_user_processors:
+            return super().start_span(
+                name,
+                context,
+                kind,
+                attributes,
+                links,
+                start_time,
+                record_exception,
+                set_status_on_exception,
+            )
+        if type(name) is not str or type(kind) is not SpanKind:
+            name, kind = coerce_name(name), kind if type(kind) is SpanKind else SpanKind.INTERNAL
+        ids, sampler = self.id_generator, self.sampler
+        parent, trace_id, bits, state = trace_of(context, ids)
+        recording = bits & SAMPLED != 0
+        if sampler is not DEFAULT_ON:  # the default follows the parent, which `bits` reflects
+            recording, bits, state, attributes = run_sampler(
+                sampler, context, trace_id, bits, name, kind, attributes, links or ()
+            )
+        span_id = ids.generate_span_id()
+        if not recording:
+            flags = TraceFlags(bits & KNOWN_FLAGS)
+            dropped = UnsampledApiSpan(SpanContext(trace_id, span_id, False, flags, state))
+            if is_request(kind, parent, attributes):
+                dropped.request = HandledRequest()
+            return dropped
+        monotonic_start: int | None
+        monotonic_start, wall_start = now()
+        if start_time is not None:
+            monotonic_start, wall_start = None, start_time
+        operation = self._operation(name, kind)
+        span: Any = operation.open(trace_id, span_id, bits, state, parent, {}, wall_start, EMPTY)
+        span._monotonic_start = monotonic_start
+        span._records_exception, span._sets_status = record_exception, set_status_on_exception
+        if is_request(kind, parent, attributes):
+            span.request = HandledRequest()  # discards stale fields before `bound` reads them
+        if ever_bound:
+            span.bound = bound()
+        if attributes:
+            span.set_attributes(attributes)
+        if links:
+            # Messaging libraries pass None for a message without a span.
+            for link in filter(None, links):
+                span.add_link(link.context, link.attributes)
+        return span  # type: ignore[no-any-return] # an `_ApiSpan`
+
+    def _operation(self, name: str, kind: SpanKind) -> Operation:
+        cache: dict[tuple[str, SpanKind], Operation] = self.__dict__.setdefault("_operations", {})
+        operation = cache.get((name, kind))
+        if operation is None:
+            if len(cache) >= _MAX_CACHED_OPERATIONS:
+                cache.clear()
+            processor: Any = self.span_processor
+            no_event: Any = None  # there is no start event to extract attributes from
+            operation = cache[name, kind] = Operation(
+                name,
+                kind,
+                no_event,
+                self.resource,
+                self._instrumentation_scope,
+                self._span_limits,
+                processor.take,
+                _ApiSpan,
+            )
+        return operation

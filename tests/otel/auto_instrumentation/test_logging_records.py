@@ -1,0 +1,222 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`logging` records that the application's handlers accept are exported with their fields."""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+import structlog
+from opentelemetry.sdk.resources import Resource
+
+from heliograph.catalog import Catalog
+from heliograph.otel.auto_instrumentation.logging_records import LoggingRecords
+from heliograph.otel.logs import OwnLogging
+from heliograph.otel.recording.attributes import AttributeLimits
+from heliograph.otel.recording.bound_fields import BoundFields
+
+
+@pytest.fixture
+def exported() -> Iterator[list[Any]]:
+    """The log records that would be exported."""
+    found: list[Any] = []
+    exporter = OwnLogging(Resource({}), lambda record: found.append(record.log_record))
+    bound = BoundFields(Catalog([]))
+    records = LoggingRecords(exporter, AttributeLimits(), 1000, (), Counter(), bound)
+    records.attach()
+    yield found
+    records.detach()
+
+
+def isolated_logger(parent: logging.Logger | None = None) -> logging.Logger:
+    """Create an unregistered logger, because pytest adds a handler to all others."""
+    log = logging.Logger("quay", logging.DEBUG)  # noqa: LOG001
+    log.parent = parent
+    return log
+
+
+@pytest.fixture
+def log() -> logging.Logger:
+    return isolated_logger()
+
+
+class SilentHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        pass
+
+
+class CustomHandleHandler(SilentHandler):
+    def handle(self, record: logging.LogRecord) -> bool:
+        return False
+
+
+def test_records_rejected_by_all_handlers_are_not_exported(
+    exported: list[Any], log: logging.Logger
+) -> None:
+    log.addHandler(SilentHandler(logging.WARNING))
+    log.addHandler(logging.NullHandler())
+    log.debug("Content: %s", {"code": "login('ada', 'opensesame')"})
+    log.warning("the kernel has no children")
+    assert [each.body for each in exported] == ["the kernel has no children"]
+
+
+def test_handler_filter_prevents_the_export(exported: list[Any], log: logging.Logger) -> None:
+    filtered: list[str] = []
+    handler = SilentHandler()
+    handler.addFilter(lambda record: filtered.append(record.msg) or "secret" not in record.msg)
+    log.addHandler(handler)
+    log.info("a secret")
+    log.info("moored")
+    assert [each.body for each in exported] == ["moored"]
+    assert filtered == ["a secret", "moored"], "a filter may count, so it is filtered once"
+
+
+def test_ancestor_handlers_decide_whether_a_record_is_exported(
+    exported: list[Any], log: logging.Logger
+) -> None:
+    inner = isolated_logger(log)
+    inner.info("no handler")
+    log.addHandler(SilentHandler(logging.ERROR))
+    inner.info("too low")
+    log.addHandler(CustomHandleHandler(logging.INFO))
+    inner.debug("too low")
+    inner.info("a handler with a way of its own")
+    assert [each.body for each in exported] == ["no handler", "a handler with a way of its own"]
+
+
+def test_nested_record_does_not_mark_the_outer_one_as_accepted(
+    exported: list[Any], log: logging.Logger
+) -> None:
+    inner = isolated_logger()
+    inner.addHandler(SilentHandler())
+
+    class LoggingFilterHandler(SilentHandler):
+        def filter(self, record: logging.LogRecord) -> bool:
+            inner.error("taken")
+            return False
+
+    log.addHandler(LoggingFilterHandler())
+    log.error("refused")
+    assert [each.body for each in exported] == ["taken"]
+
+
+def test_structlog_json_lines_are_parsed_into_attributes(
+    exported: list[Any], log: logging.Logger
+) -> None:
+    structlog.configure(
+        processors=[structlog.stdlib.add_log_level, structlog.processors.JSONRenderer()],
+        logger_factory=structlog.stdlib.LoggerFactory(),
+    )
+    try:
+        structlog.get_logger("quay").bind(crane=7).warning("box unloaded", box={"id": "B4"})
+    finally:
+        structlog.reset_defaults()
+    long = json.dumps({"event": "x" * 65_536})
+    others = ['{"box": "B4"}', '{"event": "cut o', '{"event": {}}', long]
+    for each in others:
+        log.warning(each)
+
+    unloaded, *texts = exported
+    fields = {
+        key: value for key, value in unloaded.attributes.items() if not key.startswith("code.")
+    }
+    assert unloaded.body == "box unloaded"
+    assert fields == {"crane": 7, "box": '{"id": "B4"}', "level": "warning"}
+    assert [each.body[:20] for each in texts] == [each[:20] for each in others]
+
+
+def test_structlog_fields_become_attributes(exported: list[Any]) -> None:
+    structlog.configure(
+        processors=[
+            structlog.stdlib.add_log_level,
+            structlog.stdlib.ProcessorFormatter.wrap_for_formatter,
+        ],
+        logger_factory=structlog.stdlib.LoggerFactory(),
+    )
+    try:
+        crane = structlog.get_logger("quay").bind(crane=7)
+        crane.warning("box unloaded", box="B4")
+        try:
+            raise KeyError("B5")
+        except KeyError as error:
+            crane.exception("box lost")
+            crane.error("box lost", exc_info=error)
+    finally:
+        structlog.reset_defaults()
+    unloaded, *lost = exported
+    fields = {
+        key: value for key, value in unloaded.attributes.items() if not key.startswith("code.")
+    }
+    assert (unloaded.body, fields) == (
+        "box unloaded",
+        {"crane": 7, "box": "B4", "level": "warning"},
+    )
+    for each in lost:
+        assert (each.body, each.attributes["exception.type"]) == ("box lost", "KeyError")
+        assert "exc_info" not in each.attributes
+
+
+def test_logged_dictionary_becomes_attributes(exported: list[Any], log: logging.Logger) -> None:
+    log.info({"message": "box unloaded", "box": "B4"})
+    log.info({"box": "B5"})
+    assert [each.body for each in exported] == ["box unloaded", "{'box': 'B5'}"]
+    assert [each.attributes["box"] for each in exported] == ["B4", "B5"]
+
+
+def test_unreadable_message_is_exported_as_its_class_name(
+    exported: list[Any], log: logging.Logger
+) -> None:
+    class Broken:
+        def __repr__(self) -> str:
+            raise ValueError("no text")
+
+    log.info(Broken())
+    log.info({"event": Broken(), "box": "B4"})
+    assert [each.body for each in exported] == ["<Broken>", "<Broken>"]
+
+
+def test_extra_object_is_converted_with_str(exported: list[Any], log: logging.Logger) -> None:
+    class Ship:
+        def __str__(self) -> str:
+            return "Gray Heron"
+
+    log.info("moored", extra={"ship": Ship()})
+    assert exported[0].attributes["ship"] == "Gray Heron"
+
+
+def test_secret_fields_are_omitted_or_redacted(exported: list[Any], log: logging.Logger) -> None:
+    fields = {
+        "user": {"id": 7, "password": "opensesame"},
+        "api_token": "opensesame",
+        "url": "https://ada:opensesame@quay.example/",
+        "box": "B4",
+    }
+    log.info("moored", extra=fields)
+    log.info({"event": "moored", **fields})
+    for record in exported:
+        named = {key: value for key, value in record.attributes.items() if key[:5] != "code."}
+        assert named == {
+            "user": '{"id": 7, "password": ***}',
+            "url": "https://***@quay.example/",
+            "box": "B4",
+        }
+    assert len(exported) == 2
+
+
+def test_dictionary_without_a_message_has_no_secrets_in_the_body(
+    exported: list[Any], log: logging.Logger
+) -> None:
+    log.info({"user": {"id": 7, "password": "opensesame"}, "url": "https://ada:opensesame@quay/"})
+    assert "'id': 7" in exported[0].body
+    assert "opensesame" not in exported[0].body
+
+
+def test_record_from_a_socket_keeps_its_stack_trace(
+    exported: list[Any], log: logging.Logger
+) -> None:
+    log.handle(logging.makeLogRecord({"name": "quay", "levelno": 40, "exc_text": "Traceback"}))
+    assert exported[0].attributes["exception.stacktrace"] == "Traceback"
