@@ -1,9 +1,32 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Validation of `ProtocolConfig`."""
+"""Validation and time units of `ProtocolConfig` and the related settings."""
+
+from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 
 from heliograph.partisan import ProtocolConfig
+from heliograph.partisan.protocol.acknowledged_messages import DeliveryConfig
+from heliograph.partisan.protocol.causal import CausalConfig
+from heliograph.partisan.protocol.failure_detection import DetectionConfig
+from heliograph.partisan.protocol.overlay.scamp import ScampConfig
+from heliograph.partisan.protocol.overlay.settings import HyParViewConfig, XBotConfig
+from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+from heliograph.partisan.protocol.relay import RelayConfig
+
+DURATIONS = [
+    (ProtocolConfig, "idle_timeout"),
+    (ProtocolConfig, "forget_after"),
+    (DeliveryConfig, "retransmit_interval"),
+    (CausalConfig, "max_wait"),
+    (DetectionConfig, "suspicion"),
+    (ScampConfig, "interval"),
+    (HyParViewConfig, "shuffle_interval"),
+    (XBotConfig, "interval"),
+    (PlumtreeConfig, "lazy_tick"),
+    (RelayConfig, "window"),
+]
 
 
 @pytest.mark.parametrize("value", [0, -1, float("nan")])
@@ -13,3 +36,31 @@ from heliograph.partisan import ProtocolConfig
 def test_setting_that_is_not_positive_is_rejected(setting, value):
     with pytest.raises(ValueError, match=setting):
         ProtocolConfig(**{setting: value})
+
+
+@pytest.mark.parametrize(("config", "setting"), [*DURATIONS, (CausalConfig, "patience")])
+def test_duration_is_stored_in_nanoseconds(config, setting):
+    expected = config(**{setting: 2_500_000_000})
+
+    assert config(**{setting: timedelta(seconds=2.5)}) == expected
+    assert config.in_seconds(**{setting: timedelta(seconds=2.5)}) == expected
+    assert config.in_seconds(**{setting: 2.5}) == expected
+
+
+@pytest.mark.parametrize(("config", "setting"), DURATIONS)
+def test_duration_below_a_millisecond_warns_at_the_callers_line(config, setting):
+    for create in (config, lambda **changes: replace(config(), **changes)):
+        with pytest.warns(UserWarning, match=f"{setting} is 5 nanoseconds") as caught:
+            assert getattr(create(**{setting: 5}), setting) == 5
+        assert [warning.filename for warning in caught] == [__file__]
+
+
+def test_zero_and_one_millisecond_do_not_warn(recwarn):
+    ProtocolConfig(grace=0, ping_timeout=timedelta(milliseconds=1))
+
+    assert not recwarn
+
+
+def test_negative_timedelta_is_rejected():
+    with pytest.raises(ValueError, match="idle_timeout"):
+        ProtocolConfig(idle_timeout=timedelta(seconds=-1))

@@ -1,21 +1,47 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Converts the times of configurations from seconds to nanoseconds."""
+"""Converts the durations of configurations to nanoseconds."""
 
 from __future__ import annotations
 
+import inspect
+import warnings
 from dataclasses import fields
-from typing import Any, Self, TypeAlias
+from datetime import timedelta
+from typing import Any, Final, Self, TypeAlias
 
 from heliograph._util.aliases import Alias
 
-Nanoseconds: TypeAlias = int
-"""Marks the settings that `Timed.in_seconds` takes in seconds."""
+# A dataclass field has one type for its argument and its attribute. With `Any`, type checkers
+# accept a `timedelta` argument, and still check uses of the attribute as an `int`.
+Nanoseconds: TypeAlias = int | Any
+"""A duration that is passed as a `timedelta` or in nanoseconds, and stored in nanoseconds."""
+
+_MILLISECOND_NS: Final = 1_000_000
 
 
 class Timed:
     """Base class for configuration dataclasses that contain durations."""
 
     __slots__ = ()
+
+    def __post_init__(self) -> None:
+        # Subclasses call this by name, because zero-argument `super()` fails in a slots dataclass.
+        for name in self._duration_names():
+            value = getattr(self, name)
+            if isinstance(value, timedelta):
+                value = value // timedelta(microseconds=1) * 1_000
+                object.__setattr__(self, name, value)
+            if value is not None and 0 < value < _MILLISECOND_NS:
+                warnings.warn(
+                    f"{type(self).__name__}.{name} is {value} nanoseconds, which is less than a"
+                    " millisecond; for seconds, pass timedelta(seconds=...)",
+                    stacklevel=_application_stacklevel(),
+                )
+
+    @classmethod
+    def _duration_names(cls) -> list[str]:
+        declared = fields(cls)  # type: ignore[arg-type] # every subclass is a dataclass
+        return [field.name for field in declared if "Nanoseconds" in str(field.type)]
 
     @classmethod
     def in_seconds(cls, **settings: Any) -> Self:
@@ -28,17 +54,22 @@ class Timed:
                 unchanged.
 
         Raises:
-            TypeError: A setting is unknown, or a duration is not a number.
+            TypeError: A setting is unknown, or a duration is neither a number nor a `timedelta`.
         """
-        declared = fields(cls)  # type: ignore[arg-type] # every subclass is a dataclass
-        durations = {field.name for field in declared if "Nanoseconds" in str(field.type)}
-        for name in settings:
+        durations = cls._duration_names()
+        for name, value in settings.items():
             member = getattr(cls, name, None)
-            if isinstance(member, Alias) and member.current_name in durations:
-                durations.add(name)
-        return cls(
-            **{
-                name: round(value * 1e9) if name in durations and value is not None else value
-                for name, value in settings.items()
-            }
-        )
+            current_name = member.current_name if isinstance(member, Alias) else name
+            if current_name in durations and not isinstance(value, timedelta | None):
+                settings[name] = round(value * 1e9)
+        return cls(**settings)
+
+
+def _application_stacklevel() -> int:
+    """Return the `stacklevel` that attributes the caller's warning to the application's code."""
+    level = 0
+    frame = inspect.currentframe()
+    while frame and frame.f_globals.get("__name__", "").startswith(("heliograph.", "dataclasses")):
+        frame = frame.f_back
+        level += 1
+    return level
