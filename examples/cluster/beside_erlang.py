@@ -31,7 +31,7 @@ async def join(name: str, address: str) -> None:
         await node.sync_join(name, address)
         print("members:", *(member.name for member in node.members()))
 
-        print("21 doubled:", await node.request(name, "doubler", 21, deadline=5.0))
+        print("21 doubled:", await node.request(name, "doubler", 21, timeout=5.0))
 
         monitor = node.monitor(name, "doubler")
         await node.send(name, "doubler", Atom("stop"), ack=True)

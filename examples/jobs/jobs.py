@@ -139,7 +139,7 @@ async def run_worker(name: str, address: str) -> None:
     for signum in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(signum, jobs.close)
     async with node:
-        await node.join(DISPATCHER, address, deadline=60)
+        await node.join(DISPATCHER, address, timeout=60)
         async for job_id, line in jobs:  # stops when the inbox is closed and empty
             result = await run_job(line)
             await node.send(DISPATCHER, "dispatcher", (RESULT, job_id, name, result), ack=True)

@@ -41,7 +41,7 @@ async def main(transport):
             return setpoint
 
         plant.serve("boiler", "heat", heat)
-        await office.sync_join(plant.name, *plant.listen_addrs)
+        await office.sync_join(plant.name, plant.listen_addrs)
         print("new setpoint:", await office.call(plant.name, "boiler", "heat", [10]))
 
 

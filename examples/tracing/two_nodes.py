@@ -36,7 +36,7 @@ async def shop() -> None:
     async with Node("shop@127.0.0.1", trace=True) as node:
         await node.sync_join("warehouse@127.0.0.1", address)
         with span("orders.take", {"article": "tea"}):
-            packed = await node.request("warehouse@127.0.0.1", "orders", b"tea", deadline=5.0)
+            packed = await node.request("warehouse@127.0.0.1", "orders", b"tea", timeout=5.0)
         print("packed:", packed.decode())
         await process.wait()
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
@@ -15,8 +15,9 @@ import anyio
 import anyio.lowlevel
 
 from heliograph.erlang.errors import reason_of
-from heliograph.partisan.addresses import check_node_name, resolve
+from heliograph.partisan.addresses import check_node_name, parse_address, resolve
 from heliograph.partisan.errors import JoinError, MismatchError
+from heliograph.partisan.limits import as_tuple
 from heliograph.partisan.managers import CustomOverlay
 from heliograph.partisan.own_addresses import advertised_addresses
 from heliograph.partisan.protocol import inputs
@@ -132,7 +133,12 @@ class PendingJoins:
         self._joins: Counter[str] = Counter()
 
     async def join(
-        self, driver: Driver, name: str, address: str, seconds: float, until: ChangeKind
+        self,
+        driver: Driver,
+        name: str,
+        address: str | Sequence[str],
+        seconds: float,
+        until: ChangeKind,
     ) -> None:
         """Join through a peer, and wait for membership (`"join"`) or all connections (`"up"`)."""
         atom = Atom(check_node_name(name))
@@ -140,7 +146,8 @@ class PendingJoins:
             return
         driver.check_thread()
         deadline = anyio.current_time() + seconds
-        addresses = await _resolve_contact(name, address, seconds)
+        contact = as_tuple(address)
+        addresses = await _resolve_contact(name, contact, seconds)
         driver.dialer.forget(name)
         joined = False
         self._joins[name] += 1
@@ -166,20 +173,32 @@ class PendingJoins:
                     driver.dispatch(inputs.AbandonJoin(atom))
         cause = failure.cause if isinstance(failure, DialFailure) else failure
         raise JoinError(
-            f"{driver.name} could not join {name} at {address} in {seconds:g} s: {reason}"
+            f"{driver.name} could not join {name} at {', '.join(contact)} in {seconds:g} s:"
+            f" {reason}"
         ) from (cause if isinstance(cause, BaseException) else None)
 
 
-async def _resolve_contact(name: str, address: str, seconds: float) -> tuple[ListenAddr, ...]:
-    """Resolve the address of the node to join, or raise `JoinError`."""
-    with anyio.move_on_after(seconds):
-        try:
-            return await resolve(address)
-        except OSError as error:
-            raise JoinError(f"cannot join {name} at {address}: {reason_of(error)}") from error
-    raise JoinError(
-        f"cannot join {name} at {address}: the host name was not resolved in {seconds:g} s"
-    )
+async def _resolve_contact(
+    name: str, contact: Sequence[str], seconds: float
+) -> tuple[ListenAddr, ...]:
+    """Resolve the addresses of the node to join, or raise `JoinError` if none can be resolved."""
+    if not contact:
+        raise ValueError(f"no address for {name}: specify at least one host:port address")
+    for address in contact:
+        parse_address(address, min_port=1)
+    resolved: list[ListenAddr] = []
+    failure: OSError | None = None
+    for address in contact:
+        # A lookup that hangs must leave time for the other addresses.
+        with anyio.move_on_after(seconds / len(contact)):
+            try:
+                resolved += await resolve(address)
+            except OSError as error:
+                failure = error
+    if resolved:
+        return tuple(dict.fromkeys(resolved))
+    reason = reason_of(failure) if failure else f"the host name was not resolved in {seconds:g} s"
+    raise JoinError(f"cannot join {name} at {', '.join(contact)}: {reason}") from failure
 
 
 async def _wait_until_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
