@@ -32,10 +32,10 @@ from itertools import count
 from threading import RLock, get_ident
 from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
 
+from heliograph._argument_checks import check_name
 from heliograph._core.context import with_bound
 from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import record
-from heliograph._core.validation import check_name
 from heliograph._util.async_waiting import pause, signal
 from heliograph.events import (
     POLLER_FAILURE,

@@ -10,7 +10,7 @@ from functools import wraps
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Final, TypeVar, cast
 
-from heliograph._core.validation import ASYNC_GENERATOR, COROUTINE, GENERATOR, code_flags
+from heliograph._argument_checks import ASYNC_GENERATOR, COROUTINE, GENERATOR, code_flags
 
 _F = TypeVar("_F", bound="Callable[..., Any]")
 

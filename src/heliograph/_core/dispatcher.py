@@ -8,18 +8,7 @@ arguments and delegate the work to `events.Router` and `spans.ActiveSpan`.
 
 from __future__ import annotations
 
-from heliograph._core.generics import SD, SM, D, EventTypes, M, SpanTypes, final, overload
-from heliograph._core.handlers import (
-    BATCH_ATTRIBUTE,
-    AttachedHandler,
-    Observation,
-    select_all,
-    write_lock,
-)
-from heliograph._core.propagation import Propagator
-from heliograph._core.router import Router, enabling_entries
-from heliograph._core.spans import ActiveSpan, make_span
-from heliograph._core.validation import (
+from heliograph._argument_checks import (
     check_callable,
     check_config,
     check_decorator_arguments,
@@ -31,6 +20,17 @@ from heliograph._core.validation import (
     default_handler_id,
     warn_if_swapped,
 )
+from heliograph._core.generics import SD, SM, D, EventTypes, M, SpanTypes, final, overload
+from heliograph._core.handlers import (
+    BATCH_ATTRIBUTE,
+    AttachedHandler,
+    Observation,
+    select_all,
+    write_lock,
+)
+from heliograph._core.propagation import Propagator
+from heliograph._core.router import Router, enabling_entries
+from heliograph._core.spans import ActiveSpan, make_span
 from heliograph._core.values import EMPTY
 
 TYPE_CHECKING = False

@@ -15,9 +15,9 @@ no cost to `execute` while there are none.
 
 from __future__ import annotations
 
+from heliograph._argument_checks import HandlerExistsError, HandlerNotFoundError
 from heliograph._core.handlers import write_lock
 from heliograph._core.spans import now
-from heliograph._core.validation import HandlerExistsError, HandlerNotFoundError
 from heliograph._core.values import EMPTY
 
 TYPE_CHECKING = False

@@ -15,9 +15,9 @@ from itertools import count
 from time import monotonic_ns
 from time import time_ns as _time_ns
 
+from heliograph._argument_checks import check_exception_classes
 from heliograph._core.generics import SD, SM, SpanTypes
 from heliograph._core.policy import record
-from heliograph._core.validation import check_exception_classes
 from heliograph._core.values import EMPTY
 from heliograph._util.libraries import find_loaded, is_cancellation, is_successful_exit
 

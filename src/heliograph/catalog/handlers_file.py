@@ -24,7 +24,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from heliograph import telemetry as core
-from heliograph._core.validation import (
+from heliograph._argument_checks import (
     COROUTINE,
     accepts_arguments,
     code_flags,

@@ -9,7 +9,7 @@ from contextlib import suppress
 from inspect import Parameter, signature
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from heliograph._core.validation import config_check
+from heliograph._argument_checks import config_check
 from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:

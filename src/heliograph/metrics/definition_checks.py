@@ -10,7 +10,7 @@ from math import isfinite
 from operator import attrgetter, itemgetter, methodcaller
 from typing import Any, Final, NoReturn
 
-from heliograph._core.validation import check_name
+from heliograph._argument_checks import check_name
 from heliograph._util.files.problems import shorten
 from heliograph.catalog.metric_defaults import default_buckets
 from heliograph.catalog.model import ERROR_TYPE, Instrument

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from types import CoroutineType
 from typing import Any, Literal, NamedTuple, TypeAlias
 
-from heliograph._core.validation import COROUTINE, code_flags
+from heliograph._argument_checks import COROUTINE, code_flags
 from heliograph.poller.per_process import PerProcess
 from heliograph.telemetry import EMPTY, Event
 

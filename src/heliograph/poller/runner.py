@@ -21,8 +21,8 @@ from collections.abc import Mapping
 from contextvars import Context
 from typing import Any, Final, Literal, Self, TypeAlias
 
+from heliograph._argument_checks import accepts_arguments, check_name
 from heliograph._core.policy import record
-from heliograph._core.validation import accepts_arguments, check_name
 from heliograph.events import (
     POLLER_FAILURE,
     POLLER_MEASUREMENT,

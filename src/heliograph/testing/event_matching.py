@@ -10,7 +10,7 @@ from functools import lru_cache
 from numbers import Number
 from typing import Any, Final
 
-from heliograph._core.validation import EventNameError, check_name
+from heliograph._argument_checks import EventNameError, check_name
 from heliograph.stream import Snapshot, printable_values
 
 # About one screen. Values are truncated too, so that a large one doesn't bury the others.

@@ -5,9 +5,7 @@
 messages.
 """
 
-import sys
-from importlib import import_module
-
+from heliograph._util import module_aliases
 from heliograph.partisan.protocol.acknowledged_messages import (
     DeliveryConfig,
     IncomingStream,
@@ -52,19 +50,4 @@ __all__ = [
     "read_actor",
 ]
 
-# Keep modules that were renamed importable under their old names.
-for _former, _now in {
-    "broadcasting": "broadcast_handlers",
-    "counting": "counter_changes",
-    "delivery": "streams_by_peer",
-    "detecting": "failure_detection_driver",
-    "detection": "failure_detection",
-    "identity": "heliograph_marks",
-    "overlaid": "overlay_core",
-    "partners": "peers",
-    "remote": "monitors_and_calls",
-    "states": "node_states",
-    "streams": "acknowledged_messages",
-    "trees": "broadcast_trees",
-}.items():
-    globals()[_former] = sys.modules[f"{__name__}.{_former}"] = import_module(f"{__name__}.{_now}")
+module_aliases.register(__name__)

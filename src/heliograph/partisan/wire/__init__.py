@@ -1,9 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The wire format: framing, Erlang's External Term Format and Partisan's messages."""
 
-import sys
-from importlib import import_module
-
+from heliograph._util import module_aliases
 from heliograph.erlang.decode import decode, decode_forward
 from heliograph.erlang.encode import encode, encode_forward
 from heliograph.erlang.frames import FRAME_LIMIT, FrameReader, frame
@@ -56,7 +54,4 @@ __all__ = [
     "same",
 ]
 
-# Keep modules that were moved importable under their old names.
-for _moved in ("decode", "encode", "frames", "limits", "order", "terms", "text"):
-    sys.modules[f"{__name__}.{_moved}"] = import_module(f"heliograph.erlang.{_moved}")
-sys.modules[f"{__name__}.shapes"] = import_module(f"{__name__}.messages")
+module_aliases.register(__name__)

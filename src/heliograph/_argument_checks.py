@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Validation of event names, handlers and handler IDs, and the exceptions that it raises."""
+"""Validation of event names, handlers and handler IDs, and the exceptions that it raises.
+
+This module belongs to the core, but must keep its name: an exception's module is part of the
+`error.type` attribute that dashboards and alerts match on.
+"""
 
 from __future__ import annotations
 
@@ -32,14 +36,6 @@ class HandlerExistsError(ValueError):
 
 class HandlerNotFoundError(LookupError):
     """No handler is attached with the given ID."""
-
-
-# An exception's module is part of the `error.type` attribute that dashboards and alerts match on,
-# so these classes keep the one that they were released in. The alias lets pickle find them.
-_RELEASED_MODULE: Final = "heliograph._argument_checks"
-for _error in EventNameError, HandlerExistsError, HandlerNotFoundError:
-    _error.__module__ = _RELEASED_MODULE
-sys.modules[_RELEASED_MODULE] = sys.modules[__name__]
 
 
 def check_name(name: object, label: str = "event name") -> str:
