@@ -327,8 +327,11 @@ def test_worker_report_measures_the_process(tmp_path: Path) -> None:
         if each.name.startswith("heliograph.process.")
     ]
     with Aggregate(definitions, telemetry=telemetry, workers=Workers(tmp_path)) as aggregate:
-        report = WorkerUpkeep(aggregate, telemetry, lambda: 7)
-        assert (report(), report()) == (7, 7)
+        maintenance_runs = []
+        upkeep = WorkerUpkeep(aggregate, telemetry, lambda: maintenance_runs.append(None))
+        upkeep()
+        upkeep()
+        assert len(maintenance_runs) == 2
         found = {metric.name: metric.points[0].value for metric in aggregate.collect()}
 
     assert found.keys() == {"heliograph.process.memory.usage", "heliograph.process.cpu.time"}

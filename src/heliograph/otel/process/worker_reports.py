@@ -26,21 +26,21 @@ class WorkerUpkeep:
         self,
         aggregate: Aggregate,
         telemetry: Telemetry,
-        open_spans: Callable[[], int],
+        run_maintenance: Callable[[], None],
         observe: Callable[[], object] | None = None,
     ) -> None:
         from heliograph.process import memory  # imported lazily, because it loads asyncio
 
         self._read_memory = memory
         self._aggregate = aggregate
-        self._open_spans = open_spans
+        self._run_maintenance = run_maintenance
         self._observe = observe
         self._memory = telemetry.event(PROCESS_MEMORY.name)
         self._cpu = telemetry.event(WORKER_CPU.name)
         self._last_cpu_sample = (os.getpid(), 0)
 
-    def __call__(self) -> int:
-        """Perform the tasks, and return the number of open spans for the report."""
+    def __call__(self) -> None:
+        """Perform the tasks, followed by the bridge's own maintenance."""
         self._aggregate.share_again()
         if self._observe is not None:
             self._observe()
@@ -50,4 +50,4 @@ class WorkerUpkeep:
         self._last_cpu_sample = now
         # The CPU clock of a forked child starts at 0.
         self._cpu.execute({"cpu_time": now[1] - before if pid == now[0] else now[1]})
-        return self._open_spans()
+        self._run_maintenance()
