@@ -49,7 +49,8 @@ VALUES = {
         ("any", " ".join(VALUES)),
         ("result", "ok error"),
         ("exception", "exception exit"),
-        ("stacktrace", "stack list"),
+        ("stacktrace", "stack"),
+        # An empty stack summary is also an empty list.
         ("string[]", "list tuple stack"),
         ("bytes[]", "list tuple stack"),
     ],
@@ -57,8 +58,7 @@ VALUES = {
 def test_type_accepts_and_rejects_the_expected_values(kind: str, admitted: str) -> None:
     found = {name for name, value in VALUES.items() if matches_type(kind, value)}
 
-    # A stack summary is a list.
-    assert found - {"list", "stack"} == set(admitted.split()) - {"list", "stack"}
+    assert found == set(admitted.split())
 
 
 @pytest.mark.parametrize("kind", TYPES)

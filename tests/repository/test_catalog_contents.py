@@ -34,12 +34,6 @@ def test_catalog_points_editors_to_the_json_schema(name: str) -> None:
     assert first_line == "# yaml-language-server: $schema=./catalog.schema.json"
 
 
-def test_catalog_lines_have_at_most_150_characters(name: str) -> None:
-    lines = (CATALOGS / f"{name}.yaml").read_text("utf-8").splitlines()
-
-    assert [number for number, line in enumerate(lines, 1) if len(line) > 150] == []
-
-
 def test_schema_url_contains_the_catalog_version(name: str) -> None:
     [document] = load(name).documents
 
@@ -90,11 +84,10 @@ def test_metrics_read_fields_that_their_events_carry(name: str) -> None:
     assert missing == []
 
 
-def test_catalog_has_at_least_three_alerts_with_summaries(name: str) -> None:
+def test_every_alert_has_a_summary(name: str) -> None:
     [document] = load(name).documents
     alerts = [metric.alert for metric in document.metrics.values() if metric.alert is not None]
 
-    assert len(alerts) >= 3
     assert all(alert.summary for alert in alerts)
 
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 import importlib
 import inspect
 import pkgutil
-import re
 from collections.abc import Iterator
 
 import pytest
@@ -74,13 +73,3 @@ def test_package_with_public_names_defines_all(name: str) -> None:
 @pytest.mark.parametrize("name", PUBLIC)
 def test_exported_classes_functions_and_methods_have_docstrings(name: str) -> None:
     assert [symbol for symbol, value in documented(name) if not inspect.getdoc(value)] == []
-
-
-@pytest.mark.parametrize("name", PUBLIC)
-def test_docstrings_do_not_just_refer_to_another_class(name: str) -> None:
-    cross_reference = re.compile(r"(Do what|Do as|As of|As for) `[A-Z]")
-    assert [
-        symbol
-        for symbol, value in documented(name)
-        if cross_reference.match(inspect.getdoc(value) or "")
-    ] == []

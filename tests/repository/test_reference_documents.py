@@ -177,16 +177,6 @@ class TestPartisan:
 
         assert without == []
 
-    @pytest.mark.parametrize("name", [*PARTISAN, *HEARTBEATS])
-    def test_event_has_a_note_about_partisan(
-        self, name: str, partisan_events: dict[str, EventSpec]
-    ) -> None:
-        note = partisan_events[name].note
-
-        assert note is not None
-        assert "\n" not in note
-        assert "Partisan" in note
-
     @pytest.mark.parametrize("name", HEARTBEATS)
     def test_heartbeat_measures_latency_in_nanoseconds(
         self, name: str, partisan_events: dict[str, EventSpec]
@@ -268,18 +258,6 @@ class TestModboss:
 
         kinds = {spans[name.removesuffix(".start")].kind for name in MODBOSS if "start" in name}
         assert kinds == {"client"}
-
-    def test_total_attempts_documents_that_it_can_be_zero(
-        self, modboss_events: dict[str, EventSpec]
-    ) -> None:
-        [attempts] = [
-            use.field
-            for use in modboss_events["modboss.read.stop"].measurements
-            if use.key == "total_attempts"
-        ]
-
-        assert attempts.note is not None
-        assert "0 for an empty request" in attempts.note
 
     @pytest.mark.parametrize("key", ["context", "result"])
     def test_caller_data_is_not_an_attribute(

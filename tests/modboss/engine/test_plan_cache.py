@@ -16,11 +16,11 @@ def test_cache_returns_plan_until_cleared() -> None:
     assert cache.get(("a",)) is None
 
 
-def test_full_cache_is_cleared() -> None:
+def test_cache_stays_bounded_and_returns_the_latest_plan() -> None:
     cache: PlanCache[int] = PlanCache()
-    for number in range(MAX_PLANS):
-        cache.put(number, number)
-    assert len(cache) == MAX_PLANS
 
-    cache.put("one more", 1)
-    assert len(cache) == 1
+    for number in range(3 * MAX_PLANS):
+        cache.put(number, number)
+
+        assert cache.get(number) == number
+        assert len(cache) <= MAX_PLANS
