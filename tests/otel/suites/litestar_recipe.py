@@ -14,7 +14,7 @@ from tests.support.processes import REPOSITORY
 from tests.support.waiting import wait_until
 from tests.web.page.page_server import PageServer
 
-GUIDE = REPOSITORY / "docs" / "opentelemetry" / "frameworks.md"
+GUIDE = REPOSITORY / "docs" / "opentelemetry" / "litestar.md"
 COMMAND = ["uvicorn", "litestar_service:app", "--workers", "2", "--port", "0"]
 
 
