@@ -9,8 +9,7 @@ from typing import Any
 
 def documented_keys(reference: str, subject: str) -> dict[str, list[str]]:
     """Return the JSON keys of a command or object, each with the nested keys in its parentheses."""
-    section = reference.split("## JSON output\n", 1)[1]
-    for subjects, cell in re.findall(r"(?m)^\| (`[^|]+) \| ([^|]+) \|$", section):
+    for subjects, cell in re.findall(r"(?m)^\| (`[^|]+) \| ([^|]+) \|$", reference):
         names = re.findall(r"`([^`]+)`", subjects)
         # A row with several commands only names their group once.
         if subjects.startswith("`catalog "):

@@ -168,7 +168,7 @@ def test_invalid_unit_list_is_a_usage_error(run_cli: RunCli, units: str) -> None
 
 @pytest.fixture
 def reference(request: pytest.FixtureRequest) -> str:
-    return (request.config.rootpath / "docs" / "reference" / "cli.md").read_text("utf-8")
+    return (request.config.rootpath / "docs" / "reference" / "cli-json.md").read_text("utf-8")
 
 
 @pytest.mark.usefixtures("dumps")

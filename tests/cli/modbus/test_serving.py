@@ -197,7 +197,7 @@ def test_only_non_loopback_hosts_are_public(host: str, public: bool) -> None:
 def test_streamed_json_keys_are_documented(
     request: pytest.FixtureRequest, run_cli: RunCli, run_cli_json: Callable[..., Any], url: str
 ) -> None:
-    reference = (request.config.rootpath / "docs" / "reference" / "cli.md").read_text("utf-8")
+    reference = (request.config.rootpath / "docs/reference/cli-json.md").read_text("utf-8")
     watched = run_cli("modbus", "watch", url, "coil:1", "--updates", "1", "--json").stdout
     with serving("-s", "boiler:Boiler", "--port", "0", "--json") as server:
         run_cli("modbus", "read", server.url, "coil:1")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""JSON serialization of catalog entries for `--json`, as documented in docs/reference/cli.md."""
+"""JSON serialization of catalog entries for `--json`, documented in docs/reference/cli-json.md."""
 
 from __future__ import annotations
 
