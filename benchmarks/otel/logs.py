@@ -2,8 +2,9 @@
 """Measure the cost of exporting an event as a log record.
 
 The case covers one `execute()` call, the bridge, and the export queue with its thread. The baseline
-covers one `Logger.emit()` call with the same attributes, and the SDK's `BatchLogRecordProcessor`.
-Both build their payload on every call, and both exporters discard the records.
+covers one `Logger.emit()` call with the same body and attributes, and the SDK's
+`BatchLogRecordProcessor`. Both build their payload on every call, and both exporters discard the
+records.
 """
 
 from __future__ import annotations
@@ -64,6 +65,10 @@ class LogByHand:
             observed_timestamp=now,
             severity_number=SeverityNumber.INFO,
             severity_text="INFO",
+            body=(
+                f"{EVENT} partisan.node.name={node} partisan.peer.name={peer} "
+                f"partisan.peer.listen_addrs={','.join(addresses)}"
+            ),
             attributes={
                 "partisan.node.name": node,
                 "partisan.peer.name": peer,

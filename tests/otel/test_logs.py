@@ -11,9 +11,14 @@ from opentelemetry import trace
 
 from heliograph import Error, Ok
 from heliograph._core.policy import Policy
+from heliograph.apps.collect.model import Batch
+from heliograph.apps.collect.printed_views import json_objects
+from heliograph.apps.collect.terminal_text import log_line
+from heliograph.apps.page import panel_data
 from heliograph.otel.recording.sdk_names import LogRecordLimits, SeverityNumber
 from tests.otel.bridge_harness import BridgeHarness
 from tests.support.bakery import bakery_catalog
+from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting
 
 
@@ -30,7 +35,7 @@ def test_log_record_has_event_name_severity_scope_and_resource(harness: BridgeHa
     assert record.event_name == "bakery.door.opened"
     assert record.severity_number is SeverityNumber.WARN
     assert record.severity_text == "WARN"
-    assert record.body is None
+    assert record.body == "bakery.door.opened bakery.count=2 bakery.oven=left"
     assert dict(record.attributes) == {"bakery.count": 2, "bakery.oven": "left"}
     assert record.timestamp == record.observed_timestamp
     assert record.timestamp > 1_600_000_000 * 10**9
@@ -197,3 +202,57 @@ def test_shutdown_exports_after_the_application_has_detached_the_handlers(collec
             app.telemetry.detach(handler_id)
 
     assert collector.log("bakery.door.opened")
+
+
+def test_body_of_a_lost_peer_names_the_peer_and_the_reason(collector: FakeCollector) -> None:
+    event = "partisan.membership.peer.down"
+    metadata = {"node": "a@h", "name": "b@h", "listen_addrs": ["h:1"] * 500, "reason": "closed"}
+    with exporting(collector, "partisan", signals=["logs"]) as app:
+        app.telemetry.execute(event, {"count": 1}, metadata)
+
+    body = str(collector.log(event).body)
+    assert body.startswith(event)
+    assert "partisan.peer.name=b@h" in body
+    assert "reason=closed" in body
+
+
+def test_body_of_a_failed_span_has_the_exception_type_and_message(harness: BridgeHarness) -> None:
+    with pytest.raises(LookupError), harness.telemetry.span("bakery.knead"):
+        raise LookupError("no flour")
+
+    assert only(harness).log_record.body == (
+        'bakery.knead.exception exception.type=LookupError exception.message="no flour"'
+    )
+
+
+@pytest.mark.filterwarnings("ignore:Log record attributes were dropped")
+def test_body_has_no_attributes_if_some_are_dropped(
+    create_harness: Callable[..., BridgeHarness], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OTEL_ATTRIBUTE_COUNT_LIMIT", "1")
+    harness = create_harness()
+
+    harness.telemetry.execute("bakery.door.opened", {"count": 1}, {"oven": "left"})
+
+    assert only(harness).log_record.body == "bakery.door.opened"
+
+
+@pytest.mark.parametrize("pipeline", ["given"])
+def test_body_respects_the_value_length_limit_of_the_sdk(
+    create_harness: Callable[..., BridgeHarness], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT", "2")
+    harness = create_harness()
+
+    harness.telemetry.execute("bakery.door.opened", {}, {"oven": "left"})
+
+    assert only(harness).log_record.body == "bakery.door.opened bakery.oven=le…"
+
+
+def test_collect_and_the_live_page_show_each_value_once(collector: FakeCollector) -> None:
+    with exporting(collector, bakery_catalog(), signals=["logs"]) as app:
+        app.telemetry.execute("bakery.door.opened", {"count": 1}, {"oven": "left"})
+    log = collector.log("bakery.door.opened")
+
+    for shown in log_line(log), list(json_objects(Batch((), (), (log,)))), panel_data.log(log):
+        assert str(shown).count("bakery.door.opened") == str(shown).count("left") == 1

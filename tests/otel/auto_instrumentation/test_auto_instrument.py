@@ -374,7 +374,7 @@ def test_configure_overrides_the_launcher(distribution: str, tmp_path: Path) -> 
         ours, theirs = codes.accepted("traces")
         assert (ours.name, theirs.name) == ("modboss.read", "theirs")
         assert platforms.accepted("traces") == []
-        logs = [each.body.string_value or each.event_name for each in codes.accepted("logs")]
+        logs = [each.event_name or each.body.string_value for each in codes.accepted("logs")]
         assert sorted(logs) == ["heliograph.catalog.violation", "logged"]
         names = [each.name for each in codes.accepted("metrics")]
         assert names.count("library.calls") == names.count("heliograph.catalog.violations") == 1

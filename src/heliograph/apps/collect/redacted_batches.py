@@ -7,7 +7,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from heliograph.apps.collect.model import Batch, Source, Value
+from heliograph.apps.collect.model import Batch, Log, Source, Value
+from heliograph.catalog.log_body import is_derived_body
 from heliograph.catalog.redaction import REDACTED, Secrets
 
 
@@ -23,6 +24,11 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
 
     def redact_items(items: Iterable[Any]) -> tuple[Any, ...]:
         return tuple(replace(item, attributes=redact_attributes(item.attributes)) for item in items)
+
+    def redact_body(log: Log) -> Value:
+        if is_derived_body(log.body, log.event_name, log.attributes):
+            return None
+        return redact_attributes({"body": log.body})["body"]
 
     def source(original: Source) -> Source:
         if id(original) not in sources:
@@ -60,7 +66,7 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
             source=source(log.source),
             attributes=redact_attributes(log.attributes),
             event_name=secrets.text(log.event_name),
-            body=redact_attributes({"body": log.body})["body"],
+            body=redact_body(log),
         )
         for log in batch.logs
     )

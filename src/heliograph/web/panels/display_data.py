@@ -8,6 +8,7 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from heliograph.catalog.log_body import is_derived_body
 from heliograph.catalog.redaction import redact_text
 from heliograph.plain import Limits, Plain, pairs, plain, rendered
 from heliograph.web.panels.calls import (
@@ -291,6 +292,8 @@ def log(
     span_id: str | None,
 ) -> dict[str, Any]:
     """Return the display form of a log record, converting `time` from nanoseconds to ms."""
+    if is_derived_body(body, name, attributes):
+        body = None
     return {
         "at": time // 1_000_000,
         "severity": severity,
