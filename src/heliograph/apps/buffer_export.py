@@ -165,7 +165,8 @@ def _point_rows(scope: Any) -> Iterator[Row]:
             continue
         for point in getattr(metric, kind).data_points:
             value_field = point.WhichOneof("value") if kind in {"gauge", "sum"} else "sum"
-            value = getattr(point, value_field)
+            # A staleness marker has no value.
+            value = None if value_field is None else getattr(point, value_field)
             values = (_format_time(point.time_unix_nano), metric.name, value, metric.unit)
             yield Row(values, _attributes(point))
 

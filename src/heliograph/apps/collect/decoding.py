@@ -27,6 +27,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceRequest,
     ExportTraceServiceResponse,
 )
+from opentelemetry.proto.metrics.v1 import metrics_pb2
 
 from heliograph.apps.collect.model import (
     Batch,
@@ -51,7 +52,6 @@ from heliograph.apps.collect.model import (
 if TYPE_CHECKING:
     from opentelemetry.proto.common.v1 import common_pb2
     from opentelemetry.proto.logs.v1 import logs_pb2
-    from opentelemetry.proto.metrics.v1 import metrics_pb2
     from opentelemetry.proto.trace.v1 import trace_pb2
 
     Item = TypeVar("Item")
@@ -225,7 +225,8 @@ def _point(kind: MetricKind, point: Any) -> Point:
         "time": point.time_unix_nano,
     }
     if kind in {"gauge", "sum"}:
-        value_field = point.WhichOneof("value")
+        is_marker = point.flags & metrics_pb2.DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK
+        value_field = None if is_marker else point.WhichOneof("value")
         return NumberPoint(
             value=None if value_field is None else getattr(point, value_field), **common
         )

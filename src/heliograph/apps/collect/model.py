@@ -120,7 +120,7 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class NumberPoint:
-    """A data point of a gauge or a sum."""
+    """A data point of a gauge or a sum. The `value` of a staleness marker is None."""
 
     attributes: Mapping[str, Value]
     start: int

@@ -15,6 +15,7 @@ from opentelemetry.proto.metrics.v1 import metrics_pb2
 from heliograph.metrics import MetricPoints, Scope
 from heliograph.metrics.points import ExponentialPoint, HistogramPoint, NumberPoint, Point
 from heliograph.otel.delivery.protobuf import add_attributes
+from heliograph.otel.delivery.staleness_markers import StalenessMarker
 from heliograph.otel.recording.exceptions import encodable
 
 if TYPE_CHECKING:
@@ -83,7 +84,9 @@ def _fill_point(message: Any, point: Point) -> None:
         _set_number(added, exemplar.value)
         if point.attributes:
             add_attributes(added, exemplar.attributes, "filtered_attributes")
-    if isinstance(point, NumberPoint):
+    if isinstance(point, StalenessMarker):
+        message.flags = metrics_pb2.DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK
+    elif isinstance(point, NumberPoint):
         _set_number(message, point.value)
     else:
         _fill_distribution(message, point)

@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Staleness markers for aggregated gauges. Those for readings are in `readings`.
+
+Prometheus treats a pushed sample as current for five minutes, unless a point with OTLP's
+`NO_RECORDED_VALUE` flag follows it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from math import nan
+
+from heliograph import spans
+from heliograph.metrics.points import MetricPoints, NumberPoint
+
+
+class StalenessMarker(NumberPoint):
+    """A point that ends its series. It is encoded with the flag instead of a value."""
+
+    __slots__ = ()
+
+
+class StalenessTracker:
+    """Finds the gauge series that have disappeared between two collections.
+
+    Comparing collections, as a scraper does, also detects series that another worker has ended.
+    """
+
+    def __init__(self) -> None:
+        self._gauges: dict[tuple[str, str], MetricPoints] = {}
+
+    def update(self, metrics: Sequence[MetricPoints]) -> list[MetricPoints]:
+        """Record a collection, and return markers for the series that it no longer contains."""
+        previous = self._gauges
+        self._gauges = {
+            (metric.scope.name, metric.name): metric
+            for metric in metrics
+            if metric.instrument == "last_value"
+        }
+        # Markers share the collection's timestamp, so that neither is out of order.
+        times = (point.time for metric in metrics for point in metric.points)
+        time_ns = max(times, default=spans.wall_clock())
+        ended = []
+        for identity, metric in previous.items():
+            points = self._gauges[identity].points if identity in self._gauges else ()
+            current = {frozenset(point.attributes.items()) for point in points}
+            markers = tuple(
+                StalenessMarker(point.attributes, None, time_ns, nan)
+                for point in metric.points
+                if frozenset(point.attributes.items()) not in current
+            )
+            if markers:
+                ended.append(replace(metric, points=markers))
+        return ended
