@@ -21,6 +21,7 @@ import pytest
 from heliograph.catalog.model import Document
 from heliograph.catalog.outputs import grafana
 from tests.catalog.outputs.support import Promtool
+from tests.support.dashboards import expand_variables
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
@@ -44,8 +45,7 @@ def interpolate(target: dict[str, Any]) -> str:
     interval_s = DEFAULT_SCRAPE_INTERVAL_S
     if "interval" in target:
         interval_s = 60 * int(target["interval"].removesuffix("m"))
-    expression: str = target["expr"]
-    return expression.replace("$__rate_interval", f"{4 * interval_s}s").replace("$job", ".*")
+    return expand_variables(target["expr"], 4 * interval_s)
 
 
 def render_samples(document: Document) -> str:

@@ -16,6 +16,7 @@ from benchmarks.gateway.database import Database
 from heliograph import Telemetry, otel
 from heliograph.catalog import load_document
 from heliograph.catalog.outputs import alerts, grafana, vmui
+from tests.support.dashboards import expand_variables
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
@@ -95,7 +96,7 @@ def test_every_panel_and_alert_query_returns_data(
     document = load_document(tmp_path / "room.yaml")
     panels = json.loads(grafana.render(document))["panels"]
     queries = [
-        each["expr"].replace("$__rate_interval", "5m").replace("$job", ".*")
+        expand_variables(each["expr"], 300)
         for panel in panels
         for each in panel.get("targets", ())
     ]
