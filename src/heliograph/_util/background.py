@@ -8,20 +8,25 @@ endless trace and share that trace's sampling decision.
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from contextvars import Context, copy_context
+from typing import Any
 
 
 def background_context() -> Context:
     """Return a copy of the current context in which no span is current."""
-    context = copy_context()
-    context.run(leave_trace)
-    return context
+    with outside_trace():
+        return copy_context()
 
 
-def leave_trace() -> None:
-    """Clear the current span for the rest of this task. Bound fields and baggage are kept."""
-    if "opentelemetry.trace" not in sys.modules:
-        return  # the package is optional, and no span can be current without it
-    from opentelemetry import context, trace
-
-    context.attach(trace.set_span_in_context(trace.INVALID_SPAN))
+@contextmanager
+def outside_trace() -> Iterator[None]:
+    """Clear the current span for a block and the tasks that it starts. Bound fields are kept."""
+    # OpenTelemetry is optional, and no span can be current until it has been imported.
+    trace: Any = sys.modules.get("opentelemetry.trace")
+    if not hasattr(trace, "use_span"):
+        yield
+        return
+    with trace.use_span(trace.INVALID_SPAN):
+        yield
