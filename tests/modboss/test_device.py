@@ -8,6 +8,7 @@ import datetime as dt
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
+from inspect import signature
 from typing import Any
 
 import pytest
@@ -497,3 +498,8 @@ def test_ignore_rule_for_an_unknown_name_logs_a_warning(caplog: pytest.LogCaptur
     AsyncDevice(Thermostat, Tcp("127.0.0.1"), ignore={"set_point": Ignore(above=90)})
 
     assert "did you mean 'setpoint'" in caplog.text
+
+
+@pytest.mark.parametrize("device_class", [Device, AsyncDevice])
+def test_signature_lists_the_constructor_parameters(device_class: type) -> None:
+    assert list(signature(device_class).parameters)[:4] == ["schema", "where", "device_id", "name"]
