@@ -321,7 +321,7 @@ def test_check_rejects_a_modules_high_cardinality_field_as_a_tag(site):
     result = command("check", "kiosk.yaml")
 
     assert result.exit_code != 0
-    assert "cardinality" in result.stdout
+    assert "catalog that owns the field" in result.stdout
 
 
 def test_check_suggests_renaming_a_catalog_that_is_named_after_a_standard_namespace(site):
