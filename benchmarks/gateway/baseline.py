@@ -4,8 +4,8 @@
 Usage: `python -m benchmarks.gateway.baseline ENDPOINT VALUES PORT...`
 
 The baseline reads each device once per second, records the same two spans per poll as the gateway,
-and sets a gauge for each value. It does less work than the gateway: the SDK exports only the last
-value of each 10-second interval, and there is no disk buffer.
+records the response time, and sets a gauge for each value. It does less work than the gateway: the
+SDK exports only the last value of each 10-second interval, and there is no disk buffer.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from pymodbus.client import AsyncModbusTcpClient
 
 _METRIC_INTERVAL_MS = 10_000
+_RESPONSE_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 _SLOT_COUNT = 10  # as in the gateway, which staggers the devices over each second
 
 
@@ -36,13 +37,18 @@ async def poll_devices(endpoint: str, values: int, ports: list[int]) -> None:
         OTLPMetricExporter(f"{endpoint}/v1/metrics"), _METRIC_INTERVAL_MS
     )
     tracer = tracer_provider.get_tracer("baseline")
-    gauge = MeterProvider([reader]).get_meter("baseline").create_gauge("device.value")
+    meter = MeterProvider([reader]).get_meter("baseline")
+    gauge = meter.create_gauge("device.value")
+    response_duration = meter.create_histogram(
+        "response.duration", "s", explicit_bucket_boundaries_advisory=_RESPONSE_BUCKETS_S
+    )
     pending, start = set(ports), time.monotonic()
 
     async def poll(number: int, port: int) -> None:
         client = AsyncModbusTcpClient("127.0.0.1", port=port)
         await client.connect()
         server = {"server.address": "127.0.0.1", "server.port": port}
+        unit = {**server, "modbus.unit.id": 1}
         series = [
             {"device": f"meter-{number:03}", "mapping": f"value_{each:02}", "unit": "Cel"}
             for each in range(values)
@@ -50,8 +56,11 @@ async def poll_devices(endpoint: str, values: int, ports: list[int]) -> None:
         while True:
             await asyncio.sleep((start + number % _SLOT_COUNT / _SLOT_COUNT - time.monotonic()) % 1)
             with tracer.start_as_current_span("read", attributes=server):
-                with tracer.start_as_current_span("request", attributes=server):
+                with tracer.start_as_current_span("request", attributes=server) as request:
+                    sent_at = time.monotonic()
                     response = await client.read_holding_registers(0, count=values)
+                    response_duration.record(time.monotonic() - sent_at, unit)
+                    request.set_attribute("modboss.link.queue_wait", 0)
                 numbers = [register / 10 for register in response.registers]
             for value, attributes in zip(numbers, series, strict=True):
                 gauge.set(value, attributes)

@@ -8,7 +8,8 @@ is asyncio's. The rows marked "VirtualDevice" or "uvloop" use those instead.
 
 The rows marked "with telemetry" also record spans and metrics, with exporters that discard the
 data. Their second baseline wraps the raw call in the hand-written OpenTelemetry instrumentation of
-`benchmarks.otel`: two nested spans and nine metric measurements.
+`benchmarks.otel`: two nested spans and nine metric measurements, plus the queue wait and the
+response time that a link reports.
 
 The scattered case reads 200 registers that are separated by gaps of up to eight addresses.
 heliograph batches them with `max_gap=8`, whereas the baseline sends one request per register.
@@ -52,6 +53,7 @@ __all__ = ["rows"]
 # The maximum ratios to the raw call, as (without telemetry, with telemetry).
 THRESHOLDS = {"1 mapping": (1.30, 2.40), "50 mappings": (1.30, 2.40)}
 UVLOOP_THRESHOLDS = {"1 mapping": (1.30, 2.70), "50 mappings": (1.30, 2.70)}
+RESPONSE_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 
 
 def register_schema(number: int) -> type[Schema]:
@@ -138,6 +140,11 @@ class HandInstrumentedRead:
         self._read = Read(names=names, start=0, addresses=len(names), gaps=0, largest_gap=0)
         self._start = tracer.start_as_current_span
         self._on = Instruments(meter)
+        self._response_duration = meter.create_histogram(
+            "modbus.client.response.duration",
+            "s",
+            explicit_bucket_boundaries_advisory=RESPONSE_BUCKETS_S,
+        )
 
     async def read(self) -> object:
         """Perform the read, and record its spans and metrics."""
@@ -177,11 +184,17 @@ class HandInstrumentedRead:
                 record_exception=False,
             ) as request:
                 on.requests.add(1, kind)
+                sent = monotonic_ns()
                 result = await self._call()
+                self._response_duration.record(
+                    (monotonic_ns() - sent) / 1e9,
+                    {"server.address": "127.0.0.1", "server.port": 502, "modbus.unit.id": 1},
+                )
                 request.set_attributes(
                     {
                         "modboss.gap.address.count": read.gaps,
                         "modboss.gap.largest": read.largest_gap,
+                        "modboss.link.queue_wait": 0,
                     }
                 )
                 on.request.record((monotonic_ns() - requested) / 1e9, kind)

@@ -193,7 +193,7 @@ def repeated(call: Call, *, sampled: bool = False) -> Side:
 def calls() -> tuple[Call, Call, Call]:
     """Return the read for `configure()`, for `instrument()` and for the hand-written baseline."""
     catalog = load("modboss")
-    by_hand = ByHand(provider().get_meter("modboss", "0.2.2")).read
+    by_hand = ByHand(provider().get_meter("modboss", "0.3.0")).read
     return own_pipeline(catalog), given_provider(catalog), by_hand
 
 

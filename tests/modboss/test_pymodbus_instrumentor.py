@@ -21,7 +21,7 @@ from pymodbus.simulator import DataType, SimData, SimDevice
 
 from heliograph import Error, Ok
 from heliograph.apps.collect import Receiver
-from heliograph.modboss import AsyncDevice, Device, Schema, coil, holding_register
+from heliograph.modboss import AsyncDevice, Device, DeviceError, Schema, coil, holding_register
 from heliograph.modboss.links.pymodbus_client import fault_of
 from heliograph.modboss.pymodbus_instrumentor import PymodbusInstrumentor
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
@@ -271,3 +271,24 @@ otel.configure(auto_instrument=True)
     assert span.attributes["modbus.function.name"] == "read_holding_registers"
     metrics = {metric.name for batch in batches for metric in batch.metrics}
     assert {"modbus.client.requests", "modbus.client.operation.duration"} <= metrics
+
+
+@pytest.mark.usefixtures("instrumented")
+def test_failure_is_reported_once_with_its_unit(server: VirtualServer) -> None:
+    server.inject(Refuse(4))
+    with (
+        ModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S) as client,
+        capture("modboss.request.failed") as events,
+    ):
+        client.read_holding_registers(10, count=1, **UNIT)
+        with pytest.raises(DeviceError):
+            Device(Boiler, client, retry=None).read("setpoint")
+
+    expected = {
+        "server_address": "127.0.0.1",
+        "server_port": server.port,
+        "network_transport": "tcp",
+        "unit_id": 1,
+        "result": Error("device_failure"),
+    }
+    assert [event.metadata for event in events] == [expected] * 2

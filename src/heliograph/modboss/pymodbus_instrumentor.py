@@ -197,7 +197,7 @@ def _wrap_execute(execute: Callable[..., Any], *, is_async: bool) -> Callable[..
     """Wrap a client's `execute`, which all requests pass through, to emit a span for each."""
     # These modules import pymodbus, which the application has loaded by now.
     from heliograph.modboss.engine.attempts import has_handlers
-    from heliograph.modboss.events import READ_CALLBACK, WRITE_CALLBACK
+    from heliograph.modboss.events import READ_CALLBACK, REQUEST_FAILED, WRITE_CALLBACK
     from heliograph.modboss.links.pymodbus_client import reported
 
     async def execute_async(span: Any, client: Any, *args: Any, **options: Any) -> Any:
@@ -209,7 +209,8 @@ def _wrap_execute(execute: Callable[..., Any], *, is_async: bool) -> Callable[..
     def observed(self: Any, *args: Any, **options: Any) -> Any:
         function = getattr(_find_request(args, options), "function_code", 0)
         span: Any = READ_CALLBACK if function in fc.READS else WRITE_CALLBACK
-        if not has_handlers(span) or function not in OBJECTS or reported.get():
+        is_observed = has_handlers(span) or REQUEST_FAILED.handlers
+        if not is_observed or function not in OBJECTS or reported.get():
             return execute(self, *args, **options)
         if is_async:
             return execute_async(span, self, *args, **options)
@@ -231,6 +232,7 @@ def _request_span(span: Any, client: Any, request: Any) -> Iterator[list[Any]]:
     Modbus errors that pymodbus raises become the span's result, and are re-raised afterward.
     """
     from heliograph.modboss.links.pymodbus_client import fault_of, server_of
+    from heliograph.modboss.links.request_reporter import emit_failure
 
     metadata = {
         "schema": SCHEMA,
@@ -257,6 +259,8 @@ def _request_span(span: Any, client: Any, request: Any) -> Iterator[list[Any]]:
         response = raised or responses[0]
         fault = fault_of(response, "")
         if fault is not None:
+            # There is no response time, because pymodbus queues and connects within `execute`.
+            emit_failure(server_of(client), metadata["unit_id"], fault)
             call.fill(EMPTY, {"result": Error(fault.reason), **fault.details})
         else:
             call.fill(EMPTY, {"result": Ok(_response_values(response, function, count))})

@@ -15,6 +15,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from heliograph.modboss.engine.operation_events import Origin, build_request_metadata
+from heliograph.modboss.engine.queue_wait import callback_measurements
 from heliograph.modboss.engine.retrying import is_final
 from heliograph.modboss.errors import DeviceError, listed
 from heliograph.modboss.events import (
@@ -138,6 +139,7 @@ class Calls:
                 if origin is not None:
                     metadata.update(_request_metadata(origin, span, batch))
                 with span.opened(metadata) as call:
+                    callback_measurements.set(call.measurements)
                     reply = yield request
                     if type(reply) is not Raised:
                         if span.stop.handlers:

@@ -25,6 +25,7 @@ from heliograph.modboss.engine.planner import (
     planner_of,
     read_measurements,
 )
+from heliograph.modboss.engine.queue_wait import callback_measurements
 from heliograph.modboss.engine.refusals import Refusals
 from heliograph.modboss.engine.refused_batches import Splitter
 from heliograph.modboss.engine.value_filtering import ReadingFilter
@@ -216,6 +217,7 @@ class _ReadState:
                 metadata["context"] = options.context
                 metadata["max_attempts"] = options.attempts
                 with READ_CALLBACK.opened(metadata) as call:
+                    callback_measurements.set(call.measurements)
                     reply = yield request
                     if type(reply) is Raised:
                         reply = Raised(

@@ -14,6 +14,7 @@ Repeating the same read needs no probe, because the late response is equally val
 
 from __future__ import annotations
 
+import time
 from typing import Final, NamedTuple
 
 from heliograph.modboss.links import function_codes as fc
@@ -65,13 +66,15 @@ def response_may_equal_request(function: int, address: int, count: int) -> bool:
 class LateResponses:
     """The outstanding responses of each unit, in request order.
 
-    `since` is the `time.monotonic()` at which a response was last recorded as missed.
+    `since` is the `time.monotonic()` at which a response was last recorded as missed, and
+    `last_arrival_ns` is the `time.monotonic_ns()` at which a late response last arrived.
     """
 
-    __slots__ = ("_failed_probes", "outstanding", "since")
+    __slots__ = ("_failed_probes", "last_arrival_ns", "outstanding", "since")
 
     def __init__(self) -> None:
         self.since: float = 0.0
+        self.last_arrival_ns: int = 0
         self.outstanding: dict[int, list[ResponseSignature]] = {}
         # Counted by unit, in order to alternate between two kinds of probe.
         self._failed_probes: dict[int, int] = {}
@@ -115,6 +118,7 @@ class LateResponses:
         index = _first_match(outstanding, response)
         if index is None:
             return False
+        self.last_arrival_ns = time.monotonic_ns()
         self._set_outstanding(device_id, outstanding[index + 1 :])
         return True
 
