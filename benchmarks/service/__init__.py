@@ -49,9 +49,9 @@ DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk", "logfire", "sentr
 
 PLAIN, OURS = "no telemetry", "heliograph"
 # The maximum ratio of heliograph's overhead to each baseline's.
-BASELINES = {MANUAL_SDK: 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
-# The maximum ratio to the manual SDK setup, and heliograph's setup, for each set of conventions.
-CONVENTIONS = {"default": (0.45, OURS), "stable": (0.35, STABLE_HTTP)}
+BASELINES = {MANUAL_SDK: 0.45, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
+# The maximum ratio to the manual SDK setup when heliograph uses the stable HTTP conventions.
+STABLE_HTTP_THRESHOLD = 0.35
 OPTIONAL_MODULES = {
     "opentelemetry-instrument": "opentelemetry.distro",
     "logfire": "logfire",
@@ -225,11 +225,13 @@ def rows(effort: Effort) -> Iterator[Row]:
             yield Row(case, median(ours), kind, None, None, threshold)
         else:
             yield compared(case, ours, kind, added(request, kind), threshold)
-    for conventions, (threshold, kind) in CONVENTIONS.items():
-        label = f"{case}, {conventions} HTTP conventions"
-        yield compared(
-            label, added(request, kind), MANUAL_SDK, added(request, MANUAL_SDK), threshold
-        )
+    yield compared(
+        f"{case}, stable HTTP conventions",
+        added(request, STABLE_HTTP),
+        MANUAL_SDK,
+        added(request, MANUAL_SDK),
+        STABLE_HTTP_THRESHOLD,
+    )
     case = "CPU time added to application startup"
     ours, theirs = added(start, OURS), added(start, MANUAL_SDK)
     yield Row(case, median(ours), None, None, None, STARTUP_THRESHOLD_NS)

@@ -23,7 +23,8 @@ def test_request_and_startup_overhead_are_measured() -> None:
     found = [(row["case"], row["baseline"]) for row in rows]
     assert ("CPU time added to a FastAPI request", "OpenTelemetry SDK, manual setup") in found
     assert ("CPU time added to a FastAPI request", "opentelemetry-instrument") in found
-    assert [row["threshold"] for row in rows if "conventions" in row["case"]] == [0.45, 0.35]
+    against_sdk = [row for row in rows if row["baseline"] == "OpenTelemetry SDK, manual setup"]
+    assert [row["threshold"] for row in against_sdk if "request" in row["case"]] == [0.45, 0.35]
     for baseline, module in (("logfire", "logfire"), ("sentry-sdk", "sentry_sdk")):
         (row,) = [each for each in rows if each["baseline"] == baseline]
         result = amounts(Row(**{key: row[key] for key in row.keys() - {"met"}}))[-1]
