@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compare heliograph's own code with the libraries that could replace it.
 
-`python -m benchmarks.dependencies` prints the figures on the architecture page. They explain design
-decisions and have no thresholds, so `make bench` doesn't include them.
+`python -m benchmarks.dependencies` prints the figures for `dependencies.md`, the last section of
+the benchmarks page. They explain design decisions and have no thresholds, so `make bench` doesn't
+measure them.
 
 *   Late response: a simulated device responds to a read after the client has given up. The client
     then reads another register, and the benchmark counts what that second read returns.
