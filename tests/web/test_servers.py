@@ -166,9 +166,7 @@ def test_prometheus_sees_no_resets_when_workers_are_recycled(
 
 def test_multiprocess_guide_example_serves_exact_totals(tmp_path: Path) -> None:
     page = REPOSITORY / "docs" / "opentelemetry" / "multiprocess.md"
-    for name, text in re.findall(
-        r"(?ms)^```\w+\n# (\w+\.\w+)\n(.*?)^```", page.read_text("utf-8")
-    ):
+    for name, text in re.findall(r"(?ms)^```\w+\n# (\w+\.\w+)\n(.*?)^```", page.read_text("utf-8")):
         (tmp_path / name).write_text(text, "utf-8")
     port = free_port()
     command = ["gunicorn", "shop:app", "--workers", "4", "--bind", f"127.0.0.1:{port}"]
