@@ -15,6 +15,7 @@ from opentelemetry.proto.metrics.v1 import metrics_pb2
 from heliograph.metrics import MetricPoints, Scope
 from heliograph.metrics.points import ExponentialPoint, HistogramPoint, NumberPoint, Point
 from heliograph.otel.delivery.protobuf import add_attributes
+from heliograph.otel.delivery.reserved_labels import warn_about_reserved_labels
 from heliograph.otel.delivery.staleness_markers import StalenessMarker
 from heliograph.otel.recording.exceptions import encodable
 
@@ -36,6 +37,7 @@ def metrics_request(batch: MetricBatch) -> ExportMetricsServiceRequest:
     add_attributes(parent.resource, batch.resource.attributes)
     groups: dict[Scope, metrics_pb2.ScopeMetrics] = {}
     for metric in batch.metrics:
+        warn_about_reserved_labels(metric.name, metric.points)
         scope = metric.scope
         group = groups.get(scope)
         if group is None:

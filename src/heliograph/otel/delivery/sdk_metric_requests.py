@@ -8,11 +8,16 @@ from typing import Any
 
 from opentelemetry.exporter.otlp.proto.common.metrics_encoder import encode_metrics
 
+from heliograph.otel.delivery.reserved_labels import warn_about_reserved_labels
 from heliograph.otel.recording.encodable import Encodable, is_encodable
 
 
 def encode_sdk_metrics(batch: Any) -> bytes:
     """Encode an export request for the SDK's `MetricsData`."""
+    for resource in batch.resource_metrics:
+        for scope in resource.scope_metrics:
+            for metric in scope.metrics:
+                warn_about_reserved_labels(metric.name, metric.data.data_points)
     with suppress(Exception):
         if is_encodable(batch):
             encoded: bytes = encode_metrics(batch).SerializeToString()
