@@ -278,7 +278,7 @@ def test_quantiles_lie_within_the_exponential_bucket_that_holds_them() -> None:
 
     found = samples(text_of(definition, events=events))
 
-    bounds = [0.0, *(2.0**power for power in range(1, 14)), math.inf]
+    bounds = [0.0, *(2.0**power for power in range(-7, 25)), math.inf]
     buckets: dict[str, dict[float, float]] = {}
     for (name, *labels), count in found.items():
         if name == "t_bucket":
@@ -287,6 +287,26 @@ def test_quantiles_lie_within_the_exponential_bucket_that_holds_them() -> None:
     assert {till: [*each] for till, each in buckets.items()} == dict.fromkeys(buckets, bounds)
     assert buckets["7200"] == {bound: 2.0 * (bound > 7200) for bound in bounds}
     assert buckets["3"] == {bound: 1.0 * (bound > 3) for bound in bounds}
+
+
+@pytest.mark.parametrize(("unit", "second"), [("s", 1), ("ms", 1e3), ("ns", 1e9), ("{item}", 100)])
+@pytest.mark.parametrize("outlier", [20, 1e9])
+def test_exponential_buckets_of_replicas_sum_to_the_true_quantile(
+    unit: str, second: float, outlier: float
+) -> None:
+    definition = metrics.histogram(
+        "t", event=EVENT, measurement="m", unit=unit, buckets="exponential"
+    )
+    summed: dict[float, float] = {}
+    for replica in [0] * 10, [0.01] * 10, [0.2] * 10 + [outlier]:
+        text = text_of(definition, events=[({"m": value * second}, {}) for value in replica])
+        for (name, *labels), count in samples(text).items():
+            if name.endswith("_bucket"):
+                bound = float(dict(labels)["le"])
+                summed[bound] = summed.get(bound, 0) + count
+
+    p95 = min(bound for bound, count in summed.items() if count >= 0.95 * summed[math.inf])
+    assert 0.2 <= p95 / second < 0.4
 
 
 def test_only_openmetrics_has_exemplars() -> None:
