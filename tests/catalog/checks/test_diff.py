@@ -713,7 +713,8 @@ def test_renamed_attribute_is_reported_as_a_changed_prometheus_label() -> None:
         ("instrument: counter, alert: {above: 3}", "breaking"),
         ("instrument: sum, measurement: amount, monotonic: false, alert: {above: 3}", "breaking"),
         # Each series has a smaller count, so the alert fires sooner.
-        ("instrument: counter, alert: {below: 3}", "additive"),
+        ("instrument: counter, alert: {below: 3}", "breaking"),
+        ("instrument: sum, measurement: amount, monotonic: false, alert: {below: 3}", "breaking"),
         # Splitting a gauge doesn't change its maximum.
         ("instrument: last_value, measurement: amount, alert: {above: 3}", "additive"),
     ],
@@ -726,9 +727,19 @@ def test_new_tag_is_breaking_if_it_splits_the_sum_of_an_alert(metric: str, impac
     result = diff(document(with_tags("")), document(with_tags("method")))
 
     assert result.impact == impact
-    assert impact == "additive" or result.changes[0].reason == (
-        "is now evaluated separately for each method, so it may stop firing"
-    )
+    assert impact == "additive" or "separately for each method" in result.changes[0].reason
+
+
+@pytest.mark.parametrize(("side", "impact"), [("above", "breaking"), ("below", "additive")])
+def test_error_type_only_splits_a_counter_alert_above_a_threshold(
+    side: str, impact: Impact
+) -> None:
+    def with_tags(tags: str) -> str:
+        options = f"tags: [{tags}], alert: {{{side}: 3}}"
+        entry = f"{{brief: X, instrument: counter, event: shop.payment, {options}}}"
+        return SHOP.replace("metrics:\n", f"metrics:\n  shop.x: {entry}\n", 1)
+
+    assert diff(document(with_tags("")), document(with_tags("error.type"))).impact == impact
 
 
 PRIVATE = """
