@@ -160,7 +160,7 @@ _PAGE_HEADER = """# Devices with a profile
 
 [Schemas, profiles and SunSpec](../modbus/schemas.md#profiles) explains how to use these names.
 SunSpec devices don't need a profile. If your device is missing,
-[add it](../modbus/schemas.md#contributing-a-profile).
+[add it](../contributing/profiles.md).
 
 This page is generated from the profiles by `make generated`.
 
