@@ -16,7 +16,6 @@ import enum
 import importlib
 import inspect
 import json
-import pkgutil
 import re
 import sys
 from collections.abc import Container, Iterable, Iterator, Mapping
@@ -30,7 +29,6 @@ from typing import Any
 
 import click
 
-import heliograph
 from heliograph.catalog import load
 from heliograph.cli import main
 from heliograph.cli.root import root
@@ -69,32 +67,23 @@ def describe_interface(source_tree: Path) -> Description:
     """Describe the public interface of the installed heliograph.
 
     Args:
-        source_tree: The source from which it was installed. A nested module is public if the
-            manual or an example in this tree mentions it.
+        source_tree: The source from which it was installed. Its API reference determines which
+            modules are public. Earlier records cover the modules that it no longer lists.
     """
-    mentioned: set[str] = set()
-    for directory in ("docs", "examples"):
-        for pattern in ("*.md", "*.py"):
-            for path in (source_tree / directory).rglob(pattern):
-                text = path.read_text("utf-8")
-                mentioned.update(re.findall(r"\bheliograph(?:\.[a-z]\w*)*", text))
+    listed: set[str] = set()
+    for page in (source_tree / "docs" / "reference" / "api").glob("*.md"):
+        listed.update(re.findall(r"module:: ([\w.]+)", page.read_text("utf-8")))
+    if not listed:
+        raise ValueError(f"the API reference in {source_tree} has no module directives")
+    exceptions = (source_tree / "docs" / "reference" / "exceptions.md").read_text("utf-8")
+    listed.update(re.findall(r"\bheliograph(?:\.\w+)*(?=`?$)", exceptions, re.MULTILINE))
     catalogs = [name for name in CATALOGS if (source_tree / "catalogs" / f"{name}.yaml").exists()]
     return {
-        "modules": {name: describe_module(name) for name in find_public_modules(mentioned)},
+        "modules": {name: describe_module(name) for name in sorted(listed)},
         "commands": dict(describe_commands(root, "heliograph")),
         "catalogs": {name: describe_catalog(name) for name in catalogs},
         "package": describe_package(),
     }
-
-
-def find_public_modules(mentioned: Container[str]) -> Iterator[str]:
-    """Yield the names of all packages, top-level modules and `mentioned` nested modules."""
-    yield "heliograph"
-    for module in pkgutil.walk_packages(heliograph.__path__, "heliograph."):
-        if "._" in module.name:
-            continue
-        if module.ispkg or module.name.count(".") == 1 or module.name in mentioned:
-            yield module.name
 
 
 def describe_module(module_name: str) -> Description:
