@@ -256,6 +256,62 @@ def test_resend_window_repeats_recent_deliveries_after_a_kill(
     assert drain(store) == []
 
 
+def deliver_and_list_resends(store: Store) -> dict[int, bool]:
+    """Deliver the backlog, and return whether each request was a resend, by its number."""
+    resends = {}
+    while (pending := store.next("metrics", live=False)) is not None:
+        entry, _ = pending
+        (number,) = drain(store, max_requests=1)
+        resends[number] = entry.segment.is_resend(entry)
+    return resends
+
+
+@pytest.mark.parametrize("restart", [False, True])
+def test_only_delivered_requests_become_resends(restart: bool, open_store: Open) -> None:
+    store = open_store(resend_window=3600)
+    put_requests(store, 1)
+    store.interrupt("metrics", broken=False)
+    store.resume("metrics")
+    put_requests(store, 2, 3, 4)
+    assert drain(store, live=True, max_requests=1) == [2]
+    rejected = store.next("metrics", live=True)
+    assert rejected is not None
+    store.done("metrics", rejected[0], delivered=0)
+    store.interrupt("metrics", broken=True)
+    if restart:
+        store.close()
+        store = open_store(resend_window=3600)
+
+    assert deliver_and_list_resends(store) == {1: False, 2: True, 4: False}
+    assert store.delivered("metrics") == (2 + 5 if restart else 2 + 3 + 5)
+
+
+def test_deliveries_of_a_killed_process_become_resends(open_store: Open) -> None:
+    store = open_store(resend_window=3600)
+    put_requests(store, 1, 2)
+    assert drain(store, live=True, max_requests=1) == [1]
+    store.places.claim.release()  # simulates a kill
+
+    store = open_store(resend_window=3600)
+    assert deliver_and_list_resends(store) == {1: True, 2: False}
+    assert store.delivered("metrics") == 3
+
+
+@pytest.mark.medium
+def test_segment_that_needs_the_whole_bitmap_keeps_its_deliveries() -> None:
+    """Releases up to 0.3 wrote such segments."""
+    storage = segment_files.MemoryBuffer()
+    segment = segments.Segment(storage, 1)
+    entries = [segment.append(b"x", 1, 1) for _ in range(segments._MAX_NEW_RECORDS + 1)]
+    segment.mark(entries[-1])
+    segment.mark(entries[1])
+    segment.mark(entries[1], done=False)
+
+    reopened = segments.Segment(storage, 1)
+    assert reopened.is_done(entries[-1])
+    assert not reopened.is_resend(entries[0])
+
+
 def test_recovery_scans_only_unfinished_segments(
     open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -203,7 +203,8 @@ def serve_otlp_http(
                 return
             with suppress(OSError):  # the client may have disconnected
                 self.send_response(response.status)
-                self.send_header("content-type", response.content_type)
+                if response.content_type:
+                    self.send_header("content-type", response.content_type)
                 self.send_header("content-length", str(len(response.body)))
                 for name, value in response.headers.items():
                     self.send_header(name, value)

@@ -172,7 +172,9 @@ class Retention:
                 for entry in segment.entries():
                     request = queue.read(entry)
                     if request is not None:
-                        moved[entry] = self._copy_to_disk(signal, entry, request)
+                        copy = moved[entry] = self._copy_to_disk(signal, entry, request)
+                        if segment.is_resend(entry):
+                            copy.segment.mark_resend(copy)
                         segment.mark(entry)
                 segment.full = True
         except OSError as failure:
@@ -300,6 +302,8 @@ class Retention:
     ) -> None:
         try:
             segment = Segment(DiskFile(path), number)
+            # A resend must not add to the delivered items, because some may have been rejected.
+            self.queues[signal].repeated += segment.count_pending_resends()
         except UnsupportedVersionError as failure:
             _log.warning("%s is skipped: %s. Update heliograph to send it.", path, failure)
             return

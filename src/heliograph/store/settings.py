@@ -36,10 +36,12 @@ class DiskBuffer:
         rate: Maximum number of backlog items per second that are sent alongside live data. If None,
             the backlog gets half of the time.
         order: `"live"` sends new data before the backlog. `"time"` sends the oldest data first, for
-            databases that reject out-of-order writes.
+            databases that reject out-of-order writes. For Prometheus, set its
+            `out_of_order_time_window` instead.
         resend_window: How many seconds of delivered data are resent after a connection failure. A
             collector acknowledges data that is only in its memory, and loses it if it is killed. 30
-            is enough for most collectors. The database then receives some points twice.
+            is enough for most collectors. The database then receives some points twice. A resend
+            that gets HTTP status 400 counts as delivered.
         journal: Directory for data that has not been written to disk yet, ideally on an in-memory
             file system. Defaults to one that outlives the process: a systemd service's
             `RuntimeDirectory` (which needs `RuntimeDirectoryPreserve=yes`) or `/dev/shm`. Where

@@ -187,7 +187,7 @@ class SignalQueue:
             return
         entry.segment.mark(entry)
         self.delivered += delivered
-        if self._resend_window_s:
+        if self._resend_window_s and delivered:
             self._recently_delivered.append((time.monotonic(), entry))
 
     # -- Removing segments ------------------------------------------------------------------------

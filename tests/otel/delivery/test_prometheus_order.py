@@ -5,15 +5,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 
 from heliograph import metrics
 from heliograph.store import DiskBuffer
 from tests.support.exporting import NEVER_S, run_script
+from tests.support.fake_backends import FakePrometheus
 from tests.support.plant import PLANT_YAML
-from tests.support.scripted_collector import Response, ScriptedCollector, serve_otlp_http
+from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 CATALOG = PLANT_YAML + "  plant.alarms: {brief: Alarms, instrument: counter, event: plant.alarm}\n"
@@ -40,45 +40,6 @@ for _ in range(3):
     orders.inc()
     bridge.flush(60)
 """
-
-
-class FakePrometheus(ScriptedCollector):
-    """Prometheus's OTLP receiver without an `out_of_order_time_window`.
-
-    It follows `storage/remote/write_otlp_handler.go` of version 3.14, which adds `target_info`
-    samples at the earliest and the latest time of each resource, and rolls back the whole request
-    if any sample is older than the newest one of its series. In effect, points must be in order
-    per resource.
-    """
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._newest_ms: dict[bytes, int] = {}
-
-    def choose_response(self, signal: str, request: Any) -> Response:
-        newest_ms = dict(self._newest_ms)
-        for resource in request.resource_metrics:
-            target = resource.resource.SerializeToString()
-            times_ms = [
-                point.time_unix_nano // 10**6
-                for scope in resource.scope_metrics
-                for metric in scope.metrics
-                for point in getattr(metric, metric.WhichOneof("data")).data_points
-            ]
-            if min(times_ms) < self._newest_ms.get(target, 0):
-                return Response(400, b"out of order sample", "text/plain")
-            newest_ms[target] = max(*times_ms, newest_ms.get(target, 0))
-        self._newest_ms = newest_ms
-        return Response()
-
-    def values(self, name: str) -> list[float]:
-        """Return the stored values of a counter or gauge."""
-        return [
-            point.as_double or point.as_int
-            for metric in self.accepted("metrics")
-            if metric.name == name
-            for point in getattr(metric, metric.WhichOneof("data")).data_points
-        ]
 
 
 @pytest.fixture
