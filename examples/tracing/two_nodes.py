@@ -7,9 +7,10 @@ trace as a tree. Requires the `cli`, `cluster` and `otel` extras.
     heliograph collect -- python two_nodes.py
 
     orders.take                           shop
-    └─ partisan.message.send              shop
-       └─ partisan.message.process        warehouse
-          └─ orders.pack                  warehouse
+    └─ partisan.request                   shop
+       └─ partisan.message.send           shop
+          └─ partisan.message.process     warehouse
+             └─ orders.pack               warehouse
 """
 
 from __future__ import annotations

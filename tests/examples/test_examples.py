@@ -272,7 +272,7 @@ def test_two_nodes_produce_one_trace() -> None:
     source = (directory / "two_nodes.py").read_text("utf-8")
     shown = re.findall(r"(?m)^[ └─]+([a-z.]+) {3,}(\w+)$", source)
     assert tree[::-1] == shown
-    assert len(spans) == len({span.span_id for span in collector.spans}) == 4
+    assert len(spans) == len({span.span_id for span in collector.spans}) == 5
     assert len({span.trace_id for span in spans.values()}) == 1
 
 

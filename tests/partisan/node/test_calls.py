@@ -98,10 +98,10 @@ def test_remote_failure_raises_call_error(run: Run, telemetry_events: Captured) 
                 b.serve("heliograph", "traced_call", fails)
 
     run(main)
-    results = [
-        event.metadata["result"] for event in telemetry_events.named("partisan.rpc.call.stop")
-    ]
-    assert all(isinstance(result, Error) for result in results)
+    assert not telemetry_events.named("partisan.rpc.call.stop")
+    assert len(telemetry_events.named("partisan.rpc.call.exception")) == 6
+    served = telemetry_events.named("partisan.rpc.serve.stop")
+    assert [type(event.metadata["result"]) for event in served] == [Error] * 3
     error = CallError("text", Atom("undef"))
     assert pickle.loads(pickle.dumps(error)).reason == "undef"
 

@@ -205,6 +205,23 @@ async def calls() -> None:
                 await events.until("partisan.rpc.serve.start", None, {"function": "never"})
 
 
+async def requests() -> None:
+    """A request that gets its reply, and one that is canceled while its reply is in flight."""
+    async with cluster("a", "b") as (a, b):
+        inbox = b.register("orders")
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(a.request, b.name, "orders", 1)
+            (await inbox.receive()).reply(1)
+        with capture("partisan.reply.late") as events:
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(a.request, b.name, "orders", 2)
+                request = await inbox.receive()
+                tasks.cancel_scope.cancel()
+            # `reply` sends nothing if the cancellation has already arrived.
+            await b.send(a.name, request._reply_to, (request._tag, 2))
+            await events.until("partisan.reply.late")
+
+
 async def ordering() -> None:
     """A causal message whose predecessor never arrives."""
     async with cluster("a", "b", causal_labels=["talk"], protocol=SHORT_CAUSAL_TIMEOUT) as (a, b):
@@ -251,6 +268,7 @@ def test_scenarios_emit_every_event_of_the_catalog(
             await gap()
             await discovery()
             await calls()
+            await requests()
             await ordering()
             await detection()
             await disk(tmp_path)

@@ -71,8 +71,15 @@ def test_alert_fires_while_a_killed_member_stays_down(foreign_tool, tmp_path):
             "eval_time": at,
             "exp_samples": [{"labels": "{}", "value": firing}],
         }
-        for at, firing in (("19m", 0), ("22m", 0), ("39m", 1), ("59m", 0))
+        for at, firing in (("19m", 0), ("20m", 0), ("22m", 1), ("39m", 2), ("59m", 0))
     ]
+    checks.append(
+        {
+            "expr": 'count(ALERTS{alertstate="firing", partisan_peer_name="b@127.0.0.1"})',
+            "eval_time": "39m",
+            "exp_samples": [{"labels": "{}", "value": 1}],
+        }
+    )
     test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
     path = tmp_path / "test.yaml"
     path.write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": [test]}))

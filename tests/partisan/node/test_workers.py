@@ -71,6 +71,17 @@ def test_workers_that_start_concurrently_find_each_other(run, tmp_path):
     assert len(run(main)) == 4
 
 
+def test_worker_that_exited_is_not_reported_as_unreachable(run, tmp_path, telemetry_events):
+    async def main():
+        async with make_node("web", workers=tmp_path) as first:
+            async with make_node("web", workers=tmp_path) as second:
+                await wait_until_connected([first, second])
+            await wait_until_connected([first])
+
+    run(main)
+    assert not telemetry_events.named("partisan.membership.peer.reachability")
+
+
 def test_unusable_directory_is_an_error(tmp_path):
     (tmp_path / "file").touch()
     with pytest.raises(ListenError, match=r"cannot use .*file for its workers"):

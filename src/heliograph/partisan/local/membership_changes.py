@@ -288,6 +288,11 @@ class Watchers:
             monitor._fire("noconnection")
         return monitor
 
+    @property
+    def monitor_count(self) -> int:
+        """The number of node monitors that have neither fired nor been closed."""
+        return sum(map(len, self._monitors.values()))
+
     def _demonitor(self, monitor: NodeMonitor) -> None:
         monitors = self._monitors[monitor.node]
         del monitors[monitor]

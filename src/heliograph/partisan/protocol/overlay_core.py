@@ -244,6 +244,10 @@ class OverlayCore(BaseCore):
         """Return this node and its neighbors."""
         return [self.spec, *self.overlay.neighbors.values()]
 
+    def permanent_peers(self) -> list[Atom]:
+        """Return the current and former neighbors that the overlay redials instead of replacing."""
+        return [name for name in self._joined if self.overlay.reconnects_to(name)]
+
     def is_member(self, name: Atom) -> bool:
         """Return whether a node is this one or a neighbor."""
         return name in self.overlay.neighbors or name == self.name

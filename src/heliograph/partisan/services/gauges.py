@@ -16,6 +16,7 @@ from heliograph.partisan.services.members import members_of
 
 if TYPE_CHECKING:
     from heliograph.partisan.local.inbox import Inbox
+    from heliograph.partisan.local.membership_changes import Watchers
     from heliograph.partisan.transport.driver import Driver
     from heliograph.poller import Poller
 
@@ -38,6 +39,15 @@ _TOTALS: Final = (
     events.QUEUE_DELIVERED_BYTES,
 )
 """Cumulative totals, which must not be reset to 0 when a peer leaves."""
+_BACKLOGS: Final = (
+    events.CONNECTION_PAUSED,
+    events.INBOX_DEPTH,
+    events.QUEUE_UNACKNOWLEDGED_COUNT,
+    events.QUEUE_UNACKNOWLEDGED_BYTES,
+    events.QUEUE_UNDELIVERED_COUNT,
+    events.QUEUE_UNDELIVERED_BYTES,
+)
+"""Gauges that are 0 once the node has stopped."""
 
 
 def _count_members(driver: Driver) -> dict[str, int]:
@@ -63,20 +73,60 @@ def _inbox_depths(inboxes: Iterable[Inbox]) -> dict[str, int]:
     return depths
 
 
-def report_members(driver: Driver) -> None:
-    """Emit the member counts after a change, so that their alert works without a poller."""
-    if events.MEMBERSHIP_MEMBERS.handlers:
-        for state, count in _count_members(driver).items():
-            metadata: Any = {"node": str(driver.name), "state": state}
-            events.MEMBERSHIP_MEMBERS.execute({"count": count}, metadata)
+class MemberGauges:
+    """The gauges that are also emitted on changes, so that their alerts work without a poller."""
+
+    def __init__(self, *, has_workers: bool) -> None:
+        self._has_workers = has_workers
+        self._reported: dict[str, int] = {}
+
+    def unreachable_by_peer(self, driver: Driver) -> dict[str, int]:
+        """Return 1 or 0 for each peer that the node should be connected to."""
+        core = driver.core
+        if driver.stopping:
+            return {}
+        if not isinstance(core, OverlayCore):
+            names = [spec.name for spec in core.specs() if spec.name != core.name]
+        elif self._has_workers:
+            return {}  # the overlay still lists the workers that the server has recycled
+        else:
+            names = core.permanent_peers()
+        connected = {name for name, peer in core.peers.items() if peer.connected}
+        return {str(name): int(name not in connected) for name in names}
+
+    def report_counts(self, driver: Driver) -> None:
+        """Emit the number of members in each state."""
+        if events.MEMBERSHIP_MEMBERS.handlers:
+            for state, count in _count_members(driver).items():
+                metadata: Any = {"node": str(driver.name), "state": state}
+                events.MEMBERSHIP_MEMBERS.execute({"count": count}, metadata)
+
+    def report_reachability(self, driver: Driver) -> None:
+        """Emit the values that have changed. A peer that was removed changes to 0."""
+        event = events.MEMBERSHIP_PEER_REACHABILITY
+        if not event.handlers:
+            return
+        previous = self._reported
+        self._reported = self.unreachable_by_peer(driver)
+        for name, value in (dict.fromkeys(previous, 0) | self._reported).items():
+            if value != previous.get(name):
+                event.execute({"unreachable": value}, {"node": str(driver.name), "name": name})
 
 
 class Gauges:
     """The gauges of one node. A series that disappears is reported one last time, as 0."""
 
-    def __init__(self, driver: Callable[[], Driver], inboxes: Callable[[], list[Inbox]]) -> None:
+    def __init__(
+        self,
+        driver: Callable[[], Driver],
+        inboxes: Callable[[], list[Inbox]],
+        members: MemberGauges,
+        watchers: Watchers,
+    ) -> None:
         self._driver = driver
         self._inboxes = inboxes
+        self._members = members
+        self._watchers = watchers
         self._reported_series: set[_Series] = set()
         self._last_opened_count = 0
 
@@ -104,7 +154,14 @@ class Gauges:
         removed_series = dict.fromkeys(self._reported_series - values.keys(), 0)
         self._reported_series = {series for series in values if series.event not in _TOTALS}
         for (event, measurement, metadata), value in {**values, **removed_series}.items():
-            event.execute({measurement: value}, dict(metadata))
+            is_cleared = driver.stopped and event in _BACKLOGS
+            event.execute({measurement: 0 if is_cleared else value}, dict(metadata))
+
+    def clear_backlogs(self) -> None:
+        """Report the backlogs of a stopped node as 0, because it may never be polled again."""
+        for event, measurement, metadata in self._reported_series:
+            if event in _BACKLOGS:
+                event.execute({measurement: 0}, dict(metadata))
 
     def _snapshot(self, opened: int) -> Counter[_Series]:
         driver = self._driver()
@@ -122,6 +179,8 @@ class Gauges:
         for member in members_of(core):
             if member.state != "self":
                 add(events.MEMBERSHIP_PEER_RECENT_DOWNS, member.downs, "downs", name=member.name)
+        for name, unreachable in self._members.unreachable_by_peer(driver).items():
+            add(events.MEMBERSHIP_PEER_REACHABILITY, unreachable, "unreachable", name=name)
         links = list(driver.links.values())
         for link in links:
             if link.peer is not None and link.channel is not None:
@@ -130,7 +189,7 @@ class Gauges:
                 add(events.CONNECTION_PAUSED, int(link.held), peer=link.peer, channel=link.channel)
         for name, depth in _inbox_depths(self._inboxes()).items():
             add(events.INBOX_DEPTH, depth, inbox=name)
-        add(events.CONNECTION_MONITORS, len(core.remote))
+        add(events.CONNECTION_MONITORS, len(core.remote) + self._watchers.monitor_count)
         add(events.CONNECTION_NEW, opened)
         add(events.CONNECTION_OUTSTANDING, driver.dialer.in_progress)
         add(events.CONNECTION_OWNERS, len(links))

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Final
 import anyio
 
 from heliograph.partisan.errors import NoReplyError, NotConnectedError
-from heliograph.partisan.events import MESSAGE_DROPPED, MESSAGE_SEND
+from heliograph.partisan.events import MESSAGE_DROPPED, MESSAGE_SEND, REQUEST
 from heliograph.partisan.local.inbox import Inbox
 from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
@@ -142,10 +142,24 @@ class Sender:
         with self._span(route, to, ack=ack):
             return self._try_write(route, to, self._with_context(route, message), key, ack=ack)
 
-    async def request(
+    def request(
+        self, node: str, to: Term, message: Term, channel: str | None, seconds: float
+    ) -> Awaitable[Term]:
+        """Send a request and wait for the reply; see `Node.request`."""
+        # Without handlers, this hot path needs neither a span nor a second coroutine.
+        if REQUEST.start.handlers or REQUEST.stop.handlers or REQUEST.exception.handlers:
+            return self._request_in_span(node, to, message, channel, seconds)
+        return self._request(node, to, message, channel, seconds)
+
+    async def _request_in_span(
         self, node: str, to: Term, message: Term, channel: str | None, seconds: float
     ) -> Term:
-        """Send a request and wait for the reply; see `Node.request`."""
+        with REQUEST(node=str(self._name), peer=str(node), target=_target_name(_wire_target(to))):
+            return await self._request(node, to, message, channel, seconds)
+
+    async def _request(
+        self, node: str, to: Term, message: Term, channel: str | None, seconds: float
+    ) -> Term:
         driver = self._messaging.running()
         driver.check_thread()
         processes = self._messaging.processes
