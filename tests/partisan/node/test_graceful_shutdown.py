@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import logging
 from typing import Any
@@ -201,3 +202,44 @@ def test_senders_of_large_messages_yield_to_other_tasks(run_on_asyncio_sockets: 
 
     run_on_asyncio_sockets(main)  # Trio may run a task several times per iteration
     assert max(sent_per_iteration[1:]) <= 5
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("keeps_canceling", [False, True])
+def test_node_stops_if_its_task_is_canceled_during_the_exit(
+    run_on_asyncio_sockets: Run, *, keeps_canceling: bool
+) -> None:
+    async def cancel_after(iterations: int) -> None:
+        address = f"127.0.0.1:{free_port()}"
+        a = make_node("a", listen=address)
+        changes = a.changes()
+        exiting = asyncio.Event()
+
+        async def run_node() -> None:
+            async with a:
+                await a.sync_join(b.name, b.listen_addrs)
+                await wait_until_connected([a, b])
+                exiting.set()
+
+        async with make_node("b", protocol=NO_PINGS) as b:
+            task = asyncio.create_task(run_node())
+            await exiting.wait()
+            for _ in range(iterations):
+                await anyio.lowlevel.checkpoint()
+            was_running = task.cancel()
+            while keeps_canceling and task.cancel():
+                await anyio.lowlevel.checkpoint()
+            await asyncio.wait([task])
+
+            assert task.cancelled() == was_running
+            assert not a.running
+            assert "down" in [change.kind async for change in changes]
+            await async_wait_until(lambda: b.members()[0].state == "down" and not a.connections())
+        async with make_node("a", listen=address) as restarted:
+            assert restarted.listen_addrs == (address,)
+
+    async def main() -> None:
+        for iterations in range(16):
+            await cancel_after(iterations)
+
+    run_on_asyncio_sockets(main)

@@ -98,10 +98,12 @@ class Listeners:
             return
         for listener, _ in self.opened.values():
             listener.pause()
-        with anyio.CancelScope(shield=True):
-            for _ in range(_ACCEPT_LOOP_ITERATIONS):
-                await anyio.lowlevel.checkpoint()
-        for address, (listener, opened) in self.opened.items():
-            listener.close()
-            self._reporter.listener_closed(address, "shutdown", time.monotonic_ns() - opened)
-        self.opened.clear()
+        try:
+            with anyio.CancelScope(shield=True):
+                for _ in range(_ACCEPT_LOOP_ITERATIONS):
+                    await anyio.lowlevel.checkpoint()
+        finally:  # the shield doesn't stop `Task.cancel`
+            for address, (listener, opened) in self.opened.items():
+                listener.close()
+                self._reporter.listener_closed(address, "shutdown", time.monotonic_ns() - opened)
+            self.opened.clear()
