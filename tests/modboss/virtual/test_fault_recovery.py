@@ -122,7 +122,13 @@ def names(events: Captured) -> list[str]:
 def expected_events(expected: Outcome) -> list[str]:
     end = "read.exception" if expected.error is WrongCountError else "read.stop"
     lost = ["link.disconnected"] if expected.lost else []
-    return ["read.start", "read_callback.start", *lost, "read_callback.stop", end]
+    if expected.error in {None, WrongCountError}:
+        outcome = ["response.received"]
+    elif expected.error is DeviceBusyError:
+        outcome = ["response.received", "request.failed"]
+    else:
+        outcome = ["request.failed"]
+    return ["read.start", "read_callback.start", *lost, *outcome, "read_callback.stop", end]
 
 
 @pytest.mark.parametrize("over", TRANSPORTS)
