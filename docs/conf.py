@@ -1,58 +1,60 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Sphinx configuration. The pages are plain Markdown, so that they also work on a code host."""
+"""Sphinx configuration. The build needs no network access."""
 
 from __future__ import annotations
 
-import re
-from importlib.metadata import version as installed_version
+import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from sphinx.application import Sphinx
+import heliograph
+
+sys.path.insert(0, str(Path(__file__).parent / "_ext"))
 
 project = "heliograph"
 author = "The heliograph authors"
 copyright = "The heliograph authors"
-release = installed_version("heliograph")
+release = heliograph.__version__
 version = release
 
-extensions = ["myst_parser"]
+extensions = [
+    "myst_parser",
+    "sphinx.ext.autodoc",
+    "sphinx.ext.napoleon",
+    "sphinx.ext.viewcode",
+    "api_docstrings",
+    "api_links",
+    "api_signatures",
+    "api_types",
+    "markdown_links",
+]
 source_suffix = {".md": "markdown"}
 exclude_patterns = ["_build"]
-root_doc = "index"
 
 html_theme = "furo"
 html_title = f"heliograph {release}"
+html_static_path = ["_static"]
+html_css_files = ["site.css"]
+html_copy_source = False
 
+myst_enable_extensions = ["alert"]
 myst_heading_anchors = 3
 
+default_role = "literal"
+maximum_signature_line_length = 80
+python_use_unqualified_type_names = True
+toc_object_entries_show_parents = "hide"
+napoleon_numpy_docstring = False
+napoleon_use_ivar = True
+autodoc_member_order = "bysource"
+autodoc_use_type_comments = False
 
-def convert_external_links(app: Sphinx, docname: str, source: list[str]) -> None:
-    """Turn links to Markdown files outside the site, such as CONTRIBUTING.md, into downloads."""
-    directory = (Path(app.srcdir) / docname).parent
-
-    def convert(link: re.Match[str]) -> str:
-        if (directory / link[2]).resolve().is_relative_to(app.srcdir):
-            return link[0]
-        return f"{{download}}`{link[1]} <{link[2]}>`"
-
-    source[0] = re.sub(r"\[([^\]\n]+)\]\((\.\./[^)#\s]+\.md)\)", convert, source[0])
-
-
-def add_navigation(_app: Sphinx, docname: str, source: list[str]) -> None:
-    """Append a toctree to an index page for the links under each of its headings."""
-    if not docname.endswith("index"):
-        return
-    for section in re.split(r"(?m)^(?=## )", source[0]):
-        if pages := dict.fromkeys(re.findall(r"\]\((\w[\w./-]*)\.md\)", section)):
-            heading = re.match(r"## (.+)", section)
-            options = [":hidden:", *([f":caption: {heading[1]}"] if heading else [])]
-            source[0] += "\n".join(["\n```{toctree}", *options, "", *pages, "```", ""])
-
-
-def setup(app: Sphinx) -> dict[str, bool]:
-    """Register the hooks."""
-    app.connect("source-read", convert_external_links)
-    app.connect("source-read", add_navigation)
-    return {"parallel_read_safe": True}
+nitpick_ignore_regex = [
+    ("py:obj", r".*"),  # capitalized code in a docstring, which needn't be a Python name
+    ("py:class", r"(opentelemetry|_asyncio)\..*"),
+    ("py:class", r"heliograph\..*\.(_\w+|S)"),  # type variables
+    # Types that appear in a signature, but that users don't need to name.
+    ("py:class", r"heliograph\..*\.(Process\w+Measurements|DeviceWriteOptions|ReadOptions)"),
+    ("py:class", r"heliograph\..*\.(Nanoseconds|PymodbusClientLike|injected_faults\.Fault)"),
+    ("py:class", r"heliograph\..*\.(AttachedHandler|BaseCore|Footing|Intake|Judged|Origin)"),
+    ("py:class", r"heliograph\..*\.(Settings|StaleReferences|UnsafeDeclaration|Workers)"),
+]

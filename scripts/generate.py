@@ -16,7 +16,6 @@ from heliograph.apps import gateway
 from heliograph.catalog.document_cache import write_cache
 from heliograph.catalog.outputs import markdown, vmui
 from heliograph.modboss import profiles
-from scripts import api_reference, exception_reference
 
 
 def render_erlang_partisan_page() -> str:
@@ -39,12 +38,9 @@ def write_files() -> None:
         "catalogs/devices/vmui.json": vmui.convert_dashboard(dashboard),
         "docs/reference/catalog-format.md": catalog.format_reference(),
         "docs/reference/events/erlang-partisan.md": render_erlang_partisan_page(),
-        "docs/reference/exceptions.md": exception_reference.render_page(),
         "docs/reference/gateway-file.md": gateway.format_reference(),
         "docs/reference/profiles.md": profiles.format_reference(),
     }
-    for name, page in api_reference.render_pages().items():
-        contents[f"docs/reference/api/{name}"] = page
     for path, content in contents.items():
         Path(path).write_text(content, encoding="utf-8")
 

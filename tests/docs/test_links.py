@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Pages are plain Markdown: every link has text and a target, and every page is in an index."""
+"""Every link has text and a target, and every page is in an index."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.docs.api_entries import list_entries, resolve_entry
 from tests.support.processes import REPOSITORY
 
 DIRECTORIES = (REPOSITORY, REPOSITORY / "docs", REPOSITORY / "examples")
@@ -23,8 +24,6 @@ PAGES = sorted(
 BLOCK = re.compile(r"(?ms)^(`{3,}).*?^\1$")
 CODE = re.compile(r"`[^`\n]+`")
 LINK = re.compile(r"(!?)\[((?:[^\[\]]|\[[^\]]*\])*)\]\(([^)\s]*)\)")
-# Sphinx directives don't render on a code host.
-DIRECTIVE = re.compile(r"(?m)^(?:`{3,}|:{3,})\{\w")
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(REPOSITORY)))
@@ -54,15 +53,25 @@ def test_every_page_is_in_an_index():
         for page in PAGES
         if page.is_relative_to(REPOSITORY / "docs")
         and page != REPOSITORY / "docs" / "index.md"
+        and not is_placeholder(page)
         and page not in listed(index_of(page))
     ]
 
     assert missing == [], "link them in docs/index.md"
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(REPOSITORY)))
-def test_pages_use_no_sphinx_directives(page):
-    assert DIRECTIVE.findall(page.read_text(encoding="utf-8")) == [], "write it in plain Markdown"
+def test_api_links_need_an_entry_on_that_page(tmp_path):
+    (tmp_path / "api.md").write_text(".. currentmodule:: heliograph\n.. autoclass:: Span\n")
+    page = tmp_path / "page.md"
+    page.write_text(
+        "[class](api.md#heliograph.Span) [method](api.md#heliograph.Span.opened)\n"
+        "[unlisted](api.md#heliograph.span) [gone](api.md#heliograph.Span.gone)\n"
+    )
+
+    assert find_broken_links(page) == [
+        "api.md#heliograph.span: no such heading",
+        "api.md#heliograph.Span.gone: no such heading",
+    ]
 
 
 def find_broken_links(page):
@@ -77,9 +86,21 @@ def find_broken_links(page):
             continue
         elif not path.exists():
             problems.append(f"{target}: no such file")
-        elif heading and heading not in anchors(path):
+        elif heading and heading not in anchors(path) and not is_api_entry(path, heading):
             problems.append(f"{target}: no such heading")
     return problems
+
+
+def is_api_entry(page, name):
+    """Return whether a page documents the named object, or the class that has it as a member."""
+    entries = list_entries(page)
+    owner, _, member = name.rpartition(".")
+    return name in entries or (owner in entries and hasattr(resolve_entry(owner), member))
+
+
+def is_placeholder(page):
+    """Return whether the site replaces a page with a file from outside docs/."""
+    return page.read_text(encoding="utf-8").endswith(" in place of this page.\n")
 
 
 def prose(page):

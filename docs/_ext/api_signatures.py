@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Prepare signatures for autodoc: readable defaults and no former names."""
+
+from __future__ import annotations
+
+import inspect
+from datetime import timedelta
+from inspect import Parameter
+from typing import Any, get_type_hints
+
+from sphinx.application import Sphinx
+from sphinx.pycode import ModuleAnalyzer
+
+from heliograph._util.aliases import REQUIRED, Alias
+
+
+class SourceText(str):
+    """A default value that is displayed without quotes."""
+
+    __slots__ = ()
+    __repr__ = str.__str__
+
+
+def simplify_signature(_app: Sphinx, value: Any, _is_bound: bool) -> None:
+    """Remove former names and private parameters, and replace unreadable defaults."""
+    function = getattr(value, "__func__", value)
+    if not inspect.isfunction(function):
+        return
+    hide_overloads(function.__module__)
+    function.__annotations__ = inspect.unwrap(function).__annotations__
+    signature = inspect.signature(function)
+    parameters = []
+    for index, (name, parameter) in enumerate(signature.parameters.items()):
+        if isinstance(parameter.default, Alias) or (index > 0 and name.startswith("_")):
+            continue
+        if is_duration(parameter):
+            function.__annotations__[name] = timedelta | get_type_hints(function)[name]
+        parameters.append(parameter.replace(default=readable_default(parameter)))
+    function.__signature__ = signature.replace(parameters=parameters)
+
+
+def hide_overloads(module_name: str) -> None:
+    """Make autodoc show one signature per function, instead of one for each overload."""
+    if module_name.startswith("heliograph"):
+        analyzer = ModuleAnalyzer.for_module(module_name)
+        analyzer.analyze()
+        analyzer.overloads.clear()
+
+
+def is_duration(parameter: Parameter) -> bool:
+    """Return whether a parameter takes either a `timedelta` or nanoseconds."""
+    return str(parameter.annotation).startswith("Nanoseconds")
+
+
+def readable_default(parameter: Parameter) -> object:
+    """Return the default to display: a literal, a `timedelta` or an ellipsis."""
+    default = parameter.default
+    if default is REQUIRED or default is Parameter.empty:
+        return Parameter.empty
+    if is_duration(parameter) and isinstance(default, int):
+        return SourceText(f"timedelta(seconds={default / 1e9:g})")
+    if isinstance(default, int | float | str | bytes | None) or default == ():
+        return default
+    return SourceText("...")
+
+
+def list_public_bases(
+    _app: Sphinx, _name: str, error: type, _options: object, bases: list[type]
+) -> None:
+    """Show an exception's nearest public base class, and the built-in one that catches it."""
+    public = [base for base in error.__mro__[1:] if not base.__name__.startswith("_")]
+    built_in = next(base for base in public if base.__module__ == "builtins")
+    direct = [base for base in bases if base in public]
+    bases[:] = dict.fromkeys([public[0], *direct, built_in])
+
+
+def setup(app: Sphinx) -> None:
+    """Register the hooks."""
+    app.connect("autodoc-process-bases", list_public_bases)
+    app.connect("autodoc-before-process-signature", simplify_signature)
