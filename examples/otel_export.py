@@ -18,7 +18,8 @@ from opentelemetry import trace
 from heliograph import otel
 from shop.counter import Order, Shop
 
-CATALOG = Path(__file__).with_name("shop") / "shop.yaml"
+SHOP_CATALOG = Path(__file__).with_name("shop") / "shop.yaml"
+CATALOGS = (SHOP_CATALOG, "modboss", "partisan", "heliograph")
 ORDERS = (
     Order("A-1047", "Ada", lines=2),
     Order("A-1048", "Grace", lines=1, failure="declined"),
@@ -39,7 +40,7 @@ def add_till_attribute(*_event: object) -> None:
     trace.get_current_span().set_attribute("shop.till", "front")
 
 
-with otel.configure(*sys.argv[1:2], service_name="shop", catalogs=CATALOG) as bridge:
+with otel.configure(*sys.argv[1:2], service_name="shop", catalogs=CATALOGS) as bridge:
     bridge.catalog.attach("till", "shop.checkout.start", add_till_attribute)
     serve(Shop(random.Random(7)))
     result = bridge.flush(timeout=5.0)

@@ -16,7 +16,7 @@ from heliograph.catalog import load
 from heliograph.handlers import Console
 from squeeze import squeeze
 
-catalog = load(Path(__file__).with_name("squeeze.yaml"))
+catalog = load(Path(__file__).with_name("squeeze.yaml"), "modboss", "partisan", "heliograph")
 catalog.attach("console", "squeeze.**", Console(catalog=catalog))
 
 with otel.configure(service_name="squeezer", catalogs=catalog):

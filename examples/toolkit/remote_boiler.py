@@ -49,7 +49,7 @@ logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
 events = catalog.load("modboss", "partisan")
 events.attach("durations", ["modboss.read.stop", "partisan.rpc.call.stop"], print_duration)
 catalog.attach_from_config(Path(__file__).with_name("handlers.yaml"))
-otel.configure(service_name="boiler-room", catalogs=events)
+otel.configure(service_name="boiler-room")
 
 with VirtualServer(VirtualDevice(Boiler, {"flow_temp": 55.5})) as server:
     asyncio.run(main(server.transport))

@@ -24,7 +24,7 @@ from heliograph import otel, span
 from heliograph.catalog import load
 from heliograph.partisan import Node
 
-CATALOG = load(Path(__file__).with_name("orders.yaml"), "partisan")
+CATALOG = load(Path(__file__).with_name("orders.yaml"), "modboss", "partisan", "heliograph")
 
 
 async def shop() -> None:

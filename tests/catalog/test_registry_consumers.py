@@ -562,7 +562,7 @@ def test_metric_cannot_use_an_event_of_another_version_of_its_catalog(site):
         load("new.yaml")
 
 
-def test_exporter_does_not_warn_about_a_library_that_catalogs_omits(site, sink, caplog):
+def test_exporter_reports_an_omitted_library_but_not_its_events(site, sink, caplog):
     site.add_library("installed")
 
     with otel.configure(sink.http, catalogs="heliograph"):
@@ -570,7 +570,8 @@ def test_exporter_does_not_warn_about_a_library_that_catalogs_omits(site, sink, 
         heliograph.execute("till.opened", {})
 
     assert "till.opened" in caplog.text
-    assert "larder" not in caplog.text
+    assert "'larder'" in caplog.text
+    assert "larder." not in caplog.text
 
 
 def test_bound_field_cannot_expose_another_catalogs_sensitive_key(site):

@@ -401,7 +401,7 @@ class TestShop:
         assert [span.attributes["shop.till"] for span in checkouts.values()] == ["front"] * 3
         assert len(payments) == 2
         assert {span.parent_id for span in payments} < set(checkouts)
-        assert {"shop.orders", "shop.checkout.duration"} == {
+        assert {"shop.orders", "shop.checkout.duration", "heliograph.otel.queue.size"} <= {
             metric.name for metric in collector.metrics
         }
         assert len(refused) == 2
