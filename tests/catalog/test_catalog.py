@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import pickle
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
@@ -366,3 +367,11 @@ def test_replace_swaps_the_handler_with_the_same_id(catalog: Catalog, telemetry:
 def test_on_without_parentheses_is_rejected(catalog: Catalog) -> None:
     with pytest.raises(TypeError, match="@on"):
         catalog.on(print)
+
+
+def test_attach_returns_a_tuple_that_detaches_as_a_context_manager(telemetry: Telemetry) -> None:
+    with load("modboss").attach("reads", "modboss.read.stop", print, telemetry=telemetry) as names:
+        assert len(telemetry.list_handlers()) == 1
+
+    assert telemetry.list_handlers() == []
+    assert names == pickle.loads(pickle.dumps(names)) == ("modboss.read.stop",)

@@ -170,7 +170,7 @@ def test_base_exception_propagates_without_detaching(
 
 def test_errors_about_arguments_name_the_function() -> None:
     with pytest.raises(TypeError, match=r"^execute\(\) missing"):
-        heliograph.execute("a.b")
+        heliograph.execute()
     with pytest.raises(TypeError, match=r"^span\(\) got an unexpected keyword argument 'order_id'"):
         heliograph.span("a.b", order_id=1)
 

@@ -24,6 +24,8 @@ from heliograph._core.generics import SD, SM, D, EventTypes, M, SpanTypes, final
 from heliograph._core.handlers import (
     BATCH_ATTRIBUTE,
     AttachedHandler,
+    HandlerAttachment,
+    HandlerInfo,
     Observation,
     select_all,
     write_lock,
@@ -38,16 +40,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable, Mapping
     from typing import Any, Final, Literal, TypeAlias
 
-    from typing_extensions import TypeVar
-
-    from heliograph._core.handlers import HandlerInfo
-    from heliograph._core.protocols import Execute, Handler, Observer, OnFailure, OpenSpan
+    from heliograph._core.protocols import Execute, F, Handler, Observer, OnFailure, OpenSpan
     from heliograph._core.router import Entries
 
-    _F = TypeVar("_F", bound=Callable[..., Any])
     _SpansByPrefix: TypeAlias = dict[str, "Span[Any, Any]"]
 else:
     _SpansByPrefix = dict
+    Entries = tuple
 
 # Limits the cache to about 3 MB if an application generates event names, for example from IDs.
 _MAX_CACHED_HANDLES: Final = 10_000
@@ -122,7 +121,7 @@ class Telemetry:
         *,
         on_failure: OnFailure = "detach",
         replace: bool = False,
-    ) -> None:
+    ) -> HandlerAttachment:
         """Call `handler(event, measurements, metadata, config)` whenever `event` is emitted.
 
         The handler runs synchronously in the emitter's thread and context, so it should be fast.
@@ -141,6 +140,9 @@ class Telemetry:
             replace: Whether to replace an existing handler with the same ID, which is useful when
                 a notebook cell is run again.
 
+        Returns:
+            A context manager that detaches the handler on exit. Using it is optional.
+
         Raises:
             EventNameError: The event name is malformed.
             HandlerExistsError: The ID is already in use.
@@ -150,7 +152,7 @@ class Telemetry:
         """
         names = (check_name(event),)
         warn_if_swapped(handler_id, event)
-        self._attach(handler_id, names, handler, config, on_failure, replace=replace)
+        return self._attach(handler_id, names, handler, config, on_failure, replace=replace)
 
     def attach_many(
         self,
@@ -161,7 +163,7 @@ class Telemetry:
         *,
         on_failure: OnFailure = "detach",
         replace: bool = False,
-    ) -> None:
+    ) -> HandlerAttachment:
         """Attach one handler to several events under a single ID.
 
         Detaching or quarantining the handler affects all of its events.
@@ -174,6 +176,9 @@ class Telemetry:
             on_failure: See `attach`.
             replace: See `attach`.
 
+        Returns:
+            A context manager that detaches the handler on exit. Using it is optional.
+
         Raises:
             EventNameError: A name is malformed, in which case nothing is attached.
             HandlerExistsError: The ID is already in use.
@@ -181,7 +186,7 @@ class Telemetry:
             ValueError: `events` is empty, or `on_failure` is invalid.
         """
         names = check_names(events, f"handler {handler_id!r}")
-        self._attach(handler_id, names, handler, config, on_failure, replace=replace)
+        return self._attach(handler_id, names, handler, config, on_failure, replace=replace)
 
     def on(
         self,
@@ -190,7 +195,7 @@ class Telemetry:
         config: Any = None,
         on_failure: OnFailure = "detach",
         replace: bool = False,
-    ) -> Callable[[_F], _F]:
+    ) -> Callable[[F], F]:
         """Attach the decorated function to one or more events.
 
             @heliograph.on("shop.order.placed")
@@ -208,7 +213,7 @@ class Telemetry:
         """
         check_decorator_arguments(events)
 
-        def attach(handler: _F) -> _F:
+        def attach(handler: F) -> F:
             handler_id = default_handler_id(handler) if id is None else id
             self.attach_many(
                 handler_id, events, handler, config, on_failure=on_failure, replace=replace
@@ -227,7 +232,7 @@ class Telemetry:
         *,
         replace: bool,
         priority: int = 0,
-    ) -> None:
+    ) -> HandlerAttachment:
         """Validate and attach a handler. Handlers with a lower `priority` are called first."""
         label = f"handler {handler_id!r}"
         check_handler_id(handler_id)
@@ -238,6 +243,7 @@ class Telemetry:
             self, handler_id, handler, on_failure, events=names, config=config, priority=priority
         )
         self._router.add_handler(attached, replace=replace)
+        return HandlerAttachment(attached)
 
     def detach(self, handler_id: Hashable) -> None:
         """Remove a handler from all of its events.
@@ -382,7 +388,7 @@ class Telemetry:
         metadata: Mapping[str, Any] = EMPTY,
         *,
         expected: type[BaseException] | tuple[type[BaseException], ...] = (),
-    ) -> Callable[[_F], _F]:
+    ) -> Callable[[F], F]:
         """Decorate a function, coroutine function or generator so that each call is a span.
 
         Put it directly above the `def`, because other decorators, such as `@contextmanager`, can
@@ -403,7 +409,7 @@ class Telemetry:
         def open_expecting(metadata: Mapping[str, Any]) -> ActiveSpan[Any, Any]:
             return handle(metadata).expect(*expected_classes)
 
-        def decorator(function: _F) -> _F:
+        def decorator(function: F) -> F:
             from heliograph._core.decorators import decorate
 
             target: object = function
@@ -527,7 +533,7 @@ class Span(SpanTypes[SM, SD]):
         return default().spanning(prefix)
 
     @overload
-    def __call__(self, function: _F, /) -> _F: ...
+    def __call__(self, function: F, /) -> F: ...
     @overload
     def __call__(self, metadata: Mapping[str, Any] = ..., /, **more: Any) -> ActiveSpan[SM, SD]: ...
     def __call__(self, metadata: Any = EMPTY, /, **more: Any) -> Any:

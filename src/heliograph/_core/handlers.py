@@ -268,6 +268,33 @@ def _has_stack_space(frames: int) -> bool:
 
 
 @final
+class HandlerAttachment:
+    """The result of `attach`. As a context manager, it detaches the handler on exit.
+
+    Discarding it leaves the handler attached.
+    """
+
+    __slots__ = ("_attached",)
+    _attached: AttachedHandler
+
+    def __init__(self, attached: AttachedHandler) -> None:
+        self._attached = attached
+
+    def close(self) -> None:
+        """Detach the handler, unless it has already been detached or replaced."""
+        self._attached.telemetry._router.remove_handler(self._attached)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<HandlerAttachment {self._attached.handler_id!r}>"
+
+
+@final
 class Observation:
     """A subscription returned by `observe`. Close it, or use it as a context manager."""
 

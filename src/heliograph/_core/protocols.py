@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Literal, Protocol, TypeAlias
+from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 
 from heliograph._core.spans import ActiveSpan
 
@@ -19,6 +19,9 @@ Observer: TypeAlias = Callable[[str, Any, Any], object]
 OnFailure: TypeAlias = Literal["detach", "keep", "quarantine"]
 """What to do if a handler raises; see `heliograph.attach`."""
 
+F = TypeVar("F", bound=Callable[..., Any])
+"""A decorated function."""
+
 # `execute` and `span` are closures, whose docstrings `help()` shows but editors can't find. The
 # protocols repeat them for editors, and a test checks that the copies match.
 
@@ -27,7 +30,7 @@ class Execute(Protocol):
     """The type of `heliograph.execute`."""
 
     def __call__(
-        self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any] = ...
+        self, event: str, measurements: Mapping[str, Any] = ..., metadata: Mapping[str, Any] = ...
     ) -> None:
         """Emit an event, calling every handler attached to its name in the current thread.
 

@@ -52,7 +52,7 @@ def make_execute(
     fallback: Entries | None = None
 
     def execute(
-        event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any] = EMPTY
+        event: str, measurements: Mapping[str, Any] = EMPTY, metadata: Mapping[str, Any] = EMPTY
     ) -> None:
         """Emit an event, calling every handler attached to its name in the current thread.
 

@@ -51,7 +51,8 @@ assert_type(heliograph.list_handlers()[0].events, tuple[str, ...])
 heliograph.execute("a.b", {"count": 1})
 heliograph.execute("a.b", {"count": 1}, {"who": "x"})
 heliograph.execute("a.b", measurements={"count": 1}, metadata=EMPTY)
-heliograph.execute("a.b")  # error
+heliograph.execute("a.b")
+heliograph.execute()  # error
 heliograph.execute("a.b", 1)  # error
 
 # Observing.
