@@ -30,7 +30,7 @@ from copy import copy
 from dataclasses import dataclass
 from itertools import count
 from threading import RLock, get_ident
-from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
+from typing import Any, Final, Self, TypeAlias
 
 from heliograph._argument_checks import check_name
 from heliograph._core.context import with_bound
@@ -45,11 +45,10 @@ from heliograph.events import (
 )
 from heliograph.telemetry import Event, HandlerNotFoundError, Telemetry, default
 
-if TYPE_CHECKING:
-    # Filters an event's measurements and metadata before the reader sees them.
-    _Guard: TypeAlias = Callable[
-        [str, dict[str, Any], dict[str, Any]], tuple[dict[str, Any], dict[str, Any]]
-    ]
+# Filters an event's measurements and metadata before the reader sees them.
+_Guard: TypeAlias = Callable[
+    [str, dict[str, Any], dict[str, Any]], tuple[dict[str, Any], dict[str, Any]]
+]
 
 __all__ = ["Snapshot", "Stream", "events"]
 

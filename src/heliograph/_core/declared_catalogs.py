@@ -5,12 +5,16 @@ from __future__ import annotations
 
 import sys
 
+from heliograph._core.generics import defer_import
 from heliograph._core.policy import declare_policy, set_unreadable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from typing import Any, Final, TypeGuard
+else:
+    defer_import(globals(), "collections.abc", "Mapping", "Sequence")
+    defer_import(globals(), "typing", "Any")
 
 CATALOG_VARIABLE: Final = "_CATALOG"
 """The global variable in which a standalone module embeds its catalog."""

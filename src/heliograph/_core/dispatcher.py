@@ -20,7 +20,17 @@ from heliograph._argument_checks import (
     default_handler_id,
     warn_if_swapped,
 )
-from heliograph._core.generics import SD, SM, D, EventTypes, M, SpanTypes, final, overload
+from heliograph._core.generics import (
+    SD,
+    SM,
+    D,
+    EventTypes,
+    M,
+    SpanTypes,
+    defer_import,
+    final,
+    overload,
+)
 from heliograph._core.handlers import (
     BATCH_ATTRIBUTE,
     AttachedHandler,
@@ -47,6 +57,18 @@ if TYPE_CHECKING:
 else:
     _SpansByPrefix = dict
     Entries = tuple
+    defer_import(globals(), "collections.abc", "Callable", "Hashable", "Iterable", "Mapping")
+    defer_import(globals(), "typing", "Any", "Literal")
+    defer_import(
+        globals(),
+        "heliograph._core.protocols",
+        "Execute",
+        "F",
+        "Handler",
+        "Observer",
+        "OnFailure",
+        "OpenSpan",
+    )
 
 # Limits the cache to about 3 MB if an application generates event names, for example from IDs.
 _MAX_CACHED_HANDLES: Final = 10_000

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Generic base classes and decorators that don't import `typing` at run time.
+"""Support for type annotations that doesn't import `typing` at run time.
 
 Importing `typing` takes longer than importing the whole core. Type checkers read the first branch
 below, while the interpreter runs the second, in which `Event[M, D]` is just an alias of `Event`.
@@ -48,6 +48,40 @@ else:
         return None
 
 
+class _DeferredType(str):
+    """A forward reference that imports its type when `typing.get_type_hints` evaluates it.
+
+    That function evaluates any string in an annotation as an expression. A plain string would not
+    support `Name[...]` or `Name | None`.
+    """
+
+    __slots__ = ()
+
+    def _resolve(self) -> Any:
+        return eval(self)  # noqa: S307 - `defer_import` builds the expression from literals
+
+    def __getitem__(self, parameters: Any) -> Any:
+        if isinstance(parameters, int):  # `typing.ForwardRef` reads the first character
+            return super().__getitem__(parameters)
+        return self._resolve()[parameters]
+
+    def __or__(self, other: Any) -> Any:
+        return self._resolve() | other
+
+    def __ror__(self, other: Any) -> Any:
+        return other | self._resolve()
+
+
+def defer_import(namespace: dict[str, Any], module: str, *names: str) -> None:
+    """Let `typing.get_type_hints` resolve names that are only imported under `TYPE_CHECKING`.
+
+    Call this with `globals()` in the `else` branch, for the names in public annotations whose
+    import would be slow or circular. The names are only valid in annotations.
+    """
+    for name in names:
+        namespace[name] = _DeferredType(f"__import__('{module}', fromlist=['{name}']).{name}")
+
+
 __all__ = [
     "SD",
     "SM",
@@ -57,6 +91,7 @@ __all__ = [
     "ResultTypes",
     "SpanTypes",
     "T_co",
+    "defer_import",
     "final",
     "overload",
 ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from _thread import RLock, _local
 
-from heliograph._core.generics import final
+from heliograph._core.generics import defer_import, final
 from heliograph._core.policy import record
 from heliograph._core.spans import now, stacktrace
 from heliograph._core.values import Frozen
@@ -36,6 +36,10 @@ if TYPE_CHECKING:
 
         @property
         def _router(self) -> _Router: ...
+else:
+    defer_import(globals(), "collections.abc", "Hashable")
+    defer_import(globals(), "typing", "Any", "Literal", "Self")
+    defer_import(globals(), "heliograph._core.protocols", "Handler", "OnFailure")
 
 
 FAILURE_PAYLOAD_KEYS: Final = frozenset({"handler_config", "measurements", "metadata"})

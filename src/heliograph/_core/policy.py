@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from _thread import RLock
 
+from heliograph._core.generics import defer_import
 from heliograph._util.forks.locks import hold_during_fork
 
 TYPE_CHECKING = False
@@ -26,6 +27,9 @@ if TYPE_CHECKING:
 
     _NamesByKey: TypeAlias = Mapping[str, frozenset[str]]
     _AttributesByEvent: TypeAlias = Mapping[str, Mapping[str, str]]
+else:
+    defer_import(globals(), "collections.abc", "Mapping")
+    defer_import(globals(), "typing", "Any")
 
 ALL_NAMESPACES: Final = "*"
 """Stands for the unknown namespaces of an application's catalog that can't be read."""

@@ -3,11 +3,17 @@
 
 from __future__ import annotations
 
+from heliograph._core.generics import defer_import
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import MutableMapping
     from contextlib import AbstractContextManager
     from typing import Any, Final
+else:
+    defer_import(globals(), "collections.abc", "MutableMapping")
+    defer_import(globals(), "contextlib", "AbstractContextManager")
+    defer_import(globals(), "typing", "Any")
 
 
 class Propagator:

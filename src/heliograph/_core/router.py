@@ -16,6 +16,7 @@ no cost to `execute` while there are none.
 from __future__ import annotations
 
 from heliograph._argument_checks import HandlerExistsError, HandlerNotFoundError
+from heliograph._core.generics import defer_import
 from heliograph._core.handlers import write_lock
 from heliograph._core.spans import now
 from heliograph._core.values import EMPTY
@@ -37,6 +38,9 @@ if TYPE_CHECKING:
         _entries: Entries
 
     _H = TypeVar("_H", bound=_Handle)
+else:
+    defer_import(globals(), "collections.abc", "Mapping")
+    defer_import(globals(), "typing", "Any")
 
 
 def make_execute(

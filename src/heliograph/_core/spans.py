@@ -14,9 +14,10 @@ from __future__ import annotations
 from itertools import count
 from time import monotonic_ns
 from time import time_ns as _time_ns
+from types import TracebackType
 
 from heliograph._argument_checks import check_exception_classes
-from heliograph._core.generics import SD, SM, SpanTypes
+from heliograph._core.generics import SD, SM, SpanTypes, defer_import
 from heliograph._core.policy import record
 from heliograph._core.values import EMPTY
 from heliograph._util.libraries import find_loaded, is_cancellation, is_successful_exit
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Mapping
     from datetime import datetime
     from traceback import StackSummary
-    from types import TracebackType
     from typing import Any, Final, Literal, Protocol
 
     class _Event(Protocol):
@@ -51,6 +51,11 @@ if TYPE_CHECKING:
         def stop(self) -> _Event: ...
         @property
         def exception(self) -> _Event: ...
+else:
+    defer_import(globals(), "collections.abc", "Hashable", "Mapping")
+    defer_import(globals(), "datetime", "datetime")
+    defer_import(globals(), "typing", "Any")
+    _SpanHandle = object
 
 
 SPAN_CONTEXT: Final = "telemetry_span_context"

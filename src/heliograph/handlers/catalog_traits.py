@@ -8,21 +8,26 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, Union
 
 from heliograph._core import declared_catalogs
 from heliograph._core.context import bound, with_bound
+from heliograph._core.generics import defer_import
 from heliograph._core.handlers import FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import Policy, record
 from heliograph.spans import EMPTY, SPAN_CONTEXT
 from heliograph.telemetry import FAILURE
 
 if TYPE_CHECKING:
-    from heliograph.catalog.catalog import Catalog
-    from heliograph.catalog.model import Document, EventSpec, Severity
+    from heliograph.catalog.catalog import Catalog  # noqa: TC004 - deferred below
+    from heliograph.catalog.model import Document, EventSpec, Severity  # noqa: TC004 - likewise
+else:
+    defer_import(globals(), "heliograph.catalog.catalog", "Catalog")
+    defer_import(globals(), "heliograph.catalog.model", "Document")
 
-_Name: TypeAlias = "str | os.PathLike[str]"
-CatalogLike: TypeAlias = "Catalog | Document | _Name | Iterable[_Name]"
+_Name: TypeAlias = str | os.PathLike[str]
+# Unlike `|`, `Union` keeps the imports deferred.
+CatalogLike: TypeAlias = Union[Catalog, Document, _Name, Iterable[_Name]]  # noqa: UP007 - see above
 """A catalog, or the arguments of `heliograph.catalog.load`: one or more names or paths."""
 
 _DEFAULT_UNITS: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})

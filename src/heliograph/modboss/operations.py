@@ -14,6 +14,7 @@ from contextlib import suppress
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict, TypeVar, Unpack, overload
 
+from heliograph._core.generics import defer_import
 from heliograph._util.async_waiting import running
 from heliograph.modboss.engine.attempts import Raised, Steps, to_device_error
 from heliograph.modboss.engine.operation_events import Origin
@@ -33,14 +34,15 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-    ReadFunc: TypeAlias = Callable[[ObjectType, int, int], Any]
-    WriteFunc: TypeAlias = Callable[[ObjectType, int, Any], object]
-    AsyncReadFunc: TypeAlias = Callable[[ObjectType, int, int], Awaitable[Any]]
-    AsyncWriteFunc: TypeAlias = Callable[[ObjectType, int, Any], Awaitable[object]]
-    Name: TypeAlias = str | Field[Any]
-    Values: TypeAlias = (
-        MappingOf[str, Any] | MappingOf[Field[Any], Any] | Iterable[tuple[Name, Any]]
-    )
+else:
+    defer_import(globals(), "heliograph.modboss.schemas.schema", "Schema")
+
+ReadFunc: TypeAlias = Callable[[ObjectType, int, int], Any]
+WriteFunc: TypeAlias = Callable[[ObjectType, int, Any], object]
+AsyncReadFunc: TypeAlias = Callable[[ObjectType, int, int], Awaitable[Any]]
+AsyncWriteFunc: TypeAlias = Callable[[ObjectType, int, Any], Awaitable[object]]
+Name: TypeAlias = str | Field[Any]
+Values: TypeAlias = MappingOf[str, Any] | MappingOf[Field[Any], Any] | Iterable[tuple[Name, Any]]
 
 __all__ = ["aread", "awrite", "encode", "read", "usual_aread", "write"]
 

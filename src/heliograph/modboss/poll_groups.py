@@ -10,12 +10,15 @@ from math import isclose
 from operator import ne
 from typing import TYPE_CHECKING, Any
 
+from heliograph._core.generics import defer_import
 from heliograph.modboss.errors import RefusedError, UndecodedError
 from heliograph.modboss.schemas.device_values import Reading
 from heliograph.spans import EMPTY
 
 if TYPE_CHECKING:
     from heliograph.modboss.device import AsyncDevice
+else:
+    defer_import(globals(), "heliograph.modboss.device", "AsyncDevice")
 
 
 @dataclass(slots=True)

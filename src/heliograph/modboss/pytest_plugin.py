@@ -19,9 +19,14 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import pytest
 
+from heliograph._core.generics import defer_import
+
 if TYPE_CHECKING:
     from heliograph.modboss.schemas.schema import Schema
     from heliograph.modboss.virtual import VirtualDevice, VirtualServer
+else:
+    defer_import(globals(), "heliograph.modboss.schemas.schema", "Schema")
+    defer_import(globals(), "heliograph.modboss.virtual", "VirtualDevice", "VirtualServer")
 
 __all__ = ["ServeModbus"]
 

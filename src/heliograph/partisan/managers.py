@@ -8,7 +8,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from math import isfinite, isnan
-from typing import TYPE_CHECKING, ClassVar, Final, Literal
+from random import Random
+from typing import ClassVar, Final, Literal
 
 from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
 from heliograph.partisan.addresses import check_node_name, parse_address, resolve
@@ -16,12 +17,8 @@ from heliograph.partisan.protocol.overlay import hyparview, scamp, star
 from heliograph.partisan.protocol.overlay.interface import Overlay
 from heliograph.partisan.protocol.overlay.scamp import ScampConfig
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan.protocol.overlay_core import Footing
 from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec
-
-if TYPE_CHECKING:
-    from random import Random
-
-    from heliograph.partisan.protocol.overlay_core import Footing
 
 _log: Final = logging.getLogger("heliograph.partisan")
 

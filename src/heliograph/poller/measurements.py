@@ -15,7 +15,7 @@ from heliograph.poller.per_process import PerProcess
 from heliograph.telemetry import EMPTY, Event
 
 _Pair: TypeAlias = tuple[Mapping[str, Any], Mapping[str, Any]]
-Measured: TypeAlias = "Mapping[str, Any] | _Pair | Sequence[Mapping[str, Any] | _Pair] | None"
+Measured: TypeAlias = Mapping[str, Any] | _Pair | Sequence[Mapping[str, Any] | _Pair] | None
 """The result of a measurement function: a mapping of measurements, a `(measurements, metadata)`
 pair, a list of either for several events, or None if the function emits its own events."""
 

@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 Endian: TypeAlias = Literal["big", "little"]
 """Whether the most significant (`big`) or least significant (`little`) part comes first."""
 
-Compiled: TypeAlias = "tuple[str | None, Callable[[Any], Any] | None]"
+Compiled: TypeAlias = tuple[str | None, Callable[[Any], Any] | None]
 """A `struct` format code for big-endian registers, and a function to post-process its result."""
 
 _ENDIANS: Final = get_args(Endian)

@@ -19,16 +19,14 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from collections.abc import Mapping as MappingOf
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from heliograph.modboss.errors import BatchTooLargeError
+from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss.schemas.mapping import Mapping
 
-if TYPE_CHECKING:
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.schemas.mapping import Mapping
-
-    Fences: TypeAlias = MappingOf[ObjectType, Sequence[int]]
-    """The sorted addresses at which a new batch must start, by object type."""
+Fences: TypeAlias = MappingOf[ObjectType, Sequence[int]]
+"""The sorted addresses at which a new batch must start, by object type."""
 
 NO_FENCES: Final[Fences] = {}
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.engine.operation_events import Origin
     from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
 
-MaxGap: TypeAlias = "int | MappingOf[ObjectType, int] | Sequence[tuple[ObjectType, int]] | None"
+MaxGap: TypeAlias = int | MappingOf[ObjectType, int] | Sequence[tuple[ObjectType, int]] | None
 """The maximum length of a bridged gap, overall or by object type."""
 
 OnRefusal: TypeAlias = Literal["raise", "split"]

@@ -5,15 +5,13 @@ from __future__ import annotations
 
 from bisect import insort
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias
 
+from heliograph.modboss.engine.batches import Fences
 from heliograph.modboss.engine.plan_cache import PlanCache
 from heliograph.modboss.errors import NO_RESPONSE_REASONS
-
-if TYPE_CHECKING:
-    from heliograph.modboss.engine.batches import Fences
-    from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.schemas.mapping import Mapping
+from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss.schemas.mapping import Mapping
 
 Operation: TypeAlias = Literal["read", "write"]
 

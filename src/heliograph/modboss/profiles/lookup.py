@@ -9,11 +9,14 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph._core.generics import defer_import
 from heliograph._util.aliases import alias
 from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:
     from heliograph.modboss.schemas.schema import Schema
+else:
+    defer_import(globals(), "heliograph.modboss.schemas.schema", "Schema")
 
 _PROFILES_DIR: Final = Path(__file__).parent
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9.-]*")
