@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 from heliograph.catalog.exported import EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE, EXCEPTION_TYPE
@@ -30,16 +31,20 @@ def format_body(
         attributes = {EXCEPTION_TYPE: None, EXCEPTION_MESSAGE: None, **attributes}
     body = event
     for key, value in attributes.items():
-        if value is None or key == EXCEPTION_STACKTRACE:
-            continue
-        text = ",".join(map(str, value)) if type(value) is tuple else str(value)
-        if len(text) > max_value_length:
-            text = text[:max_value_length] + "…"
-        # These tests are faster than a regular expression.
-        if " " in text or '"' in text or "=" in text or not text.isprintable():
-            text = _quote(text)
-        body += f" {key}={text}"
+        if value is not None and key != EXCEPTION_STACKTRACE:
+            body += _format_pair(key, value, max_value_length)
     return body if len(body) <= MAX_BODY_LENGTH else body[: MAX_BODY_LENGTH - 1] + "…"
+
+
+@lru_cache(512, typed=True)  # most values repeat, such as a node, a device or a reason
+def _format_pair(key: str, value: object, max_length: int) -> str:
+    text = ",".join(map(str, value)) if type(value) is tuple else str(value)
+    if len(text) > max_length:
+        text = text[:max_length] + "…"
+    # These tests are faster than a regular expression.
+    if " " in text or '"' in text or "=" in text or not text.isprintable():
+        text = _quote(text)
+    return f" {key}={text}"
 
 
 def is_derived_body(body: object, event: str, keys: Iterable[str]) -> bool:
