@@ -278,7 +278,10 @@ def check_export(module_name: str, name: str, old: Description | str | None) -> 
     if not inspect.isclass(value):
         yield " is not a class"
         return
-    if not issubclass(value, enum.Enum):  # an enum's signature depends on the Python version
+    # Up to 0.3.0, the records of devices have the parameters of `__new__`, not the accepted ones.
+    is_unrecorded = old["call"] == "*args, **options" and value.__name__.endswith("Device")
+    # An enum's signature depends on the Python version.
+    if not is_unrecorded and not issubclass(value, enum.Enum):
         yield from check_signature(old["call"], format_signature(value))
     for base in old["bases"]:
         if not issubclass(value, getattr(module, base, None) or getattr(builtins, base)):
