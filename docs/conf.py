@@ -51,10 +51,11 @@ autodoc_use_type_comments = False
 nitpick_ignore_regex = [
     ("py:obj", r".*"),  # capitalized code in a docstring, which needn't be a Python name
     ("py:class", r"(opentelemetry|_asyncio)\..*"),
-    ("py:class", r"heliograph\..*\.(_\w+|S)"),  # type variables
+    ("py:class", r"heliograph\..*\.(_\w+|F|S)"),  # type variables
     # Types that appear in a signature, but that users don't need to name.
     ("py:class", r"heliograph\..*\.(Process\w+Measurements|DeviceWriteOptions|ReadOptions)"),
     ("py:class", r"heliograph\..*\.(Nanoseconds|PymodbusClientLike|injected_faults\.Fault)"),
     ("py:class", r"heliograph\..*\.(AttachedHandler|BaseCore|Footing|Intake|Judged|Origin)"),
     ("py:class", r"heliograph\..*\.(Settings|StaleReferences|UnsafeDeclaration|Workers)"),
+    ("py:class", r"heliograph\..*\.AttachedEvents"),
 ]
