@@ -71,12 +71,10 @@ def describe_interface(source_tree: Path) -> Description:
             modules are public. Earlier records cover the modules that it no longer lists.
     """
     listed: set[str] = set()
-    for page in (source_tree / "docs" / "reference" / "api").glob("*.md"):
+    for page in (source_tree / "docs" / "reference").rglob("*.md"):
         listed.update(re.findall(r"module:: ([\w.]+)", page.read_text("utf-8")))
     if not listed:
         raise ValueError(f"the API reference in {source_tree} has no module directives")
-    exceptions = (source_tree / "docs" / "reference" / "exceptions.md").read_text("utf-8")
-    listed.update(re.findall(r"\bheliograph(?:\.\w+)*(?=`?$)", exceptions, re.MULTILINE))
     catalogs = [name for name in CATALOGS if (source_tree / "catalogs" / f"{name}.yaml").exists()]
     return {
         "modules": {name: describe_module(name) for name in sorted(listed)},

@@ -12,6 +12,7 @@ from heliograph.catalog.loading.loader import load_document
 from heliograph.handlers import JsonLines
 from tests.released.api_snapshot import (
     check_signature,
+    describe_interface,
     find_breaking_changes,
     find_missing_keys,
     format_signature,
@@ -23,6 +24,15 @@ from tests.released.releases import ROOT, Release, find_latest_release
 @pytest.mark.medium
 def test_released_interface_has_no_breaking_changes(release: Release) -> None:
     assert list(find_breaking_changes(release.read_json("offered.json"))) == []
+
+
+@pytest.mark.medium
+def test_new_record_has_only_the_modules_of_the_api_reference() -> None:
+    modules = describe_interface(ROOT)["modules"]
+
+    assert "execute" in modules["heliograph"]
+    assert "configure" in modules["heliograph.otel"]
+    assert "heliograph.otel.auto_instrumentation" not in modules
 
 
 @pytest.mark.medium
