@@ -7,7 +7,7 @@ arguments of pytest: `nox -s full-3.14 -- tests/otel`.
 
 import nox
 
-PYTHON_VERSIONS = nox.project.python_versions(nox.project.load_toml("pyproject.toml"))
+PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
 PIP_OPTIONS = ("--constraint", "constraints.txt", "--no-compile")
 PYTEST = ("python", "-m", "pytest", "-m", "not slow and not thorough")
 
