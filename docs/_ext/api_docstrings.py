@@ -35,6 +35,7 @@ def add_markup(
     if what in {"attribute", "data", "property"} and lines and lines[0]:
         lines[0] = f": {lines[0]}"  # napoleon takes the text before the first colon for a type
     text = EXAMPLE.sub(r"\1::\n\n", "\n".join(lines))
+    text = re.sub(r"(`\w+`)s\b", r"\1\\ s", text)  # markup can't end inside a plural
     lines[:] = CLASS_OR_QUALIFIED_NAME.sub(r":py:obj:\g<0>", text).split("\n")
 
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import builtins
+import inspect
 import sys
 
 from docutils import nodes
@@ -11,8 +12,14 @@ from sphinx.addnodes import pending_xref
 from sphinx.application import Sphinx
 from sphinx.pycode import ModuleAnalyzer
 
-from heliograph import Telemetry
+import heliograph
 
+# viewcode can't locate those that are the default dispatcher's methods or closures.
+CORE_FUNCTIONS = {
+    name: value
+    for name in heliograph.__all__
+    if inspect.isroutine(value := getattr(heliograph, name))
+}
 # The modules whose classes are on a page that is named after the module.
 STANDARD_MODULES = {
     "collections",
@@ -38,11 +45,13 @@ BUILTIN_PAGES = {
 }
 
 
-def unscope_builtins(_app: Sphinx, doctree: nodes.document) -> None:
-    """Keep a built-in such as `type` from linking to an attribute with the same name."""
+def require_exact_types(_app: Sphinx, doctree: nodes.document) -> None:
+    """Keep a type from linking to an unrelated class or attribute that has the same name."""
     for reference in doctree.findall(pending_xref):
+        if reference["reftype"] == "class":
+            reference.delattr("refspecific")
         if reference["reftarget"] in BUILTIN_PAGES:
-            for scope in ("refspecific", "py:module", "py:class"):
+            for scope in ("py:module", "py:class"):
                 reference.delattr(scope)
 
 
@@ -51,7 +60,8 @@ def qualify_exceptions(_app: Sphinx, doctree: nodes.document) -> None:
     for reference in doctree.findall(pending_xref):
         package = reference.get("py:module") if reference["reftype"] == "exc" else None
         while package:
-            if error := getattr(sys.modules[package], reference["reftarget"], None):
+            module = sys.modules.get(f"{package}.errors", sys.modules[package])
+            if error := getattr(module, reference["reftarget"], None):
                 reference["reftarget"] = f"{error.__module__}.{error.__name__}"
                 break
             package = package.rpartition(".")[0]
@@ -70,19 +80,30 @@ def link_standard_type(
     return nodes.reference("", "", text, refuri=url)
 
 
-def find_core_functions(_app: Sphinx, module_name: str) -> tuple[str, dict[str, object]] | None:
-    """Tell viewcode that functions such as `execute` are methods of the default dispatcher."""
-    if module_name != Telemetry.__module__:
+def find_core_module(_app: Sphinx, module_name: str, name: str) -> str | None:
+    """Return the module that defines a core function."""
+    if module_name == "heliograph" and name in CORE_FUNCTIONS:
+        return CORE_FUNCTIONS[name].__globals__["__name__"]
+    return None
+
+
+def find_core_functions(app: Sphinx, module_name: str) -> tuple[str, dict[str, object]] | None:
+    """Return a module's source and the lines of its definitions, if it has core functions."""
+    tags = {}
+    for name, function in CORE_FUNCTIONS.items():
+        if find_core_module(app, "heliograph", name) == module_name:
+            lines, start = inspect.getsourcelines(function)
+            tags[name] = ("def", start, start + len(lines) - 1)
+    if not tags:
         return None
     analyzer = ModuleAnalyzer.for_module(module_name)
-    tags = analyzer.find_tags()
-    methods = {name.removeprefix("Telemetry."): lines for name, lines in tags.items()}
-    return analyzer.code, methods | tags
+    return analyzer.code, analyzer.find_tags() | tags
 
 
 def setup(app: Sphinx) -> None:
     """Register the hooks."""
-    app.connect("doctree-read", unscope_builtins)
+    app.connect("doctree-read", require_exact_types)
     app.connect("doctree-read", qualify_exceptions)
     app.connect("missing-reference", link_standard_type)
+    app.connect("viewcode-follow-imported", find_core_module)
     app.connect("viewcode-find-source", find_core_functions)

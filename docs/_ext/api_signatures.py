@@ -25,6 +25,8 @@ def simplify_signature(_app: Sphinx, value: Any, _is_bound: bool) -> None:
     """Remove former names and private parameters, and replace unreadable defaults."""
     function = getattr(value, "__func__", value)
     if not inspect.isfunction(function):
+        if type(value).__module__.startswith("heliograph") and not inspect.isclass(value):
+            value.__annotations__ = get_type_hints(value.__call__)  # such as `holding_register`
         return
     hide_overloads(function.__module__)
     function.__annotations__ = inspect.unwrap(function).__annotations__

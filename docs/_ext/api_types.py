@@ -24,6 +24,7 @@ import heliograph
 NAMED_ALIASES = {
     "Handler": "heliograph.typing",
     "Nanoseconds": "heliograph.partisan.protocol.time_units",
+    "ObjectType": "heliograph.modboss",
     "Observer": "heliograph.typing",
     "Term": "heliograph.erlang",
 }
@@ -38,7 +39,12 @@ def resolve_types(_app: Sphinx) -> None:
         run_type_checking_blocks(name, pending)
 
     for name, module_name in NAMED_ALIASES.items():
-        importers = [module for module in modules.values() if module.__name__ != module_name]
+        # The alias's own entry needs the original, where it is defined and where it is listed.
+        importers = [
+            module
+            for module in modules.values()
+            if module.__name__ != module_name and name not in inspect.get_annotations(module)
+        ]
         stand_in = type(name, (), {"__module__": module_name})
         rebind(name, getattr(modules[module_name], name), stand_in, importers)
 
