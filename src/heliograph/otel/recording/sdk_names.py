@@ -70,14 +70,17 @@ if not TYPE_CHECKING and not _PROVIDER_TAKES_LIMITS:
 
         def __init__(
             self,
-            max_log_record_attributes: int = 128,
+            max_log_record_attributes: int | None = None,
             max_log_record_attribute_length: int = -1,
             **_fallbacks: int,
         ) -> None:
-            # The base class would read the environment, and raise if a value is invalid.
-            count, length = max_log_record_attributes, max_log_record_attribute_length
-            self.max_attributes = self.max_log_record_attributes = count
-            self.max_attribute_length = None if length < 0 else length
+            if max_log_record_attributes is None:
+                super().__init__()  # reads the environment, and raises if a value is invalid
+            else:
+                length = max_log_record_attribute_length
+                self.max_attributes = max_log_record_attributes
+                self.max_attribute_length = None if length < 0 else length
+            self.max_log_record_attributes = self.max_attributes
             self.max_log_record_attribute_length = self.max_attribute_length
 
 
