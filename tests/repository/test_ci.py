@@ -29,7 +29,7 @@ def run_ci(root: Path, scripts: dict[str, str], schema: str) -> tuple[int, list[
     directory = root / ".ci"
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
-    commands = ["apt-get", "dpkg-query", "make", "victoria-metrics"]
+    commands = ["apt-get", "dpkg-query", "make", "victoria-metrics", "vmalert"]
     commands += ["test-on", "windows-tests", "without-gil"]
     for name, script in (dict.fromkeys(commands, "") | {"sudo": 'exec "$@"'} | scripts).items():
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")

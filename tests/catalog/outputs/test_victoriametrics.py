@@ -96,9 +96,7 @@ def test_every_panel_and_alert_query_returns_data(
     document = load_document(tmp_path / "room.yaml")
     panels = json.loads(grafana.render(document))["panels"]
     queries = [
-        expand_variables(each["expr"], 300)
-        for panel in panels
-        for each in panel.get("targets", ())
+        expand_variables(each["expr"], 300) for panel in panels for each in panel.get("targets", ())
     ]
     for row in json.loads(vmui.render(document))["rows"]:
         queries += [query for panel in row["panels"] for query in panel["expr"]]

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Real metrics backends that evaluate the generated alert rules, with shorter windows."""
+
+import json
+import subprocess
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import cache
+from urllib.parse import urlencode
+
+import yaml
+
+from heliograph.catalog import load_document
+from heliograph.catalog.outputs import alerts
+from heliograph.catalog.units import seconds
+from tests.support.dashboards import panel_query
+from tests.support.http_client import http_get, http_request
+from tests.support.ports import free_port, is_listening
+from tests.support.processes import EXAMPLES, REPOSITORY
+from tests.support.waiting import wait_until
+
+EXAMPLE = EXAMPLES / "incidents"
+SPEEDUP = 20
+MAX_WINDOW_S = 15
+MAX_HOLD_S = 20  # longer than any window, so that one outlier still fires no alert
+
+
+@cache
+def load_catalogs():
+    names = ("modboss", "partisan", "heliograph")
+    paths = [EXAMPLE / "plant.yaml", *[REPOSITORY / f"catalogs/{name}.yaml" for name in names]]
+    return [load_document(path) for path in paths]
+
+
+def shorten(duration, limit_s):
+    return f"{min(int(seconds(duration) / SPEEDUP), limit_s)}s"
+
+
+def write_rules(directory):
+    """Generate each catalog's alert rules with shorter `over` and `for`, and return their glob."""
+    for document in load_catalogs():
+        metrics = {}
+        for name, metric in document.metrics.items():
+            if metric.alert:
+                over = shorten(metric.alert.over, MAX_WINDOW_S)
+                hold = shorten(metric.alert.hold, MAX_HOLD_S)
+                metrics[name] = replace(metric, alert=replace(metric.alert, over=over, hold=hold))
+        rules = alerts.render(replace(document, metrics=metrics))
+        (directory / f"{document.name}.rules").write_text(rules)
+    return str(directory / "*.rules")
+
+
+@dataclass
+class Backend:
+    """A client of Prometheus's HTTP API, which VictoriaMetrics and vmalert also implement."""
+
+    name: str
+    query_url: str
+    rules_url: str
+
+    def query(self, expression, *labels):
+        """Return the current value of each series, keyed by the values of `labels`."""
+        url = f"{self.query_url}/api/v1/query?{urlencode({'query': expression})}"
+        return {
+            tuple(series["metric"].get(label) for label in labels): float(series["value"][1])
+            for series in json.loads(http_get(url))["data"]["result"]
+        }
+
+    def panel(self, metric, *labels, window_s=MAX_WINDOW_S):
+        """Like `query`, for a metric's panel in the generated dashboard."""
+        [document] = [document for document in load_catalogs() if metric in document.metrics]
+        return self.query(panel_query(document, metric, window_s), *labels)
+
+    def firing(self):
+        """Return the labels of each alert that is firing."""
+        active = json.loads(http_get(f"{self.rules_url}/api/v1/alerts"))["data"]["alerts"]
+        return [alert["labels"] for alert in active if alert["state"] == "firing"]
+
+    def ever_fired(self, *labels):
+        """Return the values of `labels` in all alerts that have fired and have the first label."""
+        history = f'last_over_time(ALERTS{{alertstate="firing", {labels[0]}!=""}}[1h])'
+        return set(self.query(history, *labels))
+
+    def rule_health(self):
+        """Return the distinct results of the rules' latest evaluations."""
+        groups = json.loads(http_get(f"{self.rules_url}/api/v1/rules"))["data"]["groups"]
+        return {rule["health"] for group in groups for rule in group["rules"]}
+
+
+@contextmanager
+def run_server(directory, port, program, *flags):
+    """Run a server until the block ends, and provide its URL once it is ready."""
+    url = f"http://127.0.0.1:{port}"
+    log = directory / f"{program.name}.log"
+    with (
+        log.open("w") as output,
+        subprocess.Popen([program, *flags], cwd=directory, stderr=output) as process,
+    ):
+        try:
+            wait_until(
+                lambda: is_listening(port) and http_request(f"{url}/-/ready").status == 200,
+                process=process,
+                describe=log.read_text,
+            )
+            yield url
+        finally:
+            process.kill()
+
+
+@contextmanager
+def run_prometheus(program, directory, rules, metrics_ports):
+    """Run Prometheus with the example's configuration, adapted to these ports and rules."""
+    config = yaml.safe_load((EXAMPLE / "prometheus.yaml").read_text())
+    config["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
+    config["rule_files"] = [rules]
+    for job, metrics_port in zip(config["scrape_configs"], metrics_ports, strict=True):
+        job["static_configs"] = [{"targets": [f"127.0.0.1:{metrics_port}"]}]
+    (directory / "prometheus.yaml").write_text(yaml.safe_dump(config))
+    port = free_port()
+    flags = [
+        "--config.file=prometheus.yaml",
+        "--storage.tsdb.path=prometheus",
+        f"--web.listen-address=127.0.0.1:{port}",
+    ]
+    with run_server(directory, port, program, *flags) as url:
+        yield Backend("Prometheus", url, url)
+
+
+@contextmanager
+def run_vmalert(program, directory, rules, database):
+    """Run vmalert, which evaluates the rules in VictoriaMetrics and records its alerts there."""
+    database_url = f"http://127.0.0.1:{database.port}"
+    port = free_port()
+    flags = [
+        f"-httpListenAddr=127.0.0.1:{port}",
+        f"-datasource.url={database_url}",
+        f"-remoteWrite.url={database_url}",
+        f"-rule={rules}",
+        "-notifier.blackhole",
+        "-evaluationInterval=1s",
+        "-rule.evalDelay=3s",
+        f"-datasource.queryStep={MAX_WINDOW_S}s",
+    ]
+    with run_server(directory, port, program, *flags) as url:
+        yield Backend("VictoriaMetrics", database_url, url)
