@@ -82,6 +82,9 @@ def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path
                     with suppress(ProcessLookupError):  # it has reached its request limit
                         os.kill(workers[-1], signal.SIGKILL)
             wait_until(lambda: served(scrape()) == REQUEST_COUNT, process=server.process)
+            # A worker records one exemplar per series and second, so the orders' newest one may be
+            # from the killed worker, whose spans are lost. A new series gets one from a survivor.
+            get_from_any_worker(port, "/refund/0")
             # The values of callbacks only appear with the next export.
             wait_until(lambda: sum_samples(scrape(), CPU) > 0, process=server.process)
             pages = [scrape() for _ in range(12)]
@@ -104,7 +107,7 @@ def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path
     for exported in (durations, orders):
         assert exported == sorted(exported)
         assert exported[-1] == REQUEST_COUNT, server.read_log()
-    assert exemplars & traces  # those of the killed worker were never sent
+    assert exemplars & traces
 
 
 def test_counter_outlives_the_workers_that_created_it(tmp_path: Path) -> None:
