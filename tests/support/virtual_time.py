@@ -111,6 +111,12 @@ def stopped_clock() -> Iterator[None]:
             yield
 
 
+def stall_loop(seconds: float) -> None:
+    """Advance the clock as blocking code would, so that all timers due by then fire in one turn."""
+    assert _active_clock is not None, "stall_loop needs virtual time"
+    _active_clock.advance(ns=math.ceil(seconds * 1e9))
+
+
 def _virtual_or_real(name: str) -> Callable[[], float]:
     """Wrap a function of `time`, so that references that outlive the test read the real clock."""
     read_real_clock = getattr(time, name)

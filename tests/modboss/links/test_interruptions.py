@@ -11,15 +11,16 @@ from contextlib import suppress
 
 import pytest
 
-from heliograph.modboss import Link, LinkClosedError, ReplyTimeoutError
+from heliograph.modboss import Link, LinkClosedError, ReplyTimeoutError, Tcp, UnreachableError
 from heliograph.modboss.links.blocking_calls import start_blocking
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import Delay, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.modboss.links.support import DROP, FakeBusDevice
+from tests.modboss.support import stream_server
 from tests.support.modbus import tls_server_context, tls_transport
 from tests.support.timeouts import WAIT_TIMEOUT_S
-from tests.support.virtual_time import real_time, virtual_time
+from tests.support.virtual_time import real_time, stall_loop, virtual_time
 
 _SCRIPT_IMPORTS = """
 import atexit, sys, threading
@@ -56,6 +57,54 @@ async def test_consecutive_timeouts_of_cancelled_calls_drop_the_connection(
                     await asyncio.wait_for(link.unit().read("holding_register", 1, 1), 1)
                 await asyncio.sleep(3)
         assert [event.metadata["end"] for event in events] == ends
+
+
+@virtual_time
+async def test_request_times_out_in_the_same_turn_as_its_caller() -> None:
+    device = FakeBusDevice("tcp", DROP, DROP, DROP)
+    async with device.serve(3) as transport, Link(transport) as link:
+        with capture("modboss.link.disconnected") as events:
+            for _ in range(3):
+                asyncio.get_running_loop().call_later(2, stall_loop, 2)
+                with pytest.raises(TimeoutError):
+                    async with asyncio.timeout(3):
+                        await link.unit().read("holding_register", 1, 1)
+            assert len(await link.unit().read("holding_register", 1, 1)) == 1
+        assert [event.metadata["end"] for event in events] == ["silence"]
+
+
+@virtual_time
+async def test_response_in_the_same_turn_as_a_cancellation_frees_the_link() -> None:
+    async with FakeBusDevice("tcp").serve(60) as transport, Link(transport) as link:
+        expected = await link.unit().read("holding_register", 1, 1)
+        reading = asyncio.create_task(link.unit().read("holding_register", 2, 1))
+        data_received = link._client.data_received
+
+        def cancel_and_receive(data: bytes) -> None:
+            reading.cancel()
+            data_received(data)
+
+        link._client.data_received = cancel_and_receive
+        with pytest.raises(asyncio.CancelledError):
+            await reading
+        async with asyncio.timeout(1):
+            assert await link.unit().read("holding_register", 1, 1) == expected
+
+
+@virtual_time
+async def test_disconnect_as_the_connect_delay_expires_is_unreachable() -> None:
+    async def disconnect(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await asyncio.sleep(0.5)
+        writer.close()
+        asyncio.get_running_loop().call_soon(stall_loop, 1)
+
+    async with (
+        stream_server(disconnect) as port,
+        Link(Tcp("127.0.0.1", port), connect_delay=1) as link,
+    ):
+        with pytest.raises(UnreachableError, match="closed the connection"):
+            await link.connect()
+        assert not link.connected
 
 
 @virtual_time

@@ -60,6 +60,8 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         timeout: Seconds to wait for the connection, and for the response to the next request.
         requests: The number of requests sent.
         probing_for: During a probe, the request that is waiting for it, which errors refer to.
+        abandoned: The request of a cancelled caller, until the link takes it over. Its result is
+            the response PDU, or the error if the request fails.
         echoes: Whether the line echoes transmitted bytes, as two-wire RS-485 adapters may, or None
             while unknown. This matters because some write responses are identical to the request.
     """
@@ -75,6 +77,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self.timeout: float = transport.timeout
         self.requests: int = 0
         self.probing_for: RequestFields | None = None
+        self.abandoned: asyncio.Future[Any] | None = None
         self.echoes: bool | None = getattr(transport, "local_echo", False) or None
         self._endpoint = transport
         self._on_lost = lost
@@ -96,7 +99,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
         self._disconnected = asyncio.Event()
-        self._abandoned: asyncio.Future[Any] | None = None
+        self._has_caller = False
         self._response: asyncio.Future[Any] = self._loop.create_future()
         self._response.set_result(None)  # no request is in flight yet
 
@@ -109,7 +112,9 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     async def wait_connected(self, seconds: float) -> None:
         """Wait for `seconds`, and raise `UnreachableError` if the device disconnects meanwhile."""
         with suppress(TimeoutError):
-            await asyncio.wait_for(self._disconnected.wait(), seconds)
+            async with asyncio.timeout(seconds):
+                await self._disconnected.wait()
+        if self._disconnected.is_set():  # possibly in the same turn as the timeout
             raise UnreachableError(
                 f"{self._endpoint}: the device closed the connection within {seconds:g} s, "
                 "before any request was sent; does it accept only one connection?"
@@ -191,20 +196,12 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
 
     # -- The in-flight request --------------------------------------------------------------------
 
-    @property
-    def abandoned(self) -> asyncio.Future[Any] | None:
-        """A future for the in-flight request of a cancelled caller, or None if there is none.
-
-        Its result is the response PDU, or the error if the request fails.
-        """
-        abandoned = self._abandoned
-        return abandoned if abandoned is not None and not abandoned.done() else None
-
     async def _exchange(self, frame: bytes) -> bytes:
         """Send a request frame and return the response PDU."""
         self._send(frame)
         self._unmatched_bytes = b""
         self._response = response = self._loop.create_future()
+        self._has_caller = True
         # All requests share one timer, which is only rescheduled when it fires before the deadline.
         self._sent_at = time.monotonic()
         self._deadline = deadline = self._sent_at + self.timeout
@@ -226,7 +223,13 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         """Keep waiting for the response, so that it isn't matched to the next request."""
         # The future isn't cancelled if the response arrived just before the cancellation.
         if self._response.cancelled():
-            self._response = self._abandoned = self._loop.create_future()
+            self._response = self.abandoned = self._loop.create_future()
+            self._has_caller = False
+
+    def _expects_response(self) -> bool:
+        """Return whether a request is in flight, even if its caller has just been cancelled."""
+        self._abandon()  # a cancelled caller only resumes in the loop's next turn
+        return not self._response.done()
 
     def _next_transaction_id(self) -> int:
         if self._has_transaction_ids:
@@ -292,7 +295,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     def _handle_frame(self, frame: Frame, raw: bytes) -> None:
         """Complete the in-flight request if the frame is its response."""
         pdu = frame.pdu
-        if self._response.done() or not self._matches_request(frame):
+        if not self._expects_response() or not self._matches_request(frame):
             was_outstanding = self._late.record_unsolicited(frame.unit, signature_of(pdu))
             self._unmatched_bytes = b"" if was_outstanding else raw
             return
@@ -340,7 +343,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     def _on_timer(self) -> None:
         """Time out the in-flight request, or reschedule the timer if its deadline is later."""
         self._timer = None
-        if self._response.done():
+        if not self._expects_response():
             return
         if time.monotonic() < self._deadline:
             self._set_timer(self._deadline)
@@ -422,8 +425,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         )
 
     def _fail(self, exc: Exception) -> None:
-        response = self._response
-        if response.done():
+        if not self._expects_response():
             return
         self._failed_requests += 1
         timed_out = isinstance(exc, ReplyTimeoutError | DesyncError)
@@ -432,10 +434,10 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         _, function, _, _ = self._last_request
         if timed_out or not self._has_transaction_ids or function not in fc.READS:
             self._record_missed_response()
-        if response is self._abandoned:
-            response.set_result(exc)  # its caller was cancelled, so no task awaits it
+        if self._has_caller:
+            self._response.set_exception(exc)
         else:
-            response.set_exception(exc)
+            self._response.set_result(exc)
 
     def _record_missed_response(self) -> None:
         """Record that the latest request's response may still arrive, even after reconnecting."""
