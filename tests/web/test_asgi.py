@@ -116,6 +116,42 @@ def test_stream_is_closed_when_the_client_disconnects() -> None:
     assert ended == [True]
 
 
+def test_stream_is_closed_when_sending_fails() -> None:
+    ended = []
+
+    async def endless() -> AsyncIterator[bytes]:
+        try:
+            while True:
+                yield b"chunk"
+        finally:
+            ended.append(True)
+
+    async def send(message: Any) -> None:
+        if message.get("body"):
+            raise ConnectionResetError
+
+    async def serve() -> None:
+        stream = endless()  # this reference keeps the garbage collector from closing it
+        app = application({"": lambda _: Response(stream=lambda: stream)})
+        await app(http_scope("/"), asyncio.Event().wait, send)
+        assert ended == [True]
+
+    asyncio.run(serve())
+
+
+def test_stream_need_not_be_a_generator() -> None:
+    def read_lines() -> AsyncIterator[bytes]:
+        reader = asyncio.StreamReader()
+        reader.feed_data(b"a\nb\n")
+        reader.feed_eof()
+        return reader
+
+    app = application({"": lambda _: Response(stream=read_lines)})
+    status, _, body = call_asgi(app, http_scope("/"))
+
+    assert (status, body) == (200, b"a\nb\n")
+
+
 def test_app_handles_lifespan_and_rejects_websockets() -> None:
     async def exchange(kind: str, *incoming: str) -> list[str]:
         sent = []
