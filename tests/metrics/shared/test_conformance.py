@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from tempfile import mkdtemp
 
@@ -18,13 +18,18 @@ from tests.metrics.support import AggregateReporter
 
 class TestSharing(ReporterConformance):
     @pytest.fixture(autouse=True)
-    def _use_folder(self, tmp_path: Path) -> None:
+    def _use_directory(self, tmp_path: Path) -> Iterator[None]:
         self.directory = tmp_path
+        self.workers: list[Workers] = []
+        yield
+        # pytest keeps every test's instance, so its slots' files would stay open for the whole run.
+        for workers in self.workers:
+            workers.restart()
 
     def make_reporter(
         self, definitions: Sequence[Definition], telemetry: Telemetry
     ) -> AggregateReporter:
-        directory = Path(
-            mkdtemp(dir=self.directory)
-        )  # otherwise, the tests' totals would be summed
-        return AggregateReporter(definitions, telemetry, workers=Workers(directory))
+        # In a common directory, the reporters' totals would be summed.
+        workers = Workers(mkdtemp(dir=self.directory))
+        self.workers.append(workers)
+        return AggregateReporter(definitions, telemetry, workers=workers)
