@@ -19,9 +19,9 @@ import pytest
 import heliograph.otel
 from heliograph import Telemetry
 from heliograph.catalog import Catalog, load_text
-from tests.support.collectors import FakeCollector, RotelProcess
+from tests.support.collectors import FakeCollector, RotelProcess, require_rotel
 from tests.support.ports import free_port
-from tests.support.processes import EXAMPLES, run_process
+from tests.support.processes import EXAMPLES
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
@@ -229,9 +229,7 @@ def test_kafka_export_waits_for_a_broker(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("file", FILES)
 def test_collector_accepts_every_variable(file: str, tmp_path: Path) -> None:
-    completed = run_process(RotelProcess.BINARY, "start", "--help")
-    assert completed.returncode == 0, completed.stderr
-    supported = set(re.findall(r"\[env: (ROTEL_\w+)=", completed.stdout))
+    supported = set(re.findall(r"\[env: (ROTEL_\w+)=", require_rotel()))
     settings = variables(file)
 
     assert set(settings) <= supported

@@ -6,7 +6,9 @@ For error responses and raw requests, see `scripted_collector`.
 
 from __future__ import annotations
 
+import functools
 import subprocess
+import sysconfig
 import threading
 from collections.abc import Callable, Mapping
 from importlib.resources import files
@@ -14,13 +16,18 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Self, TypeVar
 
+import pytest
+
 from heliograph.apps.collect import Address, Batch, Log, Metric, Receiver, Span
 from tests.support.ports import free_port, is_listening
-from tests.support.processes import clean_environment
+from tests.support.processes import clean_environment, run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
 T = TypeVar("T")
+
+# rotel links against libpython, which the loader only finds by default for the system's Python.
+_PYTHON_LIBRARY_DIRECTORY = sysconfig.get_config_var("LIBDIR")
 
 
 class FakeCollector:
@@ -114,6 +121,18 @@ class FakeCollector:
         self.close()
 
 
+@functools.cache
+def require_rotel() -> str:
+    """Return the help of `rotel start`, or skip the test if its binary needs a newer glibc."""
+    completed = run_process(
+        RotelProcess.BINARY, "start", "--help", LD_LIBRARY_PATH=_PYTHON_LIBRARY_DIRECTORY
+    )
+    if "GLIBC_" in completed.stderr:
+        pytest.skip("the rotel wheel for this Python version needs a newer glibc")
+    assert completed.returncode == 0, completed.stderr
+    return completed.stdout
+
+
 class RotelProcess:
     """Runs rotel, a real OTLP collector, with the exporter that environment variables specify.
 
@@ -126,10 +145,12 @@ class RotelProcess:
 
     def __init__(self, directory: Path, variables: Mapping[str, str]) -> None:
         """Start the collector, with its log and its PID file in `directory`."""
+        require_rotel()
         self.log = directory / "rotel.log"
         self._ports = {"http/protobuf": free_port(), "grpc": free_port()}
         self._environment = clean_environment(
             **variables,
+            LD_LIBRARY_PATH=_PYTHON_LIBRARY_DIRECTORY,
             ROTEL_OTLP_HTTP_ENDPOINT=f"127.0.0.1:{self._ports['http/protobuf']}",
             ROTEL_OTLP_GRPC_ENDPOINT=f"127.0.0.1:{self._ports['grpc']}",
             ROTEL_PID_FILE=str(directory / "rotel.pid"),

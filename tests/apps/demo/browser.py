@@ -139,13 +139,14 @@ class Browser:
 
     def close(self) -> None:
         """Close the browser, or kill it if it doesn't exit in time."""
-        pidfd = os.pidfd_open(self._pid)
         with suppress(RuntimeError, OSError):  # it may exit before it responds
             self.call("Browser.close")
-        if not select.select([pidfd], [], [], _TIMEOUT_S)[0]:
-            os.killpg(self._pid, signal.SIGKILL)
-        os.waitpid(self._pid, 0)
-        for descriptor in (pidfd, self._in, self._out):
+        deadline = time.monotonic() + _TIMEOUT_S
+        while os.waitpid(self._pid, os.WNOHANG) == (0, 0):
+            if time.monotonic() > deadline:
+                os.killpg(self._pid, signal.SIGKILL)
+            time.sleep(0.02)
+        for descriptor in (self._in, self._out):
             os.close(descriptor)
 
 
