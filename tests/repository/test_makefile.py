@@ -17,6 +17,11 @@ ROOT = Path(__file__).parents[2]
 RUN_STEPS = [ROOT / "scripts" / "run-steps", "try"]
 
 # One process prints and sleeps. A shell could start `sleep` just after the signal, and miss it.
+# Python's own handler could too, because it only sets a flag that `time.sleep` doesn't check first.
+WAIT_FOR_SIGINT = (
+    "import signal, time; signal.signal(signal.SIGINT, signal.SIG_DFL); "
+    'print("waiting", flush=True); time.sleep(300)'
+)
 STEPS = f"""\
 fine:
 	@echo running
@@ -28,7 +33,7 @@ unstable:
 	@echo test_unstable.py::test_race >>"$$RETRIED_TESTS"
 
 long:
-	@{sys.executable} -c 'import time; print("waiting", flush=True); time.sleep(300)'
+	@{sys.executable} -c '{WAIT_FOR_SIGINT}'
 """
 
 
