@@ -18,6 +18,8 @@ from heliograph.store.clock_correction import uptime
 
 MEMORY_LINK_NAME: Final = "memory"
 """The name of the symlink in the disk directory that points to the in-memory directory."""
+BRIDGE_PREFIX: Final = "bridge-"
+"""The prefix of the nested buffers of bridges that export to other destinations."""
 _LOCK_FILE: Final = "lock"
 # An arbitrary limit on the number of processes that share a directory.
 _MAX_PROCESSES: Final = 10_000

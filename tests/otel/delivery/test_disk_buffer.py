@@ -445,20 +445,75 @@ def test_forked_child_uses_a_separate_store(
 
 
 @pytest.mark.medium
-def test_idle_process_sends_the_backlog_of_a_dead_one(start: Start) -> None:
+def test_idle_process_sends_the_backlog_of_a_dead_one(start: Start, tmp_path: Path) -> None:
     with serve_otlp_http() as receiver:
         bridge = start(receiver.port)
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
-        other = Telemetry()
-        dead = start(free_port(), telemetry=other)
-        emit_numbered(other, 1, 2)
-        dead.flush(WAIT_TIMEOUT_S)
-        dead.shutdown(0)
+        leave_backlog(start, tmp_path)
 
         assert bridge.store is not None
         bridge.store.inherit()
 
         wait_for(receiver, 2)
+
+
+def leave_backlog(start: Start, tmp_path: Path) -> None:
+    """Add the subdirectory of an exited process to the buffer, with the numbers 1 and 2."""
+    other = Telemetry()
+    disk_buffer = DiskBuffer(tmp_path / "other", journal=tmp_path / "memory")
+    dead = start(free_port(), telemetry=other, disk_buffer=disk_buffer)
+    emit_numbered(other, 1, 2)
+    dead.flush(WAIT_TIMEOUT_S)
+    dead.shutdown(0)
+    (tmp_path / "other" / "1").rename(tmp_path / "kept" / "2")
+
+
+@pytest.mark.medium
+def test_backlog_of_a_second_bridge_only_goes_to_its_corrected_address(start: Start) -> None:
+    other = Telemetry()
+    with serve_otlp_http() as first_receiver, serve_otlp_http() as second_receiver:
+        first = start(first_receiver.port)
+        second = start(free_port(), telemetry=other)
+        emit_numbered(other, 1, 2)
+        second.flush(WAIT_TIMEOUT_S)
+        second.shutdown(0)
+
+        assert first.store is not None
+        first.store.inherit()
+        assert first.flush(WAIT_TIMEOUT_S)
+        assert start(second_receiver.port, telemetry=other).flush(WAIT_TIMEOUT_S)
+
+    for signal in SIGNALS:
+        assert accepted_numbers(first_receiver, signal) == []
+        assert sorted(accepted_numbers(second_receiver, signal)) == [1, 2]
+
+
+def buffer_name(bridge: Bridge) -> str:
+    assert bridge.store is not None
+    return bridge.store.places.directory.name
+
+
+@pytest.mark.medium
+def test_bridges_only_share_a_directory_if_they_have_the_same_destination(
+    start: Start, caplog: pytest.LogCaptureFixture
+) -> None:
+    port = free_port()
+    variants: list[dict[str, Any]] = [{}, {}, {"headers": {"tenant": "b"}}, {"signals": ["logs"]}]
+
+    names = [buffer_name(start(port, telemetry=Telemetry(), **options)) for options in variants]
+
+    assert names == ["kept", "kept", "bridge-2", "bridge-3"]
+    assert caplog.text.count("different destination") == 2
+
+
+@pytest.mark.medium
+def test_replacing_bridge_keeps_the_directory_of_the_replaced_one(start: Start) -> None:
+    with serve_otlp_http() as receiver:
+        first = start(free_port())
+        start(receiver.port)
+        first.shutdown(0)
+
+        assert buffer_name(start(receiver.port, service_name="renamed")) == "bridge-2"
 
 
 @pytest.mark.medium
