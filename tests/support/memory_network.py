@@ -40,6 +40,8 @@ class _Network:
         """The IP address of each path."""
         self.servers: dict[tuple[int, Address], MemorySocket] = {}
         """Listening TCP sockets and bound UDP sockets, by socket type and address."""
+        self.traffic: list[bytes] | None = None
+        """The data that was sent, if it is being recorded."""
         self._paths = (str(directory / str(number)) for number in itertools.count())
         self._ports = itertools.cycle(_EPHEMERAL_PORTS)
 
@@ -155,6 +157,7 @@ class MemorySocket(socket.socket):
 
     def send(self, data: bytes, flags: int = 0) -> int:
         if self._udp_peer is None:
+            self._record(data)
             return super().send(data, flags)
         if self._network.find_server(self, self._udp_peer) is None:
             raise _os_error(errno.ECONNREFUSED)
@@ -164,6 +167,7 @@ class MemorySocket(socket.socket):
         if not self._ip_family:
             return super().sendto(data, address)
         self._bind_if_unbound()
+        self._record(data)
         # Like UDP, drop the datagram if there is no receiver or its buffer is full.
         if path := self._network.find_server(self, self._resolve(address)):
             with suppress(BlockingIOError):
@@ -173,6 +177,10 @@ class MemorySocket(socket.socket):
     def recvfrom(self, size: int, flags: int = 0) -> tuple[bytes, Any]:
         data, name = super().recvfrom(size, flags)
         return data, self._to_address(name)
+
+    def _record(self, data: bytes) -> None:
+        if self._ip_family and self._network.traffic is not None:
+            self._network.traffic.append(bytes(data))
 
     def _bind_if_unbound(self) -> None:
         if not self.path:
@@ -190,6 +198,13 @@ class MemorySocket(socket.socket):
             return name
         address = self._network.addresses.get(name, (_WILDCARD[self.family], 0))
         return (*address, 0, 0) if self.family == socket.AF_INET6 else address
+
+
+def record_traffic() -> list[bytes]:
+    """Return a list that receives the data of every later `send` and `sendto` on this network."""
+    assert _active_network is not None, "record_traffic needs the in-memory network"
+    _active_network.traffic = []
+    return _active_network.traffic
 
 
 @contextmanager

@@ -52,13 +52,14 @@ def _next_whole_second(time_ns: int) -> int:
 class _VirtualClock(FrozenClock):
     """A manual clock that event loops advance, unless they are waiting for a thread."""
 
-    def __init__(self) -> None:
+    def __init__(self, tick_s: float) -> None:
         # Polls align to the clock, so a test is only repeatable if it starts in the same phase.
         super().__init__(
             monotonic_ns=_next_whole_second(time.monotonic_ns()),
             time_ns=_next_whole_second(time.time_ns()),
             step_ns=_READ_STEP_NS,
         )
+        self._tick_ns = round(tick_s * 1e9)
         self._stopped_at: list[float] = []
         """The real start time of each open `stopped()` block."""
 
@@ -82,7 +83,8 @@ class _VirtualClock(FrozenClock):
     def try_jump(self, seconds: float) -> bool:
         """Advance the clock and return True, or return False if it is stopped."""
         if not self._stopped_at:
-            self.advance(ns=max(0, math.ceil(seconds * 1e9)))
+            ticks = max(0, math.ceil(seconds * 1e9 / self._tick_ns))
+            self.advance(ns=ticks * self._tick_ns)
             return True
         if _real_monotonic() - self._stopped_at[0] > WAIT_TIMEOUT_S:
             self._stopped_at[0] = math.inf  # lets the test's cleanup run without this error
@@ -142,8 +144,8 @@ def _clock_gettime(clock_id: int) -> float:
 
 
 @contextmanager
-def _install_clock() -> Iterator[_VirtualClock]:
-    clock = _VirtualClock()
+def _install_clock(tick_s: float) -> Iterator[_VirtualClock]:
+    clock = _VirtualClock(tick_s)
     run_sync = anyio.to_thread.run_sync
 
     async def run_sync_with_stopped_clock(*args: Any, **kwargs: Any) -> Any:
@@ -248,6 +250,7 @@ def run_in_virtual_time(
     *,
     backend: Literal["asyncio", "trio"] = "asyncio",
     timeout: float = TEST_TIMEOUT_S,
+    tick: float = 1e-9,
 ) -> T:
     """Run a coroutine function on virtual time and an in-memory network, and return its result.
 
@@ -255,6 +258,8 @@ def run_in_virtual_time(
         main: The coroutine function. Create servers and clients inside it.
         backend: The event loop. uvloop reads the clock in C, so it only runs on real time.
         timeout: The virtual seconds after which `main` is canceled and the test fails.
+        tick: Each jump is rounded up to a multiple of this many seconds. With a coarse tick, nearby
+            timers fire in the same turn of the event loop, as they do on a busy machine.
     """
 
     async def main_with_timeout() -> T:
@@ -266,7 +271,7 @@ def run_in_virtual_time(
         )
 
     run = _run_trio if backend == "trio" else _run_asyncio
-    with memory_network(), _install_clock() as clock:
+    with memory_network(), _install_clock(tick) as clock:
         return run(main_with_timeout, clock)
 
 
