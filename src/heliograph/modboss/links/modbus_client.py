@@ -13,14 +13,10 @@ import struct
 from collections.abc import Sequence
 from typing import Any, Final
 
-from heliograph.modboss.faults import (
-    DesyncError,
-    GatewayTargetError,
-    WriteMismatchError,
-    exception_reply,
-)
+from heliograph.modboss.faults import DesyncError, GatewayTargetError, exception_reply
 from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.exchange import Exchange, describe_request
+from heliograph.modboss.links.write_checks import Confirmation, check_confirmation
 
 _COIL_ON: Final = 0xFF00
 _MEI_READ_DEVICE_ID: Final = 14
@@ -63,7 +59,7 @@ class ModbusClient(Exchange):
 
     async def write_coil(self, address: int, value: int, device_id: int) -> None:
         """Write one coil, function 5."""
-        [expected] = _coil_values([value])
+        expected = int(value)
         response = await self._request(
             device_id, fc.WRITE_SINGLE_COIL, address, 0, "H", _COIL_ON * expected
         )
@@ -80,15 +76,11 @@ class ModbusClient(Exchange):
         """Write coils, function 15."""
         count = len(values)
         size = (count + 7) // 8
-        bits = sum(bit << index for index, bit in enumerate(_coil_values(values))).to_bytes(
-            size, "little"
-        )
+        bits = sum(int(bit) << index for index, bit in enumerate(values)).to_bytes(size, "little")
         response = await self._request(
             device_id, fc.WRITE_MULTIPLE_COILS, address, count, f"HB{size}s", count, size, bits
         )
-        self._check_confirmation(
-            response, address, f"{count} coils", f"{_confirmed_value(response)} coils"
-        )
+        self._check_confirmation(response, address, count, _confirmed_value(response))
 
     async def write_registers(self, address: int, values: Sequence[int], device_id: int) -> None:
         """Write holding registers, function 16."""
@@ -97,9 +89,7 @@ class ModbusClient(Exchange):
         response = await self._request(
             device_id, fc.WRITE_MULTIPLE_REGISTERS, address, count, f"HB{count}H", *fields
         )
-        self._check_confirmation(
-            response, address, f"{count} registers", f"{_confirmed_value(response)} registers"
-        )
+        self._check_confirmation(response, address, count, _confirmed_value(response))
 
     async def mask_write_register(
         self, address: int, masks: tuple[int, int], device_id: int
@@ -107,9 +97,7 @@ class ModbusClient(Exchange):
         """Modify bits of a holding register, function 22."""
         response = await self._request(device_id, fc.MASK_WRITE_REGISTER, address, 0, "HH", *masks)
         confirmed = struct.unpack_from(">HH", response, 3)
-        self._check_confirmation(
-            response, address, _describe_masks(*masks), _describe_masks(*confirmed)
-        )
+        self._check_confirmation(response, address, tuple(masks), confirmed)
 
     async def read_identification(
         self, first: int, kind: int, device_id: int
@@ -172,19 +160,10 @@ class ModbusClient(Exchange):
         )
 
     def _check_confirmation(
-        self, response: bytes, address: int, written: object, confirmed: object
+        self, response: bytes, address: int, written: Any, confirmed: Any
     ) -> None:
-        """Check that the response matches the write. A device may confirm a clamped value."""
-        confirmed_address = int.from_bytes(response[1:3], "big")
-        if confirmed_address != address or confirmed != written:
-            text = (
-                f"{self._endpoint}: writing {written} at address {address}, the device confirmed "
-            )
-            if confirmed_address != address:
-                raise DesyncError(f"{text}{confirmed} at address {confirmed_address}")
-            if isinstance(written, int) and isinstance(confirmed, int):
-                raise WriteMismatchError(f"{text}{confirmed}", written, confirmed)
-            raise DesyncError(f"{text}{confirmed}")
+        received = Confirmation(int.from_bytes(response[1:3], "big"), confirmed)
+        check_confirmation(self._endpoint, response[0], Confirmation(address, written), received)
 
 
 def _unpack_registers(response: bytes) -> list[int]:
@@ -200,14 +179,3 @@ def _unpack_bits(response: bytes, count: int) -> list[int]:
 def _confirmed_value(response: bytes) -> int:
     """Return the 16-bit field after the address in a write response: the value or quantity."""
     return int.from_bytes(response[3:5], "big")
-
-
-def _describe_masks(and_mask: int, or_mask: int) -> str:
-    return f"masks {and_mask:#06x} and {or_mask:#06x}"
-
-
-def _coil_values(values: Sequence[int]) -> list[int]:
-    for value in values:
-        if value not in {0, 1}:
-            raise ValueError(f"a coil is 0 or 1, not {value!r}")
-    return [int(value) for value in values]
