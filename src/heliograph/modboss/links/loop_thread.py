@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The background event loop thread that performs I/O for synchronous `Device`s.
+"""The background event loop thread that performs I/O for synchronous `Device`s and for Trio.
 
 Using this instead of pymodbus's synchronous client means that links behave the same in both APIs.
 They are shared by units, serialize requests, emit the same events, and stay consistent when a
@@ -11,9 +11,11 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, Final, TypeVar
+
+from heliograph._util.async_waiting import running, signal
 
 THREAD_NAME: Final = "heliograph.modboss"
 
@@ -56,16 +58,21 @@ if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows onl
     os.register_at_fork(after_in_child=_thread.reset_after_fork)
 
 
+def is_asyncio_running() -> bool:
+    """Return whether the current thread is running an asyncio event loop."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
 def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
     """Run a coroutine on the background loop and block until it returns.
 
     If the wait is interrupted, for example by `KeyboardInterrupt`, the coroutine is cancelled.
     """
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        pass
-    else:
+    if is_asyncio_running():
         coroutine.close()
         raise RuntimeError(
             "a Device would block the running event loop; use an AsyncDevice, or call it in "
@@ -77,3 +84,29 @@ def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
     except BaseException:
         future.cancel()
         raise
+
+
+async def run_from_trio(
+    function: Callable[..., Coroutine[Any, Any, _T]], *args: Any, shield: bool = False
+) -> _T:
+    """Run a coroutine function on the background loop, and wait for it in a Trio task.
+
+    Unless `shield` is true, canceling the task cancels the coroutine.
+    """
+    _, trio = running()
+    with trio.CancelScope(shield=shield):
+        await trio.lowlevel.checkpoint_if_cancelled()
+        wait, wake = signal()
+        future = asyncio.run_coroutine_threadsafe(function(*args), _thread.loop())
+        future.add_done_callback(lambda _: wake())
+        try:
+            await wait()
+        except trio.Cancelled:
+            future.cancel()
+            # Wait until the other thread has processed the cancellation. Otherwise, it could still
+            # send a queued write after the caller has moved on.
+            await run_from_trio(asyncio.sleep, 0, shield=True)
+            raise
+        finally:
+            future.cancel()  # for other interruptions, such as `KeyboardInterrupt`
+    return future.result()
