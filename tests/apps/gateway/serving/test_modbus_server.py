@@ -17,6 +17,7 @@ from heliograph.apps.collect import Receiver
 from heliograph.modboss.virtual import Delay, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.support.gateway import gateway_with_proxy, modbus_client, proxy_entry, run_gateway
+from tests.support.modbus import scripted_server
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time, virtual_time
@@ -101,9 +102,55 @@ async def test_device_exceptions_and_timeouts_reach_the_client(tmp_path, plant):
         with plant.inject(Silence()):
             assert (await client.read_holding_registers(8)).exception_code == 11
             requests = len(plant.device.requests)
-            # Further reads are rejected immediately, which leaves time for the polls.
-            assert (await client.read_holding_registers(9)).exception_code == 11
+            # A repeat is rejected immediately, which leaves time for the polls.
+            assert (await client.read_holding_registers(8)).exception_code == 11
             assert len(plant.device.requests) == requests
+
+
+@virtual_time
+async def test_all_reads_are_rejected_after_a_timeout_while_polls_fail(tmp_path, plant):
+    options = {"device_settings": {"timeout": 0.3, "groups": {"all": {"every": 10}}}}
+    async with (
+        serving(tmp_path, plant, **options) as (port, gateway),
+        modbus_client(port) as client,
+    ):
+        plant.inject(Silence())
+        await gateway.wait_for_device("inverter", "failing")
+        await asyncio.sleep(0.4)
+        assert (await client.read_holding_registers(8)).exception_code == 11
+        requests = len(plant.device.requests)
+        assert (await client.read_holding_registers(9)).exception_code == 11
+        assert len(plant.device.requests) == requests
+
+
+@virtual_time
+async def test_unanswered_registers_do_not_block_other_reads(tmp_path, plant):
+    async with serving(tmp_path, plant) as (port, _), modbus_client(port) as client:
+        with plant.inject(Silence()):
+            for address in (500, 600):
+                assert (await client.read_holding_registers(address)).exception_code == 11
+        assert (await client.read_holding_registers(9)).registers == [9]
+
+
+@virtual_time
+async def test_response_with_too_few_registers_is_not_cached(tmp_path):
+    server = scripted_server([0, 0, 0, 0], [10, 11])
+    async with (
+        server,
+        gateway_with_proxy(tmp_path, DEVICE_FILE, address=server.url) as (*_, client),
+    ):
+        await client.read_holding_registers(10, count=4)
+        assert (await client.read_holding_registers(12, count=2)).registers == [12, 13]
+
+
+@virtual_time
+async def test_spacing_applies_to_identification_requests(tmp_path, plant):
+    options = {"device_settings": {"spacing": 2}}
+    async with serving(tmp_path, plant, **options) as (port, _), modbus_client(port) as client:
+        await client.read_holding_registers(7)
+        started_at = time.monotonic()
+        await client.read_device_information(read_code=1)
+        assert time.monotonic() - started_at > 1.9
 
 
 @pytest.mark.thorough

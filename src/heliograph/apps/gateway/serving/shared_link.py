@@ -8,22 +8,39 @@ is served from the cache if the data is fresh enough; otherwise, its request goe
     counter could be torn between two readings, giving a value that the device never had.
 *   Identical concurrent requests are coalesced.
 *   Only one client request at a time queues on the link, so a poll waits for at most one.
+
+The link also lets the gateway drop a queued write at the last moment (see `write_queue`).
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
-from heliograph.apps.gateway.exception_codes import BUSY, RefusedError, to_client_exception
-from heliograph.modboss import DeviceError, ExceptionReplyError, Link, LinkError
+from heliograph.apps.gateway.exception_codes import (
+    BUSY,
+    GATEWAY_TARGET_NO_RESPONSE,
+    RefusedError,
+    to_client_exception,
+)
+from heliograph.modboss import (
+    DeviceError,
+    ExceptionReplyError,
+    GatewayPathError,
+    GatewayTargetError,
+    Link,
+    LinkError,
+    ReplyTimeoutError,
+)
+from heliograph.modboss.link import Terms
 from heliograph.modboss.links import function_codes as fc
 
 if TYPE_CHECKING:
     from heliograph.modboss import AsyncDevice
-    from heliograph.modboss.links.request_queue import Terms
     from heliograph.modboss.links.unit import Unit
     from heliograph.modboss.object_types import ObjectType
 
@@ -44,6 +61,9 @@ _MAX_CACHED_RESPONSES: Final = 256
 _MAX_PENDING_REQUESTS: Final = 32
 """The maximum number of distinct pending requests per device. Clients time out within seconds."""
 
+WRITE_GUARD: Final[ContextVar[Callable[[], None] | None]] = ContextVar("write_guard", default=None)
+"""Called just before a write of the current task is sent. If it raises, the write is not sent."""
+
 
 class SharedLink(Link):
     """A link that caches the responses of shared devices."""
@@ -61,6 +81,10 @@ class SharedLink(Link):
         device.unit = unit  # a reload may have changed its timeout or spacing
         return device
 
+    def _before_send(self, function: int) -> None:
+        if function not in READS and (guard := WRITE_GUARD.get()) is not None:
+            guard()
+
     async def _request(
         self,
         function: int,
@@ -70,6 +94,7 @@ class SharedLink(Link):
         waited: int,
         terms: Terms | None,
     ) -> Any:
+        self._before_send(function)
         started_at = time.monotonic()
         outcome = None
         try:
@@ -83,9 +108,10 @@ class SharedLink(Link):
         return outcome
 
 
-def shared_device_of(device: AsyncDevice[Any]) -> SharedDevice | None:
-    """Return the shared view of a device, or None if its link has no cache."""
-    return device.link.share(device.unit) if isinstance(device.link, SharedLink) else None
+def shared_device_of(device: AsyncDevice[Any]) -> SharedDevice:
+    """Return the shared view of a polled device. The first call starts tracking its responses."""
+    assert isinstance(device.link, SharedLink)
+    return device.link.share(device.unit)
 
 
 class SharedDevice:
@@ -93,12 +119,16 @@ class SharedDevice:
 
     def __init__(self, link: SharedLink, unit: Unit) -> None:
         self.unit: Unit = unit
+        self.failed_at: float = -math.inf
+        """When a request last went unanswered, on the monotonic clock."""
         self._link = link
         # Each response with the time of its request, oldest first.
         self._cache: dict[_ReadKey, tuple[Sequence[int] | RefusedError, float]] = {}
         self._in_flight: dict[_ReadKey, asyncio.Task[Any]] = {}
         self._failed: RefusedError | None = None
         self._reject_until = 0.0
+        self._unanswered: dict[_ReadKey, float] = {}
+        """The clients' reads that have timed out, and until when each is rejected."""
 
     def observe(
         self, function: int, address: int, argument: Any, outcome: Any, started_at: float
@@ -107,22 +137,33 @@ class SharedDevice:
 
         `outcome` is the response, or the exception that the request raised.
         """
+        if isinstance(outcome, LinkError | GatewayPathError | GatewayTargetError):
+            self.failed_at = time.monotonic()
         if function not in READS:
             # A write may have changed anything, even without a confirmation.
             if function != fc.READ_DEVICE_IDENTIFICATION:
                 self._cache.clear()
         elif isinstance(outcome, LinkError):
-            # Each request to an offline device costs a timeout. Rejecting clients for equally long
-            # leaves half of the link's time for the polls.
-            now = time.monotonic()
-            self._failed = to_client_exception(outcome)
-            self._reject_until = now + (now - started_at)
+            self._back_off((function, address, argument), outcome, started_at)
         elif isinstance(outcome, ExceptionReplyError):
             if outcome.refusal:
                 self._store((function, address, argument), to_client_exception(outcome), started_at)
         elif not isinstance(outcome, BaseException):
-            self._reject_until = 0.0
-            self._store((function, address, argument), outcome, started_at)
+            self._failed = None
+            if len(outcome) == argument:
+                self._store((function, address, argument), outcome, started_at)
+
+    def _back_off(self, key: _ReadKey, error: LinkError, started_at: float) -> None:
+        """Reject clients for as long as a failed read took, which leaves time for the polls."""
+        now = time.monotonic()
+        until = now + (now - started_at)
+        if self._failed is None and key in self._in_flight and isinstance(error, ReplyTimeoutError):
+            # The polls succeed, so the device may just ignore requests for registers that it lacks.
+            self._unanswered = {read: end for read, end in self._unanswered.items() if now < end}
+            self._unanswered[key] = until
+        else:
+            self._failed = to_client_exception(error)
+            self._reject_until = until
 
     def _store(
         self, key: _ReadKey, outcome: Sequence[int] | RefusedError, started_at: float
@@ -160,6 +201,8 @@ class SharedDevice:
             return outcome, "memory"
         if self._failed is not None and now < self._reject_until:
             raise RefusedError(self._failed.code)
+        if now < self._unanswered.get(key, now):
+            raise RefusedError(GATEWAY_TARGET_NO_RESPONSE)
         source: Source = "joined"
         if (task := self._in_flight.get(key)) is None:
             if len(self._in_flight) >= _MAX_PENDING_REQUESTS:
@@ -182,7 +225,9 @@ class SharedDevice:
         Raises:
             RefusedError: The device rejected the request or did not respond.
         """
-        request = self._link.ask(fc.READ_DEVICE_IDENTIFICATION, first, kind, self.unit.device_id)
+        unit = self.unit
+        terms = Terms(unit.timeout, unit.message_spacing)
+        request = self._link.ask(fc.READ_DEVICE_IDENTIFICATION, first, kind, unit.device_id, terms)
         response: tuple[dict[int, bytes], int | None] = await self._run_serialized(request)
         return response
 
