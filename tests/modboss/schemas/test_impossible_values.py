@@ -25,7 +25,7 @@ from heliograph.modboss import (
 from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
-from heliograph.modboss.virtual import VirtualDevice, VirtualServer
+from heliograph.modboss.virtual import VirtualDevice, VirtualServer, steps
 from heliograph.testing import capture
 from tests.modboss.support import GatedClient, advance, aligned_polling
 from tests.support.sunspec import COMMON_MODEL, model_block
@@ -67,6 +67,10 @@ def serve_registers(*registers: int) -> Any:
         (12_000, [5000, *[800_000] * 6], [5000, 800_000, 800_000]),
         # Alternating readings are not a new level.
         (12_000, [5000, 9, 70_000, 9, 70_000, 9, 70_000, 9, 5001], [5000, 5001]),
+        # Neither are glitches between zeros, dips or missing values.
+        (12_000, [5000, *[0, 800_000] * 6, 5001], [5000, 5001]),
+        (12_000, [5000, *[4990, 800_000] * 6, 5001], [5000, 5001]),
+        (12_000, [5000, *[None, 800_000] * 6, 5001], [5000, *[None] * 6, 5001]),
         # A small dip is not a new level, because the whole total would be counted again.
         (True, [5000, *[4990] * 20, 5001], [5000, 5001]),
         (True, [Decimal("5.1"), Decimal("5.0"), Decimal("5.2")], [Decimal("5.1"), Decimal("5.2")]),
@@ -127,6 +131,39 @@ def test_values_are_not_dropped_without_ignore_options() -> None:
         assert device.read() == {"temp": 3276.7, "energy": 9}
         virtual.set_raw("holding_register", 0, [0, 0, 0])
         assert device.read() == {"temp": 0.0, "energy": 0}
+
+
+@pytest.mark.parametrize(
+    ("history", "older", "is_accepted"),
+    [
+        ([], 1000, True),
+        ([999], 1000, True),
+        ([999], 7, False),
+        ([999], 800_000, False),
+        ([], 800_000, False),
+    ],
+)
+@virtual_time
+async def test_overtaken_counter_reading_is_compared_with_both_neighbors(
+    history: list[int], older: int, is_accepted: bool
+) -> None:
+    class Meter(Schema):
+        energy = input_register(0, "uint32", counter=12_000)
+        voltage = input_register(100, "uint16")
+
+    virtual = VirtualDevice(Meter, {"energy": steps(*history, older, 1001, 1000)})
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(Meter, server.transport, on_decode_error="omit") as meter,
+    ):
+        for _ in history:
+            await meter.read("energy")
+        slow, fast = await asyncio.gather(meter.read(), meter.read("energy"))
+
+        assert fast == 1001
+        assert slow.get("energy") == (older if is_accepted else None)
+        with pytest.raises(ImpossibleValueError, match="from 1001"):
+            await meter.read("energy")
 
 
 def test_device_keeps_counter_history_between_reads() -> None:

@@ -139,6 +139,7 @@ class _ReadState:
     __slots__ = (
         "_batches_started",
         "_calls",
+        "_filter",
         "_names",
         "_options",
         "_planner",
@@ -162,6 +163,10 @@ class _ReadState:
         self._batches_started = 0
         self._calls: Calls | None = None
         self._times: list[float] = []  # when each response arrived, if there are several
+        value_filter = options.judge
+        if value_filter is None and schema._ignored:
+            value_filter = ImpossibleValueFilter(schema.schema_name, schema._ignored)
+        self._filter = ReadingFilter(value_filter, options.context) if value_filter else None
 
     def build_metadata(self, plan: ReadPlan | None) -> dict[str, Any]:
         """Return the metadata of the read's own events."""
@@ -331,13 +336,10 @@ class _ReadState:
     ) -> Sequence[Any]:
         """Decode the responses and filter out impossible values."""
         plan = self.effective_plan
-        value_filter = self._options.judge
         values = plan.decoder.decoded(replies, self._options.context, undecoded)
-        if value_filter is None and self._schema._ignored:
-            value_filter = ImpossibleValueFilter(self._schema.schema_name, self._schema._ignored)
-        if not value_filter:
+        reading_filter = self._filter
+        if reading_filter is None:
             return values
-        reading_filter = ReadingFilter(value_filter, self._options.context)
         filtered = list(values)
         raw_values: list[Any] = []
         for index, mapping in enumerate(plan.mappings):

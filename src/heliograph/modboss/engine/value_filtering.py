@@ -17,12 +17,15 @@ class ReadingFilter:
 
     A codec has no history, so it can't tell that one of a derived value's inputs is a counter that
     fell. Inputs are therefore checked here, even if they weren't requested.
+
+    Create the filter before the first request, so that it can recognize concurrent reads.
     """
 
-    __slots__ = ("_context", "_errors", "_value_filter")
+    __slots__ = ("_context", "_errors", "_initial_levels", "_value_filter")
 
     def __init__(self, value_filter: ImpossibleValueFilter, context: MappingOf[str, Any]) -> None:
         self._value_filter = value_filter
+        self._initial_levels = value_filter.copy_levels()
         self._context = context
         self._errors: dict[str, ImpossibleValueError | None] = {}
 
@@ -30,7 +33,11 @@ class ReadingFilter:
         """Return an error if `value` is impossible."""
         if mapping.name not in self._errors:
             self._errors[mapping.name] = self._value_filter.refuse(
-                mapping.name, mapping.object_type, mapping.starting_address, value
+                mapping.name,
+                mapping.object_type,
+                mapping.starting_address,
+                value,
+                self._initial_levels,
             )
         return self._errors[mapping.name]
 

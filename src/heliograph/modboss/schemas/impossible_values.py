@@ -9,7 +9,7 @@ from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass
 from decimal import Decimal
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from heliograph.modboss.errors import ImpossibleValueError, shown
 from heliograph.modboss.events import VALUE_IGNORED
@@ -102,6 +102,10 @@ class _Level(NamedTuple):
     readings: int = 1
 
 
+Levels: TypeAlias = MappingOf[str, _Level]
+"""The accepted level of each counter, by mapping name."""
+
+
 def _is_dip(before: Any, value: Any) -> bool:
     """Return whether a counter fell by less than 10%, as inverters' do after a power loss.
 
@@ -111,6 +115,19 @@ def _is_dip(before: Any, value: Any) -> bool:
     if isinstance(value, list):
         return any(_is_dip(*pair) for pair in _pair_elements(before, value))
     return bool(9 * before < 10 * value < 10 * before)
+
+
+def _was_overtaken(ignore: Ignore, initial: _Level | None, value: Any, current: _Level) -> bool:
+    """Return whether a reading lies between the level at its read's start and the current one.
+
+    Concurrent reads don't finish in the order of their responses, so such a reading is just older.
+    """
+    if initial is None:
+        return not ignore.jump(value, current.value, 0.0)
+    seconds = current.timestamp - initial.timestamp
+    return not (
+        ignore.jump(initial.value, value, seconds) or ignore.jump(value, current.value, seconds)
+    )
 
 
 class ImpossibleValueFilter:
@@ -137,16 +154,32 @@ class ImpossibleValueFilter:
         """Return whether there are any rules to apply."""
         return bool(self._ignore_rules)
 
+    def copy_levels(self) -> Levels:
+        """Return the current levels, which a read takes before its first request."""
+        return self._levels.copy()
+
     def refuse(
-        self, name: str, object_type: ObjectType, address: int, value: Any
+        self,
+        name: str,
+        object_type: ObjectType,
+        address: int,
+        value: Any,
+        initial_levels: Levels | None = None,
     ) -> ImpossibleValueError | None:
-        """Return an error and emit an event if `value` is impossible; otherwise return None."""
+        """Return an error and emit an event if `value` is impossible; otherwise return None.
+
+        `initial_levels` are the levels at the start of the read, if others may run concurrently.
+        """
         ignore = self._ignore_rules.get(name)
-        if ignore is None or value is None:
+        if ignore is None:
+            return None
+        # A candidate only survives if this reading supports it.
+        candidate = self._candidate_levels.pop(name, None)
+        if value is None:
             return None
         reason = ignore.reason(value)
         if not reason and ignore.counter and isinstance(value, int | float | Decimal | list):
-            reason = self._check_counter(name, ignore, value)
+            reason = self._check_counter(name, ignore, value, candidate, initial_levels)
         if not reason:
             return None
         error = ImpossibleValueError(name, object_type, address, value, reason)
@@ -158,29 +191,44 @@ class ImpossibleValueFilter:
             VALUE_IGNORED.execute({}, metadata)
         return error
 
-    def _check_counter(self, name: str, ignore: Ignore, value: Any) -> str:
+    def _check_counter(
+        self,
+        name: str,
+        ignore: Ignore,
+        value: Any,
+        candidate: _Level | None,
+        initial_levels: Levels | None,
+    ) -> str:
         """Return why a counter reading is rejected, or "" if it fits or its new level persisted."""
         now = self._clock()
         accepted = self._levels.get(name)
         reason = ""
         if accepted is not None:
             reason = ignore.jump(accepted.value, value, now - accepted.timestamp)
+            if (
+                reason
+                and initial_levels is not None
+                and _was_overtaken(ignore, initial_levels.get(name), value, accepted)
+            ):
+                return ""
             may_be_new_level = bool(reason) and not _is_dip(accepted.value, value)
-            if may_be_new_level and self._confirm_level(name, ignore, value, now):
+            if may_be_new_level and self._confirm_level(name, ignore, candidate, value, now):
                 reason = ""
         # NaN, infinity and None never become the level, because nothing can be compared with them.
         if not reason and (isinstance(value, list) or _is_finite_number(value)):
             if accepted is not None and isinstance(value, list):
                 value = _fill_gaps(accepted.value, value)
             self._levels[name] = _Level(value, now)
-            self._candidate_levels.pop(name, None)
         return reason
 
-    def _confirm_level(self, name: str, ignore: Ignore, value: Any, now: float) -> bool:
+    def _confirm_level(
+        self, name: str, ignore: Ignore, previous: _Level | None, value: Any, now: float
+    ) -> bool:
         """Count a reading toward a new level, and return whether that level has persisted."""
         readings = 1
-        previous = self._candidate_levels.get(name)
         if previous and not ignore.jump(previous.value, value, now - previous.timestamp):
             readings += previous.readings
+        if readings >= _READINGS_TO_ACCEPT_LEVEL:
+            return True
         self._candidate_levels[name] = _Level(value, now, readings)
-        return readings >= _READINGS_TO_ACCEPT_LEVEL
+        return False

@@ -15,7 +15,7 @@ from heliograph.modboss.errors import (
     unknown_names,
 )
 from heliograph.modboss.schemas.device_values import Reading
-from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
+from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter, Levels
 from heliograph.modboss.schemas.schema import Schema
 from heliograph.modboss.sunspec.model_chain import (
     Chain,
@@ -161,6 +161,8 @@ class SunSpecReader:
 
     async def read(self, names: tuple[str, ...] | None, options: Mapping[str, Any]) -> Reading:
         """Read values by name, or the default set if `names` is None."""
+        value_filter = options.get("judge")
+        initial_levels = value_filter.copy_levels() if value_filter else None
         for _ in range(_MAX_ATTEMPTS):
             layout = await self.find()
             plan = self._plan(layout, names)
@@ -169,7 +171,7 @@ class SunSpecReader:
             except _LayoutChangedError:
                 self.layout = None
                 continue
-            return self._build_reading(layout, plan, names, registers, options.get("judge"))
+            return self._build_reading(layout, plan, names, registers, value_filter, initial_levels)
         raise DeviceError("the device kept changing its SunSpec models during the read")
 
     def _plan(self, layout: Layout, names: tuple[str, ...] | None) -> _Plan:
@@ -349,6 +351,7 @@ class SunSpecReader:
         names: tuple[str, ...] | None,
         registers: _Registers,
         value_filter: ImpossibleValueFilter | None,
+        initial_levels: Levels | None,
     ) -> Reading:
         values: dict[str, Any] = {}
         times: dict[str, float] = {}
@@ -384,7 +387,9 @@ class SunSpecReader:
         if value_filter:
             for name, value in list(values.items()):
                 address = layout.first(name).address
-                impossible = value_filter.refuse(name, "holding_register", address, value)
+                impossible = value_filter.refuse(
+                    name, "holding_register", address, value, initial_levels
+                )
                 if impossible is not None:
                     undecoded[name] = impossible
                     del values[name]
