@@ -113,7 +113,7 @@ def test_large_range_is_split_at_the_request_limit() -> None:
     read = Reader(VirtualDevice(raw={"holding_register": {0: [0] * 300}}))
     dump({"holding_register": [range(300)]}, read)
 
-    assert [count for _, _, count in read.calls] == [125, 125, 50]
+    assert [count for _, _, count in read.calls] == [124, 124, 52]
 
 
 def test_mapping_is_read_in_one_request() -> None:
@@ -406,3 +406,23 @@ def test_diff_omits_the_unchanged_bits_of_a_register(register: int, expected: st
     after = Snapshot({"holding_register": {0: register}})
 
     assert [str(change) for change in diff(before, after, Pump)] == [expected]
+
+
+@pytest.mark.parametrize("start", [0, 1])
+def test_range_dump_keeps_register_pairs_together(start: int) -> None:
+    absent = (start + 70, start + 71)
+
+    def read_pairs(_: ObjectType, address: int, count: int) -> list[int]:
+        if (address - start) % 2 or count % 2 or absent[0] in range(address, address + count):
+            raise IllegalDataAddressError(2, "meter")
+        return [1] * count
+
+    snapshot = dump({"input_register": [range(start, start + 200)]}, read_pairs)
+
+    assert snapshot.refused == {"input_register": absent}
+
+
+def test_snapshot_with_boolean_coils_can_be_loaded() -> None:
+    snapshot = Snapshot({"coil": {0: True, 1: False}})
+
+    assert Snapshot.loads(snapshot.dumps()) == snapshot

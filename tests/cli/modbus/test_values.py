@@ -70,6 +70,11 @@ def test_value_type_is_inferred_from_the_text(text: str, value: Any) -> None:
         ("coil:1:raw", "1", 1),
         ("holding:1:uint16", "1", 1),
         ("holding:1:uint16", "hot", "hot"),
+        ("holding:1:uint16", "08", 8),
+        ("holding:1:float32", ".5", 0.5),
+        ("holding:1:float32", "+1.5", 1.5),
+        ("holding:1:float32", "nan", "nan"),
+        ("holding:1:4:utf8", "08", "08"),
         ("holding:1:4:utf8", "1", "1"),
         ("holding:1:4:utf8", "21.5", "21.5"),
         ("holding:1:4:utf8", "true", "true"),
@@ -221,3 +226,7 @@ def test_ranges_are_grouped_by_object_type() -> None:
     for spec in ("holding:0-65536", "holding:9-8", "holding:65535:2", "coil:5:0"):
         with pytest.raises(click.UsageError, match="is not a range of addresses"):
             parse_ranges([spec])
+
+
+def test_range_without_a_count_has_the_size_of_its_codec() -> None:
+    assert parse_ranges(["holding:4:float32"]) == {"holding_register": [range(4, 6)]}

@@ -136,6 +136,8 @@ def parse_ranges(specs: Iterable[str]) -> dict[ObjectType, list[range]]:
             raise click.UsageError(
                 f"{spec!r} is not a range of addresses; use ascending ones from 0 to {MAX_ADDRESS}"
             )
+        if isinstance(mapping["address"], int) and "count" not in mapping:
+            address = schema_of_addresses([spec]).mappings[spec].addresses  # the codec's size
         ranges.setdefault(mapping["type"], []).append(address)
     return ranges
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from typing import TYPE_CHECKING, Any, Final
@@ -61,6 +62,8 @@ def _iter_alternatives(first: Any, text: str) -> Iterator[Any]:
     if type(first) is int and first in {0, 1}:
         yield bool(first)
     yield text
+    if first == text and re.fullmatch(r"[+-]?\d{0,30}\.?\d{1,30}", text):  # not JSON: 08, .5, +1.5
+        yield float(text) if "." in text else int(text)
     if text == "now":
         # The aware time comes first, because a clock with a zone takes a naive time as its own.
         now = datetime.now(UTC).astimezone()
