@@ -272,6 +272,32 @@ def test_differing_read_back_raises_verify_error(
     assert len(events) == 1
 
 
+def test_rejected_read_back_with_split_reports_the_values_as_written(
+    create_device: DeviceFactory, virtual: VirtualDevice
+) -> None:
+    device = create_device(on_refusal="split")
+    values = {"setpoint": 25, "status": 1}
+
+    with (
+        virtual.inject(Refuse(2), names="status", only="read"),
+        pytest.raises(IllegalDataAddressError) as raised,
+    ):
+        device.write(values, verify=True)
+
+    assert (raised.value.written, raised.value.not_written) == (tuple(values), ())
+    assert device.read(list(values)) == values
+
+
+def test_read_back_is_split_for_a_device_that_rejects_batches(
+    create_device: DeviceFactory, virtual: VirtualDevice
+) -> None:
+    virtual.inject(Refuse(3), count=2)
+
+    create_device(on_refusal="split").write({"setpoint": 25, "hysteresis": 1}, verify=True)
+
+    assert virtual.written == [("setpoint", 25), ("hysteresis", 1)]
+
+
 def test_verify_rejects_write_only_mapping_before_writing(
     create_device: DeviceFactory, virtual: VirtualDevice
 ) -> None:

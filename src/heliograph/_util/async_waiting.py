@@ -33,6 +33,12 @@ async def pause() -> None:
     await (library.lowlevel.checkpoint() if name == "trio" else library.sleep(0))
 
 
+async def sleep(seconds: float) -> None:
+    """Sleep with the async library that runs the current task."""
+    _, library = running()
+    await library.sleep(seconds)
+
+
 def signal() -> tuple[Callable[[], Awaitable[object]], Callable[[], None]]:
     """Return a one-shot `(wait, wake)` pair. `wake` can be called from any thread."""
     name, library = running()

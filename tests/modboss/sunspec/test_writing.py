@@ -166,3 +166,8 @@ def test_written_points_read_back_in_pysunspec2(shard: int) -> None:
                 assert symbols.get(expected, expected) == actual, name
             compared += 1
     assert compared > 100
+
+
+def test_first_record_has_a_discovered_point(server: VirtualServer) -> None:
+    with Device(SunSpec, server.transport) as inverter:
+        assert inverter.record(["123.WMaxLimPct"]) == inverter.record(["123.WMaxLimPct"])
