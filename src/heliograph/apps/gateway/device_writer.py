@@ -12,7 +12,9 @@ from heliograph.apps.gateway.config.written_values import (
     to_codec_value,
     to_codec_values,
 )
+from heliograph.apps.gateway.exception_codes import WriteDroppedError
 from heliograph.apps.gateway.retries import retry_policy
+from heliograph.apps.gateway.serving.shared_link import WRITE_GUARD
 from heliograph.modboss import DeviceError, ExceptionReplyError, WriteMismatchError, awrite
 from heliograph.modboss.codecs.bits import BitChange
 from heliograph.modboss.engine.verification import write_once
@@ -61,6 +63,8 @@ class DeviceWriter:
         reached: The names of the values that the device has or may have received.
         settling: Writes to the same registers that a reading may not reveal, by name.
             If there are any, a reading neither confirms a write nor shows which bits to preserve.
+        guard: Called just before a write request is sent, and may raise `WriteDroppedError`. It is
+            removed once the device has accepted a request, so that a write is never left half done.
     """
 
     def __init__(
@@ -71,6 +75,7 @@ class DeviceWriter:
         self.schema: type[Schema] = schema
         self.reached: set[str] = set()
         self.settling: dict[str, Any] = {}
+        self.guard: Callable[[], None] | None = None
         self._retry = retry_policy(config)
 
     @classmethod
@@ -139,17 +144,29 @@ class DeviceWriter:
         """Run a write operation. Its values count as received unless the failure rules that out."""
         self.reached.update(values)
         options |= {"retry": self._retry, "origin": unit}
+        token = WRITE_GUARD.set(self._call_guard)
         try:
             await awrite(self.schema, to_codec_values(self.schema, dict(values)), send, **options)
+        except WriteDroppedError:
+            self.reached.clear()
+            raise
         except DeviceError as error:
             if not error.doubt and not isinstance(error, WriteMismatchError):
                 self.reached.difference_update(error.not_written)
             raise
+        finally:
+            WRITE_GUARD.reset(token)
+
+    def _call_guard(self) -> None:
+        if self.guard is not None:
+            self.guard()
 
     async def _write_batch(self, object_type: ObjectType, address: int, payload: Any) -> None:
         if isinstance(payload, list) and isinstance(payload[0], BitChange):
             for offset, change in enumerate(payload):
-                await self._change_bits(address + offset, change)
+                if change.set_bits or change.clear_bits:
+                    await self._change_bits(address + offset, change)
+                    self.guard = None
         else:
             await self._send(self.device.unit, object_type, address, payload)
 
@@ -158,11 +175,10 @@ class DeviceWriter:
             await unit.write(object_type, address, payload)
         else:  # a read-back can make up for a lost response
             await write_once(self.schema, unit, self._retry, object_type, address, payload)
+        self.guard = None
 
     async def _change_bits(self, address: int, change: BitChange) -> None:
         """Change bits of a register, even if it appears to hold them already."""
-        if not (change.set_bits or change.clear_bits):
-            return
         unit = self.device.unit
         mappings = [
             mapping

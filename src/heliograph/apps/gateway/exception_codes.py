@@ -6,7 +6,7 @@ See MODBUS Application Protocol V1.1b3, section 7.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
 from heliograph.modboss import (
     ExceptionReplyError,
@@ -38,6 +38,14 @@ class RefusedError(Exception):
 
 class RegisterSettlingError(RefusedError):
     """A write must wait until another bit of its register has settled."""
+
+
+class WriteDroppedError(RefusedError):
+    """A write was dropped before any part of it took effect."""
+
+    def __init__(self, cause: Literal["stale", "superseded"], reason: str) -> None:
+        super().__init__(BUSY, reason)
+        self.cause: Literal["stale", "superseded"] = cause
 
 
 def to_client_exception(error: DeviceError) -> RefusedError:

@@ -12,6 +12,7 @@ from heliograph.apps.gateway.config.written_values import (
 from heliograph.apps.gateway.events import (
     WRITE_ADJUSTED,
     WRITE_DONE,
+    WRITE_DROPPED,
     WRITE_OVERRULED,
     WRITE_REFUSED,
     WRITE_REVERTED,
@@ -22,6 +23,7 @@ from heliograph.apps.gateway.events import (
 from heliograph.apps.gateway.exception_codes import (
     DEVICE_FAILURE,
     RefusedError,
+    WriteDroppedError,
 )
 from heliograph.apps.gateway.fault_isolation import FaultIsolator
 from heliograph.modboss import ModbossError
@@ -93,7 +95,8 @@ class _Source(NamedTuple):
 
 class _Rejection(NamedTuple):
     source: _Source
-    code: int
+    kind: int | str
+    """The exception code, or the cause of a drop, so that drops don't hide other rejections."""
     value: str
 
 
@@ -107,14 +110,20 @@ class RejectionReporter:
     def report(
         self, device: str, mapping: str, value: Any, writer: str, error: RefusedError
     ) -> None:
-        """Emit `gateway.write.refused`, subject to deduplication and rate limiting."""
+        """Count a dropped write, and emit `gateway.write.refused` subject to rate limiting."""
+        kind: int | str = error.code
+        if isinstance(error, WriteDroppedError):
+            kind = error.cause
+            WRITE_DROPPED.execute(
+                {}, {"device": device, "mapping": mapping, "drop_cause": error.cause}
+            )
         now = time.monotonic()
-        rejection = _Rejection(_Source(device, mapping, writer), error.code, format_value(value))
+        rejection = _Rejection(_Source(device, mapping, writer), kind, format_value(value))
         if now < self._suppressed_until.get(rejection, now):
             return
         reported = {key: end for key, end in self._suppressed_until.items() if now < end}
         self._suppressed_until = reported
-        similar = sum(key.source == rejection.source and key.code == error.code for key in reported)
+        similar = sum(key.source == rejection.source and key.kind == kind for key in reported)
         if similar >= _MAX_REPORTED_VALUES or len(reported) >= _MAX_TRACKED_REJECTIONS:
             return
         self._suppressed_until[rejection] = now + _REPORT_INTERVAL_S

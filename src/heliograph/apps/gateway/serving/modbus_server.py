@@ -8,8 +8,9 @@ import socket
 import struct
 import time
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address
-from typing import TYPE_CHECKING, Final, Literal, Protocol
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
 
 from heliograph.apps.gateway.events import (
     CLIENT_CONNECTED,
@@ -25,6 +26,8 @@ from heliograph.apps.gateway.exception_codes import (
     RefusedError,
 )
 from heliograph.apps.gateway.fault_isolation import FaultIsolator
+from heliograph.apps.gateway.write_queue import Origin
+from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.request_pdus import exception_response
 from heliograph.modboss.links.served_requests import serve_span
 
@@ -43,6 +46,63 @@ _IO_TIMEOUT_S: Final = 10.0
 """How long a client has to complete a request, or to accept a response."""
 _MAX_TRACKED_REJECTIONS: Final = 1000
 """How many (client, reason) pairs are tracked for deduplication. Further ones go unreported."""
+_MAX_READ_AHEAD: Final = 256
+"""How many of a connection's requests are received while an earlier one is being handled."""
+
+
+class _Request(NamedTuple):
+    transaction_id: int
+    unit: int
+    pdu: bytes
+
+
+class _Inbox:
+    """Reads ahead on a connection, to find out when requests arrive and when the client leaves."""
+
+    def __init__(self, reader: asyncio.StreamReader, client: str) -> None:
+        self._reader = reader
+        self._client = client
+        self._has_ended = False
+        self._queue: asyncio.Queue[tuple[_Request, Origin] | Exception] = asyncio.Queue(
+            _MAX_READ_AHEAD
+        )
+
+    async def receive(self) -> None:
+        """Queue requests until the connection closes or one is malformed."""
+        received_at = time.monotonic()
+        try:
+            while True:
+                request = await _read_request(self._reader)
+                # Behind a full queue, a request may have been in the socket's buffer all along.
+                if not self._queue.full():
+                    received_at = time.monotonic()
+                origin = Origin(self._client, received_at, lambda: self._has_ended)
+                await self._queue.put((request, origin))
+        except (OSError, EOFError, ValueError) as error:
+            self._has_ended = True
+            await self._queue.put(error)
+
+    async def get(self) -> tuple[_Request, Origin]:
+        """Return the next request. After the last one, raise the error that stopped `receive`."""
+        item = await self._queue.get()
+        if isinstance(item, Exception):
+            raise item
+        return item
+
+
+async def _read_request(reader: asyncio.StreamReader) -> _Request:
+    """Wait for a request, raising ValueError if it is malformed."""
+    head = await reader.readexactly(1)
+    try:
+        async with asyncio.timeout(_IO_TIMEOUT_S):
+            head += await reader.readexactly(_HEADER.size - 1)
+            transaction_id, protocol, size, unit = _HEADER.unpack(head)
+            if protocol or not 2 <= size <= _MAX_FRAME_LENGTH:
+                # The framing is lost, so the next request can't be located.
+                raise ValueError("it sent data that is not Modbus/TCP")
+            return _Request(transaction_id, unit, await reader.readexactly(size - 1))
+    except (TimeoutError, EOFError):
+        raise ValueError("it sent an incomplete request") from None
 
 
 class Target(Protocol):
@@ -52,7 +112,7 @@ class Target(Protocol):
     def device(self) -> str:
         """The device's name."""
 
-    async def answer(self, pdu: bytes, client: str) -> tuple[Source, bytes]:
+    async def answer(self, pdu: bytes, origin: Origin) -> tuple[Source, bytes]:
         """Handle a request, and return the source of the response and the response PDU.
 
         Raises:
@@ -136,13 +196,16 @@ class ModbusServer:
         self._clients[task] = client
         metadata: ClientConnectedMetadata = {"client": client, "listens_at": self.listens}
         CLIENT_CONNECTED.execute({}, metadata)
+        inbox = _Inbox(reader, client)
+        receiver = asyncio.create_task(inbox.receive())
         try:
-            await self._handle_requests(reader, writer, client, task)
+            await self._handle_requests(inbox, writer, client, task)
         except ValueError as error:
             self._report_rejection(client, str(error))
         except (OSError, EOFError, asyncio.CancelledError):
             pass  # the client disconnected, or the server is shutting down
         finally:
+            receiver.cancel()
             self._clients.pop(task, None)
             writer.transport.abort()
             CLIENT_DISCONNECTED.execute({}, metadata)
@@ -161,7 +224,7 @@ class ModbusServer:
 
     async def _handle_requests(
         self,
-        reader: asyncio.StreamReader,
+        inbox: _Inbox,
         writer: asyncio.StreamWriter,
         client: str,
         task: asyncio.Task[None],
@@ -175,27 +238,22 @@ class ModbusServer:
             "network_transport": "tcp",
         }
         while True:
-            head = await reader.readexactly(1)
-            try:
-                async with asyncio.timeout(_IO_TIMEOUT_S):
-                    head += await reader.readexactly(_HEADER.size - 1)
-                    transaction_id, protocol, size, unit = _HEADER.unpack(head)
-                    if protocol or not 2 <= size <= _MAX_FRAME_LENGTH:
-                        # The framing is lost, so the next request can't be located.
-                        raise ValueError("it sent data that is not Modbus/TCP")
-                    pdu = await reader.readexactly(size - 1)
-            except (TimeoutError, EOFError):
-                raise ValueError("it sent an incomplete request") from None
+            (transaction_id, unit, pdu), origin = await inbox.get()
+            if writer.is_closing() and pdu[0] in fc.READS:
+                continue  # only writes still matter, and must be either executed or reported
             self._clients[task] = self._clients.pop(task)  # now the most recently active
             with serve_span(span_metadata, unit, pdu) as answers:
-                answers.append(response := await self._answer(unit, pdu, client))
-            writer.write(_HEADER.pack(transaction_id, 0, len(response) + 1, unit) + response)
-            async with asyncio.timeout(_IO_TIMEOUT_S):
-                await writer.drain()
+                answers.append(response := await self._answer(unit, pdu, origin))
+            if not writer.is_closing():
+                writer.write(_HEADER.pack(transaction_id, 0, len(response) + 1, unit) + response)
+                with suppress(ConnectionError):
+                    async with asyncio.timeout(_IO_TIMEOUT_S):
+                        await writer.drain()
             # Yield, so that a client that pipelines thousands of requests can't starve the others.
             await asyncio.sleep(0)
 
-    async def _answer(self, unit: int, pdu: bytes, client: str) -> bytes:
+    async def _answer(self, unit: int, pdu: bytes, origin: Origin) -> bytes:
+        client = origin.client
         started_ns = time.monotonic_ns()
         target = self.targets.get(unit, self.targets.get(None))
         if target is None:
@@ -205,7 +263,7 @@ class ModbusServer:
             return exception_response(pdu, ILLEGAL_FUNCTION)
         source: Source | Literal["refused"]
         try:
-            source, response = await target.answer(pdu, client)
+            source, response = await target.answer(pdu, origin)
         except RefusedError as refusal:
             source = "refused"
             response = exception_response(pdu, refusal.code)

@@ -22,6 +22,7 @@ from heliograph.modboss.links.request_pdus import parse, read_response
 
 if TYPE_CHECKING:
     from heliograph.apps.gateway.serving.shared_link import Source
+    from heliograph.apps.gateway.write_queue import Origin
     from heliograph.modboss import PollGroup
 
 
@@ -53,7 +54,7 @@ class ServedMeter:
         self._groups = groups
         self._supplied_names = supplied_names
 
-    async def answer(self, pdu: bytes, client: str) -> tuple[Source, bytes]:  # noqa: ARG002 - any client may read
+    async def answer(self, pdu: bytes, origin: Origin) -> tuple[Source, bytes]:  # noqa: ARG002 - any client may read
         """Handle a request; see `Target`."""
         if pdu[0] not in self._meter.functions:
             raise RefusedError(ILLEGAL_FUNCTION)
