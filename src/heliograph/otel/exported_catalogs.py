@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator
 
 from heliograph.catalog import Catalog
-from heliograph.catalog.catalog import find_conflicts
+from heliograph.catalog.catalog import find_conflicts, is_copy
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.exported import attribute_type
 from heliograph.catalog.model import Document
@@ -33,6 +33,10 @@ class ExportedCatalogs:
     def __contains__(self, name: str) -> bool:
         return name in self._names
 
+    def has_copy(self, document: Document) -> bool:
+        """Return whether one of the catalogs is a version of `document`."""
+        return document.name in self and is_copy(document, self._documents)
+
     @property
     def merged(self) -> Catalog:
         """All catalogs as one. It is the same object until another catalog is added."""
@@ -45,7 +49,7 @@ class ExportedCatalogs:
         """Add a catalog, and return it with the other catalogs' sensitive attributes applied.
 
         Raises:
-            CatalogError: Another catalog declares one of its events or spans.
+            CatalogError: Another catalog has its name, or declares one of its events or spans.
         """
         related = self._find_related(document)
         document = unless_disabled(propagate_sensitivity([*related, document])[-1])
@@ -71,6 +75,7 @@ class ExportedCatalogs:
 
 def _iter_claims(document: Document) -> Iterator[Hashable]:
     """Yield the names that a catalog declares, each with its kind."""
+    yield "catalog", document.name
     for name in document.events:
         yield "event", name
     for name in document.spans:
