@@ -24,7 +24,7 @@ attributes:
   type: int
   brief: Callback invocations, including retries
   stability: development
-  note: ModBoss documents it as positive, but it is 0 for an empty request
+  note: ModBoss documents it as positive, but it is 0 for an empty request. With on_refusal="split", the parts of a rejected batch count as retries here, although each part starts with attempt 1
   examples: [3]
   annotations:
     heliograph:
