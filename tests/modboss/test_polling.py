@@ -436,6 +436,32 @@ async def test_fast_failures_have_a_short_backoff() -> None:
 
 
 @virtual_time
+async def test_first_timeouts_on_a_shared_link_skip_no_poll() -> None:
+    start_times = list[int]()
+
+    class Line(GatedClient):
+        async def read_holding_registers(
+            self, address: int, count: int, device_id: int
+        ) -> list[int]:
+            if device_id == 2:
+                start_times.append(int(time.monotonic() - started_at))
+                if len(start_times) > 1:
+                    await asyncio.sleep(3)
+                    raise DeviceError("timeout")
+            return await super().read_holding_registers(address, count, device_id)
+
+    polling = await aligned_polling()
+    started_at = time.monotonic()
+    link = Link(Line())
+    for unit in (1, 2):
+        polling.add(AsyncDevice(Boiler, link, unit), "flow", every=10)
+    async with polling:
+        await advance(85)
+
+    assert start_times == [0, 10, 20, 30, 40, 50, 80]
+
+
+@virtual_time
 async def test_backoff_on_a_shared_link_is_at_least_the_timeout() -> None:
     start_times = list[int]()
 
