@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph.modboss import Link, LinkError, ReplyTimeoutError, RtuOverTcp, Tcp, Unit
+from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.modboss.links.support import FakeBusDevice, raw_server, rtu_frame
 from tests.modboss.support import stream_server
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -153,5 +154,54 @@ async def test_echo_over_tcp_suggests_rtu_framing() -> None:
     ):
         with pytest.raises(ReplyTimeoutError, match=r"use rtu\+tcp:// instead of tcp://"):
             await link.unit().read("holding_register", 1, 1)
+        with pytest.raises(ReplyTimeoutError):
+            await link.unit().write("holding_register", 1, 60)
+
+
+# Over RTU, the response with these registers is the request for them, followed by a zero byte.
+LOOKALIKE_ADDRESS = 1024
+LOOKALIKE_VALUES = [0, 709]
+
+
+def respond_with_lookalike(request: bytes) -> list[bytes]:
+    if request[1] == 6:
+        return [request]
+    if int.from_bytes(request[2:4], "big") == LOOKALIKE_ADDRESS:
+        return [request, b"\x00"]
+    return [rtu_frame(b"\x03\x02\x00\x07")]
+
+
+@pytest.mark.parametrize("echoes", [True, False])
+@virtual_time
+async def test_response_that_starts_with_its_request_is_accepted(echoes: bool) -> None:
+    def respond(request: bytes) -> list[bytes]:
+        return [request] * echoes + respond_with_lookalike(request)
+
+    async with raw_server(respond) as port, Link(RtuOverTcp("127.0.0.1", port)) as link:
+        unit = link.unit()
+        await unit.read("holding_register", 0, 1)
+        assert await unit.read("holding_register", LOOKALIKE_ADDRESS, 2) == LOOKALIKE_VALUES
+        await unit.write("holding_register", 1, 60)
+
+
+@virtual_time
+async def test_first_response_that_may_be_an_echo_does_not_enable_echo_removal() -> None:
+    device = VirtualDevice(raw={"holding_register": {1: 0, LOOKALIKE_ADDRESS: LOOKALIKE_VALUES}})
+    async with VirtualServer(device, over="rtu") as server, Link(server.transport) as link:
+        unit = link.unit()
+        with pytest.raises(LinkError):
+            await unit.read("holding_register", LOOKALIKE_ADDRESS, 2)
+        await unit.write("holding_register", 1, 60)
+        assert await unit.read("holding_register", LOOKALIKE_ADDRESS, 2) == LOOKALIKE_VALUES
+
+
+@virtual_time
+async def test_echo_that_may_start_a_response_restarts_echo_detection() -> None:
+    device = FakeBusDevice("rtu", functions=(), ignores_unsupported=True)
+    async with device.serve() as transport, Link(transport) as link:
+        for echoes in (False, True):
+            device.echoes = echoes
+            with pytest.raises(LinkError):
+                await link.unit().read("holding_register", LOOKALIKE_ADDRESS, 2)
         with pytest.raises(ReplyTimeoutError):
             await link.unit().write("holding_register", 1, 60)

@@ -230,10 +230,14 @@ async def test_cancelled_connect_leaves_link_usable() -> None:
         await accepted.wait()
         accepted.clear()
         connecting.cancel()
-        await accepted.wait()  # the queued call is now connecting
-        waiting.cancel()
+        with pytest.raises(UnreachableError):
+            await waiting
+        assert not accepted.is_set(), "the queued call waited for the same attempt"
 
-        results = await asyncio.gather(connecting, waiting, return_exceptions=True)
+        retrying = asyncio.create_task(link.connect())
+        await accepted.wait()
+        retrying.cancel()
+        results = await asyncio.gather(connecting, retrying, return_exceptions=True)
         assert [type(error) for error in results] == [asyncio.CancelledError] * 2
         assert not link.connected
 
@@ -408,11 +412,9 @@ async def test_cancelled_waiter_does_not_block_others() -> None:
 @virtual_time
 async def test_waiter_cancelled_on_its_turn_passes_the_link_on() -> None:
     async with FakeModbusServer() as server, Link(server.transport) as link:
-        await link._acquire()
         second = asyncio.create_task(link.unit().read("holding_register", 2, 1))
         third = asyncio.create_task(link.unit().read("holding_register", 3, 1))
-        await asyncio.sleep(0)
-        link._release()  # gives the turn to the second, which has not run yet
+        await link.connect()  # then gives the turn to the second, which has not run yet
         second.cancel()
 
         assert await third == [3]

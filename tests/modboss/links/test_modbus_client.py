@@ -127,6 +127,19 @@ async def test_cancellation_as_the_response_arrives_does_not_block_the_link() ->
 
 
 @virtual_time
+async def test_noise_byte_before_an_rtu_response_is_skipped_for_every_unit_id() -> None:
+    def respond(request: bytes) -> list[bytes]:
+        unit_id = request[0]
+        noise = request[3:4]  # the low byte of the address
+        return [noise + rtu_frame(bytes([3, 2, 0, unit_id]), unit_id)]
+
+    async with raw_server(respond) as port, Link(RtuOverTcp("127.0.0.1", port)) as link:
+        for unit_id in range(1, 248):
+            for noise in (0x00, 0xFF, unit_id):
+                assert await link.unit(unit_id).read("holding_register", noise, 1) == [unit_id]
+
+
+@virtual_time
 async def test_fragmented_response_is_reassembled() -> None:
     def parts(request: bytes) -> list[bytes]:
         [frame] = valid_response(request)

@@ -34,6 +34,7 @@ class ConnectionQuirks:
         self._has_responded = False
         self._skipping_delay = False  # whether this connection tests if the delay is really needed
         self._needs_connect_delay = False
+        self._was_unused = False  # whether the previous connection carried no request
 
     def next_connect_delay(self, *, reads: bool) -> float:
         """Return the seconds to wait between connecting and the first request.
@@ -43,9 +44,9 @@ class ConnectionQuirks:
         # The earlier connections may have been closed for another reason: some devices disconnect
         # when asked for registers that they don't have. So try once without the delay.
         responsive = self._has_responded and not self._unanswered_connections
-        self._skipping_delay = (
-            reads and responsive and self._delay_index > 0 and not self._needs_connect_delay
-        )
+        # Callers that always give up during the delay would otherwise never reach the device.
+        is_worth_testing = self._was_unused or (responsive and not self._needs_connect_delay)
+        self._skipping_delay = reads and self._delay_index > 0 and is_worth_testing
         if self._skipping_delay:
             return 0.0
         return CONNECT_DELAYS_S[self._delay_index % len(CONNECT_DELAYS_S)]
@@ -70,8 +71,9 @@ class ConnectionQuirks:
             self._single_response_connections = 0
         self.closes_after_response = self._single_response_connections > 1
 
-    def ended(self, responses: int) -> None:
-        """Record that a connection was closed, by either side."""
+    def ended(self, responses: int, *, unused: bool = False) -> None:
+        """Record that a connection was closed, by either side. `unused` means without a request."""
+        self._was_unused = unused
         if responses:
             self._has_responded = True
             self._unanswered_connections = 0

@@ -3,6 +3,9 @@
 
 Each received frame is compared with the request by unit ID, transaction ID, function code, byte
 count and write address. A frame that doesn't match is skipped, since the right one may follow.
+
+A request is in flight exactly while `_on_done` is set. A response, the timer or a disconnect clears
+it and calls it once. None of that depends on whether a task is still waiting for the outcome.
 """
 
 from __future__ import annotations
@@ -18,16 +21,18 @@ from heliograph.modboss.errors import SHORT_RESPONSE_HINT
 from heliograph.modboss.faults import (
     CorruptReplyError,
     DesyncError,
+    LinkError,
     LinkLostError,
     ReplyTimeoutError,
     UnreachableError,
 )
 from heliograph.modboss.links import function_codes as fc
+from heliograph.modboss.links.echo_filter import EchoFilter
 from heliograph.modboss.links.frames import Frame, Frames, check_response, frames, response_size
 from heliograph.modboss.links.late_responses import (
     LateResponses,
+    RequestFields,
     response_byte_count,
-    response_may_equal_request,
     signature_of,
 )
 from heliograph.modboss.links.ports_and_sockets import open_connection, release_without_loop
@@ -37,14 +42,14 @@ from heliograph.modboss.transports import Serial, Transport, Udp, character_time
 if TYPE_CHECKING:
     from heliograph.modboss.links.client_interface import End
 
-RequestFields: TypeAlias = tuple[int, int, int, int]
-"""A request's unit ID, function code, address and count. Every request creates one, so it is a
-plain tuple."""
+OnDone: TypeAlias = Callable[[bytes | LinkError], None]
+"""Receives the response PDU of a request, or its error."""
 
 _log: Final = logging.getLogger("heliograph.modboss")
 _MAX_BYTES_SHOWN: Final = 16
 # A frame has up to 516 bytes, and late responses can arrive together with the expected one.
 _MAX_BUFFERED_BYTES: Final = 4096
+_MAX_TRANSACTION_ID: Final = 65000
 _GATEWAY_TARGET_FAILED: Final = b"\x0b"  # exception code 11
 
 
@@ -57,13 +62,12 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         late: The outstanding responses to earlier requests, shared across connections.
 
     Attributes:
-        timeout: Seconds to wait for the connection, and for the response to the next request.
+        timeout: Seconds to wait for the connection, and for a response. The link sets it
+            between requests.
         requests: The number of requests sent.
+        responses: The number of requests that got a response. A broadcast counts as one.
         probing_for: During a probe, the request that is waiting for it, which errors refer to.
-        abandoned: The request of a cancelled caller, until the link takes it over. Its result is
-            the response PDU, or the error if the request fails.
-        echoes: Whether the line echoes transmitted bytes, as two-wire RS-485 adapters may, or None
-            while unknown. This matters because some write responses are identical to the request.
+        echo: Detects whether the line echoes transmitted bytes.
     """
 
     def __init__(
@@ -76,9 +80,12 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         """The asyncio transport, or None when disconnected."""
         self.timeout: float = transport.timeout
         self.requests: int = 0
+        self.responses: int = 0
         self.probing_for: RequestFields | None = None
-        self.abandoned: asyncio.Future[Any] | None = None
-        self.echoes: bool | None = getattr(transport, "local_echo", False) or None
+        self.echo: EchoFilter = EchoFilter(
+            echoes=getattr(transport, "local_echo", False) or None,
+            is_rtu=transport.framing == "rtu",
+        )
         self._endpoint = transport
         self._on_lost = lost
         self._late = LateResponses() if late is None else late
@@ -86,22 +93,14 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._frames: Frames = frames(transport.framing, response_size)
         # Serial frames have no transaction ID.
         self._has_transaction_ids = transport.framing == "mbap"
-        self._transaction_id = 0
-        self._failed_requests = 0
-        # Sent frames that may still be echoed, each with whether its response can be identical.
-        self._sent: list[tuple[bytes, bool]] = []
-        self._bytes_received = 0  # since the latest request
         self._buffer = b""  # received bytes that don't form a complete frame yet
         self._last_request: RequestFields = (0, 0, 0, 0)
         self._unmatched_bytes = b""  # the latest bytes since the request that were not its response
         self._sent_at = 0.0
-        self._deadline = 0.0
+        self._on_done: OnDone | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
         self._disconnected = asyncio.Event()
-        self._has_caller = False
-        self._response: asyncio.Future[Any] = self._loop.create_future()
-        self._response.set_result(None)  # no request is in flight yet
 
     # -- The connection ---------------------------------------------------------------------------
 
@@ -121,11 +120,6 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             )
 
     @property
-    def responses(self) -> int:
-        """The number of requests that got a response."""
-        return self.requests - self._failed_requests - (not self._response.done())
-
-    @property
     def idle(self) -> float:
         """Seconds since the latest request was sent."""
         return time.monotonic() - self._sent_at
@@ -141,7 +135,10 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             async with asyncio.timeout(1.0):
                 await self._disconnected.wait()
         except TimeoutError:
-            transport.abort()
+            pass
+        finally:
+            if not self._disconnected.is_set():
+                transport.abort()
 
     def abort(self) -> None:
         """Close the connection immediately, discarding buffered data."""
@@ -159,7 +156,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
 
     def discard(self) -> None:
         """Release the device after the connection's event loop has been closed."""
-        if not self._response.done():
+        if self._on_done is not None:
             self._record_missed_response()
         transport = self.transport
         self.transport = None
@@ -196,45 +193,43 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
 
     # -- The in-flight request --------------------------------------------------------------------
 
+    def _start_exchange(self, frame: bytes, on_done: OnDone) -> None:
+        """Send a request frame, and pass its outcome to `on_done` in a later loop iteration."""
+        self._send(frame)
+        self._on_done = on_done
+        self._unmatched_bytes = b""
+        self._sent_at = time.monotonic()
+        # All requests share one timer, which is only rescheduled when it fires before the deadline.
+        if self._timer is None or self._sent_at + self.timeout < self._timer_at:
+            self._set_timer()
+
     async def _exchange(self, frame: bytes) -> bytes:
         """Send a request frame and return the response PDU."""
-        self._send(frame)
-        self._unmatched_bytes = b""
-        self._response = response = self._loop.create_future()
-        self._has_caller = True
-        # All requests share one timer, which is only rescheduled when it fires before the deadline.
-        self._sent_at = time.monotonic()
-        self._deadline = deadline = self._sent_at + self.timeout
-        if self._timer is None or deadline < self._timer_at:
-            self._set_timer(deadline)
+        future: asyncio.Future[bytes | LinkError] = self._loop.create_future()
+        self._start_exchange(
+            frame, lambda outcome: None if future.done() else future.set_result(outcome)
+        )
         try:
-            pdu: bytes = await response
-        except asyncio.CancelledError:
-            self._abandon()
+            outcome = await future
+        except asyncio.CancelledError:  # the link or its event loop is shutting down
+            self.fail_in_flight()
             raise
-        return pdu
+        if isinstance(outcome, LinkError):
+            raise outcome
+        return outcome
 
     async def _broadcast(self, frame: bytes) -> None:
         """Send a broadcast, then wait for the turnaround delay so that the units can process it."""
         self._send(frame)
+        self.responses += 1
         await asyncio.sleep(character_time(self._endpoint) * len(frame) + TURNAROUND_DELAY_S)
 
-    def _abandon(self) -> None:
-        """Keep waiting for the response, so that it isn't matched to the next request."""
-        # The future isn't cancelled if the response arrived just before the cancellation.
-        if self._response.cancelled():
-            self._response = self.abandoned = self._loop.create_future()
-            self._has_caller = False
-
-    def _expects_response(self) -> bool:
-        """Return whether a request is in flight, even if its caller has just been cancelled."""
-        self._abandon()  # a cancelled caller only resumes in the loop's next turn
-        return not self._response.done()
-
     def _next_transaction_id(self) -> int:
-        if self._has_transaction_ids:
-            self._transaction_id = self._transaction_id % 65000 + 1
-        return self._transaction_id
+        return self.requests % _MAX_TRANSACTION_ID + 1
+
+    @property
+    def _transaction_id(self) -> int:
+        return (self.requests - 1) % _MAX_TRANSACTION_ID + 1
 
     def _send(self, frame: bytes) -> None:
         if self.transport is None:
@@ -242,10 +237,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             fault.doubt = ""  # nothing was sent
             raise fault
         self.requests += 1
-        _, function, address, count = self._last_request
-        ambiguous = response_may_equal_request(function, address, count)
-        self._sent = [*self._sent[-3:], (frame, ambiguous)]
-        self._bytes_received = 0
+        self.echo.record_request(frame, self._last_request)
         self._buffer = b""
         if _log.isEnabledFor(logging.DEBUG):
             _log.debug("sent to %s: %s", self._endpoint, frame.hex(" "))
@@ -262,10 +254,11 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         """Process received bytes: skip echoes, then decode and dispatch frames."""
         if _log.isEnabledFor(logging.DEBUG):
             _log.debug("received from %s: %s", self._endpoint, data.hex(" "))
-        self._bytes_received += len(data)
+        self.echo.bytes_received += len(data)
         buffer = self._buffer + data if self._buffer else data
         while buffer:
-            if echo := self._find_echo_end(buffer):
+            if echo := self.echo.skip_echo(buffer):
+                self._unmatched_bytes = b""
                 buffer = buffer[echo:]
                 continue
             consumed, frame = self._frames.decode(buffer, self._last_request[:2])
@@ -278,47 +271,26 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             buffer = buffer[consumed:]
         self._buffer = buffer if len(buffer) <= _MAX_BUFFERED_BYTES else b""
 
-    def _find_echo_end(self, data: bytes) -> int:
-        """Return the offset just past the echo of a request in `data`, or 0 if there is none.
-
-        Echoes arrive in order and before responses. The echo of an earlier request therefore shows
-        whether a copy of the current request is an echo or the response.
-        """
-        for index, (frame, ambiguous) in enumerate(self._sent):
-            if (self.echoes or not ambiguous) and (start := data.find(frame)) >= 0:
-                self.echoes = True
-                self._unmatched_bytes = b""
-                del self._sent[: index + 1]
-                return start + len(frame)
-        return 0
-
     def _handle_frame(self, frame: Frame, raw: bytes) -> None:
         """Complete the in-flight request if the frame is its response."""
         pdu = frame.pdu
-        if not self._expects_response() or not self._matches_request(frame):
+        on_done = self._on_done
+        if on_done is None or not self._matches_request(frame):
             was_outstanding = self._late.record_unsolicited(frame.unit, signature_of(pdu))
             self._unmatched_bytes = b"" if was_outstanding else raw
             return
         if problem := check_response(pdu):
             self._fail(CorruptReplyError(f"{self._endpoint}: {problem}: {_format_hex(raw)}"))
             return
-        if self.echoes is None and self._bytes_received == len(self._frames.encode(*frame)):
-            self._note_no_echo()
-        self._sent = []
+        self.echo.record_response(self._frames.frame_size(pdu))
         unit, function, address, count = self._last_request
         refused = pdu[0] != function
         # This exception response comes from a gateway, so the unit itself may still respond.
         if unit in self._late and not (refused and pdu[1:] == _GATEWAY_TARGET_FAILED):
             self._late.record_response(unit, function, count, address, refused=refused)
-        self._response.set_result(pdu)
-
-    def _note_no_echo(self) -> None:
-        """Record that the line does not echo, unless the response could have been an echo."""
-        if not self._sent:
-            return
-        _, ambiguous = self._sent[-1]
-        if not ambiguous:
-            self.echoes = False
+        self.responses += 1
+        self._on_done = None
+        on_done(pdu)
 
     def _matches_request(self, frame: Frame) -> bool:
         """Return whether a frame is the response to the in-flight request."""
@@ -343,64 +315,53 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     def _on_timer(self) -> None:
         """Time out the in-flight request, or reschedule the timer if its deadline is later."""
         self._timer = None
-        if not self._expects_response():
+        if self._on_done is None:
             return
-        if time.monotonic() < self._deadline:
-            self._set_timer(self._deadline)
-        else:
-            self._expire()
+        if self.idle < self.timeout:
+            self._set_timer()
+            return
+        if not isinstance(self._endpoint, Udp):
+            self.echo.record_timeout()
+        self._fail(self._diagnose_timeout())
 
-    def _set_timer(self, deadline: float) -> None:
-        """Schedule `_on_timer` for `deadline`, which is a value of `time.monotonic()`."""
+    def _set_timer(self) -> None:
+        """Schedule `_on_timer` for the deadline of the in-flight request."""
         self._stop_timer()
+        self._timer_at = self._sent_at + self.timeout
         # The delay is relative because the loop may have another clock: uvloop caches the time.
-        self._timer = self._loop.call_later(deadline - time.monotonic(), self._on_timer)
-        self._timer_at = deadline
+        delay_s = self._timer_at - time.monotonic()
+        self._timer = self._loop.call_later(delay_s, self._on_timer)
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _expire(self) -> None:
-        """Fail the request with an error that describes what arrived instead of the response."""
+    def _diagnose_timeout(self) -> LinkError:
+        """Return an error that describes what arrived instead of the response."""
         label = f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
         garbage = self._unmatched_bytes
         if not garbage:
-            if (
-                self.echoes is None
-                and not isinstance(self._endpoint, Udp)
-                and not self._bytes_received
-            ):
-                self._note_no_echo()
             text = f"{label}: no response within {self.timeout:g} s"
-            if self.echoes and self._has_transaction_ids:
+            if self.echo.echoes and self._has_transaction_ids:
                 text += (
                     ", only an echo; for a serial device server, use rtu+tcp:// instead of tcp://"
                 )
-            self._fail(ReplyTimeoutError(text))
-            return
+            return ReplyTimeoutError(text)
         _, frame = self._frames.decode(garbage, (0, 0))
         if frame is None:
-            self._fail(
-                CorruptReplyError(
-                    f"{label}: the response is not a Modbus frame: {_format_hex(garbage)}"
-                    f"{self._framing_hint(garbage)}"
-                )
+            return CorruptReplyError(
+                f"{label}: the response is not a Modbus frame: {_format_hex(garbage)}"
+                f"{self._framing_hint(garbage)}"
             )
-            return
         if self._is_short_response(frame):
             text = f"{label}: the response has too few values: {_format_hex(garbage)}"
-            self._fail(DesyncError(f"{text}{SHORT_RESPONSE_HINT}"))
-            return
+            return DesyncError(f"{text}{SHORT_RESPONSE_HINT}")
         other = f"unit ID {frame.unit}" + (
             f", transaction ID {frame.transaction_id}" if self._has_transaction_ids else ""
         )
-        self._fail(
-            DesyncError(
-                f"{label}: the response belongs to another request ({other}): "
-                f"{_format_hex(garbage)}"
-            )
+        return DesyncError(
+            f"{label}: the response belongs to another request ({other}): {_format_hex(garbage)}"
         )
 
     def _framing_hint(self, data: bytes) -> str:
@@ -424,20 +385,19 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             and len(frame.pdu) - 2 < response_byte_count(function, count)
         )
 
-    def _fail(self, exc: Exception) -> None:
-        if not self._expects_response():
+    def _fail(self, exc: LinkError) -> None:
+        on_done = self._on_done
+        if on_done is None:
             return
-        self._failed_requests += 1
+        self._on_done = None
         timed_out = isinstance(exc, ReplyTimeoutError | DesyncError)
         # A gateway may deliver a write's response on the next connection. Reads are not recorded,
         # because some devices disconnect instead of rejecting one, and would fail the probe too.
         _, function, _, _ = self._last_request
         if timed_out or not self._has_transaction_ids or function not in fc.READS:
             self._record_missed_response()
-        if self._has_caller:
-            self._response.set_exception(exc)
-        else:
-            self._response.set_result(exc)
+        # The link must learn of a disconnect first, because that decides whether it retries.
+        self._loop.call_soon(on_done, exc)
 
     def _record_missed_response(self) -> None:
         """Record that the latest request's response may still arrive, even after reconnecting."""

@@ -45,6 +45,9 @@ class Frames(Protocol):
     def encode(self, unit: int, transaction_id: int, pdu: bytes) -> bytes:
         """Wrap a PDU in a frame."""
 
+    def frame_size(self, pdu: bytes) -> int:
+        """Return the length of a PDU's frame."""
+
     def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:
         """Return the number of bytes consumed (0 if more are needed) and the first frame, if any.
 
@@ -59,6 +62,10 @@ class Mbap:
     def encode(self, unit: int, transaction_id: int, pdu: bytes) -> bytes:
         """Wrap a PDU in a frame."""
         return _MBAP_HEADER.pack(transaction_id, 0, len(pdu) + 1, unit) + pdu
+
+    def frame_size(self, pdu: bytes) -> int:
+        """Return the length of a PDU's frame."""
+        return _MBAP_HEADER.size + len(pdu)
 
     def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:  # noqa: ARG002 - the header has the length
         """Decode the first frame."""
@@ -88,6 +95,10 @@ class Rtu:
         frame = bytes([unit]) + pdu
         return frame + _compute_crc(frame)
 
+    def frame_size(self, pdu: bytes) -> int:
+        """Return the length of a PDU's frame."""
+        return len(pdu) + 3  # the unit ID and the CRC
+
     def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:
         """Decode the first frame, skipping any leading noise."""
         for start in range(len(data) - 3):
@@ -113,6 +124,10 @@ class Ascii:
         """Wrap a PDU in a frame."""
         frame = bytes([unit]) + pdu
         return b":%s%02X\r\n" % (frame.hex().upper().encode(), -sum(frame) & 0xFF)
+
+    def frame_size(self, pdu: bytes) -> int:
+        """Return the length of a PDU's frame."""
+        return 2 * (len(pdu) + 2) + 3  # hex digits with the unit ID and LRC, a colon and CRLF
 
     def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:  # noqa: ARG002 - a colon starts each frame
         """Decode the first valid frame, skipping invalid lines."""

@@ -15,9 +15,13 @@ Repeating the same read needs no probe, because the late response is equally val
 from __future__ import annotations
 
 import time
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from heliograph.modboss.links import function_codes as fc
+
+RequestFields: TypeAlias = tuple[int, int, int, int]
+"""A request's unit ID, function code, address and count. Every request creates one, so it is a
+plain tuple."""
 
 # An offline unit is probed indefinitely, but no more responses than this ever arrive late.
 _MAX_OUTSTANDING: Final = 4
@@ -53,14 +57,6 @@ def response_byte_count(function: int, count: int) -> int:
     if function in fc.BIT_READS:
         return (count + 7) // 8
     return 2 * count if function in fc.READS else 0
-
-
-def response_may_equal_request(function: int, address: int, count: int) -> bool:
-    """Return whether the response can be identical to the request, as it is for some writes."""
-    if function in fc.BIT_READS:
-        # The high byte of the address is in the position of the response's byte count.
-        return response_byte_count(function, count) == 3 == address >> 8
-    return function in fc.SINGLE_WRITES or function == fc.MASK_WRITE_REGISTER
 
 
 class LateResponses:

@@ -13,9 +13,9 @@ import struct
 from collections.abc import Sequence
 from typing import Any, Final
 
-from heliograph.modboss.faults import DesyncError, GatewayTargetError, exception_reply
+from heliograph.modboss.faults import DesyncError, GatewayTargetError, LinkError, exception_reply
 from heliograph.modboss.links import function_codes as fc
-from heliograph.modboss.links.exchange import Exchange, describe_request
+from heliograph.modboss.links.exchange import Exchange, OnDone, describe_request
 from heliograph.modboss.links.write_checks import Confirmation, check_confirmation
 
 _COIL_ON: Final = 0xFF00
@@ -120,32 +120,63 @@ class ModbusClient(Exchange):
             offset = end
         return objects, response[5] if response[4] else None
 
+    # -- Reading without a task -------------------------------------------------------------------
+
+    def start_read(
+        self, function: int, address: int, count: int, device_id: int, on_done: OnDone
+    ) -> None:
+        """Send a read. `on_done` receives its outcome, which it must pass to `parse_read`."""
+        pdu = self._build_pdu(device_id, function, address, count, "H", count)
+        self._start_exchange(
+            self._frames.encode(device_id, self._next_transaction_id(), pdu), on_done
+        )
+
+    def parse_read(self, outcome: bytes | LinkError) -> list[int]:
+        """Return the values of the read that has just completed, or raise its error."""
+        if isinstance(outcome, LinkError):
+            raise outcome
+        _, function, _, count = self._last_request
+        self._check_function(outcome, function)
+        if function in fc.BIT_READS:
+            return _unpack_bits(outcome, count)
+        return _unpack_registers(outcome)
+
     # -- Sending and validating -------------------------------------------------------------------
 
     async def _request(
         self, device_id: int, function: int, address: int, count: int, layout: str, *fields: Any
     ) -> bytes:
         """Send a request and return the response PDU. `layout` packs the fields after `address`."""
-        broadcast = not (device_id or self._has_transaction_ids)
-        if broadcast and function in fc.READS:
+        pdu = self._build_pdu(device_id, function, address, count, layout, *fields)
+        frame = self._frames.encode(device_id, self._next_transaction_id(), pdu)
+        if not (device_id or self._has_transaction_ids):
+            await self._broadcast(frame)
+            return pdu
+        response = await self._exchange(frame)
+        self._check_function(response, function)
+        return response
+
+    def _build_pdu(
+        self, device_id: int, function: int, address: int, count: int, layout: str, *fields: Any
+    ) -> bytes:
+        """Return the PDU of the next request, and record what its response must match."""
+        if not (device_id or self._has_transaction_ids) and function in fc.READS:
             raise ValueError(
                 f"{self._endpoint}: device 0 is the broadcast address; it cannot be read"
             )
         self._last_request = device_id, function, address, count
         try:
-            pdu = struct.pack(f">BH{layout}", function, address, *fields)
+            return struct.pack(f">BH{layout}", function, address, *fields)
         except struct.error as exc:
             raise ValueError(
                 f"{self._endpoint}, {describe_request(self._last_request)}: addresses and "
                 f"register values must be integers from 0 to 65535, got {[address, *fields]}"
             ) from exc
-        frame = self._frames.encode(device_id, self._next_transaction_id(), pdu)
-        if broadcast:
-            await self._broadcast(frame)
-            return pdu
-        response = await self._exchange(frame)
+
+    def _check_function(self, response: bytes, function: int) -> None:
+        """Raise the error for an exception response, or for a response to another function."""
         if response[0] == function:
-            return response
+            return
         description = (
             f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
         )

@@ -25,9 +25,7 @@ from heliograph.modboss.faults import (
     GatewayTargetError,
     ReplyTimeoutError,
     WriteMismatchError,
-    exception_reply,
 )
-from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.late_responses import LateResponses
 
 # By default, a link reconnects after the timeout that stalled it and this many more.
@@ -81,22 +79,3 @@ class RequestReporter:
         elif isinstance(error, ExceptionReplyError | WriteMismatchError):
             self.report_response(unit_id, sent_ns)
         emit_failure(self._server, None if is_collateral else unit_id, error)
-
-    def report_abandoned(
-        self, unit_id: int, sent_ns: int | None, outcome: bytes | DeviceError
-    ) -> None:
-        """Report the response PDU or the error of a request whose caller was canceled.
-
-        Otherwise, a dead unit would go unnoticed if its callers gave up before the link's timeout.
-        """
-        if isinstance(outcome, DeviceError):
-            self.report_failure(unit_id, sent_ns, outcome)
-            return
-        function, exception_code = outcome[:2]
-        if function & fc.EXCEPTION_BIT:
-            error = exception_reply(exception_code, f"device {unit_id}")
-            # A unit may reject a probe, which only fails if the unit doesn't respond.
-            if sent_ns is not None or isinstance(error, GatewayTargetError):
-                self.report_failure(unit_id, sent_ns, error)
-                return
-        self.report_response(unit_id, sent_ns)

@@ -41,6 +41,7 @@ from heliograph.modboss.links import function_codes as fc
 
 if TYPE_CHECKING:
     from heliograph.modboss import AsyncDevice
+    from heliograph.modboss.links.request_queue import Request
     from heliograph.modboss.links.unit import Unit
     from heliograph.modboss.object_types import ObjectType
 
@@ -81,31 +82,15 @@ class SharedLink(Link):
         device.unit = unit  # a reload may have changed its timeout or spacing
         return device
 
+    def _observe(self, request: Request, outcome: Any) -> None:
+        if (device := self._shared.get(request.device_id)) is not None:
+            device.observe(
+                request.function, request.address, request.argument, outcome, request.started_at
+            )
+
     def _before_send(self, function: int) -> None:
         if function not in READS and (guard := WRITE_GUARD.get()) is not None:
             guard()
-
-    async def _request(
-        self,
-        function: int,
-        address: int,
-        argument: Any,
-        device_id: int,
-        waited: int,
-        terms: Terms | None,
-    ) -> Any:
-        self._before_send(function)
-        started_at = time.monotonic()
-        outcome = None
-        try:
-            outcome = await super()._request(function, address, argument, device_id, waited, terms)
-        except BaseException as error:
-            outcome = error
-            raise
-        finally:
-            if (device := self._shared.get(device_id)) is not None:
-                device.observe(function, address, argument, outcome, started_at)
-        return outcome
 
 
 def shared_device_of(device: AsyncDevice[Any]) -> SharedDevice:

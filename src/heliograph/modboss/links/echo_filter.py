@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Detects and skips the echo of transmitted bytes, which two-wire RS-485 adapters may produce.
+
+Some write responses are identical to the request, so an echo would appear to confirm a write even
+if the device is off.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from heliograph.modboss.links import function_codes as fc
+from heliograph.modboss.links.late_responses import RequestFields, response_byte_count
+
+_MAX_LATE_ECHOES: Final = 3
+
+
+def response_may_equal_request(function: int, address: int, count: int) -> bool:
+    """Return whether the response can be identical to the request, as it is for some writes."""
+    if function in fc.BIT_READS:
+        # The high byte of the address is in the position of the response's byte count.
+        return response_byte_count(function, count) == 3 == address >> 8
+    return function in fc.SINGLE_WRITES or function == fc.MASK_WRITE_REGISTER
+
+
+class EchoFilter:
+    """The echo detection of one connection.
+
+    Attributes:
+        echoes: Whether the line echoes, or None while unknown.
+        bytes_received: The number of bytes received since the latest request.
+    """
+
+    __slots__ = ("_is_rtu", "_sent", "bytes_received", "echoes")
+
+    def __init__(self, *, echoes: bool | None, is_rtu: bool) -> None:
+        self.echoes: bool | None = echoes
+        self.bytes_received: int = 0
+        self._is_rtu = is_rtu
+        self._sent: list[tuple[bytes, RequestFields]] = []  # frames that may still be echoed
+
+    def record_request(self, frame: bytes, request: RequestFields) -> None:
+        """Record a frame that is being sent."""
+        self._sent = [*self._sent[-_MAX_LATE_ECHOES:], (frame, request)]
+        self.bytes_received = 0
+
+    def skip_echo(self, data: bytes) -> int:
+        """Return the offset just past the echo of a request in `data`, or 0 if there is none.
+
+        Echoes arrive in order and before responses. The echo of an earlier request therefore shows
+        whether a copy of the current request is an echo or the response.
+        """
+        for index, (frame, request) in enumerate(self._sent):
+            start = data.find(frame)
+            if start < 0 or (not self.echoes and response_may_equal_request(*request[1:])):
+                continue
+            is_latest = index == len(self._sent) - 1
+            if not (is_latest and self._response_may_start_with(request)):
+                self.echoes = True
+            elif self.echoes is False:
+                continue
+            del self._sent[: index + 1]
+            return start + len(frame)
+        return 0
+
+    def record_response(self, frame_size: int) -> None:
+        """Record that the latest request got a response, after which no echo can follow."""
+        self._infer_echo(self.bytes_received - frame_size)
+        self._sent = []
+
+    def record_timeout(self) -> None:
+        """Record that the latest request got no response, on a line that wouldn't lose an echo."""
+        self._infer_echo(self.bytes_received)
+
+    def _infer_echo(self, extra_bytes: int) -> None:
+        """Update `echoes` from the number of received bytes that were not the response."""
+        if not self._sent:
+            return
+        frame, request = self._sent[-1]
+        if extra_bytes == len(frame) and self._response_may_start_with(request):
+            self.echoes = None  # possibly an echo that wasn't skipped, so detect it again
+        elif self.echoes is None and not (extra_bytes or response_may_equal_request(*request[1:])):
+            self.echoes = False
+
+    def _response_may_start_with(self, request: RequestFields) -> bool:
+        """Return whether some values make a longer response start with the request's frame."""
+        _, function, address, count = request
+        return self._is_rtu and response_byte_count(function, count) == address >> 8 > 3

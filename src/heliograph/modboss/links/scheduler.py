@@ -1,0 +1,231 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs a link's jobs one at a time, in FIFO order, independently of the callers that await them.
+
+A job is a request, a read-modify-write, a connect or a disconnect. The invariants are:
+
+*   A caller only awaits its job's result. Its cancellation never changes the state.
+*   Every job that starts ends in `finish`, whether or not its caller is still waiting.
+*   A request is only sent directly after `begin_request`, which stops a job that has no caller.
+*   A job runs in a copy of its caller's context, and no task outlives its job.
+
+    State       Next states                      If the caller is canceled
+    IDLE        PREPARING
+    HANDOVER    PREPARING, IDLE
+    PREPARING   IN_FLIGHT, DELEGATED, finished   The current step completes, and nothing is sent.
+    IN_FLIGHT   PREPARING, finished              The request completes, and is reported.
+    DELEGATED   PREPARING, finished              The client's coroutine is canceled.
+
+A finished job leads to HANDOVER if others are queued, and to IDLE otherwise.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable
+from contextvars import Context, copy_context
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Any
+
+from heliograph.modboss.faults import LinkError
+
+
+class State(Enum):
+    """What a link is doing."""
+
+    IDLE = auto()
+    """No job is running or queued."""
+    HANDOVER = auto()
+    """The next job starts in the loop's next iteration, once all received bytes are processed."""
+    PREPARING = auto()
+    """The job is connecting, disconnecting, pacing or probing. Its request has not been sent."""
+    IN_FLIGHT = auto()
+    """The request has been sent, and the link is waiting for the response or the timeout."""
+    DELEGATED = auto()
+    """The application's client has the request. It may not have sent it, or never time out."""
+
+
+@dataclass(slots=True)
+class Job:
+    """One use of a link."""
+
+    start: Callable[[Job], None]
+    """Starts the work, which must lead to `Scheduler.finish` or `Scheduler.spawn`."""
+    result: asyncio.Future[Any]
+    """What the caller awaits. It is done early if the caller is canceled or the link closes."""
+    context: Context
+    queued_since_ns: int | None = None
+    """When the job joined the queue, or None once it has started."""
+    waited_ns: int = 0
+    task: asyncio.Task[None] | None = None
+
+
+class _ForwardingFuture(asyncio.Future[Any]):
+    """Reports its cancellation immediately. By the time of a done callback, a write may be sent."""
+
+    on_cancel: Callable[[], None]
+
+    def cancel(self, msg: Any = None) -> bool:
+        if not self.done():
+            self.on_cancel()
+        return super().cancel(msg)
+
+
+class Scheduler:
+    """The jobs of one link on one event loop.
+
+    Args:
+        loop: The event loop, or None for a link that has not been used yet.
+        on_idle: Called whenever the last job has finished.
+        delegates: Whether requests go through the application's client.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop | None,
+        on_idle: Callable[[], None],
+        *,
+        delegates: bool,
+    ) -> None:
+        self.loop: asyncio.AbstractEventLoop | None = loop
+        self.state: State = State.IDLE
+        self._on_idle = on_idle
+        self._delegates = delegates
+        self._current: Job | None = None
+        self._queue: deque[Job] = deque()
+
+    # -- Starting ---------------------------------------------------------------------------------
+
+    def submit(self, start: Callable[[Job], None]) -> Job:
+        """Create a job, and start it now if the link is idle."""
+        result: asyncio.Future[Any]
+        if self._delegates:
+            result = _ForwardingFuture()
+            result.on_cancel = lambda: self._cancel_client(job)
+        else:
+            result = asyncio.Future(loop=self.loop)
+        job = Job(start, result, copy_context())
+        if self.state is State.IDLE:
+            self._start(job)
+        else:
+            job.queued_since_ns = time.monotonic_ns()
+            self._queue.append(job)
+        return job
+
+    def _start(self, job: Job) -> None:
+        self.state = State.PREPARING
+        self._current = job
+        self.call(job.start, job)
+
+    def _start_next(self) -> None:
+        while self._queue:
+            job = self._queue.popleft()
+            if not job.result.done():
+                assert job.queued_since_ns is not None
+                job.waited_ns = time.monotonic_ns() - job.queued_since_ns
+                job.queued_since_ns = None
+                self._start(job)
+                return
+        self.state = State.IDLE
+        self._on_idle()
+
+    # -- The current job --------------------------------------------------------------------------
+
+    def call(self, step: Callable[..., None], *args: Any) -> None:
+        """Run a synchronous step of the current job. An exception becomes the job's outcome."""
+        job = self._current
+        assert job is not None
+        try:
+            job.context.run(step, *args)
+        except BaseException as error:
+            if job is not self._current:
+                raise
+            self.finish(error)
+
+    def spawn(self, work: Callable[[], Awaitable[Any]]) -> None:
+        """Continue the current job in a task, and finish it with the outcome of `work`."""
+        job = self._current
+        assert job is not None
+
+        async def run() -> None:
+            try:
+                outcome = await work()
+            except (asyncio.CancelledError, GeneratorExit):
+                raise
+            except BaseException as error:  # noqa: BLE001 - the caller raises it
+                outcome = error
+            self.finish(outcome)
+
+        def finish_if_canceled(_: object) -> None:
+            # `run` can't do this, because a task may be canceled before its first step.
+            if job is self._current:
+                job.result.cancel()
+                self.finish(None)
+
+        # `create_task` would use the loop's task factory, and an eager one would reenter the link.
+        job.task = asyncio.Task(run(), loop=self.loop, name="heliograph.modboss.link")
+        job.task.add_done_callback(finish_if_canceled)
+
+    def stop_if_canceled(self) -> None:
+        """Raise `CancelledError` if no caller is waiting for the current job any more."""
+        assert self._current is not None
+        if self._current.result.done():
+            raise asyncio.CancelledError
+
+    def begin_request(self, state: State) -> None:
+        """Enter IN_FLIGHT or DELEGATED, or stop the job if its caller was canceled."""
+        self.stop_if_canceled()
+        self.state = state
+
+    def end_request(self) -> None:
+        """Record that the request has an outcome. The job may go on to send another."""
+        self.state = State.PREPARING
+
+    def finish(self, outcome: Any) -> None:
+        """Pass the current job's result or exception to its caller, and free the link."""
+        assert self._current is not None
+        result = self._current.result
+        self._current = None
+        has_caller = not result.done()
+        if has_caller and isinstance(outcome, BaseException):
+            result.set_exception(outcome)
+        elif has_caller:
+            result.set_result(outcome)
+        if self._queue:
+            self.state = State.HANDOVER
+            result.get_loop().call_soon(self._start_next)
+        else:
+            self.state = State.IDLE
+            self._on_idle()
+        if not has_caller and isinstance(outcome, KeyboardInterrupt | SystemExit):
+            raise outcome
+
+    # -- Stopping ---------------------------------------------------------------------------------
+
+    def _cancel_client(self, job: Job) -> None:
+        if job.task is not None and self.state is State.DELEGATED:
+            job.task.cancel()
+
+    def fail_queued(self, fault: LinkError) -> None:
+        """Fail every job that has not started."""
+        while self._queue:
+            result = self._queue.popleft().result
+            if not result.done():
+                result.set_exception(fault.again())
+
+    async def close(self, fault: LinkError) -> None:
+        """Fail the jobs whose request is unsent, and wait for the link's task to exit."""
+        self.fail_queued(fault)
+        job = self._current
+        # In a forked child, the task belongs to the parent's loop and will never run.
+        if job is None or job.task is None or self.loop is not asyncio.get_running_loop():
+            return
+        if self.state is State.PREPARING and not job.result.done():
+            job.result.set_exception(fault)
+        if job.result.done():
+            job.task.cancel()
+        elif self._delegates:
+            return  # the application's client stays open, and the caller is waiting for it
+        await asyncio.wait([job.task])
