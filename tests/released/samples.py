@@ -204,7 +204,7 @@ def count_items(collector: FakeCollector) -> dict[str, int]:
 
 def read_buffered_readings(directory: Path) -> list[str]:
     """Return the lines of the MQTT offline buffer in a gateway's sample."""
-    files = sorted(directory.glob("buffer/mqtt/*.jsonl"))
+    files = sorted(directory.glob("buffer/mqtt/**/*.jsonl"))
     return [line for file in files for line in file.read_text("utf-8").splitlines()]
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from heliograph.apps.gateway import load
+from heliograph.apps.gateway import GatewayConfig, load
 from heliograph.apps.gateway.devices.readings import DeviceReading
 from heliograph.apps.gateway.mqtt import broker_connection, publisher
 from heliograph.apps.gateway.mqtt.publisher import Publisher
@@ -283,3 +283,34 @@ async def test_device_that_never_responded_has_no_buffered_reading(tmp_path: Pat
     async with run_publisher(tmp_path, f"mqtt://127.0.0.1:{free_port()}") as instance:
         instance.take(DeviceReading("pump", failing=True))
     assert instance.missed.waiting == 0
+
+
+@real_time
+@pytest.mark.parametrize("new_broker", ["mqtt://127.0.0.1:9", "mqtts://127.0.0.1:{port}"])
+async def test_password_of_a_new_broker_is_not_sent_to_the_old_one(
+    tmp_path: Path, new_broker: str
+) -> None:
+    logins = asyncio.Queue()
+
+    async def record_login(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            logins.put_nowait(await reader.readuntil(b"-secret"))
+
+    def configure(url: str, password: str) -> GatewayConfig:
+        (tmp_path / "password").write_text(password)
+        mqtt = {"broker": url, "user": "gateway", "password_file": "password"}
+        (tmp_path / "gateway.yaml").write_text(json.dumps({"devices": {}, "mqtt": mqtt}))
+        return load(tmp_path / "gateway.yaml")
+
+    async with await asyncio.start_server(record_login, "127.0.0.1", 0) as server:
+        port = server.sockets[0].getsockname()[1]
+        config = configure(f"mqtt://127.0.0.1:{port}", "old-secret")
+        instance = Publisher(config.mqtt, lambda: config, None, lambda _: {})
+        config = configure(new_broker.format(port=port), "new-secret")
+        instance.reloaded()
+        task = asyncio.create_task(instance.run())
+        login = await logins.get()
+        task.cancel()
+        await asyncio.wait({task})
+
+    assert login.endswith(b"old-secret")

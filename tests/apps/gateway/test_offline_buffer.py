@@ -8,14 +8,17 @@ import errno
 import json
 import resource
 import shutil
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from heliograph._util.files.appending import lock
 from heliograph.apps.gateway import load
 from heliograph.apps.gateway.devices.readings import DeviceReading
 from heliograph.apps.gateway.mqtt import offline_buffer, publisher
+from heliograph.apps.gateway.mqtt.buffer_directory import buffer_directory
 from heliograph.apps.gateway.mqtt.offline_buffer import OfflineBuffer
 from heliograph.store import DiskBuffer
 from heliograph.testing import capture
@@ -24,31 +27,39 @@ from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
 
 
+def open_buffer(directory: Path, gateway: str = "gateway", **limits: Any) -> OfflineBuffer:
+    return OfflineBuffer(DiskBuffer(directory, **limits), directory / f"{gateway}.yaml")
+
+
+def own_directory(directory: Path) -> Path:
+    return buffer_directory(directory, directory / "gateway.yaml")
+
+
 @virtual_time(timeout=2 * 86400)
 async def test_outage_of_a_day_creates_few_files(tmp_path: Path) -> None:
     """Each rotation and each replayed file scans the directory, which blocks polling."""
-    buffer = OfflineBuffer(DiskBuffer(tmp_path))
+    buffer = open_buffer(tmp_path)
     for energy in range(24 * 6):
         buffer.add("boiler", {"time": "", "values": {"energy": energy}})
         await asyncio.sleep(600)
 
-    assert len(list((tmp_path / "mqtt").iterdir())) <= 4
+    assert len(list(own_directory(tmp_path).iterdir())) <= 4
 
 
 def test_large_readings_stay_near_the_size_limit(tmp_path: Path) -> None:
-    buffer = OfflineBuffer(DiskBuffer(tmp_path, size=2**20))
+    buffer = open_buffer(tmp_path, size=2**20)
     for _ in range(300):
         buffer.add("boiler", {"time": "", "values": {"note": "x" * 10_000}})
 
-    size = sum(path.stat().st_size for path in (tmp_path / "mqtt").iterdir())
+    size = sum(path.stat().st_size for path in own_directory(tmp_path).iterdir())
     assert 0.9 * 2**20 < size < 1.1 * 2**20
 
 
 def test_corrupt_lines_are_skipped(tmp_path: Path) -> None:
-    (tmp_path / "mqtt").mkdir()
-    (tmp_path / "mqtt" / "1.jsonl").write_bytes(b'\0\0\n42\n[]\n{"device": "boiler"}\n{"dev')
+    own_directory(tmp_path).mkdir(parents=True)
+    (own_directory(tmp_path) / "1.jsonl").write_bytes(b'\0\0\n42\n[]\n{"device": "boiler"}\n{"dev')
 
-    assert OfflineBuffer(DiskBuffer(tmp_path)).next()[1] == [("boiler", {})]
+    assert open_buffer(tmp_path).next()[1] == [("boiler", {})]
 
 
 def drain(missed: OfflineBuffer) -> list[int]:
@@ -63,7 +74,7 @@ def drain(missed: OfflineBuffer) -> list[int]:
 def test_readings_are_replayed_once_and_in_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    missed = OfflineBuffer(DiskBuffer(tmp_path))
+    missed = open_buffer(tmp_path)
 
     def add(number: int) -> None:
         missed.add("boiler", {"time": "", "values": {"energy": number}})
@@ -77,7 +88,7 @@ def test_readings_are_replayed_once_and_in_order(
     add(3)  # the next file, and the clock was set back
 
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
-    [size] = {path.stat().st_size for path in (tmp_path / "mqtt").glob("*5001.jsonl")}
+    [size] = {path.stat().st_size for path in own_directory(tmp_path).glob("*5001.jsonl")}
     resource.setrlimit(resource.RLIMIT_FSIZE, (size + 9, limits[1]))  # only part of a line fits
     try:
         add(4)
@@ -88,14 +99,14 @@ def test_readings_are_replayed_once_and_in_order(
     add(6)
 
     # The gateway is killed before it can save anything, and restarts.
-    missed = OfflineBuffer(DiskBuffer(tmp_path))
+    missed = open_buffer(tmp_path)
 
     # The connection closes before the broker has acknowledged the first file.
     first = missed.next()
     assert first[0] is not None
     missed.keep_unacknowledged(first[0], first[1])
     assert drain(missed) == [1, 2, 3, 4, 5, 6]
-    assert not [*(tmp_path / "mqtt").iterdir()]
+    assert not [*own_directory(tmp_path).iterdir()]
 
 
 @pytest.mark.parametrize("disk_buffer", [True, False])
@@ -134,7 +145,7 @@ def test_disconnect_during_replay_keeps_the_unacknowledged_readings(
 
 
 def test_readings_in_a_deleted_directory_count_as_dropped(tmp_path: Path) -> None:
-    missed = OfflineBuffer(DiskBuffer(tmp_path))
+    missed = open_buffer(tmp_path)
     for energy in range(3):
         missed.add("boiler", {"time": "", "values": {"energy": energy}})
     path, readings = missed.next()
@@ -146,7 +157,7 @@ def test_readings_in_a_deleted_directory_count_as_dropped(tmp_path: Path) -> Non
 
     [event] = events
     assert event.measurements["readings"] == 2
-    assert event.metadata["drop_reason"] == f"{tmp_path / 'mqtt'} was removed"
+    assert event.metadata["drop_reason"] == f"{own_directory(tmp_path)} was removed"
     assert (missed.waiting, missed.lost, drain(missed)) == (1, 2, [3])
 
 
@@ -154,21 +165,21 @@ def test_readings_in_a_deleted_file_count_as_dropped_before_the_replay(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("heliograph.apps.gateway.mqtt.offline_buffer._MAX_FILE_READINGS", 2)
-    missed = OfflineBuffer(DiskBuffer(tmp_path))
+    missed = open_buffer(tmp_path)
     for energy in range(5):
         if energy == 4:
-            min((tmp_path / "mqtt").iterdir()).unlink()
+            min(own_directory(tmp_path).iterdir()).unlink()
         missed.add("boiler", {"time": "", "values": {"energy": energy}})
     assert (missed.waiting, missed.lost, missed.has_previous_run) == (3, 2, False)
 
-    restarted = OfflineBuffer(DiskBuffer(tmp_path))
+    restarted = open_buffer(tmp_path)
     assert restarted.has_previous_run
     assert (drain(restarted), restarted.has_previous_run) == ([2, 3, 4], False)
 
 
 def test_lost_readings_of_a_previous_run_are_flagged_but_not_counted(tmp_path: Path) -> None:
     for _ in range(2):
-        missed = OfflineBuffer(DiskBuffer(tmp_path))
+        missed = open_buffer(tmp_path)
         missed.add("boiler", {"time": "", "values": {"energy": 1}})
     shutil.rmtree(tmp_path / "mqtt")
     missed.save()
@@ -181,7 +192,7 @@ def test_readings_on_a_read_only_disk_are_replayed_once(
     def refuse(_: Path) -> None:
         raise OSError(errno.EROFS, "Read-only file system")
 
-    missed = OfflineBuffer(DiskBuffer(tmp_path))
+    missed = open_buffer(tmp_path)
     missed.add("boiler", {"time": "", "values": {"energy": 1}})
     path, readings = missed.next()
     with monkeypatch.context() as patched:
@@ -193,7 +204,7 @@ def test_readings_on_a_read_only_disk_are_replayed_once(
 @pytest.mark.medium
 @pytest.mark.parametrize("on_disk", [True, False])
 def test_full_buffer_drops_and_counts_the_oldest_readings(tmp_path: Path, *, on_disk: bool) -> None:
-    missed = OfflineBuffer(DiskBuffer(tmp_path, size=2**20) if on_disk else None)
+    missed = open_buffer(tmp_path, size=2**20) if on_disk else OfflineBuffer(None, tmp_path)
     padding = "x" * 200
 
     with capture("gateway.readings.dropped") as events:
@@ -210,3 +221,87 @@ def test_full_buffer_drops_and_counts_the_oldest_readings(tmp_path: Path, *, on_
     assert remaining == [*range(dropped, 10_000)]
     assert 0 < dropped < 10_000
     assert counted == (len(remaining), dropped, not on_disk)
+
+
+def test_gateways_that_share_a_directory_replay_only_their_own_readings(tmp_path: Path) -> None:
+    for energy, gateway in enumerate(("north/gateway", "south/gateway")):
+        open_buffer(tmp_path, gateway).add("meter", {"values": {"energy": energy}})
+
+    assert drain(open_buffer(tmp_path, "south/gateway")) == [1]
+    assert drain(open_buffer(tmp_path, "north/gateway")) == [0]
+
+
+def test_readings_survive_corrected_settings_and_a_moved_installation(tmp_path: Path) -> None:
+    def start(directory: Path, **mqtt: str) -> publisher.Publisher:
+        path = directory / "gateway.yaml"
+        path.write_text(json.dumps({"devices": {}, "mqtt": mqtt}))
+        config = load(path)
+        return publisher.Publisher(config.mqtt, lambda: config, None, lambda _: {})
+
+    site = tmp_path / "site"
+    site.mkdir()
+    start(site, broker="mqtt://127.0.0.1:1").take(DeviceReading("meter", 0, {"energy": 7}))
+    corrected = start(site.rename(tmp_path / "moved"), broker="mqtt://127.0.0.1:2", topic="north")
+
+    assert drain(corrected.missed) == [7]
+
+
+def write_legacy_file(directory: Path, *devices: str) -> Path:
+    """Store one reading per device as version 0.3.0 did. Its energy is the device's position."""
+    path = directory / "mqtt" / f"{time.time_ns():020}.jsonl"
+    path.parent.mkdir(exist_ok=True)
+    with path.open("w") as file:
+        for energy, device in enumerate(devices):
+            print(json.dumps({"device": device, "values": {"energy": energy}}), file=file)
+    return path
+
+
+@virtual_time
+async def test_legacy_readings_are_replayed_by_the_gateway_of_their_device(tmp_path: Path) -> None:
+    path = write_legacy_file(tmp_path, "meter", "meter2", "meter", "Zähler")
+    north = open_buffer(tmp_path, "north")
+    north.add("meter", {"values": {"energy": 9}})
+    await north.prepare_replay(["meter"])
+    assert drain(north) == [0, 2, 9]
+
+    south = open_buffer(tmp_path, "south")
+    await south.prepare_replay(["meter2"])
+    await south.prepare_replay(["meter2", "Zähler"])  # a reload has added a device
+    assert sorted(drain(south)) == [1, 3]
+    assert not path.exists()
+
+
+@virtual_time
+async def test_legacy_readings_are_adopted_once_and_under_a_lock(tmp_path: Path) -> None:
+    path = write_legacy_file(tmp_path, "meter")
+    buffers = [open_buffer(tmp_path, gateway) for gateway in ("north", "south")]
+    with (tmp_path / "mqtt" / "lock").open("ab") as lock_file:
+        assert lock(lock_file.fileno())
+        adoptions = asyncio.gather(*(buffer.prepare_replay(["meter"]) for buffer in buffers))
+        await asyncio.sleep(5)
+        assert path.exists()
+    await adoptions
+
+    assert sorted(map(drain, buffers)) == [[], [0]]
+
+
+@virtual_time
+async def test_unreadable_legacy_file_is_reported_and_skipped(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    write_legacy_file(tmp_path, "meter").with_name("0.jsonl").mkdir()
+    buffer = open_buffer(tmp_path)
+    await buffer.prepare_replay(["meter"])
+
+    assert drain(buffer) == [0]
+    assert "0.jsonl" in caplog.text
+
+
+@virtual_time
+async def test_expired_readings_are_not_replayed_after_a_restart(tmp_path: Path) -> None:
+    open_buffer(tmp_path).add("meter", {"values": {"energy": 1}})
+    await asyncio.sleep(601)
+    buffer = open_buffer(tmp_path, age=600)
+    await buffer.prepare_replay(["meter"])
+
+    assert (drain(buffer), buffer.lost) == ([], 1)

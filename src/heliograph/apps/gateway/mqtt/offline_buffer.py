@@ -7,11 +7,17 @@ import errno
 import json
 import time
 from collections import Counter
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.apps.gateway.events import READINGS_DROPPED
+from heliograph.apps.gateway.mqtt.buffer_directory import (
+    adopt_legacy_readings,
+    buffer_directory,
+    find_legacy_files,
+)
 
 if TYPE_CHECKING:
     from heliograph.store import DiskBuffer
@@ -36,9 +42,11 @@ class OfflineBuffer:
     Without a disk buffer, only the most recent readings are buffered, in memory.
     """
 
-    def __init__(self, settings: DiskBuffer | None) -> None:
+    def __init__(self, settings: DiskBuffer | None, gateway_file: Path) -> None:
         self._settings = settings
-        self._directory = None if settings is None else Path(settings.directory) / "mqtt"
+        self._directory: Path | None = None
+        if settings is not None:
+            self._directory = buffer_directory(Path(settings.directory), gateway_file)
         self.lost: int = 0
         """The number of dropped readings."""
         self._saved: Counter[str] = Counter()
@@ -55,7 +63,8 @@ class OfflineBuffer:
         """The timestamp in the newest file's name, in nanoseconds since the epoch."""
         self._undeletable: set[Path] = set()
         """Files that were delivered but can't be deleted, for example on a read-only disk."""
-        self.has_previous_run: bool = bool(self._files())
+        legacy_files = [] if self._directory is None else find_legacy_files(self._directory)
+        self.has_previous_run: bool = bool(self._files() or legacy_files)
         """Whether a previous run may have left readings. Counting them would take too long."""
         self.lost_previous_run: bool = False
         """Whether readings from a previous run may have been lost with a deleted directory."""
@@ -110,6 +119,14 @@ class OfflineBuffer:
             or self._written_bytes >= min(_MAX_FILE_BYTES, _MAX_FILE_SHARE * settings.size)
             or now - self._rotated_at > _MAX_FILE_SHARE * settings.age
         )
+
+    async def prepare_replay(self, devices: Collection[str]) -> None:
+        """Add the readings that earlier releases buffered for `devices`, and apply the limits."""
+        if self._directory is not None and self._settings is not None:
+            await adopt_legacy_readings(self._directory, devices)
+            self._check_directory()
+            with suppress(OSError):
+                self._evict(self._directory, self._settings)
 
     def next(self) -> tuple[Path | None, list[Reading]]:
         """Return the oldest file and its readings. The path is None for in-memory readings."""
