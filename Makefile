@@ -34,7 +34,7 @@ PYTEST_WITH_COVERAGE := COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml" $(PYTE
 # Without cached bytecode, every process that a test starts would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help demo test test-all unit matrix format generated docs bench clean lint types types-all layers \
+.PHONY: help demo test test-all unit scenarios matrix format generated docs bench clean lint types types-all layers \
     generated-check slow coverage suites oldest newest test-on simulate load soak outage sharing release
 
 ##@ Everyday targets
@@ -51,6 +51,9 @@ test: $(DEV) ## run the linters, the type checker and the quick tests
 
 unit: $(DEV) ## run the quick tests, or any tests that you name: ARGS="tests/core -k span"
 	@$(if $(WITH_COVERAGE),rm -f .coverage .coverage.*; $(PYTEST_WITH_COVERAGE),$(PYTEST)) $(or $(ARGS),$(QUICK))
+
+scenarios: $(DEV) ## run freshly generated scenarios; ARGS="modbus --count 10000"
+	@$(BIN)/python -m tests.scenarios $(ARGS)
 
 matrix: $(VENV)/.matrix ## test on Python 3.11 to 3.14, with and without extras; ARGS="-s core-3.14"
 	$(BIN)/nox $(ARGS)

@@ -19,7 +19,7 @@ from types import ModuleType
 
 from tests.scenarios.scenario import Scenario, Violations, minimize
 
-DEFAULT_COUNTS = {"modbus": 3000}
+DEFAULT_COUNTS = {"modbus": 3000, "export": 300, "gateway": 500}
 """The harnesses, and the number of scenarios that each runs by default."""
 
 

@@ -10,12 +10,10 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections import defaultdict
-from contextlib import asynccontextmanager, closing, suppress
-from dataclasses import dataclass, field
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field, replace
 
 import anyio
-from pymodbus import FramerType
-from pymodbus.client import AsyncModbusTcpClient
 
 from heliograph import modboss
 from heliograph.modboss import virtual
@@ -31,6 +29,7 @@ from tests.scenarios.modbus_plant import (
 from tests.scenarios.scenario import Scenario, Step, draw_options, draw_subset
 from tests.scenarios.simulation import Simulation, pause
 from tests.support.memory_network import record_traffic
+from tests.support.modbus_clients import open_client
 
 UNITS = (1, 2)
 DOCUMENTED_ERRORS = (modboss.DeviceError, modboss.WrongCountError)
@@ -40,11 +39,6 @@ OPTIONAL_ACTIONS = [
     *("read", "write", "write", "set_bit", "read_total", "poll", "stop_poll"),
     *("drop_connections", "toggle_server", "link", "stall"),
 ]
-PYMODBUS_FRAMERS = {
-    "tcp": FramerType.SOCKET,
-    "rtu+tcp": FramerType.RTU,
-    "ascii+tcp": FramerType.ASCII,
-}
 TOTALS = {"T": 500_000, "0": 0, "F": 0xFFFFFFFF}
 """The readings of a counter: its true value, that of a sleeping device, and a glitch."""
 
@@ -70,8 +64,8 @@ def generate(rng):
         caller_timeout=[0.5, 0.9, 1, 1.5],
     )
     settings["over"] = rng.choice(["tcp", "tcp", "udp", "rtu+tcp", "ascii+tcp", "rtu"])
-    if settings["over"] in PYMODBUS_FRAMERS:
-        settings |= draw_options(rng, 0.35, pymodbus=[True])
+    if "tcp" in settings["over"]:
+        settings |= draw_options(rng, 0.35, pymodbus=["async", "sync"])
     actions = ["read", "fault", *draw_subset(rng, OPTIONAL_ACTIONS)]
     faults = draw_subset(rng, draw_subset(rng, list(FAULTS)))
     steps = [generate_step(rng, rng.choice(actions), faults) for _ in range(rng.randint(3, 30))]
@@ -183,16 +177,8 @@ class ModbusSimulation(Simulation):
             options |= self.select_settings("close_after", "connect_delay", "max_timeouts")
             yield modboss.Link(self.server.transport, **options)
             return
-        client = AsyncModbusTcpClient(
-            "127.0.0.1",
-            port=self.server.port,
-            framer=PYMODBUS_FRAMERS[self.over],
-            timeout=TIMEOUT_S,
-            retries=0,
-            reconnect_delay_max=1,
-        )
-        with closing(client):
-            await client.connect()
+        kind = "sync pymodbus" if self.settings["pymodbus"] == "sync" else "async pymodbus"
+        async with open_client(kind, replace(self.server.transport, timeout=TIMEOUT_S)) as client:
             yield modboss.Link(client, **options)
 
     def create_device(self, unit):
@@ -307,8 +293,6 @@ class ModbusSimulation(Simulation):
     async def do_fault(self, unit=1, fault="response lost", times=1, only=None):
         if fault == "stale connection" and (self.uses_pymodbus or "tcp" not in self.over):
             return  # only a new connection would end this fault
-        if fault in {"very late", "paused"} and self.uses_pymodbus and self.over != "tcp":
-            return  # without transaction IDs, pymodbus is only safe up to twice its timeout
         self.meters[unit].add_fault(FAULTS[fault], times=times, only=only)
 
     async def do_drop_connections(self):

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Scenarios as plain data, and the functions that generate and minimize them."""
+"""Scenarios as plain data, and the functions that generate and minimize them.
+
+Hypothesis can drive the same generators through `strategies.randoms`, but runs are too expensive
+for its shrinker: for one Modbus failure, it needed 833 runs, whereas `minimize` needed 46.
+"""
 
 from __future__ import annotations
 

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The scenario tools themselves, since a harness that detects nothing would always pass."""
+
+import asyncio
+import logging
+import random
+
+import pytest
+
+from tests.scenarios import modbus
+from tests.scenarios.scenario import Scenario, Step, minimize
+from tests.scenarios.simulation import Simulation
+
+
+class DefectiveSimulation(Simulation):
+    async def main(self):
+        await self.run_steps()
+        await self.finish_calls(60)
+
+    async def do_hang(self):
+        self.start_call(asyncio.Event().wait())
+
+    async def do_leak(self):
+        self.task = asyncio.create_task(asyncio.Event().wait())
+
+    async def do_raise(self):
+        raise KeyError
+
+    async def do_log(self):
+        logging.getLogger(__name__).error("failed", exc_info=OSError())
+
+    async def do_race(self):
+        later_timer = asyncio.Event()
+        asyncio.get_running_loop().call_later(1.06, later_timer.set)
+        await asyncio.sleep(1.05)
+        self.check(not later_timer.is_set(), "timers-coincide")
+
+
+@pytest.mark.parametrize(
+    ("action", "invariant"),
+    [
+        ("hang", "call-never-ends"),
+        ("leak", "task-leaked"),
+        ("raise", "unexpected-KeyError"),
+        ("log", "unexpected-OSError"),
+    ],
+)
+def test_simulation_reports_the_violated_invariant(action, invariant):
+    assert list(DefectiveSimulation(Scenario(Step(action))).run()) == [invariant]
+
+
+def test_coarse_tick_fires_nearby_timers_in_one_turn():
+    assert not DefectiveSimulation(Scenario(Step("race"))).run()
+    assert "timers-coincide" in DefectiveSimulation(Scenario(Step("race"), tick=0.1)).run()
+
+
+def test_minimize_keeps_only_what_the_failure_needs():
+    def fails(scenario):
+        return "tick" in scenario.settings and any(
+            "unit" in step.options for step in scenario.steps
+        )
+
+    steps = [Step("read"), Step("write", unit=2, wait=1), Step("poll")]
+    minimal = minimize(Scenario(*steps, tick=0.1, over="udp"), fails)
+    assert repr(minimal) == "Scenario(Step('write', unit=2), tick=0.1)"
+
+
+def test_seed_determines_the_scenario():
+    first, repeated, other = (repr(modbus.generate(random.Random(seed))) for seed in (1, 1, 2))
+    assert first == repeated != other
