@@ -1,0 +1,378 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs context scenarios with heliograph's spans and with the SDK's, and compares the results."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
+from functools import partial
+
+import pytest
+from opentelemetry import baggage, context, trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, DEFAULT_ON
+
+from heliograph.otel.spans import SpanBridge
+from tests.support.bakery import bakery_catalog
+from tests.support.exporting import run_script
+
+KNEAD = "bakery.knead"
+TRACER = TracerProvider(shutdown_on_exit=False).get_tracer("library")
+REMOTE = trace.SpanContext(0xAB, 0xCD, is_remote=True, trace_flags=trace.TraceFlags(1))
+
+
+class Worker:
+    """Opens spans for a scenario, and records what is current at its checkpoints."""
+
+    def __init__(self, span):
+        self.span = span
+        self.suspended = []
+        self.observed = []
+        self._names = {0: "nothing", REMOTE.span_id: "remote"}
+
+    def name(self, name):
+        """Name the current span."""
+        self._names[trace.get_current_span().get_span_context().span_id] = name
+
+    def observe(self):
+        """Record the parent and the baggage keys that an outgoing request would carry."""
+        span_id = trace.get_current_span().get_span_context().span_id
+        self.observed.append("+".join([self._names.get(span_id, "unnamed"), *baggage.get_all()]))
+
+    def suspend(self, span=None):
+        """Return a generator that is suspended inside a span."""
+
+        def rows():
+            with span or self.span():
+                self.name("generator")
+                yield
+
+        self.suspended.append(rows())
+        next(self.suspended[-1])
+        return self.suspended[-1]
+
+
+def run(scenario, span=partial(TRACER.start_as_current_span, "job")):  # noqa: B008 - stateless
+    worker = Worker(span)
+    isolated = contextvars.Context()
+    result = isolated.run(scenario, worker)
+    if inspect.iscoroutine(result):
+        isolated.run(asyncio.run, result)
+    for generator in worker.suspended:
+        isolated.run(generator.close)
+    return worker.observed
+
+
+@pytest.fixture(params=["sampled", "unsampled", "two bridges"])
+def span(request, create_harness):
+    harness = create_harness(sampler=ALWAYS_OFF if request.param == "unsampled" else DEFAULT_ON)
+    second = SpanBridge(
+        bakery_catalog(),
+        tracer_provider=TracerProvider(shutdown_on_exit=False),
+        telemetry=harness.telemetry,
+        handler_id="second",
+    )
+    if request.param == "two bridges":
+        second.attach()
+    yield partial(harness.telemetry.span, KNEAD)
+    open_count = harness.span_bridge.open_count
+    second.detach()
+    assert open_count == 0
+    assert harness.span_bridge.counts == second.counts == {}
+
+
+# -- What a body leaves attached -------------------------------------------------------------------
+
+
+def attach_baggage(_worker):
+    context.attach(baggage.set_baggage("tenant", "acme"))
+
+
+def attach_remote_parent(_worker):
+    context.attach(trace.set_span_in_context(trace.NonRecordingSpan(REMOTE), context.Context()))
+
+
+def attach_empty_context(_worker):
+    context.attach(context.Context())
+
+
+def suspend_generators(worker):
+    worker.suspend()
+    attach_baggage(worker)
+    worker.suspend()
+
+
+def end_span_on_another_thread(worker):
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(worker.suspend().close).result()
+
+
+def suspend_library_generator(worker):
+    worker.suspend(TRACER.start_as_current_span("stream"))
+
+
+LEAKS = [
+    attach_baggage,
+    attach_remote_parent,
+    attach_empty_context,
+    suspend_generators,
+    end_span_on_another_thread,
+]
+
+
+# -- How the span is opened ------------------------------------------------------------------------
+
+
+def block(leak, worker):
+    with worker.span():
+        leak(worker)
+    worker.observe()
+
+
+def failing_block(leak, worker):
+    with suppress(KeyError), worker.span():
+        leak(worker)
+        raise KeyError
+    worker.observe()
+
+
+def nested_block(leak, worker):
+    context.attach(baggage.set_baggage("region", "west"))
+    with worker.span():
+        worker.name("outer")
+        block(leak, worker)
+    worker.observe()
+
+
+def wrapped_block(leak, worker):
+    @contextmanager
+    def job():
+        with worker.span():
+            yield
+
+    with ExitStack() as stack:
+        stack.enter_context(job())
+        leak(worker)
+    worker.observe()
+
+
+def block_with_delegated_exit(leak, worker):
+    class Job:  # like the span of a standalone module
+        def __enter__(self):
+            self.span = worker.span()
+            self.span.__enter__()
+
+        def __exit__(self, *_):
+            self.finish()
+
+        def finish(self):
+            self.span.__exit__(None, None, None)
+
+    with Job():
+        leak(worker)
+    worker.observe()
+
+
+async def canceled_async_block(leak, worker):
+    @asynccontextmanager
+    async def job():
+        with worker.span():
+            yield
+
+    with suppress(asyncio.CancelledError):
+        async with job():
+            leak(worker)
+            asyncio.current_task().cancel()
+            await asyncio.sleep(0)
+    worker.observe()
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        block,
+        failing_block,
+        nested_block,
+        wrapped_block,
+        block_with_delegated_exit,
+        canceled_async_block,
+    ],
+)
+def test_span_discards_what_its_body_left_attached(span, job):
+    expected = ["outer+region", "nothing+region"] if job is nested_block else ["nothing"]
+    for leak in (*LEAKS, suspend_library_generator):
+        scenario = partial(job, leak)
+        assert run(scenario, span) == run(scenario) == expected, leak
+
+
+def test_task_that_outlives_such_a_span_stays_its_child(span):
+    def scenario(leak, worker):
+        with worker.span():
+            worker.name("job")
+            task = contextvars.copy_context()
+            leak(worker)
+        task.run(worker.observe)
+
+    for leak in LEAKS:
+        assert run(partial(scenario, leak), span) == run(partial(scenario, leak)) == ["job"], leak
+
+
+def test_generator_span_discards_its_baggage(span):
+    def scenario(worker):
+        def jobs():
+            with worker.span():
+                attach_baggage(worker)
+                yield
+
+        list(jobs())
+        worker.observe()
+
+    assert run(scenario, span) == run(scenario) == ["nothing"]
+
+
+@pytest.mark.medium
+def test_span_restores_the_context_after_a_recursion_error(harness):
+    def walk(worker):
+        # Only the deepest frames have a span, because each one formats the whole traceback.
+        try:
+            walk(worker)
+        except RecursionError:
+            with worker.span():
+                raise KeyError from None
+
+    def scenario(worker):
+        with suppress(KeyError), worker.span():
+            walk(worker)
+        worker.observe()
+
+    assert run(scenario, partial(harness.telemetry.span, KNEAD)) == run(scenario) == ["nothing"]
+
+
+# -- Spans that end out of order, after which the SDK has the wrong span current -------------------
+
+
+def generator_finishes_in_a_later_span(worker):
+    rows = worker.suspend()
+    with worker.span():
+        worker.name("job")
+        list(rows)
+        worker.observe()
+    worker.observe()
+
+
+def generator_is_closed_in_a_library_span(worker):
+    rows = worker.suspend()
+    with TRACER.start_as_current_span("query"):
+        worker.name("job")
+        with closing(rows):
+            pass
+        worker.observe()
+    worker.observe()
+
+
+def callback_ends_an_earlier_span(worker):
+    earlier = worker.span()
+    earlier.__enter__()
+    with worker.span():
+        worker.name("job")
+        earlier.__exit__(None, None, None)
+        worker.observe()
+    worker.observe()
+
+
+def generators_are_closed_during_the_next_job(worker):
+    with worker.span():
+        suspend_generators(worker)
+    with worker.span():
+        worker.name("job")
+        for generator in worker.suspended:
+            generator.close()
+        worker.observe()
+    worker.observe()
+
+
+def library_generator_is_closed_after_the_job(worker):
+    with worker.span():
+        worker.name("job")
+        worker.observe()
+        suspend_library_generator(worker)
+    worker.suspended[0].close()
+    worker.observe()
+
+
+def exit_stack_outlives_the_job(worker):
+    with ExitStack() as stack, worker.span():
+        worker.name("job")
+        worker.observe()
+        stack.enter_context(worker.span())
+    worker.observe()
+
+
+def block_exits_in_another_context(worker):
+    def finish(stack):
+        with worker.span():
+            worker.name("job")
+            with stack:
+                pass
+            worker.observe()
+
+    stack = ExitStack()
+    stack.enter_context(worker.span())
+    contextvars.Context().run(finish, stack)
+    worker.observe()
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        generator_finishes_in_a_later_span,
+        generator_is_closed_in_a_library_span,
+        callback_ends_an_earlier_span,
+        generators_are_closed_during_the_next_job,
+        library_generator_is_closed_after_the_job,
+        exit_stack_outlives_the_job,
+        block_exits_in_another_context,
+    ],
+)
+def test_span_that_ends_out_of_order_affects_no_other_span(span, scenario):
+    assert run(scenario, span) == ["job", "nothing"] != run(scenario)
+
+
+def test_stop_event_leaves_a_later_span_current(harness):
+    def scenario(worker):
+        harness.telemetry.execute(f"{KNEAD}.start", {}, {"telemetry_span_context": "earlier"})
+        with worker.span():
+            worker.name("job")
+            harness.telemetry.execute(f"{KNEAD}.stop", {}, {"telemetry_span_context": "earlier"})
+            worker.observe()
+        worker.observe()
+
+    assert run(scenario, partial(harness.telemetry.span, KNEAD)) == ["job", "nothing"]
+
+
+UNDECLARED_JOB = """
+import heliograph
+from heliograph import otel
+from opentelemetry import context, propagate
+
+otel.configure(undeclared="export")
+
+@heliograph.traced("shop.job")
+def job():
+    headers = {"traceparent": f"00-{'ab' * 16}-{'cd' * 8}-01", "baggage": "tenant=acme"}
+    context.attach(propagate.extract(headers))
+
+job()
+job()
+assert context.get_current() == {}
+"""
+
+
+@pytest.mark.thorough
+def test_decorator_restores_the_safe_context(collector, tmp_path):
+    run_script(UNDECLARED_JOB, export_to=collector, cwd=tmp_path, OTEL_PYTHON_CONTEXT="heliograph")
+
+    assert len({span.trace_id for span in collector.spans}) == 2
