@@ -8,11 +8,12 @@ from typing import Any
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.sdk.trace import ReadableSpan, SpanLimits, TracerProvider
-from opentelemetry.trace import SpanKind, StatusCode, set_span_in_context
+from opentelemetry.trace import SpanKind, StatusCode, get_current_span, set_span_in_context
 
 from heliograph.otel.delivery.batched_requests import encode
 from heliograph.otel.delivery.protobuf import encode_spans
 from heliograph.otel.recording import recorded_span
+from tests.otel.bridge_harness import BridgeHarness
 
 URL = "https://shop.example/orders?token=hunter2"
 REDACTED_URL = "https://shop.example/orders?token=***"
@@ -79,3 +80,41 @@ def test_redacted_copy_differs_from_the_span_only_in_its_url(limit):
 
     assert ExportTraceServiceRequest.FromString(request) == expected
     assert span.attributes["url.full"] == URL
+
+
+def test_urls_of_events_and_links_are_redacted_in_a_copy():
+    limits = SpanLimits(max_event_attributes=2, max_link_attributes=2)
+    tracer = TracerProvider(span_limits=limits, shutdown_on_exit=False).get_tracer("shop")
+    span = tracer.start_span("GET", attributes={"http.route": "/calendar/{token}"})
+    span.add_event("redirect", {"first": 1, "url.path": "/calendar/hunter2", "last": 3}, 17)
+    span.add_link(span.get_span_context(), {"first": 1, "url.full": URL, "last": 3})
+    span.end()
+
+    (redacted,) = recorded_span.readable([span])
+
+    (event,), (link,) = redacted.events, redacted.links
+    assert (event.name, event.timestamp) == ("redirect", 17)
+    assert event.attributes["url.path"] == "/calendar/***"
+    assert link.attributes["url.full"].endswith("?token=***")
+    assert event.dropped_attributes == link.dropped_attributes == 1
+    assert span.links[0].attributes["url.full"] == URL
+
+
+@pytest.mark.parametrize("max_length", [None, len("https://ada:hunter2")])
+@pytest.mark.parametrize("part", ["span", "event", "link"])
+def test_password_is_redacted_even_if_its_url_is_truncated(part, max_length):
+    harness = BridgeHarness("own", span_limits=SpanLimits(max_attribute_length=max_length))
+    attributes = {"url.full": "https://ada:hunter2@shop.example/"}
+    with harness.telemetry.span("bakery.knead"):
+        span = get_current_span()
+        span.set_attributes(attributes if part == "span" else {})
+        if part == "event":
+            span.add_event("redirect", attributes)
+        if part == "link":
+            span.add_link(span.get_span_context(), attributes)
+    harness.span_bridge.detach()
+
+    request = encode_spans(recorded_span.readable([span]))
+
+    assert b"https://***@" in request
+    assert b"hunter2" not in request
