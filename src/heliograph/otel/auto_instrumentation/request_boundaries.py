@@ -138,8 +138,10 @@ def cover_django_requests() -> None:
             with guarded("Ending the spans of aborted Django requests"):
                 if isinstance(failure, SystemExit):  # gunicorn raises it when a worker times out
                     span.record_exception(failure)
+                _record_django_route(self, request)
                 end_request(self, request, HttpResponse(status=status))
             raise
+        _record_django_route(self, request)
         # Wrapping a file would disable sendfile.
         if response.streaming and getattr(response, "file_to_stream", None) is None:
             _trace_django_body(span, response)
@@ -154,6 +156,21 @@ def cover_django_requests() -> None:
     middleware.__init__ = init_and_wrap
     got_request_exception.connect(remember_exception, weak=False)
     isolate_asgi_requests(ASGIHandler)
+
+
+def _record_django_route(middleware: Any, request: Any) -> None:
+    """Add the route to the span and metrics of a request that didn't reach its view.
+
+    The instrumentation only does so just before the view, but redacting the path depends on it.
+    """
+    if request.resolver_match is not None:
+        return
+    from django.urls import Resolver404, resolve  # type: ignore[import-untyped] # no stubs
+
+    with guarded("Finding the routes of Django requests"), suppress(Resolver404):
+        request.resolver_match = resolve(request.path_info, getattr(request, "urlconf", None))
+        middleware.process_view(request, request.resolver_match.func)
+    request.resolver_match = None  # outer middleware may check whether a view was reached
 
 
 @guarded(_STREAMING_FEATURE)

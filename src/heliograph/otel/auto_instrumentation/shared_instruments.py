@@ -456,12 +456,14 @@ def _without_host_labels(record: Record) -> Record:
 def _without_raw_target(record: Record) -> Record:
     """Drop `http.target` from Django's metrics if it is a request's URL rather than a route.
 
-    If no view is reached, as with a 404 or an HTTPS redirect, the instrumentation reports the path
-    and query, whose secrets the open `/metrics` would publish. Routes have no leading slash.
+    If no route matches, the instrumentation reports the request's target, whose secrets the open
+    `/metrics` would publish. Routes have neither a leading slash nor a scheme.
     """
 
     def record_request(amount: float, attributes: Any = None, context: Any = None) -> None:
-        if isinstance(attributes, Mapping) and str(attributes.get("http.target")).startswith("/"):
+        if isinstance(attributes, Mapping) and str(attributes.get("http.target")).startswith(
+            ("/", "http://", "https://")
+        ):
             attributes = {key: value for key, value in attributes.items() if key != "http.target"}
         record(amount, attributes, context)
 
