@@ -58,6 +58,9 @@ ever_bound: Final = _Flag()
 baggage_sources: Final[list[Callable[[], Mapping[str, Any]]]] = []
 """Functions that return the fields received as baggage. Locally bound fields take precedence."""
 
+_HIDDEN: Final = object()
+"""The value of a received field that was unbound. Other unbound fields can be received later."""
+
 
 class _Frame:
     """A `with bind(...)` block or a scope, as seen by all contexts that have inherited it.
@@ -128,7 +131,7 @@ class _Layer:
         self.frame: _Frame = frame
         self.loose: _Fields = loose
         self.scope: Scope | None = None
-        self._cache: tuple[object, Mapping[str, Any]] = (None, EMPTY)
+        self._cache: tuple[object, Mapping[str, Any], tuple[str, ...]] = (None, EMPTY, ())
         if outer is not None:
             self.scope = frame if isinstance(frame, Scope) else outer.scope
             if not (loose or frame.fields or frame.shared):
@@ -182,15 +185,18 @@ class _Layer:
 
     def values(self) -> Mapping[str, Any]:
         """Return the bound values of the whole stack by name."""
-        cached_revision, values = self._cache
+        cached_revision, values, _ = self._cache
         revision = _revision  # read first, because another thread may change a frame meanwhile
         if cached_revision is not revision:
             by_name = {}
+            hidden: tuple[str, ...] = ()
             for name, (_, value, _) in self.fields().items():
-                if value is not None:
+                if value is _HIDDEN:
+                    hidden += (name,)
+                elif value is not None:
                     by_name[name] = value
             values = MappingProxyType(by_name)
-            self._cache = (revision, values)
+            self._cache = (revision, values, hidden)
         return values
 
 
@@ -250,7 +256,10 @@ def bind(fields: Mapping[str, Any] = EMPTY, /, *, baggage: bool = False, **more:
     for name, value in values.items():
         if not isinstance(name, str):
             raise TypeError(f"field names must be strings, got {name!r}")
-        new_fields[name] = (serial, value, baggage)
+        if value is None and _was_received(name):
+            new_fields[name] = (serial, _HIDDEN, baggage)
+        else:
+            new_fields[name] = (serial, value, baggage)
 
     # The result may never be entered, so the fields are bound as loose ones for now.
     binding = Binding()
@@ -270,6 +279,10 @@ def bind(fields: Mapping[str, Any] = EMPTY, /, *, baggage: bool = False, **more:
     return binding
 
 
+def _was_received(name: str) -> bool:
+    return any(name in get_received() for get_received in baggage_sources)
+
+
 def bound() -> Mapping[str, Any]:
     """Return the fields that are bound in the current context.
 
@@ -283,7 +296,11 @@ def bound() -> Mapping[str, Any]:
     for get_received in baggage_sources:
         upstream = get_received()
         if upstream:
-            fields = MappingProxyType({**upstream, **fields})
+            merged = {**upstream, **fields}
+            _, _, hidden = top._cache  # `values` has just updated it
+            for name in hidden:
+                merged.pop(name, None)
+            fields = MappingProxyType(merged)
     return fields
 
 
@@ -305,9 +322,12 @@ def with_bound(
 
 
 def bound_as_baggage(declared: frozenset[str] = frozenset()) -> dict[str, Any]:
-    """Return the fields to propagate: those bound with `baggage=True` or named in `declared`."""
+    """Return the fields to propagate: those bound with `baggage=True` or named in `declared`.
+
+    A received field that was unbound has the value None.
+    """
     return {
-        name: value
+        name: None if value is _HIDDEN else value
         for name, (_, value, baggage) in _top.get().fields().items()
         if value is not None and (baggage or name in declared)
     }

@@ -148,3 +148,18 @@ def test_custom_propagator_keeps_control_of_the_header(request, is_composite):
         assert vendor.headers == [["vendor-release=8"]]
     finally:
         propagate.set_global_textmap(original)
+
+
+def test_none_unbinds_a_received_field_but_not_one_that_arrives_later(telemetry):
+    def handle_message():
+        heliograph.bind(tenant=None)
+        with telemetry.propagator.extract({"baggage": "tenant=forged,plan=gold"}):
+            with heliograph.bind(tenant=None, baggage=True):
+                assert heliograph.bound() == {"plan": "gold"}
+                assert sent(telemetry.propagator) == "plan=gold"
+                heliograph.bind(tenant="acme")
+                assert heliograph.bound() == {"tenant": "acme", "plan": "gold"}
+            assert heliograph.bound() == {"tenant": "forged", "plan": "gold"}
+
+    with configure("none", catalogs=Catalog([]), telemetry=telemetry, baggage=["tenant", "plan"]):
+        contextvars.Context().run(handle_message)

@@ -16,11 +16,12 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
-from opentelemetry.baggage import get_all, set_baggage
+from opentelemetry.baggage import get_all, remove_baggage, set_baggage
 from opentelemetry.baggage.propagation import W3CBaggagePropagator
 from opentelemetry.context import Context, create_key, get_current, get_value, set_value
 from opentelemetry.propagators.composite import CompositePropagator
@@ -136,7 +137,9 @@ class _BoundFieldsPropagator(TextMapPropagator):
         sensitive = sensitive_bindings(fields, declared)
         sensitive.update(*[user.sensitive for user in _attached])
         for name, value in fields.items():
-            if name not in sensitive and (text := _to_baggage_value(name, value)) is not None:
+            if value is None:
+                context = remove_baggage(name, context)
+            elif name not in sensitive and (text := _to_baggage_value(name, value)) is not None:
                 context = set_baggage(name, text, get_current() if context is None else context)
         if not self._replaces_header:
             self._inner.inject(carrier, context, setter)
@@ -226,11 +229,12 @@ def _parse_headers(headers: Iterable[str] | None, context: Context) -> Context:
 
 def _to_baggage_value(name: str, value: object) -> str | None:
     """Convert a value to a baggage string. If that is impossible, warn once and return None."""
-    value = unwrapped(value)
-    if isinstance(value, (str, int, float)) and _VALID_NAME.fullmatch(name):
-        text = encodable(str(value).lower() if isinstance(value, bool) else str(value))
-        if len(name) + 1 + len(quote(text, safe="")) <= _MAX_ENTRY_BYTES:
-            return text
+    with suppress(Exception):  # the value's methods can raise anything
+        value = unwrapped(value)
+        if isinstance(value, (str, int, float)) and _VALID_NAME.fullmatch(name):
+            text = encodable(str(value).lower() if isinstance(value, bool) else str(value))
+            if len(name) + 1 + len(quote(text, safe="")) <= _MAX_ENTRY_BYTES:
+                return text
     if name not in _warned_names and len(_warned_names) < 100:
         _warned_names.add(name)
         _log.warning(
