@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from heliograph import Ok
-from heliograph.catalog.exported import error_type
+from heliograph import Error, Ok
+from heliograph.catalog.exported import OTHER, error_type
 from heliograph.catalog.model import RESPONSE_STATUS, EventSpec
 
 ErrorFields: TypeAlias = tuple[tuple[str, bool], ...]
@@ -38,7 +38,7 @@ class Failure(NamedTuple):
 
     error_type: str
     cause: object = None
-    """The exception or the result, or None for an HTTP status."""
+    """The exception or the result, or None for an HTTP status or an unreadable reason."""
     sensitive: bool = False
 
 
@@ -73,10 +73,20 @@ def find_failure(
     """Return the failure that an event's metadata reports, or None for a success."""
     for key, sensitive in errors:
         value = metadata.get(key)
-        if type(value) is not Ok and (name := error_type(value, sensitive=sensitive)) is not None:
+        if value is None or type(value) is Ok:
+            continue
+        try:
+            name = error_type(value, sensitive=sensitive)
+        except Exception:  # noqa: BLE001 - the result or its reason is an unreadable lazy proxy
+            name = OTHER if type(value) is Error else None
+            value = None
+        if name is not None:
             return Failure(name, value, sensitive)
     for key, minimum in statuses:
         status = metadata.get(key)
-        if isinstance(status, int) and status >= minimum:
-            return Failure(f"{status:d}")  # the string form of an `HTTPStatus` may be its name
+        try:
+            if isinstance(status, int) and status >= minimum:
+                return Failure(f"{status:d}")  # the string form of an `HTTPStatus` may be its name
+        except Exception:  # noqa: BLE001, S112 - an unreadable status is not a failure
+            continue
     return None

@@ -77,9 +77,12 @@ def build_name_renderer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | 
             if placeholder[1] not in keys:
                 return placeholder[0]
             field_value = metadata.get(keys[placeholder[1]])
-            if isinstance(field_value, Enum):
-                field_value = field_value.value
-            return "" if field_value is None else str(field_value)
+            try:
+                if isinstance(field_value, Enum):
+                    field_value = field_value.value
+                return "" if field_value is None else str(field_value)
+            except Exception:  # noqa: BLE001 - the value's methods can raise anything
+                return ""
 
         return normalize_span_name(_PLACEHOLDER.sub(value, template)) or span.name
 

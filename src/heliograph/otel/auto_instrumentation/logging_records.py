@@ -156,12 +156,15 @@ class LoggingRecords:
         } | dict(logged)
         sensitive = sensitive_log_fields()
         for key, value in islice(extra.items(), limits.items):
-            name = encodable(str(key))
-            if value is not None and name not in sensitive and not is_secret(name):
-                converted = free_value(value, limits)
-                attributes[name] = (
-                    redact_text(converted) if isinstance(converted, str) else converted
-                )
+            try:
+                name = encodable(str(key))
+                if value is not None and name not in sensitive and not is_secret(name):
+                    converted = free_value(value, limits)
+                    attributes[name] = (
+                        redact_text(converted) if isinstance(converted, str) else converted
+                    )
+            except Exception:  # noqa: BLE001 - the value's methods can raise anything
+                self._counts["undeclared_value"] += 1
         if record.stack_info:
             add_text(attributes, "code.stacktrace", encodable(record.stack_info), limits.stacktrace)
         if raised is not None:
@@ -180,7 +183,11 @@ def _parse_record(
     """Return a record's message, the fields of a logged dictionary, and the exception."""
     raised = record.exc_info[1] if record.exc_info else None
     logged = _parse_rendered_json(record.msg)
-    if not isinstance(logged, dict) or record.args:
+    try:
+        has_fields = isinstance(logged, dict) and not record.args
+    except Exception:  # noqa: BLE001 - `isinstance` evaluates a lazy proxy
+        has_fields = False
+    if not has_fields:
         return _message(record), EMPTY, raised
     fields = dict(logged)
     text = next((fields.pop(key) for key in _MESSAGE_KEYS if key in fields), logged)
@@ -230,7 +237,10 @@ def _message(record: logging.LogRecord) -> str:
 
 def _safe_str(value: object) -> str:
     """Convert an object to a string, even if its own methods raise."""
-    return value if isinstance(value, str) else str(plain(value))
+    try:
+        return value if isinstance(value, str) else str(plain(value))
+    except Exception:  # noqa: BLE001 - `isinstance` evaluates a lazy proxy
+        return str(plain(value))
 
 
 def _severity(level: int) -> SeverityNumber:
