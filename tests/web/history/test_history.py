@@ -691,3 +691,16 @@ def test_search_accepts_quotes_and_a_path_with_its_query(history, query):
     )
 
     assert search_ids(history, query) == ["t1"]
+
+
+def test_filter_matches_every_value_that_the_spans_of_a_request_have(tmp_path):
+    history = History(tmp_path / "page.sqlite", fields=["db.namespace"])
+    for batch in (["orders", "users"], ["stock"]):
+        spans = [("t0", build_span("SELECT", attributes={"db.namespace": name})) for name in batch]
+        history.write(spans, [], build_worker())
+
+    (choice,) = history.choices()
+    assert choice["values"] == [("orders", 1), ("stock", 1), ("users", 1)]
+    for name in ("orders", "users", "stock"):
+        assert search_ids(history, "SELECT", only={"db.namespace": name}) == ["t0"]
+    assert search_ids(history, "SELECT", only={"db.namespace": "other"}) == []

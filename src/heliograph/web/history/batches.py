@@ -13,7 +13,7 @@ from heliograph.web.history.failure_attribution import adopt_logged_exception, a
 from heliograph.web.history.logged_exceptions import ERROR_SEVERITY, LogRow, put_logs
 from heliograph.web.history.outcomes import put_outcomes
 from heliograph.web.history.packing import as_json, pack_spans
-from heliograph.web.history.request_fields import fields_of, is_request
+from heliograph.web.history.request_fields import fields_of, is_request, named_values
 from heliograph.web.history.summaries import summarize
 from heliograph.web.history.worker import Worker
 from heliograph.web.panels.display_data import series_key
@@ -106,6 +106,11 @@ class EncodedBatch:
             for trace_id, spans in traces
             for name, value in fields_of(spans, fields).items()
         ]
+        self._span_field_rows = [
+            (trace_id, name, value)
+            for trace_id, spans in traces
+            for name, value in named_values(spans, fields)
+        ]
         self._log_rows = [LogRow.from_record(record) for record in batch.logs]
         self._series = batch.series
 
@@ -140,6 +145,9 @@ class EncodedBatch:
         connection.executemany("INSERT INTO spans (trace, data) VALUES (?, ?)", self._span_rows)
         connection.executemany(
             "INSERT OR REPLACE INTO request_field VALUES (?, ?, ?)", self._field_rows
+        )
+        connection.executemany(
+            "INSERT OR IGNORE INTO span_field VALUES (?, ?, ?)", self._span_field_rows
         )
 
     def _store_series(self, connection: sqlite3.Connection, changed: int, now: int) -> None:

@@ -37,6 +37,7 @@ _MIN_FREE_BYTES: Final = 2**20
 #                   root span has arrived, and `kept` marks a failed or slow trace. `about` holds
 #                   the request's path and status.
 #   spans           One row of packed spans per trace and batch.
+#   span_field      Every value of the attributes in `Page.fields`. `request_field` only has one.
 #   verdict         The request span that determines a trace's outcome; see `outcomes`.
 #   background      The traces that aren't requests. `serving` lists the services with requests.
 #   cause           The fingerprint (`reason`) and source location (`place`) of a trace's failure.
@@ -136,10 +137,15 @@ CREATE TRIGGER IF NOT EXISTS forget_failure_source AFTER DELETE ON trace
     WHEN old.failure != '' OR old.kept
     BEGIN DELETE FROM failure_source WHERE trace = old.id; END;
 CREATE TABLE IF NOT EXISTS eviction (id INTEGER PRIMARY KEY, until INTEGER NOT NULL);
+CREATE TABLE IF NOT EXISTS span_field (
+    trace TEXT NOT NULL, name TEXT NOT NULL, value TEXT NOT NULL, PRIMARY KEY (trace, name, value)
+) WITHOUT ROWID;
+CREATE TRIGGER IF NOT EXISTS forget_span_fields AFTER DELETE ON trace
+    BEGIN DELETE FROM span_field WHERE trace = old.id; END;
 """
 _HAS_LATEST_SCHEMA: Final = (
-    "SELECT count(*) = 4 FROM sqlite_master"
-    " WHERE name IN ('verdict', 'logged_exception', 'failure_source', 'eviction')"
+    "SELECT count(*) = 5 FROM sqlite_master"
+    " WHERE name IN ('verdict', 'logged_exception', 'failure_source', 'eviction', 'span_field')"
 )
 
 

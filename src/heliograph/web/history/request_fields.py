@@ -51,6 +51,18 @@ def fields_of(spans: Sequence[Mapping[str, Any]], named: Collection[str] = ()) -
     return {name: str(value)[:_MAX_VALUE_LENGTH] for name, value in fields.items()}
 
 
+def named_values(
+    spans: Sequence[Mapping[str, Any]], named: Collection[str]
+) -> set[tuple[str, str]]:
+    """Return every value that the spans have for the attributes in `named`, with its name."""
+    return {
+        (name, str(span["attributes"][name])[:_MAX_VALUE_LENGTH])
+        for name in named
+        for span in spans
+        if name in span["attributes"]
+    }
+
+
 def _is_application_field(name: str) -> bool:
     first, dot, _ = name.partition(".")
     if not dot or first in _USER_NAMESPACES:
@@ -67,7 +79,8 @@ def choices(connection: sqlite3.Connection) -> list[dict[str, Any]]:
         counted[PROCESS][sender] = count
     counted = {name: values for name, values in counted.items() if len(values) > 1}
     for name, value, count in connection.execute(
-        "SELECT name, value, count(*) FROM request_field GROUP BY name, value"
+        "SELECT name, value, count(*)"
+        " FROM (SELECT * FROM request_field UNION SELECT * FROM span_field) GROUP BY name, value"
     ):
         counted.setdefault(_FILTER_BY_FIELD.get(name, name), {})[value] = count
     return [
@@ -104,7 +117,8 @@ def _build_sql_conditions(connection: sqlite3.Connection, only: Mapping[str, str
         elif filter_name == PROCESS:
             yield f"sender = {value}"
         else:
+            matches = f"trace = one.id AND name = {name} AND value = {value}"
             yield (
-                "EXISTS (SELECT 1 FROM request_field"
-                f" WHERE trace = one.id AND name = {name} AND value = {value})"
+                f"EXISTS (SELECT 1 FROM request_field WHERE {matches}"
+                f" UNION ALL SELECT 1 FROM span_field WHERE {matches})"
             )
