@@ -51,6 +51,7 @@ from heliograph.catalog.redaction import redacted_urls
 from heliograph.metrics import Aggregate
 from heliograph.metrics.exponential_buckets import MAX_SCALE
 from heliograph.metrics.series.past_totals import are_totals_shown
+from heliograph.otel.auto_instrumentation.added_processors import AddedProcessor
 from heliograph.otel.auto_instrumentation.duplicate_exporters import (
     ENDPOINTS,
     is_duplicate_exporter,
@@ -192,16 +193,29 @@ class _QueueingSpanProcessor(SynchronousMultiSpanProcessor):
     transport_spans: bool = True
     bound: BoundFields = BoundFields(Catalog([]))
 
+    def __init__(self) -> None:
+        super().__init__()  # type: ignore[no-untyped-call] # the SDK's
+        self._added: list[SpanProcessor] = []
+
+    def publish_processors(self, processors: list[SpanProcessor]) -> None:
+        """Fill a bridge's list with the application's processors, including those added later."""
+        processors[:] = self._added
+        self._added = processors
+
     def take(self, span: Any) -> None:
         """Queue one of heliograph's lightweight spans."""
         if ever_bound:
             self.bound.complete(span)
+        if self._added:  # they were added while the span was open
+            for processor in self._added:
+                processor.on_end(span)
         self.put(span)
 
     def add_span_processor(self, span_processor: SpanProcessor) -> None:
         if is_duplicate_exporter(span_processor, "traces"):
             return
         super().add_span_processor(span_processor)
+        self._added.append(AddedProcessor(span_processor))
         self.has_user_processors = True
 
     def on_start(self, span: Span, parent_context: Context | None = None) -> None:
@@ -240,7 +254,7 @@ class _QueueingSpanProcessor(SynchronousMultiSpanProcessor):
 class _Tracers(TracerProvider):
     def __init__(self, resource: Resource, settings: Settings) -> None:
         self.issued_tracers: set[Tracer] = set()
-        self.spans = _QueueingSpanProcessor()  # type: ignore[no-untyped-call] # the SDK's
+        self.spans = _QueueingSpanProcessor()
         super().__init__(
             ALWAYS_OFF,
             resource,
@@ -560,6 +574,7 @@ class GlobalProviders:
     """Connects a bridge to OpenTelemetry's global providers.
 
     `launched` are providers created by `opentelemetry-instrument`, which this bridge takes over.
+    `span_processors` is filled with the processors that the spans of events have to be passed to.
     """
 
     def __init__(
@@ -573,7 +588,9 @@ class GlobalProviders:
         launched: Collection[object] = (),
         *,
         bound: BoundFields,
+        span_processors: list[SpanProcessor] | None = None,
     ) -> None:
+        self._span_processors = [] if span_processors is None else span_processors
         self._bound = bound
         self._launched = launched
         self._unfinished_takeovers: list[Callable[[], None]] = []
@@ -610,6 +627,7 @@ class GlobalProviders:
                 provider.spans.transport_spans = settings.transport_spans
                 provider.spans.flush = self._flush
                 provider.spans.bound = self._bound
+                provider.spans.publish_processors(self._span_processors)
                 provider.set_sampling(self._settings.sampler, self._ids)
             elif signal == "logs":
                 provider.records.put = self._put(signal)
