@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import Mock
+from warnings import catch_warnings
 
 import pytest
 from opentelemetry.sdk.trace import ReadableSpan, Span, Tracer, TracerProvider
@@ -58,6 +59,8 @@ def everything(tracer: Tracer) -> None:
         outer.update_name("renamed")
         with tracer.start_as_current_span("inner", kind=SpanKind.CLIENT) as inner:
             assert isinstance(inner, ReadableSpan)
+            with catch_warnings(action="ignore", category=DeprecationWarning):
+                assert inner.instrumentation_info.name == inner.instrumentation_scope.name
             inner.set_status(Status(StatusCode.OK))
             inner.set_status(StatusCode.ERROR, "too late")
         outer.set_status(StatusCode.ERROR, "failed")

@@ -47,6 +47,7 @@ class _ApiSpan(OwnSpan, ReadableSpan):  # type: ignore[misc] # `OwnSpan` overrid
     """The start on the monotonic clock, or None if the library supplied the start time."""
     _records_exception: bool
     _sets_status: bool
+    instrumentation_info: Any = OwnSpan.instrumentation_scope  # the SDK's deprecated name
 
     def __init__(self) -> None:
         """Skip `ReadableSpan.__init__`, because the tracer sets all attributes."""
