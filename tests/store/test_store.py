@@ -14,7 +14,7 @@ import sys
 import tempfile
 import textwrap
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -674,6 +674,42 @@ def test_deleted_directory_is_recreated(
     assert store.problem is None
     store.places.claim.release()  # simulates a kill
     assert drain(open_store()) == [1, 2]  # the first one could still be read
+
+
+@pytest.mark.parametrize("deleted", ["data", "data/memory"])
+def test_readings_survive_a_kill_after_the_journal_was_deleted(deleted, tmp_path, monkeypatch):
+    monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
+    monkeypatch.setattr(Store, "_run", lambda _: None)
+    settings = DiskBuffer(tmp_path / "data/buffer", sync=3600, journal=tmp_path / "data/memory")
+    with closing(Store(settings)), closing(Store(settings)) as store:
+        series = store.journal.series(Frame(((1, b""),), 1), b"")
+        store.journal.add(series, b"")
+        store.commit()  # this reading is staged, and the next one is in the journal
+        store.journal.add(series, b"")
+        shutil.rmtree(tmp_path / deleted)
+
+        store._check_disk()
+        store._reopen()
+        store._save_due()
+        store.journal.add(series, b"")
+        store.places.claim.release()  # simulates a kill
+
+        contents = inspect_buffer(settings.directory, settings.journal)[-1]
+        assert (contents.number, contents.waiting["metrics"].items) == (2, 3)
+
+
+def test_deleted_journal_is_not_recreated_where_others_can_write(tmp_path, monkeypatch):
+    monkeypatch.setattr(Store, "_run", lambda _: None)
+    monkeypatch.setenv("RUNTIME_DIRECTORY", str(tmp_path))
+    with closing(Store(DiskBuffer(tmp_path / "buffer"))) as store:
+        staging = store.places.shared[1]
+        shutil.rmtree(staging / "1")
+        staging.chmod(0o777)
+
+        store.commit()
+        store._reopen()
+
+        assert list(staging.iterdir()) == []
 
 
 def open_store_with_closed_files(open_store: Open) -> Store:

@@ -54,18 +54,19 @@ class Claim:
         self.number = number
         self.directories: tuple[Path, ...] = tuple(directories)
         self.errors: tuple[OSError, ...] = tuple(errors)
-        self._locks = tuple(locks)
+        self._locks = dict(zip(directories, locks, strict=True))
 
-    def joined(self, other: Claim) -> Claim:
-        """Return a claim on the directories of both, with the number of `other`."""
-        return Claim(
-            other.number, (*self.directories, *other.directories), (*self._locks, *other._locks)
-        )
+    def add(self, other: Claim) -> None:
+        """Take over the directories and the number of another claim."""
+        self.number = other.number
+        self.directories += other.directories
+        self._locks |= other._locks
 
-    def without(self, directory: Path) -> Claim:
-        """Return this claim without a directory that has been deleted."""
-        others = [path for path in self.directories if path != directory]
-        return Claim(self.number, others, self._locks)
+    def drop(self, directory: Path) -> None:
+        """Give up a directory that has been deleted."""
+        self.directories = tuple(path for path in self.directories if path != directory)
+        with suppress(KeyError, OSError):
+            os.close(self._locks.pop(directory))
 
     def end(self) -> None:
         """Remove the empty directories and release the locks."""
@@ -78,10 +79,10 @@ class Claim:
 
     def release(self) -> None:
         """Close the lock files. In a forked child, this does not affect the parent's locks."""
-        for lock in self._locks:
+        locks, self._locks = self._locks, {}
+        for lock in locks.values():
             with suppress(OSError):
                 os.close(lock)
-        self._locks = ()
 
 
 def _lock(directory: Path, *, create: bool) -> int | None:
@@ -131,13 +132,13 @@ def _claim(number: int, shared: Sequence[Path], *, create: bool) -> Claim | None
     return Claim(number, directories, locks, errors)
 
 
-def claim(shared: Sequence[Path]) -> Claim:
+def claim(shared: Sequence[Path], first_number: int = 1) -> Claim:
     """Claim the lowest-numbered subdirectories that no running process has locked.
 
     After a restart, these are the previous process's, including its pending data. Shared
     directories that can't be used are skipped.
     """
-    for number in range(1, _MAX_PROCESSES):
+    for number in range(first_number, _MAX_PROCESSES):
         new_claim = _claim(number, shared, create=True)
         if new_claim is not None:
             return new_claim
@@ -182,7 +183,7 @@ def staging_directory(directory: Path, chosen: str | os.PathLike[str] | None) ->
     It has to outlive the process. If no in-memory location does, a subdirectory of `directory` is
     used. The name includes the UID, because all users share `/dev/shm`.
     """
-    user, name = _owner_and_name(directory)
+    _, name = _owner_and_name(directory)
     if chosen is not None:
         return Path(chosen).absolute() / name
     deleted = _find_deleted_target(directory / MEMORY_LINK_NAME)
@@ -192,12 +193,17 @@ def staging_directory(directory: Path, chosen: str | os.PathLike[str] | None) ->
         return directory / "journal"
     for root in _persistent_memory_directories():
         path = Path(root) / name
-        if os.access(root, os.W_OK | os.X_OK):
-            with suppress(OSError):
-                path.mkdir(mode=0o700)
-            if _is_safe(path, user):
-                return path
+        if os.access(root, os.W_OK | os.X_OK) and create_staging_directory(path, directory):
+            return path
     return directory / "journal"
+
+
+def create_staging_directory(path: Path, directory: Path) -> bool:
+    """Create a buffer's directory in a shared location, and return whether it is safe to use."""
+    user, _ = _owner_and_name(directory)
+    with suppress(OSError):
+        path.mkdir(mode=0o700)
+    return _is_safe(path, user)
 
 
 def existing_staging_directories(directory: Path) -> list[Path]:

@@ -17,6 +17,7 @@ from heliograph.store.directories import (
     MEMORY_LINK_NAME,
     Claim,
     claim,
+    create_staging_directory,
     existing_staging_directories,
     staging_directory,
 )
@@ -57,7 +58,13 @@ class StoreLocations:
         # An earlier process may have chosen another directory because its environment differed.
         others = [path for path in existing_staging_directories(self.directory) if path != memory]
         self.shared: tuple[Path, ...] = (self.directory, memory, *others)
-        self.claim: Claim = Claim(0, (), ())
+        # Another user could recreate these after they have been deleted.
+        self._exposed = {
+            path
+            for path in (self.shared if settings.journal is None else others)
+            if not path.is_relative_to(self.directory)
+        }
+        self.claim: Claim = Claim(1, (), ())
         self.problem: str | None = None  # why the disk is currently failing
         self.retry_at: float = 0.0  # when to retry the disk, on the monotonic clock
         share = int(settings.size) // _MIN_SEGMENTS_PER_BUFFER
@@ -80,15 +87,20 @@ class StoreLocations:
     def open(self) -> Sequence[Path]:
         """Claim any directories that were unavailable before, and return the newly claimed ones."""
         claimed_roots = {path.parent for path in self.claim.directories}
-        missing = [path for path in self.shared if path not in claimed_roots]
+        missing = [
+            path
+            for path in self.shared
+            if path not in claimed_roots
+            and (path not in self._exposed or create_staging_directory(path, self.directory))
+        ]
         if not missing or time.monotonic() < self.retry_at:
             return ()
         try:
-            new_claim = claim(missing)
+            new_claim = claim(missing, self.claim.number)
         except OSError as failure:
             self.report(failure)
             return ()
-        self.claim = self.claim.joined(new_claim)
+        self.claim.add(new_claim)
         if self.disk is None:  # the in-memory directory is optional
             self.report(new_claim.errors[0])
         return new_claim.directories
@@ -220,19 +232,23 @@ class StoreLocations:
             self.problem = None
             _log.warning("%s is writable again", self.directory)
 
-    def check(self) -> bool:
-        """Probe the disk, which otherwise sees no writes while everything is being delivered.
+    def drop_deleted(self) -> bool:
+        """Give up deleted directories, which `open` recreates. Return whether there were any."""
+        deleted = [path for path in self.claim.directories if is_gone(path)]
+        for path in deleted:
+            self.claim.drop(path)
+            self._delete_unused()
+            if path.parent == self.directory:
+                self.report(OSError(errno.ENOENT, os.strerror(errno.ENOENT)))
+            else:
+                _log.warning("The journal directory %s was deleted and will be recreated", path)
+        return bool(deleted)
 
-        Returns:
-            False if the directory has been deleted, in which case `open` will recreate it.
-        """
+    def check(self) -> None:
+        """Probe the disk, which otherwise sees no writes while everything is being delivered."""
         disk = self.disk
         if disk is None or not self.is_disk_usable():
-            return True
-        exists = not is_gone(disk)
-        if not exists:
-            self.claim = self.claim.without(disk)
-            self._delete_unused()
+            return
         try:
             check_free_space(disk)
             if self.problem is not None or not os.access(disk, os.W_OK):
@@ -243,7 +259,6 @@ class StoreLocations:
             self.report(failure)
         else:
             self.recovered()
-        return exists
 
 
 def check_free_space(directory: Path) -> None:

@@ -238,6 +238,7 @@ class Retention:
             storage = segment.storage
             if isinstance(storage, DiskFile) and is_gone(storage.path):
                 segment.full = True
+                segment.unsynced = None  # it wouldn't survive a kill, so it is due to be saved
                 storage.path = self.places.directory / "removed" / storage.path.name
                 try:
                     storage.size()

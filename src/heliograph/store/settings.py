@@ -24,8 +24,8 @@ class DiskBuffer:
         otel.configure(disk_buffer=DiskBuffer("/var/lib/shop", size=500_000_000))
 
     Attributes:
-        directory: The buffer's directory. Several processes can share it. Each uses its own
-            subdirectory, and takes over the data of processes that have exited.
+        directory: The buffer's directory. Processes that export to the same destination can share
+            it. Each uses its own subdirectory, and takes over the data of those that have exited.
         size: Maximum size per process in bytes (often called `max_size`), at least 1 MiB. Beyond
             it, the oldest data is evicted: spans first, then log records, then metrics.
         age: Maximum age in seconds. Older data is dropped.

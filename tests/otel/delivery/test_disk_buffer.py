@@ -457,6 +457,22 @@ def test_idle_process_sends_the_backlog_of_a_dead_one(start: Start, tmp_path: Pa
         wait_for(receiver, 2)
 
 
+@pytest.mark.medium
+@pytest.mark.parametrize("method", ["flush", "shutdown"])
+def test_flush_includes_the_backlog_of_an_exited_process(
+    start: Start, tmp_path: Path, method: str
+) -> None:
+    disk_buffer = DiskBuffer(tmp_path / "kept", batch=3600, journal=tmp_path / "memory")
+    with serve_otlp_http() as receiver:
+        bridge = start(receiver.port, disk_buffer=disk_buffer)
+        leave_backlog(start, tmp_path)
+
+        assert getattr(bridge, method)(WAIT_TIMEOUT_S).status == "ok"
+
+    for signal in SIGNALS:
+        assert sorted(accepted_numbers(receiver, signal)) == [1, 2]
+
+
 def leave_backlog(start: Start, tmp_path: Path) -> None:
     """Add the subdirectory of an exited process to the buffer, with the numbers 1 and 2."""
     other = Telemetry()
