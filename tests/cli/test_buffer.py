@@ -101,14 +101,15 @@ def test_send_rejects_an_invalid_environment_variable(
     assert "OTEL_EXPORTER_OTLP_HEADERS" in result.stderr
 
 
-@pytest.mark.medium
-def test_send_skips_stores_in_use(run_cli: RunCli, workdir: Path) -> None:
+@pytest.mark.thorough
+def test_send_skips_stores_in_use(workdir: Path) -> None:
     bridge, telemetry = start_exporter(workdir, free_port())
     with bridge, serve_otlp_http() as receiver:
         emit_numbered(telemetry, 1)
         bridge.flush(WAIT_TIMEOUT_S)
         url = receiver.endpoint()
-        result = run_cli("buffer", "send", "spool", url, "--journal", "memory")
+        arguments = ["buffer", "send", "spool", url, "--journal", "memory"]
+        result = run_process(sys.executable, "-m", "heliograph", *arguments, cwd=workdir)
     assert result.stdout == "0 items sent, 0 left\n"
     assert "a running process also uses this directory" in result.stderr
     assert sorted(path.name for path in (workdir / "spool").iterdir()) == ["1"]
@@ -433,3 +434,27 @@ def test_export_names_the_other_signals_with_data(run_cli, workdir):
     assert re.findall(r"--signal (\w+)", run_cli(*arguments).stderr) == ["logs"]
     assert re.findall(r"--signal (\w+)", run_cli(*arguments, "--refused").stderr) == ["traces"]
     assert run_cli(*arguments, "--signal", "metrics").stderr == ""
+
+
+@pytest.mark.medium
+def test_export_keeps_text_as_text_and_numbers_as_numbers(run_cli, workdir):
+    formulas = ["=1+1", "+49 30 1234", "-5", "@SUM(1,1)", "\t=1", "\r=1"]
+    others = ["green\rtea", "a=b", -5, -0.5]
+    disk_buffer = DiskBuffer(workdir / "spool", journal=workdir / "memory")
+    app = configure_app(unreachable_endpoint(), disk_buffer=disk_buffer)
+    for term in [*formulas, *others]:
+        app.telemetry.execute("kiosk.search", {}, {"term": term})
+    app.bridge.shutdown(WAIT_TIMEOUT_S)
+    command = ["buffer", "export", "spool", "--journal", "memory", "--signal", "logs"]
+
+    table = csv.DictReader(io.StringIO(run_cli(*command).stdout, newline=""))
+
+    cells = [row["kiosk.term"] for row in table if row["event"] == "kiosk.search"]
+    assert cells == [*(f"'{formula}" for formula in formulas), *map(str, others)]
+    assert '"=1+1"' in run_cli(*command, "--json").stdout
+
+
+def test_show_points_to_the_buffer_of_a_second_bridge(run_cli, workdir):
+    (workdir / "spool" / "bridge-2").mkdir(parents=True)
+
+    assert "bridge-2" in run_cli("buffer", "spool").stderr

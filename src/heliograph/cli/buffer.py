@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import csv
+import io
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -29,6 +30,8 @@ Examples:
 """
 # Time between the two samples from which the drain rate is calculated.
 _SAMPLE_INTERVAL_S: Final = 2.0
+# A spreadsheet evaluates a cell that starts with one of these as a formula.
+_FORMULA_PREFIXES: Final = ("=", "+", "-", "@", "\t", "\r", "\n")
 _SIGNALS: Final = ("metrics", "logs", "traces")
 
 
@@ -101,7 +104,7 @@ def show(ctx: click.Context, directory: str, journal: str | None, output: Output
     else:
         _print_table(output, summaries)
         _print_advice(output, directory, stores)
-    _note_if_unused(output, directory, stores)
+    _note_other_locations(output, directory, stores)
     if errors := [error for store in stores for error in _describe_unreadable(store.unreadable)]:
         output.fail(ctx, ExitCode.UNREACHABLE, *errors)
 
@@ -149,8 +152,12 @@ def _is_in_use(stores: Iterable[Contents]) -> bool:
     )
 
 
-def _note_if_unused(output: Output, directory: str, stores: Iterable[Contents]) -> None:
-    """Point out that a delivered buffer can't be told from a directory that never was one."""
+def _note_other_locations(output: Output, directory: str, stores: Iterable[Contents]) -> None:
+    """Point out where else the data may be: in a nested buffer, or in another directory."""
+    from heliograph.store.directories import BRIDGE_PREFIX
+
+    for nested in sorted(Path(directory).glob(f"{BRIDGE_PREFIX}*")):
+        output.note(f"{nested} is a separate buffer for another destination, and is not included")
     if not _is_in_use(stores):
         output.note(
             f"{directory} has no buffered data, and no process uses it; either everything was "
@@ -242,13 +249,15 @@ def export(
 ) -> None:
     """Print the buffered data as CSV without removing it.
 
-    With --json, each line is an OTLP/JSON request that the OpenTelemetry Collector can read from a
-    file. The latest readings of a running process may still be in memory and are not included.
+    Text that a spreadsheet would evaluate as a formula is prefixed with an apostrophe. With --json,
+    the values are exact, and each line is an OTLP/JSON request that the OpenTelemetry Collector can
+    read from a file. The latest readings of a running process may still be in memory and are not
+    included.
     """
     from heliograph.apps.buffer_export import json_line
     from heliograph.store.inspection import inspect_buffer, requests
 
-    _note_if_unused(output, directory, inspect_buffer(directory, journal))
+    _note_other_locations(output, directory, inspect_buffer(directory, journal))
     unreadable: dict[str, str] = {}
 
     def read() -> Iterable[bytes]:
@@ -298,7 +307,15 @@ def _column_names(fixed: Sequence[str], attributes: Iterable[str]) -> list[str]:
 
 
 def _write_rows(lines: Iterable[Sequence[object]]) -> None:
-    csv.writer(sys.stdout, lineterminator="\n").writerows(lines)
+    for cells in lines:
+        # Older Python versions only quote a carriage return if it is part of the line terminator.
+        line = io.StringIO()
+        csv.writer(line, lineterminator="\r\n").writerow(map(_escape_formula, cells))
+        sys.stdout.write(line.getvalue().removesuffix("\r\n") + "\n")
+
+
+def _escape_formula(cell: object) -> object:
+    return f"'{cell}" if isinstance(cell, str) and cell.startswith(_FORMULA_PREFIXES) else cell
 
 
 @buffer.command(
@@ -334,7 +351,7 @@ def send(
     from heliograph.store.inspection import inspect_buffer
 
     header_values = dict(map(_parse_header, headers))
-    _note_if_unused(output, directory, inspect_buffer(directory, journal))
+    _note_other_locations(output, directory, inspect_buffer(directory, journal))
     try:
         delivery = export_buffer(
             directory,
