@@ -549,3 +549,32 @@ def test_shared_catalog_uses_the_ignore_setting_of_every_project(run_cli, reposi
     edit(repository / project / "pyproject.toml", "[project]", settings)
 
     assert "field-example" not in run_cli("catalog", "check", "--below", ".").stdout
+
+
+def ignore_in_bills(repository: Path, rule: str) -> None:
+    setting = f'[tool.heliograph]\nignore = ["{rule}"]\n[project]'
+    edit(repository / "bills" / "pyproject.toml", "[project]", setting)
+
+
+def test_scan_applies_ignore_only_to_the_source_of_its_project(run_cli, repository):
+    ignore_in_bills(repository, "unknown-event")
+    for name in ("bills", "orders", "common"):
+        (repository / name / "typo.py").write_text(SOURCE.replace("NAME.sent", f"{name}.snet"))
+
+    result = run_cli("catalog", "scan", "--below", ".")
+
+    assert result.exit_code == ExitCode.FINDINGS
+    assert "orders.snet" in result.stdout
+    assert "common.snet" in result.stdout
+    assert "bills.snet" not in result.stdout
+
+
+@pytest.mark.parametrize(("name", "is_reported"), [("bills", False), ("orders", True)])
+def test_check_finds_the_project_of_an_absolute_path(run_cli, repository, name, is_reported):
+    ignore_in_bills(repository, "brief-todo")
+    catalog = repository / name / f"{name}.yaml"
+    edit(catalog, "A service", "TODO")
+
+    result = run_cli("catalog", "check", "--below", ".", str(catalog))
+
+    assert ("brief-todo" in result.stdout) is is_reported
