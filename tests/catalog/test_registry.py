@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Finding the application's project when it runs in another directory."""
 
+import errno
+import os
 import sys
 
 import pytest
@@ -60,3 +62,17 @@ def test_no_project_is_found_without_a_main_script(project, monkeypatch):
     monkeypatch.delattr(sys.modules["__main__"], "__file__")
 
     assert own_files() == []
+
+
+def test_inaccessible_working_directory_is_skipped(project, monkeypatch, caplog):
+    stat = os.stat
+
+    def deny(path, **options):  # permissions don't apply to root
+        if str(path).startswith(str(project.parent / "elsewhere")):
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return stat(path, **options)
+
+    monkeypatch.setattr(os, "stat", deny)
+
+    assert load_known()[0].name == "shop"
+    assert not caplog.text

@@ -438,6 +438,18 @@ def test_module_that_conflicts_is_not_exported_as_undeclared(site, sink, caplog)
     assert SECRET not in repr(sink.spans)
 
 
+@pytest.mark.medium
+def test_module_with_the_name_of_an_unrelated_catalog_is_reported(site, sink, caplog):
+    site.add_library("imported module", "gateway", package="payments")
+
+    load()
+    assert "catalog 'gateway' is already declared" in caplog.text
+    caplog.clear()
+    with otel.configure(sink.http):
+        query("payments")
+    assert "catalog 'gateway' is already declared" in caplog.text
+
+
 def test_project_catalog_takes_precedence_over_the_module(site):
     site.add_library("imported module")
     site.write("larder.yaml", LIBRARY.replace("NAME", "larder"))

@@ -56,6 +56,8 @@ class Policy:
         context_attributes: The attributes of the public context fields, by key.
         expected: The class names of the exceptions that are not failures, by span.
         unreadable: The namespaces of the catalogs that failed to load, by where they are listed.
+        locations: The absolute path of each of the application's catalogs that has been read, by
+            its entry in a list, and that of the project's settings.
     """
 
     def __init__(self) -> None:
@@ -71,6 +73,7 @@ class Policy:
         self.context_attributes: _NamesByKey = {}
         self.expected: _NamesByKey = {}
         self.unreadable: _NamesByKey = {}
+        self.locations: Mapping[str, str] = {}
 
     def merge(self, declarations: Mapping[str, Any]) -> Policy:
         """Return a policy that also has `declarations`, or this policy if they add nothing.
@@ -103,6 +106,7 @@ class Policy:
         # Unlike a declaration, a failure is cleared when the same list is loaded again.
         unreadable = {**self.unreadable, **declarations.get("unreadable", {})}
         merged.unreadable = {source: names for source, names in unreadable.items() if names}
+        merged.locations = {**declarations.get("locations", {}), **self.locations}
         return self if vars(merged) == vars(self) else merged
 
     def _hide_shared_attributes(

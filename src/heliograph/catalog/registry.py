@@ -11,17 +11,18 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from heliograph._core.declared_catalogs import imported_catalogs
-from heliograph.catalog import project_settings
+from heliograph._core.policy import declare_policy, record
+from heliograph._util.files.reading_and_writing import MAX_BYTES
 from heliograph.catalog.errors import UnknownCatalogError
 from heliograph.catalog.installed_catalogs import Installed, installed, is_path, not_installed_error
-from heliograph.catalog.project_settings import Project
+from heliograph.catalog.project_settings import ProjectError, read_project
 from heliograph.catalog.standalone_catalogs import Embedded, find_embedded
 
 if TYPE_CHECKING:
@@ -33,6 +34,34 @@ CATALOGS_ENV_VAR: Final = "HELIOGRAPH_CATALOGS"
 """The environment variable that lists the application's own catalogs, separated by commas."""
 
 _MAX_CACHED_NAMES: Final = 1000
+_PROJECT_FILE: Final = "pyproject.toml"
+
+
+class CatalogList(NamedTuple):
+    """A list of the application's own catalogs."""
+
+    source: str
+    """`CATALOGS_ENV_VAR`, or the path of a pyproject.toml."""
+    entries: Sequence[str]
+    """The names and paths as they are listed. `resolve` returns what to load for each."""
+    error: Exception | None = None
+    """Why the list itself can't be read."""
+
+    def remember(self, entry: str, file: str) -> None:
+        """Record where an entry was read, so that it is found from any working directory."""
+        locations = {entry: str(Path(file).absolute()) if is_path(entry) else entry}
+        if self.source != CATALOGS_ENV_VAR:
+            locations[_PROJECT_FILE] = self.source
+        declare_policy({"locations": locations})
+
+
+def resolve(entry: str) -> str:
+    """Return a listed name or path, or the file that it meant before the directory changed."""
+    location = record.policy.locations.get(entry, entry)
+    with suppress(OSError):
+        if Path(entry).samefile(location):
+            return entry
+    return location if os.path.isfile(location) else entry  # noqa: PTH113 - never raises
 
 
 def listed_in_environment() -> list[str]:
@@ -41,33 +70,51 @@ def listed_in_environment() -> list[str]:
     return [name.strip() for name in names if name.strip()]
 
 
-def find_project(start: Path | None = None) -> Project | None:
-    """Find the project of `start`, or by default of the working directory or the main script.
+def catalog_lists(start: Path | None = None) -> Iterator[CatalogList]:
+    """Yield the list in `HELIOGRAPH_CATALOGS` and then the project's, if they exist."""
+    if names := listed_in_environment():
+        yield CatalogList(CATALOGS_ENV_VAR, names)
+    for file in _project_files(start):
+        try:
+            project = read_project(file) if _mentions_heliograph(file) else None
+        except (OSError, ProjectError) as error:
+            yield CatalogList(str(file), (), error)
+            return
+        if project is not None:
+            yield CatalogList(str(file), [str(settings.catalog) for settings in project.catalogs])
+            return
 
-    Services often start in another directory, such as /. Without the fallback to the main script,
-    their events would be exported as undeclared, including the fields that are marked as sensitive.
 
-    Raises:
-        ProjectError: The project's settings are invalid.
+def _project_files(start: Path | None) -> Iterator[Path]:
+    """Yield the candidates for the project of `start`, or by default of the application.
+
+    Services often start in another directory, such as /, or move there. Without the fallbacks to
+    the main script and to the project that was read earlier, their events would be exported as
+    undeclared.
     """
-    if start is not None:
-        return project_settings.find(start)
-    for directory in _default_search_directories():
-        if (project := project_settings.find(directory)) is not None:
-            return project
-    return None
+    for directory in _default_search_directories() if start is None else [start.absolute()]:
+        yield from (parent / _PROJECT_FILE for parent in (directory, *directory.parents))
+    if start is None and (earlier := record.policy.locations.get(_PROJECT_FILE)):
+        yield Path(earlier)
+
+
+def _mentions_heliograph(path: Path) -> bool:
+    """Return whether a file may list catalogs. The errors in any other file are irrelevant."""
+    if not os.path.isfile(path):  # noqa: PTH113 - Path.is_file raises in an inaccessible directory
+        return False
+    with path.open("rb") as file:
+        return b"heliograph" in file.read(MAX_BYTES).replace(b"\0", b"")  # also in UTF-16
 
 
 def _default_search_directories() -> list[Path]:
     """Return the working directory, and those of the main script and of its symlink's target."""
     directories: list[Path] = []
-    with suppress(FileNotFoundError):  # the working directory was deleted
+    with suppress(OSError):  # the working directory was deleted, or is inaccessible
         directories.append(Path.cwd())
     if (file := getattr(sys.modules["__main__"], "__file__", None)) is not None:
-        scripts = [Path(file)]
-        with suppress(FileNotFoundError):  # a relative path also needs the working directory
-            scripts.append(Path(file).resolve())
-        directories += [script.parent for script in scripts if not _is_launcher(script)]
+        with suppress(OSError):  # a relative path also needs the working directory
+            scripts = [Path(file).absolute(), Path(file).resolve()]
+            directories += [script.parent for script in scripts if not _is_launcher(script)]
     return directories
 
 
@@ -85,11 +132,8 @@ def _is_launcher(script: Path) -> bool:
 
 def own_files(start: Path | None = None) -> list[Path]:
     """Return the existing catalog files in `HELIOGRAPH_CATALOGS` and in the project's settings."""
-    files = [Path(name) for name in listed_in_environment() if is_path(name)]
-    with suppress(OSError, project_settings.ProjectError):  # reported when the project is loaded
-        if (project := find_project(start)) is not None:
-            files += [settings.catalog for settings in project.catalogs]
-    return [file for file in files if file.is_file()]
+    entries = [resolve(entry) for listed in catalog_lists(start) for entry in listed.entries]
+    return [Path(entry) for entry in filter(os.path.isfile, entries) if is_path(entry)]
 
 
 def locate(name: str, start: Path | None = None) -> Installed | Path | Embedded:
