@@ -43,7 +43,7 @@ fields:
   send_cnt: {type: int, unit: "{packet}", brief: Total packets that the socket has sent, attribute: none}
   send_oct: {type: int, unit: By, brief: Total data that the socket has sent, attribute: none}
   send_pend: {type: int, unit: By, brief: Data in the socket's send queue, attribute: none}
-  connect_result: {key: result, type: result, brief: "`Ok(None)`, or `Error(None)` if the attempt failed", attribute: none, cardinality: high}
+  connect_result: {key: result, type: result, brief: "`Ok(None)`, or `Error(None)` if the attempt failed", cardinality: high}
   outcome: {key: result, type: string, brief: Whether the attempt succeeded, attribute: partisan.connection.result, values: [ok, error]}
   failure: {key: reason, type: exception, brief: Why the attempt failed}
   exit_reason: {key: reason, type: exception, brief: "Exit reason of the connection's process, which is `normal` after a deliberate disconnect"}

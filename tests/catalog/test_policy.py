@@ -549,6 +549,56 @@ def test_values_are_shown_again_after_the_catalog_is_repaired(monkeypatch, tmp_p
     assert not record.policy.withholds("lobby.entered")
 
 
+@pytest.mark.parametrize("supply", ["environment", "pyproject.toml"])
+@pytest.mark.parametrize("has_namesake", [False, True])
+def test_catalog_is_still_loaded_after_a_change_of_directory(
+    supply, has_namesake, monkeypatch, tmp_path_factory, caplog
+):
+    LISTED[supply](monkeypatch)
+    load()
+    monkeypatch.chdir(tmp_path_factory.mktemp("job"))
+    if has_namesake:
+        Path("vault.yaml").write_text(BROKEN)
+
+    Console(io.StringIO())
+
+    assert "vault.opened" in load().events
+    assert "vault.opened" in load("vault").events
+    assert not record.policy.withholds("lobby.entered")
+    assert not caplog.text
+
+
+def test_catalog_that_was_read_withholds_nothing_after_its_deletion():
+    list_in_project("vault.yaml")
+    load()
+    Path("vault.yaml").unlink()
+
+    load()
+
+    assert not record.policy.withholds("lobby.entered")
+    assert "holder" in record.policy.hidden_metadata("vault.opened")
+
+
+def test_unread_catalog_still_withholds_after_another_project_is_read(monkeypatch):
+    list_in_project("missing.yaml")
+    load()
+    Path("job").mkdir()
+    monkeypatch.chdir("job")
+    list_in_project("../vault.yaml")
+
+    assert "vault.opened" in load().events
+    assert record.policy.withholds("lobby.entered")
+
+
+@pytest.mark.parametrize(("text", "withholds"), [("[project", False), ("[tool.heliograph", True)])
+def test_invalid_toml_only_withholds_values_if_it_mentions_heliograph(text, withholds):
+    Path("pyproject.toml").write_text(text)
+
+    load()
+
+    assert record.policy.withholds("lobby.entered") is withholds
+
+
 def test_invalid_project_settings_withhold_undeclared_values():
     Path("pyproject.toml").write_text("[tool.heliograph]\ncatalogs = 1\n")
 
@@ -582,6 +632,47 @@ def test_values_of_an_edited_standalone_module_are_withheld():
     heliograph.declare({"catalog": "vault", "fields": None, "events": {}, "spans": None})
 
     assert record.policy.withholds("vault.opened")
+
+
+# -- attribute: none -------------------------------------------------------------------------------
+
+UNEXPORTED = """\
+catalog: vault
+version: 1.0.0
+brief: A vault
+fields:
+  cause: {type: exception, brief: Cause, attribute: none}
+  frames: {type: stacktrace, brief: Frames, attribute: none}
+  jam: {type: exception, brief: Jam}
+  basket: {type: string, brief: Basket, context: local, attribute: none}
+events:
+  vault.refused: {brief: Refused, metadata: [cause, frames]}
+  vault.jammed: {brief: Jammed, metadata: [jam]}
+"""
+
+
+@pytest.mark.parametrize("is_embedded", [False, True])
+def test_exception_with_attribute_none_is_exported_as_its_class(collector, is_embedded):
+    if is_embedded:
+        import_generated(standalone.render(load_text(UNEXPORTED)))
+    with exporting(collector, load("vault") if is_embedded else UNEXPORTED) as app:
+        with pytest.raises(ValueError, match=SECRET) as raised:
+            raise ValueError(SECRET)
+        app.telemetry.execute("vault.refused", {}, {"cause": raised.value, "frames": raised.tb})
+        app.telemetry.execute("vault.jammed", {}, {"jam": ValueError(PUBLIC)})
+
+    assert collector.log("vault.refused").attributes == {"exception.type": "ValueError"}
+    assert_redacted(repr(collector.batches))
+
+
+def test_bound_field_with_attribute_none_is_masked_in_lines_that_may_be_exported(collector):
+    console = io.StringIO()
+    with exporting(collector, UNEXPORTED), heliograph.bind(basket=SECRET, door=PUBLIC):
+        line = add_context(None, "info", {})
+        Console(console)("lobby.entered", {}, {})
+
+    assert_redacted(repr(line))
+    assert SECRET in console.getvalue()
 
 
 # -- Expected exceptions ---------------------------------------------------------------------------

@@ -36,7 +36,7 @@ fields:
   ratio: {type: number, brief: How much, attribute: shop.part}
   paid: {type: bool, brief: Whether}
   secret: {type: result, brief: What came of it, sensitivity: sensitive, attribute: none}
-  gone: {type: exception, brief: What went wrong, attribute: none}
+  gone: {type: exception, brief: What went wrong}
   size: {type: int, unit: By, brief: How big}
   weight: {type: float, unit: kg, brief: How heavy}
 events:

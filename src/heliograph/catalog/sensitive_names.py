@@ -23,18 +23,33 @@ def sensitive_bindings(names: Collection[str], declared: Collection[str] = ()) -
         declared: The keys that the consumer's catalogs declare as context fields.
     """
     return record.policy.hidden_bindings(names, declared).union(
-        sensitive_log_fields().intersection(names)
+        _sensitive_names(record.policy, *_exported_catalogs()).intersection(names)
     )
 
 
 def sensitive_log_fields() -> frozenset[str]:
     """Return the names to redact among values that belong to no event, as in a `logging` record.
 
-    These are the policy's context fields and attributes, and the sensitive keys of the exported
-    catalogs.
+    These are the policy's context fields and attributes, and the exported catalogs' sensitive keys
+    and context fields with `attribute: none`.
     """
+    return _unexported_names(record.policy, *_exported_catalogs())
+
+
+def _exported_catalogs() -> list[Any]:
     running: list[Any] = bridges
-    return _sensitive_names(record.policy, *[bridge.catalog for bridge in running])
+    return [bridge.catalog for bridge in running]
+
+
+@lru_cache(1)
+def _unexported_names(policy: Policy, *catalogs: Any) -> frozenset[str]:
+    return _sensitive_names(policy, *catalogs).union(
+        field.key
+        for catalog in catalogs
+        for document in catalog.documents
+        for field in document.fields.values()
+        if field.context and field.attribute is None
+    )
 
 
 @lru_cache(1)

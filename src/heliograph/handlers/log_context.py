@@ -28,14 +28,16 @@ def add_context(
         structlog.configure(processors=[add_context, structlog.processors.JSONRenderer()])
 
     The line's own fields take precedence. Bound fields that a known catalog marks as sensitive
-    are masked, because the rendered line may be exported.
+    are masked, because the rendered line may be exported. So are those with `attribute: none` in
+    an exported catalog.
     """
     fields = {**bound()}
     if fields:
         from heliograph.catalog.redaction import REDACTED  # slow to import
-        from heliograph.catalog.sensitive_names import sensitive_bindings
+        from heliograph.catalog.sensitive_names import sensitive_bindings, sensitive_log_fields
 
-        fields |= dict.fromkeys(sensitive_bindings(fields), REDACTED)
+        hidden = sensitive_bindings(fields) | sensitive_log_fields().intersection(fields)
+        fields |= dict.fromkeys(hidden, REDACTED)
     for name, value in (fields | trace_ids()).items():
         event_dict.setdefault(name, value)
     return event_dict

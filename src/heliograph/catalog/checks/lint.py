@@ -18,6 +18,7 @@ from typing import Final, Literal, TypeAlias
 
 from heliograph._util.files.problems import Where, did_you_mean, listing
 from heliograph.catalog import semconv
+from heliograph.catalog.catalog import is_copy
 from heliograph.catalog.checks.expected_exceptions import unknown_exceptions
 from heliograph.catalog.checks.lint_common import (
     VALID_NAME,
@@ -27,6 +28,7 @@ from heliograph.catalog.checks.lint_common import (
 )
 from heliograph.catalog.checks.metric_lint import find_metric_collisions, lint_metrics
 from heliograph.catalog.exported import attribute_type
+from heliograph.catalog.find import builtin_folder, load_documents
 from heliograph.catalog.model import STANDARD_MEASUREMENTS, Document, EventSpec, FieldSpec, Use
 from heliograph.catalog.shared_attributes import attribute_conflicts
 from heliograph.catalog.span_names import name_template_errors
@@ -83,6 +85,7 @@ RULES: Final = _collect_rules(
         "An alert on a metric tagged with error.type also counts successes",
     ),
     Rule("attribute-name", "error", "An attribute name violates OpenTelemetry's naming rules"),
+    Rule("attribute-none", "warning", "A result with `attribute: none` still exports its reason"),
     Rule("attribute-reserved", "error", "An attribute is in the reserved namespace otel.*"),
     Rule("attribute-collision", "error", "One attribute name has several meanings"),
     Rule("attribute-values", "warning", "Two catalogs list different values of one attribute"),
@@ -140,6 +143,7 @@ RULES: Final = _collect_rules(
     ),
     Rule("span-name", "error", "A span name template uses an unsuitable field"),
     Rule("span-expected", "error", "A span expects an exception that does not exist"),
+    Rule("catalog-name", "warning", "An unrelated built-in catalog has the same name"),
     Rule("unit-code", "error", "A unit is not a valid UCUM code"),
     Rule("unsafe-declaration", "error", "A metric or field would export sensitive or wrong values"),
     Rule("stability", "warning", "An entry is more stable than its fields"),
@@ -159,6 +163,7 @@ def lint(
     """
     return _collect_findings(
         ignore,
+        *_lint_name(document),
         *_lint_briefs(document),
         *_lint_attributes(document),
         *_lint_fields(document, others),
@@ -229,6 +234,16 @@ def _iter_field_uses(document: Document) -> Iterator[tuple[EventSpec, Use]]:
             yield event, use
 
 
+def _lint_name(document: Document) -> Iterator[RawFinding]:
+    built_in = builtin_folder() / f"{document.name}.yaml"
+    if built_in.is_file() and not is_copy(document, load_documents(built_in)):
+        message = (
+            f"a built-in catalog is also named {document.name!r}, and only one of them can be "
+            "loaded; rename this one"
+        )
+        yield "catalog-name", document.name, message, None
+
+
 def _lint_briefs(document: Document) -> Iterator[RawFinding]:
     """Report all TODO briefs as one finding, so that they don't bury a draft's other findings."""
     entries = (document.own_fields, document.events, document.spans, document.metrics)
@@ -246,6 +261,12 @@ def _lint_attributes(document: Document) -> Iterator[RawFinding]:
     for field in document.own_fields.values():
         if field.attribute is not None and attribute_type(field) is not None:
             yield from _lint_attribute(document, field, field.attribute)
+        if field.type == "result" and field.declines_attribute and not field.sensitive:
+            message = (
+                f"field {field.name!r} exports an error's reason as error.type despite 'attribute: "
+                "none'; remove that, and use 'sensitivity: sensitive' to redact the reason"
+            )
+            yield "attribute-none", field.name, message, field.where
     yield from _attribute_collisions(document.fields.values())
     for event in document.events.values():
         if event.alias_of is None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, Literal, NotRequired, TypedDict, cast
 
-from heliograph.catalog.model import ERROR_TYPE, STANDARD_METADATA, UNDER_WAY
+from heliograph.catalog.model import ERROR_TYPE, OUTCOME_TYPES, STANDARD_METADATA, UNDER_WAY
 
 
 class _LegacyField(TypedDict):
@@ -73,8 +73,18 @@ _RUNTIME_ONLY_METRIC_KEYS: Final = frozenset({"scale", "exponential"})
 def to_catalog_values(data: Mapping[str, Any]) -> dict[str, Any]:
     """Return a standalone module's embedded catalog as the values of a catalog file."""
     if "brief" in data:  # a catalog file requires this key, and the legacy format never has it
-        return {key: value for key, value in data.items() if key != "policy"}
-    return _upgrade_catalog(cast("_LegacyCatalog", data))
+        values = {key: value for key, value in data.items() if key != "policy"}
+    else:
+        values = _upgrade_catalog(cast("_LegacyCatalog", data))
+    fields = {name: _without_default_attribute(field) for name, field in values["fields"].items()}
+    return {**values, "fields": fields}
+
+
+def _without_default_attribute(field: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Remove the `attribute: none` that a module spells out, which would redact an exception."""
+    if field["type"] in OUTCOME_TYPES and field.get("attribute") == "none":
+        return {key: value for key, value in field.items() if key != "attribute"}
+    return field
 
 
 def _upgrade_catalog(catalog: _LegacyCatalog) -> dict[str, Any]:
