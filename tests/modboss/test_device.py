@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One suite for both `Device` and `AsyncDevice`."""
+"""One suite for `Device`, and for `AsyncDevice` on asyncio and Trio."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ import datetime as dt
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
+from functools import partial
 from inspect import signature
 from typing import Any
 
 import pytest
+from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 import heliograph
 from heliograph import Error, Ok
@@ -83,26 +85,26 @@ DeviceFactory = Callable[..., Any]
 class SyncAdapter:
     """Gives an `AsyncDevice` the interface of a `Device`."""
 
-    def __init__(self, device: AsyncDevice[Any], runner: asyncio.Runner) -> None:
+    def __init__(self, device: AsyncDevice[Any], portal: BlockingPortal) -> None:
         self.device = device
-        self._runner = runner
+        self._portal = portal
 
     def __getattr__(self, name: str) -> Any:
         attribute = getattr(self.device, name)
         if name not in {"read", "record", "write", "change_bits", "close"}:
             return attribute
-
-        async def call(*args: Any, **kwargs: Any) -> Any:
-            return await attribute(*args, **kwargs)
-
-        return lambda *args, **kwargs: self._runner.run(call(*args, **kwargs))
+        return lambda *args, **kwargs: self._portal.call(partial(attribute, *args, **kwargs))
 
 
-@pytest.fixture(params=["AsyncDevice", "Device"])
+@pytest.fixture(params=["asyncio", "trio", "Device"])
 def create_device(request: pytest.FixtureRequest, server: VirtualServer) -> Iterator[DeviceFactory]:
     """Yield a factory of devices that connect to the server."""
     devices: list[Any] = []
-    with asyncio.Runner() as runner:
+    with (
+        nullcontext()
+        if request.param == "Device"
+        else start_blocking_portal(request.param) as portal
+    ):
 
         def create_device(where: Any = None, **options: Any) -> Any:
             where = server.transport if where is None else where
@@ -110,7 +112,7 @@ def create_device(request: pytest.FixtureRequest, server: VirtualServer) -> Iter
             if request.param == "Device":
                 device = Device(Thermostat, where, **options)
             else:
-                device = SyncAdapter(AsyncDevice(Thermostat, where, **options), runner)
+                device = SyncAdapter(AsyncDevice(Thermostat, where, **options), portal)
             devices.append(device)
             return device
 
