@@ -10,8 +10,10 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from concurrent.futures import Executor
 from contextlib import asynccontextmanager, closing, contextmanager
+from queue import SimpleQueue
 from typing import Any
 from unittest.mock import patch
 
@@ -20,7 +22,8 @@ import pymodbus.client
 from pymodbus import FramerType
 
 from heliograph.modboss import Transport
-from tests.support.virtual_time import wait_from_thread
+from heliograph.modboss.links import pymodbus_client
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 PYMODBUS_CLIENTS = ("async pymodbus", "sync pymodbus")
 CLIENTS = ("built-in", *PYMODBUS_CLIENTS)
@@ -49,14 +52,45 @@ async def open_client(kind: str, transport: Transport, retries: int = 0) -> Asyn
             yield client
     else:
         client = getattr(pymodbus.client, class_name)(host, **options)
-        with closing(client), _blocking_on_virtual_time(client):
-            yield client
+        lockstep = _Lockstep()
+        with closing(client), _blocking_on_virtual_time(client, lockstep):
+            try:
+                yield client
+            finally:
+                await asyncio.gather(*lockstep.tasks, return_exceptions=True)
+
+
+class _Lockstep:
+    """Runs a thread and the event loop in turns, which makes their order deterministic."""
+
+    def __init__(self) -> None:
+        self._lock = asyncio.Lock()
+        self._waits: SimpleQueue[Awaitable[Any] | None] = SimpleQueue()
+        self._results: SimpleQueue[Any] = SimpleQueue()
+        self.tasks: list[asyncio.Task[Any]] = []
+
+    def start(self, call: Callable[[], Any], executor: Executor) -> asyncio.Task[Any]:
+        """Run `call` in the executor, and block the event loop except during `wait`."""
+        self.tasks.append(asyncio.create_task(self._run(call, executor)))
+        return self.tasks[-1]
+
+    def wait(self, awaitable: Awaitable[Any]) -> Any:
+        """Block the thread until the event loop has awaited `awaitable`."""
+        self._waits.put(awaitable)
+        return self._results.get(timeout=WAIT_TIMEOUT_S)
+
+    async def _run(self, call: Callable[[], Any], executor: Executor) -> Any:
+        async with self._lock:
+            future = executor.submit(call)
+            future.add_done_callback(lambda _: self._waits.put(None))
+            while awaitable := self._waits.get(timeout=WAIT_TIMEOUT_S):
+                self._results.put(await awaitable)
+            return future.result()
 
 
 @contextmanager
-def _blocking_on_virtual_time(client: Any) -> Iterator[None]:
+def _blocking_on_virtual_time(client: Any, lockstep: _Lockstep) -> Iterator[None]:
     """Move a synchronous client's waits to the event loop, because a thread stops the clock."""
-    loop = asyncio.get_running_loop()
     receive = client.recv
 
     async def becomes_readable() -> bool:
@@ -66,15 +100,19 @@ def _blocking_on_virtual_time(client: Any) -> Iterator[None]:
         return False
 
     def receive_when_readable(size: int | None) -> bytes:
-        return receive(size) if wait_from_thread(loop, becomes_readable()) else b""
+        return receive(size) if lockstep.wait(becomes_readable()) else b""
 
     real_sleep = time.sleep
 
     def sleep(seconds: float) -> None:
         if threading.current_thread().name.startswith("heliograph.pymodbus"):
-            wait_from_thread(loop, asyncio.sleep(seconds))
+            lockstep.wait(asyncio.sleep(seconds))
         else:
             real_sleep(seconds)
 
-    with patch.object(client, "recv", receive_when_readable), patch.object(time, "sleep", sleep):
+    with (
+        patch.object(client, "recv", receive_when_readable),
+        patch.object(time, "sleep", sleep),
+        patch.object(pymodbus_client, "start_blocking", lockstep.start),
+    ):
         yield

@@ -62,7 +62,6 @@ class _VirtualClock(FrozenClock):
         self._tick_ns = round(tick_s * 1e9)
         self._stopped_at: list[float] = []
         """The real start time of each open `stopped()` block."""
-        self._resumed_count = 0
 
     def monotonic(self) -> float:
         return self.monotonic_ns() / 1e9
@@ -81,18 +80,9 @@ class _VirtualClock(FrozenClock):
         finally:
             self._stopped_at.remove(started_at)
 
-    @contextmanager
-    def resumed(self) -> Iterator[None]:
-        """Suspend one `stopped()` block."""
-        self._resumed_count += 1
-        try:
-            yield
-        finally:
-            self._resumed_count -= 1
-
     def try_jump(self, seconds: float) -> bool:
         """Advance the clock and return True, or return False if it is stopped."""
-        if len(self._stopped_at) <= self._resumed_count:
+        if not self._stopped_at:
             ticks = max(0, math.ceil(seconds * 1e9 / self._tick_ns))
             self.advance(ns=ticks * self._tick_ns)
             return True
@@ -121,16 +111,6 @@ def stopped_clock() -> Iterator[None]:
     else:
         with _active_clock.stopped():
             yield
-
-
-def wait_from_thread(loop: asyncio.AbstractEventLoop, awaitable: Awaitable[T]) -> T:
-    """Block an executor's thread until `awaitable` completes, and let the clock run meanwhile."""
-
-    async def wait() -> T:
-        with _active_clock.resumed():
-            return await awaitable
-
-    return asyncio.run_coroutine_threadsafe(wait(), loop).result()
 
 
 def stall_loop(seconds: float) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from inspect import signature
 from typing import Any
 
@@ -201,6 +202,38 @@ def test_connection_reset_raises_link_lost(server: VirtualServer, client: Modbus
 
     with pytest.raises(LinkLostError):
         Device(Thermostat, client).read("setpoint")
+
+
+def test_client_recovers_from_a_connection_reset(
+    server: VirtualServer, client: ModbusTcpClient
+) -> None:
+    server.inject(Reset(), times=1)
+    thermostat = Device(Thermostat, client)
+    with pytest.raises(LinkLostError):
+        thermostat.read("setpoint")
+
+    assert thermostat.read("hysteresis") == 2
+
+
+@real_time
+async def test_write_that_is_canceled_while_connecting_is_never_sent(server: VirtualServer) -> None:
+    is_connecting = threading.Event()
+    may_connect = threading.Event()
+
+    class SlowClient(ModbusTcpClient):
+        def connect(self) -> bool:
+            is_connecting.set()
+            return may_connect.wait(WAIT_TIMEOUT_S) and super().connect()
+
+    with closing(SlowClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)) as client:
+        thermostat = AsyncDevice(Thermostat, client)
+        write = asyncio.create_task(thermostat.write({"setpoint": 99}))
+        assert await asyncio.to_thread(is_connecting.wait, WAIT_TIMEOUT_S)
+        write.cancel()
+        await asyncio.wait([write])
+        may_connect.set()
+
+        assert await thermostat.read("setpoint") == 20
 
 
 def test_clamped_write_raises_write_mismatch() -> None:

@@ -186,6 +186,7 @@ class ModbusClient(Exchange):
                 # The gateway gave up, but the device may still respond.
                 self._record_missed_response()
             raise refusal
+        self._record_missed_response()  # this request's own response may still arrive
         raise DesyncError(
             f"{description}: the response is for function {response[0] & ~fc.EXCEPTION_BIT}"
         )
