@@ -20,6 +20,7 @@ from heliograph.apps.gateway.export_settings import is_exported, settings
 from heliograph.otel.delivery.batched_requests import encode
 from heliograph.otel.delivery.delivery_policy import ExportResult, ExportStatus
 from heliograph.otel.delivery.transport import Poster
+from heliograph.otel.settings.configuration import NO_ENDPOINT
 from heliograph.store.inspection import inspect_buffer
 from heliograph.store.locations import check_free_space
 from heliograph.store.settings import SIGNALS
@@ -93,6 +94,8 @@ def check_collector(
 
 def _check_destination(signal: Signal, destination: Destination) -> Finding:
     subject = destination.shown
+    if destination.exporter is not None or destination.endpoint == NO_ENDPOINT:
+        return unchecked("collector", subject, f"{signal} don't use the built-in OTLP client")
     started_at = time.monotonic()
     try:
         poster = Poster(signal, destination, "heliograph-doctor")

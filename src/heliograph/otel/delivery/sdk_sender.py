@@ -89,8 +89,8 @@ class _SdkPoster:
             try:
                 with self._lock:
                     getattr(self._instance, method)()
-            except Exception:  # noqa: BLE001 - an exporter may raise anything
-                _log.exception("%s() of the exporter %s failed", method, self._name)
+            except Exception as failure:  # noqa: BLE001 - an exporter may raise anything
+                _log.warning("%s.%s() raised %s", self._name, method, redact_text(repr(failure)))
 
 
 class SdkSender(Sender):
