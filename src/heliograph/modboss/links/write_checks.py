@@ -40,7 +40,7 @@ def check_values(
 
 
 def check_confirmation(
-    endpoint: str, function: int, expected: Confirmation, received: Confirmation
+    endpoint: object, function: int, expected: Confirmation, received: Confirmation
 ) -> None:
     """Check that a response confirms the write.
 
