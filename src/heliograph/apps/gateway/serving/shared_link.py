@@ -88,6 +88,11 @@ class SharedLink(Link):
                 request.function, request.address, request.argument, outcome, request.started_at
             )
 
+    def _fail_queued(self, fault: LinkError) -> None:
+        super()._fail_queued(fault)
+        for device in self._shared.values():  # a failed connect affects every unit
+            device.failed_at = time.monotonic()
+
     def _before_send(self, function: int) -> None:
         if function not in READS and (guard := WRITE_GUARD.get()) is not None:
             guard()

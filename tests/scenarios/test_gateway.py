@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Minimized scenarios in which the gateway sent or dropped the wrong write."""
+
+import pytest
+
+from tests.scenarios import gateway
+from tests.scenarios.scenario import Scenario, Step
+
+SCENARIOS = {
+    "proxy clients disconnect on a slow line": Scenario(
+        Step("proxy", count=8, disconnect_after=0), spacing=2
+    ),
+    "proxy clients give up during an outage": Scenario(
+        Step("fault"), Step("proxy", count=8, interval=1, disconnect_after=1)
+    ),
+    "pipelined commands outlast an outage": Scenario(Step("fault"), Step("proxy", count=8)),
+    "write waits behind dead units": Scenario(
+        Step("proxy", name="flow", disconnect_after=1), dead_units=2
+    ),
+    "write waits for a reconnect": Scenario(
+        Step("fault", kind="disconnect", seconds=1),
+        Step("proxy", count=2, disconnect_after=3),
+        connect_delay=6,
+    ),
+    "write waits for a retry": Scenario(
+        Step("fault", kind="busy", seconds=4), Step("proxy", disconnect_after=1), latency=2.5
+    ),
+    "client waits on a slow line": Scenario(Step("proxy", name="speed", count=4), latency=2.5),
+    "slider": Scenario(Step("mqtt", count=8)),
+    "pulses on a slow line": Scenario(Step("mqtt", name="switch", count=8), spacing=0.5),
+    "MQTT commands on a slow line": Scenario(Step("mqtt", name="dose", count=8), spacing=1),
+    "MQTT commands outlast an outage": Scenario(Step("fault"), Step("mqtt", name="dose", count=8)),
+    "leases expire during an outage": Scenario(
+        Step("proxy", name="limit", disconnect_after=1),
+        Step("mqtt", name="watchdog"),
+        Step("fault", wait=6, seconds=25),
+    ),
+}
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_scenario_violates_no_invariant(name):
+    assert gateway.run(SCENARIOS[name]) == {}
