@@ -15,9 +15,10 @@ from dataclasses import dataclass, field, replace
 
 import anyio
 
+import heliograph
 from heliograph import modboss
 from heliograph.modboss import virtual
-from tests.scenarios.modbus_events import EventChecker
+from tests.scenarios.modbus_events import EventChecker, ScheduleChecker
 from tests.scenarios.modbus_plant import (
     FAULTS,
     READABLE,
@@ -32,6 +33,7 @@ from tests.support.memory_network import record_traffic
 from tests.support.modbus_clients import open_client
 
 UNITS = (1, 2)
+MAX_BACKOFF_S = 10
 DOCUMENTED_ERRORS = (modboss.DeviceError, modboss.WrongCountError)
 # There are only a few delays, so that cancellations, timeouts and responses often coincide.
 DELAYS_S = [0, 0, 0.01, 0.02, 0.1, 0.2, 0.5, 1, 1, 1.2, 1.5, 2, 3]
@@ -133,6 +135,7 @@ class ModbusSimulation(Simulation):
         self.confirmed_bits = dict.fromkeys(UNITS, 0)
         self.totals_read = []
         self.total_lock = asyncio.Lock()
+        self.schedules = {}
         self.polled_values = defaultdict(dict)
 
     async def main(self):
@@ -143,7 +146,7 @@ class ModbusSimulation(Simulation):
             self.create_link() as self.link,
         ):
             self.devices = {unit: self.create_device(unit) for unit in UNITS}
-            async with self.link, modboss.Polling(max_backoff=5) as self.polling:
+            async with self.link, modboss.Polling(max_backoff=MAX_BACKOFF_S) as self.polling:
                 consumer = asyncio.create_task(self.consume_updates())
                 await asyncio.sleep(0)
                 await self.run_steps()
@@ -190,6 +193,8 @@ class ModbusSimulation(Simulation):
     def on_event(self, event, measurements, metadata):
         self.trace(event, *(metadata[key] for key in ("names", "result") if key in metadata))
         self.events.receive(event, measurements, metadata)
+        if event == "modboss.poll.cycle" and (schedule := self.schedules.get(metadata["group"])):
+            schedule.receive_cycle(measurements, isinstance(metadata["outcome"], heliograph.Ok))
 
     # -- Steps ------------------------------------------------------------------------------------
 
@@ -281,10 +286,13 @@ class ModbusSimulation(Simulation):
         if len(self.polling.groups) < 3 and list(names) != [self.unreadable]:
             group = f"group{next(self.unique_numbers)}"
             self.polling.add(self.devices[unit], names, every=every, group=group)
+            if every and every <= MAX_BACKOFF_S:
+                self.schedules[group] = ScheduleChecker(self.check, every)
 
     async def do_stop_poll(self, restart=False):
         if not self.polling.groups:
             return
+        self.schedules.pop(self.polling.groups[0].name, None)
         if restart:
             self.polling.restart(self.polling.groups[0])
         else:

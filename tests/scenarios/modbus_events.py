@@ -3,7 +3,29 @@
 
 from __future__ import annotations
 
+import time
 from collections import defaultdict
+
+
+class ScheduleChecker:
+    """Checks that one failed cycle of a poll group doesn't delay the next."""
+
+    def __init__(self, check, interval_s):
+        self._check = check
+        self._interval_s = interval_s
+        self._was_healthy = False
+        self._next_due_by = None
+
+    def receive_cycle(self, measurements, is_healthy):
+        elapsed_s = (measurements["lag"] + measurements["cycle_time"]) / 1e9
+        due_at = time.monotonic() - elapsed_s
+        if self._next_due_by is not None:
+            self._check(due_at < self._next_due_by, "poll-skipped")
+        self._next_due_by = None
+        # After a failure, the other devices on the link get as much time as the cycle took.
+        if self._was_healthy and elapsed_s < 0.4 * self._interval_s:
+            self._next_due_by = due_at + 1.5 * self._interval_s
+        self._was_healthy = is_healthy
 
 
 class EventChecker:

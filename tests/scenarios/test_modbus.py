@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Minimized Modbus scenarios, each of which has found a defect."""
+
+import pytest
+
+from tests.scenarios import modbus
+from tests.scenarios.scenario import Scenario, Step
+
+SCENARIOS = {
+    "caller's timeout coincides with the device's": Scenario(
+        Step("fault"), Step("write", deadline=1), Step("read"), tick=0.01
+    ),
+    "loop stalls across both timeouts": Scenario(
+        Step("read", deadline=0.01),
+        Step("toggle_server"),
+        Step("stall", seconds=1),
+        Step("read"),
+        over="udp",
+    ),
+    "disconnect at the end of the connect delay": Scenario(
+        Step("read"), Step("drop_connections", wait=0.01), Step("stall"), message_spacing=0.1
+    ),
+    "caller's timeout is shorter than the learned connect delay": Scenario(
+        Step("read_total"), Step("toggle_server"), caller_timeout=0.5
+    ),
+    "cancellation coincides with a pymodbus response": Scenario(
+        Step("read", cancel_after=0, cancel_turns=5), pymodbus="async"
+    ),
+    "polling stops during a pymodbus request": Scenario(
+        Step("read", deadline=1, names=["w20", "h2"]),
+        Step("write", turns=1, deadline=0.02),
+        Step("stall"),
+        Step("poll"),
+        Step("fault", turns=1, unit=2),
+        message_spacing=0.5,
+        close_early=1,
+        pymodbus="async",
+    ),
+    "late response on a synchronous pymodbus client": Scenario(
+        Step("fault", fault="just in time"),
+        Step("read", names=["w27", "echo", "energy", "h7", "w21"]),
+        over="rtu+tcp",
+        pymodbus="sync",
+    ),
+    "late response on an async pymodbus client": Scenario(
+        Step("fault", fault="just in time"),
+        Step("read_total"),
+        Step("read", names=["energy", "i11"]),
+        over="ascii+tcp",
+        pymodbus="async",
+    ),
+    "write is canceled before the pymodbus thread sends it": Scenario(
+        Step("write", cancel_after=0), pymodbus="sync"
+    ),
+    "response resembles an echo": Scenario(resembles_echo=True, over="rtu"),
+    "isolated glitches of a counter": Scenario(Step("read_total", readings="FFF0FF")),
+    "concurrent reads of a counter": Scenario(
+        Step("read", names=["w22", "i11", "h2", "energy", "i17"]),
+        Step("read", names=["h3", "energy"]),
+    ),
+    "read-back of one value is rejected": Scenario(
+        Step("write", names=["w21", "w27", "w20"], verify=True),
+        on_refusal="split",
+        unreadable="w21",
+    ),
+    "one poll fails on a shared link": Scenario(
+        Step("poll", unit=2),
+        Step("poll", every=1),
+        Step("poll", wait=2),
+        Step("fault", fault="wrong count"),
+        Step("fault", wait=1.2),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_scenario_violates_no_invariant(name):
+    assert modbus.run(SCENARIOS[name]) == {}
