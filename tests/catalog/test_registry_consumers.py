@@ -440,13 +440,13 @@ def test_module_that_conflicts_is_not_exported_as_undeclared(site, sink, caplog)
 
 @pytest.mark.medium
 def test_module_with_the_name_of_an_unrelated_catalog_is_reported(site, sink, caplog):
-    site.add_library("imported module", "gateway", package="payments")
+    site.add_library("imported module", "gateway", package="cellar")
 
     load()
     assert "catalog 'gateway' is already declared" in caplog.text
     caplog.clear()
     with otel.configure(sink.http):
-        query("payments")
+        query("cellar")
     assert "catalog 'gateway' is already declared" in caplog.text
 
 

@@ -15,7 +15,9 @@ from google.rpc.error_details_pb2 import RetryInfo  # type: ignore[import-untype
 
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge
+from heliograph.otel.buffer_directories import with_separated_disk_buffer
 from heliograph.otel.delivery.delivery_policy import DeliveryPolicy
+from heliograph.otel.settings.configuration import Options
 from heliograph.store import DiskBuffer, Store, clock_correction
 from heliograph.store.inspection import inspect_buffer
 from heliograph.testing import capture
@@ -520,6 +522,16 @@ def test_bridges_only_share_a_directory_if_they_have_the_same_destination(
 
     assert names == ["kept", "kept", "bridge-2", "bridge-3"]
     assert caplog.text.count("different destination") == 2
+
+
+@pytest.mark.medium
+def test_spawned_child_is_given_the_directory_of_a_second_bridge(start: Start) -> None:
+    first = start(free_port(), telemetry=Telemetry())
+    second = start(free_port())
+
+    assert second.store is not None
+    assert with_separated_disk_buffer(Options(), first).disk_buffer is None
+    assert with_separated_disk_buffer(Options(), second).disk_buffer == second.store.settings
 
 
 @pytest.mark.medium
