@@ -65,7 +65,8 @@ class EchoFilter:
 
     def record_response(self, frame_size: int) -> None:
         """Record that the latest request got a response, after which no echo can follow."""
-        self._infer_echo(self.bytes_received - frame_size)
+        if self.echoes is None or self.bytes_received != frame_size:
+            self._infer_echo(self.bytes_received - frame_size)
         self._sent = []
 
     def record_timeout(self) -> None:

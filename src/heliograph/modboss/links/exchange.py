@@ -93,6 +93,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._frames: Frames = frames(transport.framing, response_size)
         # Serial frames have no transaction ID.
         self._has_transaction_ids = transport.framing == "mbap"
+        self._transaction_id = 0
         self._buffer = b""  # received bytes that don't form a complete frame yet
         self._last_request: RequestFields = (0, 0, 0, 0)
         self._unmatched_bytes = b""  # the latest bytes since the request that were not its response
@@ -225,11 +226,8 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         await asyncio.sleep(character_time(self._endpoint) * len(frame) + TURNAROUND_DELAY_S)
 
     def _next_transaction_id(self) -> int:
-        return self.requests % _MAX_TRANSACTION_ID + 1
-
-    @property
-    def _transaction_id(self) -> int:
-        return (self.requests - 1) % _MAX_TRANSACTION_ID + 1
+        self._transaction_id = self._transaction_id % _MAX_TRANSACTION_ID + 1
+        return self._transaction_id
 
     def _send(self, frame: bytes) -> None:
         if self.transport is None:

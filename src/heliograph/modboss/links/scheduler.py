@@ -27,7 +27,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import Context, copy_context
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Any
+from typing import Any, Final
 
 from heliograph.modboss.faults import LinkError
 
@@ -45,6 +45,14 @@ class State(Enum):
     """The request has been sent, and the link is waiting for the response or the timeout."""
     DELEGATED = auto()
     """The application's client has the request. It may not have sent it, or never time out."""
+
+
+# On Python 3.11, looking up an enum member is too slow for the path of every request.
+IDLE: Final = State.IDLE
+HANDOVER: Final = State.HANDOVER
+PREPARING: Final = State.PREPARING
+IN_FLIGHT: Final = State.IN_FLIGHT
+DELEGATED: Final = State.DELEGATED
 
 
 @dataclass(slots=True)
@@ -90,7 +98,7 @@ class Scheduler:
         delegates: bool,
     ) -> None:
         self.loop: asyncio.AbstractEventLoop | None = loop
-        self.state: State = State.IDLE
+        self.state: State = IDLE
         self._on_idle = on_idle
         self._delegates = delegates
         self._current: Job | None = None
@@ -107,7 +115,7 @@ class Scheduler:
         else:
             result = asyncio.Future(loop=self.loop)
         job = Job(start, result, copy_context())
-        if self.state is State.IDLE:
+        if self.state is IDLE:
             self._start(job)
         else:
             job.queued_since_ns = time.monotonic_ns()
@@ -115,7 +123,7 @@ class Scheduler:
         return job
 
     def _start(self, job: Job) -> None:
-        self.state = State.PREPARING
+        self.state = PREPARING
         self._current = job
         self.call(job.start, job)
 
@@ -128,17 +136,17 @@ class Scheduler:
                 job.queued_since_ns = None
                 self._start(job)
                 return
-        self.state = State.IDLE
+        self.state = IDLE
         self._on_idle()
 
     # -- The current job --------------------------------------------------------------------------
 
-    def call(self, step: Callable[..., None], *args: Any) -> None:
+    def call(self, step: Callable[[Any], None], argument: object) -> None:
         """Run a synchronous step of the current job. An exception becomes the job's outcome."""
         job = self._current
         assert job is not None
         try:
-            job.context.run(step, *args)
+            job.context.run(step, argument)
         except BaseException as error:
             if job is not self._current:
                 raise
@@ -181,7 +189,7 @@ class Scheduler:
 
     def end_request(self) -> None:
         """Record that the request has an outcome. The job may go on to send another."""
-        self.state = State.PREPARING
+        self.state = PREPARING
 
     def finish(self, outcome: Any) -> None:
         """Pass the current job's result or exception to its caller, and free the link."""
@@ -194,10 +202,10 @@ class Scheduler:
         elif has_caller:
             result.set_result(outcome)
         if self._queue:
-            self.state = State.HANDOVER
+            self.state = HANDOVER
             result.get_loop().call_soon(self._start_next)
         else:
-            self.state = State.IDLE
+            self.state = IDLE
             self._on_idle()
         if not has_caller and isinstance(outcome, KeyboardInterrupt | SystemExit):
             raise outcome
@@ -205,7 +213,7 @@ class Scheduler:
     # -- Stopping ---------------------------------------------------------------------------------
 
     def _cancel_client(self, job: Job) -> None:
-        if job.task is not None and self.state is State.DELEGATED:
+        if job.task is not None and self.state is DELEGATED:
             job.task.cancel()
 
     def fail_queued(self, fault: LinkError) -> None:
@@ -222,7 +230,7 @@ class Scheduler:
         # In a forked child, the task belongs to the parent's loop and will never run.
         if job is None or job.task is None or self.loop is not asyncio.get_running_loop():
             return
-        if self.state is State.PREPARING and not job.result.done():
+        if self.state is PREPARING and not job.result.done():
             job.result.set_exception(fault)
         if job.result.done():
             job.task.cancel()
