@@ -162,6 +162,22 @@ async def test_links_on_one_client_know_of_each_others_late_responses(kind: str)
         assert await Link(client).unit().read(HOLDING, 9, 1) == [9]
 
 
+@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
+@virtual_time
+async def test_request_fails_if_no_probe_gets_a_matching_response(kind: str) -> None:
+    async with (
+        scripted_server(virtual.Silence(), over="rtu+tcp") as server,
+        open_client(kind, server.transport) as client,
+        Link(client) as link,
+    ):
+        with pytest.raises(ReplyTimeoutError):
+            await link.unit().read(HOLDING, 0, 1)
+        with server.inject(virtual.WrongCount(50)), pytest.raises(DesyncError, match="earlier"):
+            await link.unit().read(HOLDING, 1, 1)
+
+        assert await link.unit().read(HOLDING, 1, 1) == [1]
+
+
 # -- Cancellation ----------------------------------------------------------------------------------
 
 
