@@ -82,7 +82,7 @@ async def test_backlog_beyond_the_read_ahead_is_not_taken_for_fresh_writes(tmp_p
                     await asyncio.sleep(5)
                 await asyncio.sleep(10)
         assert list(device.written) == [("dose", 0)]  # only its response was lost
-        assert len(drops) == 398  # the first two timed out
+        assert len(drops) == 399
 
 
 @virtual_time

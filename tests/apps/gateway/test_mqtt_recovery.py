@@ -248,7 +248,7 @@ async def test_write_in_progress_survives_a_broker_disconnect(
                 await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state")
                 with device.inject(Delay(0.5)):
                     subscriber.client.publish("heliograph/pump/speed/set", "70", qos=1)
-                    await async_wait_until(lambda: gateway.gateway._publisher._newest)
+                    await async_wait_until(lambda: gateway.gateway._set_points._mqtt_queues)
                     broker.process.terminate()
                     await events.until("gateway.write.done", timeout=WAIT_TIMEOUT_S)
         assert device["speed"] == 70

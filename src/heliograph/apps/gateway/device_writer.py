@@ -14,7 +14,7 @@ from heliograph.apps.gateway.config.written_values import (
 )
 from heliograph.apps.gateway.exception_codes import WriteDroppedError
 from heliograph.apps.gateway.retries import retry_policy
-from heliograph.apps.gateway.serving.shared_link import WRITE_GUARD
+from heliograph.apps.gateway.shared_link import WRITE_GUARD
 from heliograph.modboss import DeviceError, ExceptionReplyError, WriteMismatchError, awrite
 from heliograph.modboss.codecs.bits import BitChange
 from heliograph.modboss.engine.verification import write_once

@@ -32,7 +32,7 @@ from heliograph.modboss.links.request_pdus import exception_response
 from heliograph.modboss.links.served_requests import serve_span
 
 if TYPE_CHECKING:
-    from heliograph.apps.gateway.serving.shared_link import Source
+    from heliograph.apps.gateway.shared_link import Source
 
 _HEADER: Final = struct.Struct(">HHHB")
 _MAX_FRAME_LENGTH: Final = 254

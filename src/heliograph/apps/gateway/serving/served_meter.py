@@ -21,7 +21,7 @@ from heliograph.modboss import ModbossError
 from heliograph.modboss.links.request_pdus import parse, read_response
 
 if TYPE_CHECKING:
-    from heliograph.apps.gateway.serving.shared_link import Source
+    from heliograph.apps.gateway.shared_link import Source
     from heliograph.apps.gateway.write_queue import Origin
     from heliograph.modboss import PollGroup
 
