@@ -48,6 +48,9 @@ async def stream_server(
     server = await asyncio.start_server(on_connection, "127.0.0.1", 0, ssl=context)
     async with server:
         yield server.sockets[0].getsockname()[1]
+        # asyncio leaks a connection that it is still accepting when the server closes.
+        for _ in range(10):
+            await asyncio.sleep(0)
     # A connection that was accepted at the last moment may not have started its handler yet.
     for _ in range(10):
         await asyncio.sleep(0)
