@@ -8,7 +8,6 @@ The case uses heliograph's global tracer provider, and the baseline uses the SDK
 
 from __future__ import annotations
 
-from collections import Counter
 from itertools import repeat
 from typing import TYPE_CHECKING, Any
 
@@ -18,11 +17,12 @@ from benchmarks.harness import Baseline, Case
 from benchmarks.otel.spans import own_queue
 from benchmarks.otel.yardstick import tracer_provider
 from heliograph.catalog.catalog import Catalog
+from heliograph.otel.auto_instrumentation.global_providers import get_global_providers
 from heliograph.otel.auto_instrumentation.providers import (
-    GlobalProviders,
+    LibraryExport,
     LibraryMetrics,
-    with_shared_resource,
 )
+from heliograph.otel.auto_instrumentation.shared_instruments import flush_nothing
 from heliograph.otel.recording.bound_fields import BoundFields
 from heliograph.otel.settings.configuration import Options, resolve_settings
 
@@ -47,10 +47,16 @@ def _span_loop(tracer: trace.Tracer) -> Side:
 
 def cases() -> Iterator[Case]:
     """Yield the auto-instrumentation case."""
-    settings = with_shared_resource(resolve_settings(Options(signals=["traces"]), {}))
-    library_metrics = LibraryMetrics(settings)
-    bound = BoundFields(Catalog([]))
-    GlobalProviders(settings, own_queue, library_metrics, None, None, Counter, bound=bound).attach()
+    settings = resolve_settings(Options(signals=["traces"]), {})
+    export = LibraryExport(
+        settings=settings,
+        putter=own_queue,
+        flush=flush_nothing,
+        metrics=LibraryMetrics(settings),
+        bound=BoundFields(Catalog([])),
+        span_processors=[],
+    )
+    get_global_providers().connect(export)
     ours, theirs = trace.get_tracer("library"), tracer_provider().get_tracer("library")
     baselines = [Baseline("SDK with BatchSpanProcessor", _span_loop(theirs), 0.6)]
     yield Case(

@@ -40,8 +40,8 @@ def create_distro() -> object | None:
 
 def create_instrumentor() -> object:
     """Return the instrumentor that exports events through the launcher's providers."""
+    record_launcher_providers()
     if not _is_requested():
-        record_launcher_providers()
         return _NoOpInstrumentor()
     try:
         from heliograph.otel.instrumentor import HeliographInstrumentor

@@ -6,6 +6,8 @@ from __future__ import annotations
 import sys
 
 import pytest
+from opentelemetry.sdk.resources import Resource
+from opentelemetry.sdk.trace import TracerProvider
 
 from heliograph import _entry_points
 from heliograph._util import launcher
@@ -58,3 +60,14 @@ def test_pymodbus_is_instrumented_only_if_the_bridge_is_in_use(monkeypatch):
     monkeypatch.delitem(sys.modules, "heliograph.otel")
 
     assert isinstance(_entry_points.create_pymodbus_instrumentor(), _entry_points._NoOpInstrumentor)
+
+
+@pytest.mark.parametrize("attributes", [{}, {"telemetry.auto.version": "1"}])
+def test_initialize_only_claims_providers_that_the_launcher_created(attributes, monkeypatch):
+    provider = TracerProvider(resource=Resource(attributes), shutdown_on_exit=False)
+    monkeypatch.setattr("opentelemetry.trace._TRACER_PROVIDER", provider)
+    monkeypatch.setattr(launcher, "launcher_providers", [])
+
+    _entry_points.create_instrumentor()
+
+    assert (provider in launcher.launcher_providers) == bool(attributes)

@@ -15,6 +15,8 @@ no cost to `execute` while there are none.
 
 from __future__ import annotations
 
+from _thread import get_ident
+
 from heliograph._argument_checks import HandlerExistsError, HandlerNotFoundError
 from heliograph._core.generics import defer_import
 from heliograph._core.handlers import write_lock
@@ -127,6 +129,9 @@ class Router:
         self._passive_entries: Entries = ()
         self._seen_names: set[str] = set()  # already reported to the first-only observers
         self._version = 0
+        self._swapping_thread: int | None = None
+        self._incoming: set[AttachedHandler] = set()  # attached, but not called until the swap
+        self._outgoing: set[AttachedHandler] = set()  # detached, but called until the swap
 
     def find_handler(self, handler_id: Hashable) -> AttachedHandler:
         """Return the handler with this ID, or raise `HandlerNotFoundError`."""
@@ -153,6 +158,7 @@ class Router:
                     f"{', '.join(existing.events)}; detach it first, choose another id, or attach "
                     "with replace=True"
                 )
+            self._defer(attached, self._incoming)
             for name in attached.events:
                 # Swap the handlers in one step, so that other threads' events reach one of them.
                 if replaced is None:
@@ -175,6 +181,8 @@ class Router:
             version = self._begin_write()
             if not attached.active:
                 return False
+            if self._defer(attached, self._outgoing):
+                return True
             attached.active = False
             self.handlers.pop(attached.handler_id, None)
             for name in attached.events:
@@ -202,6 +210,7 @@ class Router:
     def add_observer(self, attached: AttachedHandler) -> None:
         """Add an observer to all events."""
         with write_lock:
+            self._defer(attached, self._incoming)
             self._observers[attached] = None
             if attached.kind == "first_only":
                 self._seen_names.clear()
@@ -212,6 +221,8 @@ class Router:
         with write_lock:
             if not attached.active:
                 return False
+            if self._defer(attached, self._outgoing):
+                return True
             attached.active = False
             self._observers.pop(attached, None)
             self._publish_observers()
@@ -232,6 +243,42 @@ class Router:
             handle = self.handles.setdefault(name, handle)
             self._republish(name, version)
             return handle
+
+    def begin_swap(self) -> None:
+        """Defer the effect of this thread's additions and removals until `commit_swap`.
+
+        Each event then reaches either the removed handlers or the added ones, never both or
+        neither. Other threads' changes apply as usual. Swaps must not overlap.
+        """
+        self._swapping_thread = get_ident()
+
+    def commit_swap(self) -> list[Entry]:
+        """Apply the deferred changes, and return the removed entries.
+
+        From then on, only the events that are still in flight refer to those entries.
+        """
+        with write_lock:
+            self._swapping_thread = None
+            outgoing, self._outgoing = self._outgoing, set()
+            superseded = [attached.entry for attached in outgoing]
+            # They stay `active`, so that `execute_many` finishes a batch that it has started.
+            for attached in outgoing:
+                attached.entry = (attached.handler, attached.config, attached)
+                self._observers.pop(attached, None)
+                for name in attached.events:
+                    self.handlers.pop(attached.handler_id, None)
+                    self._handler_entries[name] = self._replace_entry(name, attached, ())
+            self._incoming.clear()
+            self._seen_names.clear()
+            self._publish_observers()
+            return superseded
+
+    def _defer(self, attached: AttachedHandler, changes: set[AttachedHandler]) -> bool:
+        """Add a handler to `changes` if this thread has begun a swap, and return whether it has."""
+        if self._swapping_thread is None or self._swapping_thread != get_ident():
+            return False
+        changes.add(attached)
+        return True
 
     def _begin_write(self) -> int:
         self._version = version = self._version + 1
@@ -280,6 +327,10 @@ class Router:
 
     def _with_observers(self, name: str, handlers: Entries) -> tuple[Entries, Entries]:
         """Return all entries to call for an event, and the subset for `Event.handlers`."""
+        if self._incoming:
+            handlers = tuple(
+                [owner.entry for _, _, owner in handlers if owner not in self._incoming]
+            )
         entries = handlers + self._observer_entries
         if not (self._first_only_entries or self._passive_entries):
             return entries, entries
@@ -305,12 +356,18 @@ class Router:
                 self._observer_entries + self._first_only_entries + self._passive_entries
             )
             self._set_fallback(self.fallback)
-            for name in dict.fromkeys([*self.handles, *self._handler_entries, *self.table]):
+            names = dict.fromkeys([*self.handles, *self._handler_entries, *self.table])
+            # Start events come last, so that no handler sees a span start and then misses its end.
+            for name in sorted(names, key=lambda name: name.endswith(".start")):
                 self._republish(name, version)
             if version == self._version:
                 return
 
     def _entries_of_kind(self, kind: HandlerKind) -> Entries:
         return tuple(
-            [observer.entry for observer in self._observers.copy() if observer.kind == kind]
+            [
+                observer.entry
+                for observer in self._observers.copy()
+                if observer.kind == kind and observer not in self._incoming
+            ]
         )

@@ -8,7 +8,7 @@ application's, and by the time it is called there is no other way to tell them a
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from traceback import walk_stack
 from typing import Final
 
 launcher_providers: Final[list[object]] = []
@@ -27,18 +27,23 @@ _COMPONENT_ATTRIBUTES: Final = (
     ("_multi_log_record_processor", "_log_record_processors"),
     ("_measurement_consumer", "_reader_storages"),
 )
+_LAUNCHER_ATTRIBUTES: Final = frozenset({"telemetry.auto.version", "telemetry.distro.name"})
 _launcher_components: Final[list[object]] = []
 
 
 def record_launcher_providers() -> None:
-    """Record the current global providers, without importing or changing anything."""
-    launcher_providers[:] = _global_providers()
-    record_launcher_components(launcher_providers)
-
-
-def record_launcher_components(providers: Iterable[object]) -> None:
-    """Record the providers' current processors and readers as the launcher's."""
-    for provider in providers:
+    """Record the launcher's global providers, without importing or changing anything."""
+    # An application that calls the launcher's `initialize` itself may have set providers before.
+    precedes_application = any(
+        frame.f_globals.get("__name__") == "sitecustomize"
+        for frame, _ in walk_stack(sys._getframe())
+    )
+    launcher_providers[:] = [
+        provider
+        for provider in _global_providers()
+        if precedes_application or not _has_application_resource(provider)
+    ]
+    for provider in launcher_providers:
         for holder, name in _COMPONENT_ATTRIBUTES:
             _launcher_components.extend(getattr(getattr(provider, holder, None), name, ()))
 
@@ -46,6 +51,14 @@ def record_launcher_components(providers: Iterable[object]) -> None:
 def is_launcher_component(component: object) -> bool:
     """Return whether the launcher added a processor or reader, as opposed to the application."""
     return any(component is recorded for recorded in _launcher_components)
+
+
+def _has_application_resource(provider: object) -> bool:
+    """Return whether a provider has a resource without the attributes that the launcher adds."""
+    resource = getattr(getattr(provider, "_sdk_config", provider), "resource", None)
+    return resource is not None and _LAUNCHER_ATTRIBUTES.isdisjoint(
+        getattr(resource, "attributes", ())
+    )
 
 
 def _global_providers() -> list[object]:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.instrumentation.distro import BaseDistro  # type: ignore[attr-defined] # untyped
 
+from heliograph.otel.process.bridge_registry import registry
 from heliograph.otel.setup import configure
 
 if TYPE_CHECKING:
@@ -31,6 +32,7 @@ class HeliographDistribution(BaseDistro):  # type: ignore[misc] # its module has
         # hides the warning that the launcher logs for each configurator it skips.
         os.environ.setdefault(_CONFIGURATOR_ENV_VAR, "heliograph")
         logging.getLogger(_LAUNCHER_LOGGER).addFilter(_is_unrelated_to_configurators)
+        registry.has_distro = True
         configure(auto_instrument=True).launched = True
 
     def load_instrumentor(self, entry_point: EntryPoint, **_: Any) -> None:

@@ -14,7 +14,6 @@ from opentelemetry.instrumentation.instrumentor import (  # type: ignore[attr-de
     BaseInstrumentor,
 )
 
-from heliograph._util.launcher import record_launcher_components
 from heliograph.otel.bridge import Bridge
 from heliograph.otel.setup import instrument
 
@@ -31,7 +30,6 @@ class HeliographInstrumentor(BaseInstrumentor):  # type: ignore[misc] # its modu
     def _instrument(self, **kwargs: Any) -> None:
         self._bridge = instrument(**kwargs)
         self._bridge.launched = True
-        record_launcher_components(self._bridge.providers.values())
 
     def _uninstrument(self, **kwargs: Any) -> None:  # noqa: ARG002 - the base class's signature
         bridge, self._bridge = self._bridge, None

@@ -33,7 +33,7 @@ Start = Callable[..., Bridge]
 @pytest.fixture
 def frequent_elections(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let workers compete for the export every 20 ms instead of every second."""
-    monkeypatch.setattr("heliograph.otel.assembly._ELECTION_INTERVAL_S", 0.02)
+    monkeypatch.setattr("heliograph.otel.pipeline_metrics._ELECTION_INTERVAL_S", 0.02)
 
 
 @pytest.fixture

@@ -33,7 +33,7 @@ def parameter_defaults(function):
 
 
 @pytest.mark.parametrize(
-    ("function", "recipient"), [(configure, "_configure"), (instrument, "_start_with_providers")]
+    ("function", "recipient"), [(configure, "start_pipeline"), (instrument, "start_with_providers")]
 )
 def test_every_argument_reaches_the_options(function, recipient, monkeypatch):
     received = []

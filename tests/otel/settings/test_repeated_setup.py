@@ -325,17 +325,25 @@ def test_second_export_of_undeclared_events_is_rejected(telemetry):
 
 
 @pytest.mark.thorough
-def test_instrument_reports_the_arguments_that_the_distro_overrides(receiver):
+def test_instrument_under_the_distro_feeds_its_provider_and_reports_ignored_signals(receiver):
     script = """
 from opentelemetry.sdk.trace import TracerProvider
-from heliograph import otel
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from heliograph import otel, span
 
 otel.configure(auto_instrument=True, disabled_hooks=["instrumentations"]).launched = True
-otel.instrument(tracer_provider=TracerProvider(), signals=["traces", "logs"])
+provider, exporter = TracerProvider(), InMemorySpanExporter()
+provider.add_span_processor(SimpleSpanProcessor(exporter))
+for _ in range(2):
+    otel.instrument(tracer_provider=provider, signals=["traces", "logs"])
+with span("shop.checkout"):
+    pass
+assert len(exporter.get_finished_spans()) == 1
 """
     completed = run_script(script, export_to=receiver)
 
-    assert "ignores tracer_provider, signals" in completed.stderr
+    assert "ignores signals" in completed.stderr
 
 
 @pytest.mark.thorough

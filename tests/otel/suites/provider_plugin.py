@@ -90,7 +90,8 @@ class SubstituteMeterProvider(Meters):
         self.library_metrics.aggregate = self._test_aggregate = Aggregate(
             [], exemplar=sampled_span()
         )
-        self.library_metrics.connect(self)
+        self.library_metrics.record_from(self)
+        self.library_metrics.collect_from(self)
         for reader in metric_readers:
             if isinstance(reader, InMemoryMetricReader):
                 reader.get_metrics_data = self.collect

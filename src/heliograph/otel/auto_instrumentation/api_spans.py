@@ -13,9 +13,11 @@ from types import TracebackType
 from typing import Any, Final
 
 from opentelemetry.context import Context
-from opentelemetry.sdk.trace import ReadableSpan, Tracer
-from opentelemetry.sdk.trace.sampling import DEFAULT_ON
+from opentelemetry.sdk.resources import Resource
+from opentelemetry.sdk.trace import ReadableSpan, SpanLimits, Tracer
+from opentelemetry.sdk.trace.sampling import DEFAULT_ON, Decision, StaticSampler
 from opentelemetry.trace import (
+    INVALID_SPAN_CONTEXT,
     Link,
     NonRecordingSpan,
     Span,
@@ -37,6 +39,9 @@ from heliograph.spans import EMPTY, now
 
 # Spans with the same name share a cached `Operation`. Names that contain IDs would leak memory.
 _MAX_CACHED_OPERATIONS: Final = 1024
+DISCONNECTED: Final = StaticSampler(Decision.DROP)
+"""The sampler while no bridge is connected. Spans then pass on their parent's context, like those
+of the API's no-op tracer, because an unsampled span would suppress the spans of events under it."""
 
 
 class _ApiSpan(OwnSpan, ReadableSpan):  # type: ignore[misc] # `OwnSpan` overrides the properties
@@ -107,7 +112,7 @@ class ApiTracer(Tracer):
         set_status_on_exception: bool = True,
     ) -> Span:
         processor: Any = self.span_processor
-        if processor.has_user_processors:
+        if processor.has_user_processors and self.sampler is not DISCONNECTED:
             return super().start_span(
                 name,
                 context,
@@ -129,8 +134,11 @@ class ApiTracer(Tracer):
             )
         span_id = ids.generate_span_id()
         if not recording:
-            flags = TraceFlags(bits & KNOWN_FLAGS)
-            dropped = UnsampledApiSpan(SpanContext(trace_id, span_id, False, flags, state))
+            if sampler is DISCONNECTED:
+                dropped = UnsampledApiSpan(parent or INVALID_SPAN_CONTEXT)
+            else:
+                flags = TraceFlags(bits & KNOWN_FLAGS)
+                dropped = UnsampledApiSpan(SpanContext(trace_id, span_id, False, flags, state))
             if is_request(kind, parent, attributes):
                 dropped.request = HandledRequest()
             return dropped
@@ -153,6 +161,12 @@ class ApiTracer(Tracer):
             for link in filter(None, links):
                 span.add_link(link.context, link.attributes)
         return span  # type: ignore[no-any-return] # an `_ApiSpan`
+
+    def reconfigure(self, resource: Resource, limits: SpanLimits) -> None:
+        """Apply a bridge's settings to the spans that start from now on."""
+        self.resource = resource
+        self._span_limits = limits
+        self.__dict__.pop("_operations", None)
 
     def _operation(self, name: str, kind: SpanKind) -> Operation:
         cache: dict[tuple[str, SpanKind], Operation] = self.__dict__.setdefault("_operations", {})

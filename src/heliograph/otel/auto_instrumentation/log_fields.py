@@ -4,6 +4,7 @@
 Every record that a logger passes to its handlers gets the fields, so that formats can use
 `%(otelTraceID)s`. It also gets the fields bound to the context. Records that bypass a logger, or
 predate `configure`, get defaults at formatting time, because a missing field loses the whole line.
+For the same reason, these patches stay when the last bridge shuts down.
 """
 
 from __future__ import annotations

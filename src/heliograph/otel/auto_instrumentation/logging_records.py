@@ -19,7 +19,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
-from functools import cache, lru_cache
+from functools import lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -37,7 +37,7 @@ from heliograph.catalog.redaction import REDACTED, is_secret, redact_text
 from heliograph.catalog.sensitive_names import sensitive_log_fields
 from heliograph.otel.auto_instrumentation.log_fields import CORRELATION_FIELDS
 from heliograph.otel.process.forks import PROCESS_INITIALIZED, restart_after_fork
-from heliograph.otel.process.hooks import hook
+from heliograph.otel.process.hooks import hook, process_hooks
 from heliograph.otel.recording.attributes import AttributeLimits, Attributes, add_text, free_value
 from heliograph.otel.recording.exceptions import (
     class_name,
@@ -100,8 +100,10 @@ class LoggingRecords:
 
     @hook("log_export")
     def attach(self) -> None:
-        _listeners.append(self._on_record)
-        _patch_logging()
+        """Start exporting, in place of any other instance."""
+        _listeners[:] = [self._on_record]
+        process_hooks.patch(logging.Handler, "handle", _with_tracking)
+        process_hooks.patch(logging.Logger, "callHandlers", _with_export)
 
     def detach(self) -> None:
         if self._on_record in _listeners:
@@ -272,12 +274,7 @@ def is_in_handlers() -> bool:
     return bool(_listeners) and _dispatch.in_handlers
 
 
-@cache  # patches only once
-def _patch_logging() -> None:
-    # The patches are never removed, because another tool may have wrapped them in turn.
-    call_handlers = logging.Logger.callHandlers
-    handle = logging.Handler.handle
-
+def _with_export(call_handlers: Callable[..., None]) -> Callable[..., None]:
     def call_and_export(self: logging.Logger, record: logging.LogRecord) -> None:
         before = _dispatch.in_handlers, _dispatch.accepted
         _dispatch.in_handlers, _dispatch.accepted = True, False
@@ -290,14 +287,17 @@ def _patch_logging() -> None:
                 for listener in tuple(_listeners):
                     listener(record)
 
+    return call_and_export
+
+
+def _with_tracking(handle: Callable[..., Any]) -> Callable[..., Any]:
     def handle_and_track(self: logging.Handler, record: logging.LogRecord) -> Any:
         accepted = handle(self, record)  # filters may have side effects, so don't run them again
         if accepted:
             _dispatch.accepted = True
         return accepted
 
-    logging.Logger.callHandlers = call_and_export  # type: ignore[method-assign] # `logging` has no hook
-    logging.Handler.handle = handle_and_track  # type: ignore[method-assign] # `logging` has no hook
+    return handle_and_track
 
 
 def _is_rejected(logger: logging.Logger, record: logging.LogRecord) -> bool:

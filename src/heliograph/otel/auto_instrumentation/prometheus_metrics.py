@@ -11,6 +11,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import cache
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -60,6 +61,8 @@ class PrometheusMetrics:
             PrometheusMetrics.active = None
             self._exporter = None
             self._aggregate = None
+        with suppress(ValueError):  # it was never needed, or has removed itself
+            sys.meta_path.remove(_ImportHook)
 
     def exporter(self) -> RegistryExporter | None:
         """Return the exporter, or None unless this is active and prometheus_client is imported.

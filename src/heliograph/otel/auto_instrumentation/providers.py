@@ -1,10 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The global tracer, meter and logger providers, which export through the pipeline of `configure`.
 
-OpenTelemetry allows each global provider to be set only once, and libraries keep the tracers and
-loggers that they get from it. The providers are therefore created once per process. A bridge
-connects to them when it starts, and a later bridge can replace it. In between, no spans are
-recorded.
+Libraries keep the tracers and loggers that they get from a provider, so these objects are updated
+whenever `GlobalProviders` assigns the provider to another bridge.
 
 The providers subclass the SDK's, so processors and readers added by the application work as usual.
 """
@@ -12,17 +10,17 @@ The providers subclass the SDK's, so processors and readers added by the applica
 from __future__ import annotations
 
 import atexit
-import logging
 import threading
 import time
 from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import wraps
 from inspect import signature
 from random import getrandbits
 from typing import TYPE_CHECKING, Any, Final
 
-from opentelemetry import metrics, trace
+from opentelemetry import trace
 from opentelemetry.context import Context
 from opentelemetry.sdk.metrics import Counter, Histogram, ObservableCounter
 from opentelemetry.sdk.metrics.export import (
@@ -42,7 +40,7 @@ from opentelemetry.sdk.trace import (
     TracerProvider,
 )
 from opentelemetry.sdk.trace.id_generator import IdGenerator, RandomIdGenerator
-from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, Sampler
+from opentelemetry.sdk.trace.sampling import Sampler
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
 from heliograph._core.context import ever_bound
@@ -52,10 +50,8 @@ from heliograph.metrics import Aggregate
 from heliograph.metrics.exponential_buckets import MAX_SCALE
 from heliograph.metrics.series.past_totals import are_totals_shown
 from heliograph.otel.auto_instrumentation.added_processors import AddedProcessor
-from heliograph.otel.auto_instrumentation.duplicate_exporters import (
-    ENDPOINTS,
-    is_duplicate_exporter,
-)
+from heliograph.otel.auto_instrumentation.api_spans import DISCONNECTED, ApiTracer
+from heliograph.otel.auto_instrumentation.duplicate_exporters import is_duplicate_exporter
 from heliograph.otel.auto_instrumentation.logging_records import LoggingRecords, is_in_handlers
 from heliograph.otel.auto_instrumentation.prometheus_metrics import PrometheusMetrics
 from heliograph.otel.auto_instrumentation.request_outcomes import correct_outcome
@@ -65,11 +61,12 @@ from heliograph.otel.auto_instrumentation.shared_instruments import (
     flush_nothing,
 )
 from heliograph.otel.auto_instrumentation.statement_spans import tracer_of
-from heliograph.otel.auto_instrumentation.taken_over_providers import take_over
 from heliograph.otel.auto_instrumentation.transport_spans import without_transport
+from heliograph.otel.metrics import restart_totals
+from heliograph.otel.process.bridge_registry import registry
 from heliograph.otel.process.forks import PROCESS_INITIALIZED, restart_after_fork
+from heliograph.otel.process.grace_period import wait_until_unused
 from heliograph.otel.process.hooks import guarded
-from heliograph.otel.process.resource import ProcessResource
 from heliograph.otel.recording.attributes import coerce_name
 from heliograph.otel.recording.bound_fields import BoundFields, fields_of_request, is_request
 from heliograph.otel.recording.current_span import SAMPLED
@@ -80,17 +77,36 @@ from heliograph.otel.recording.sdk_names import (
     SdkLoggerProvider,
     SeverityNumber,
     limit_options,
-    set_logger_provider,
 )
 from heliograph.otel.recording.tail_sampling import TailSampler
 from heliograph.otel.settings.queueing import MAX_WAIT_S
-from heliograph.otel.settings.variable_parsing import PROVIDER_KINDS, global_provider
 
 if TYPE_CHECKING:
     from heliograph.otel.recording.sdk_names import ReadWriteLogRecord
     from heliograph.otel.settings.configuration import Settings, Signal
 
-_log: Final = logging.getLogger("heliograph.otel")
+
+@dataclass(kw_only=True, repr=False, eq=False)
+class LibraryExport:
+    """The part of a bridge that exports the telemetry of other libraries."""
+
+    settings: Settings
+    putter: Callable[[Signal], Callable[[Any], None]]
+    flush: Callable[[float], object]
+    metrics: LibraryMetrics
+    bound: BoundFields
+    records: LoggingRecords | None = None
+    ids: IdGenerator | None = None
+    span_processors: list[SpanProcessor]
+    """Filled with the processors that the spans of events have to be passed to."""
+
+    @property
+    def signals(self) -> Collection[Signal]:
+        """The signals that it wants."""
+        signals = dict.fromkeys(self.settings.destinations)
+        if self.metrics.aggregate is not None:
+            signals["metrics"] = None  # /metrics shows them even if they are not exported
+        return signals
 
 
 def _drop(_item: object) -> None:
@@ -112,36 +128,6 @@ def _flush_both(
     finally:
         bridge_flushed = flush_bridge(max(0, deadline - time.monotonic()))
     return processors_flushed and bool(bridge_flushed)
-
-
-class _SharedResource(ProcessResource):
-    """A resource that each bridge updates in place, because tracers keep the first one they get."""
-
-    def update_from(self, other: ProcessResource) -> None:
-        ProcessResource.__init__(self, other, other.fixed)
-
-    def merge(self, other: Resource) -> Resource:  # noqa: ARG002 - the base class's signature
-        """Ignore the merge, with which the SDK would replace the resource in a forked child."""
-        return self
-
-
-_shared_resource: _SharedResource | None = None
-
-
-def with_shared_resource(settings: Settings) -> Settings:
-    """Return the settings with their resource replaced by that of the global providers.
-
-    If a running bridge uses that resource, it keeps its attributes, and so does the new bridge.
-    """
-    global _shared_resource  # noqa: PLW0603 - one per process, like the providers
-    connected = list(_connected_bridges.values())
-    if any(bridge._settings.resource is _shared_resource for bridge in connected):
-        return settings
-    resource = settings.resource
-    if _shared_resource is None:
-        _shared_resource = _SharedResource(resource, resource.fixed)
-    _shared_resource.update_from(resource)
-    return settings._replace(resource=_shared_resource)
 
 
 # -- Spans -----------------------------------------------------------------------------------------
@@ -254,9 +240,10 @@ class _QueueingSpanProcessor(SynchronousMultiSpanProcessor):
 class _Tracers(TracerProvider):
     def __init__(self, resource: Resource, settings: Settings) -> None:
         self.issued_tracers: set[Tracer] = set()
+        self._settings: Settings | None = None
         self.spans = _QueueingSpanProcessor()
         super().__init__(
-            ALWAYS_OFF,
+            DISCONNECTED,
             resource,
             shutdown_on_exit=False,
             active_span_processor=self.spans,
@@ -279,8 +266,31 @@ class _Tracers(TracerProvider):
             with guarded("The faster tracer for other libraries"):
                 scope, _ = tracer._instrumentation_scope, tracer._span_limits  # both must exist
                 tracer.__class__ = tracer_of(scope.name)
+                if self._settings is not None and isinstance(tracer, ApiTracer):
+                    tracer.reconfigure(self._settings.resource, self._settings.span_limits)
         self.issued_tracers.add(tracer)
         return tracer  # type: ignore[no-any-return] # an SDK tracer or a no-op one
+
+    def export_to(self, export: LibraryExport | None) -> None:
+        """Send spans to a bridge from now on, or stop recording them."""
+        if export is None:
+            self.set_sampling(DISCONNECTED, self.id_generator)
+            self.spans.put = _drop
+            self.spans.flush = flush_nothing
+            return
+        settings = self._settings = export.settings
+        put = export.putter("traces")
+        # Tail sampling must see the end of every span that it saw start.
+        keeps_all = settings.transport_spans or isinstance(settings.sampler, TailSampler)
+        self.spans.put = put if keeps_all else without_transport(put)
+        self.spans.transport_spans = settings.transport_spans
+        self.spans.flush = export.flush
+        self.spans.bound = export.bound
+        self.spans.publish_processors(export.span_processors)
+        for tracer in list(self.issued_tracers):
+            if isinstance(tracer, ApiTracer):
+                tracer.reconfigure(settings.resource, settings.span_limits)
+        self.set_sampling(settings.sampler, export.ids or _Ids())
 
     def set_sampling(self, sampler: Sampler, ids: IdGenerator) -> None:
         """Set the sampler and ID generator, including on tracers that were already handed out."""
@@ -314,6 +324,7 @@ class _QueueingLogProcessor(LogRecordProcessor):
     put: Callable[[Any], None] = staticmethod(_drop)
     flush: Callable[[float], object] = staticmethod(flush_nothing)
     bound: BoundFields = BoundFields(Catalog([]))
+    resource: Resource | None = None
 
     def on_emit(self, log_record: ReadWriteLogRecord) -> None:
         if is_in_handlers():
@@ -334,7 +345,7 @@ class _QueueingLogProcessor(LogRecordProcessor):
         self.put(
             ReadableLogRecord(
                 log_record.log_record,
-                log_record.resource,  # type: ignore[arg-type] # the provider's own
+                self.resource or log_record.resource,  # type: ignore[arg-type] # the provider's own
                 log_record.instrumentation_scope,
                 log_record.limits,
             )
@@ -354,6 +365,19 @@ class _LoggerProvider(SdkLoggerProvider):
         self.records = _QueueingLogProcessor()
         self.add_log_record_processor(self.records)
         self._at_exit_handler: Any = atexit.register(super().shutdown)  # as for spans
+
+    def export_to(self, export: LibraryExport | None) -> None:
+        """Send log records to a bridge from now on, including those of `logging`, or drop them."""
+        if export is None:
+            self.records.put = _drop
+            self.records.flush = flush_nothing
+            return
+        self.records.bound = export.bound
+        self.records.resource = export.settings.resource
+        self.records.put = export.putter("logs")
+        self.records.flush = export.flush
+        if export.records is not None:
+            export.records.attach()
 
     def force_flush(self, timeout_millis: int = 30000) -> bool:
         """Flush the application's processors and the queued log records."""
@@ -386,6 +410,7 @@ class _OwnMetricReader(MetricReader):
             dict.fromkeys(kinds, AggregationTemporality.DELTA),
             {Histogram: exponential} if settings.exponential_histograms else None,
         )
+        self.preferences: object = (kinds, settings.exponential_histograms)
         self._latest: MetricsData | None = None
         self._collect_lock = threading.Lock()
 
@@ -437,23 +462,45 @@ class LibraryMetrics:
         )
         """The application's prometheus_client metrics."""
 
-    def connect(self, provider: Meters) -> None:
-        provider.add_own_reader(self._reader)
+    def record_from(self, provider: Meters) -> None:
+        """Route the provider's instruments to `aggregate`."""
         exponential = self._settings.exponential_histograms
-        provider.instruments.share(self.aggregate, exponential=exponential)
+        wait_until_unused(provider.instruments.share(self.aggregate, exponential=exponential))
+
+    def collect_from(self, provider: Meters, reader: _OwnMetricReader | None = None) -> None:
+        """Start reading the provider, continuing with another bridge's `reader` if it is given."""
+        if reader is None:
+            self._add_reader(provider)
+        else:
+            self._reader = reader
         self._provider = provider
         if are_totals_shown():
             self.keep_totals()
 
-    def disconnect(self) -> None:
+    def hand_over(self, successor: LibraryMetrics | None) -> None:
+        """Stop reading the provider, and let `successor` continue."""
         provider, self._provider = self._provider, None
-        if provider is not None:
-            # A hung callback holds the SDK's lock, in which case the reader stays registered.
-            with provider.lock_for(_CALLBACK_TIMEOUT_S) as acquired:
-                if acquired:
-                    provider.remove_metric_reader(self._reader)
-                    self._remove_totals_reader(provider)
+        if provider is None:
+            return
+        # A new reader would report the whole total of each observable counter again.
+        reader = self._reader
+        is_reused = successor is not None and successor._reader.preferences == reader.preferences
+        # A hung callback holds the SDK's lock, in which case the reader stays registered.
+        with provider.lock_for(_CALLBACK_TIMEOUT_S) as acquired:
+            if acquired:
+                self._remove_totals_reader(provider)
+                if not is_reused:
+                    provider.remove_metric_reader(reader)
+        if successor is None:
             provider.instruments.share(None)
+        else:
+            successor.collect_from(provider, reader if is_reused else None)
+
+    def _add_reader(self, provider: Meters) -> None:
+        # Multiprocess metrics keep track of the reported totals themselves.
+        if provider.has_been_read and self._settings.multiprocess_dir is None:
+            restart_totals(provider)
+        provider.add_own_reader(self._reader)
 
     def observe(self) -> None:
         """Poll the callbacks and collectors of multiprocess metrics."""
@@ -473,7 +520,7 @@ class LibraryMetrics:
         self._remove_totals_reader(provider)
         provider.remove_metric_reader(self._reader)
         self._reader = _OwnMetricReader(self._settings)
-        provider.add_own_reader(self._reader)
+        self._add_reader(provider)
 
     def collect(self) -> Iterable[tuple[InstrumentationScope, Metric]]:
         """Yield the metrics to export, in the configured temporality."""
@@ -539,180 +586,39 @@ def _series_key(scope: InstrumentationScope, metric: Metric, point: Any) -> obje
     return scope.name, metric.name, metric.unit, repr(point.attributes)
 
 
-# -- Connecting a bridge ---------------------------------------------------------------------------
-
-_providers: Final[dict[Signal, Any]] = {}
-_connected_bridges: Final[dict[Signal, GlobalProviders]] = {}
+# -- The installed providers -----------------------------------------------------------------------
 
 
-def is_bridge_provider(provider: object) -> bool:
-    """Return whether a provider was created or taken over by `configure`."""
-    return any(provider is installed for installed in list(_providers.values()))
-
-
-def library_metrics() -> Iterable[tuple[InstrumentationScope, Metric]]:
-    """Return the current totals of the metrics that libraries record through the API."""
-    bridge = _connected_bridges.get("metrics")
-    return () if bridge is None else bridge._library_metrics.snapshot()
-
-
-def observe_libraries() -> None:
-    """Poll the callbacks and collectors of multiprocess metrics."""
-    bridge = _connected_bridges.get("metrics")
-    if bridge is not None:
-        bridge._library_metrics.observe()
-
-
-def keep_library_totals() -> None:
-    """Start tracking totals for `library_metrics`, if deltas are exported."""
-    bridge = _connected_bridges.get("metrics")
-    if bridge is not None:
-        bridge._library_metrics.keep_totals()
-
-
-class GlobalProviders:
-    """Connects a bridge to OpenTelemetry's global providers.
-
-    `launched` are providers created by `opentelemetry-instrument`, which this bridge takes over.
-    `span_processors` is filled with the processors that the spans of events have to be passed to.
-    """
-
-    def __init__(
-        self,
-        settings: Settings,
-        put: Callable[[Signal], Callable[[Any], None]],
-        library_metrics: LibraryMetrics,
-        records: LoggingRecords | None,
-        ids: IdGenerator | None,
-        flush: Callable[[float], object],
-        launched: Collection[object] = (),
-        *,
-        bound: BoundFields,
-        span_processors: list[SpanProcessor] | None = None,
-    ) -> None:
-        self._span_processors = [] if span_processors is None else span_processors
-        self._bound = bound
-        self._launched = launched
-        self._unfinished_takeovers: list[Callable[[], None]] = []
-        self._settings = settings
-        self._put = put
-        self._library_metrics = library_metrics
-        self._records = records
-        self._ids = ids or _Ids()
-        self._flush = flush
-
-    def attach(self) -> None:
-        """Connect to the providers, creating them if necessary."""
-        ENDPOINTS.update(
-            (signal, destination.endpoint)
-            for signal, destination in self._settings.destinations.items()
-            if signal not in _connected_bridges
-        )
-        signals = dict.fromkeys(self._settings.destinations)
-        if self._library_metrics.aggregate is not None:
-            signals["metrics"] = None  # /metrics shows them even if they are not exported
-        if "metrics" in signals:
-            self._library_metrics.prometheus.begin(self._library_metrics.aggregate)
-        for signal in signals:
-            provider = self._provider(signal)
-            if provider is None:
-                continue
-            _connected_bridges[signal] = self
-            if signal == "traces":
-                put = self._put(signal)
-                settings = self._settings
-                # Tail sampling must see the end of every span that it saw start.
-                keeps_all = settings.transport_spans or isinstance(settings.sampler, TailSampler)
-                provider.spans.put = put if keeps_all else without_transport(put)
-                provider.spans.transport_spans = settings.transport_spans
-                provider.spans.flush = self._flush
-                provider.spans.bound = self._bound
-                provider.spans.publish_processors(self._span_processors)
-                provider.set_sampling(self._settings.sampler, self._ids)
-            elif signal == "logs":
-                provider.records.put = self._put(signal)
-                provider.records.flush = self._flush
-                provider.records.bound = self._bound
-                if self._records is not None:
-                    self._records.attach()
-            else:
-                provider.flush = self._flush
-                self._library_metrics.connect(provider)
-        while self._unfinished_takeovers:
-            self._unfinished_takeovers.pop()()
-
-    def signals_of(self, providers: Mapping[Signal, object]) -> list[Signal]:
-        """Return the signals whose entry in `providers` is a global provider that we connect to."""
-        return [
-            signal
-            for signal, provider in providers.items()
-            if _connected_bridges.get(signal) is self and _providers[signal] is provider
-        ]
-
-    def detach(self) -> None:
-        """Stop accepting spans and log records. Metrics stay connected for a final collection."""
-        if _connected_bridges.get("traces") is self:
-            _providers["traces"].set_sampling(ALWAYS_OFF, self._ids)
-            _providers["traces"].spans.put = _drop
-            _providers["traces"].spans.flush = flush_nothing
-        if _connected_bridges.get("logs") is self:
-            if self._records is not None:
-                self._records.detach()
-            _providers["logs"].records.put = _drop
-            _providers["logs"].records.flush = flush_nothing
-        if _connected_bridges.get("metrics") is self:
-            _providers["metrics"].flush = flush_nothing
-        for signal, bridge in _connected_bridges.copy().items():
-            if bridge is self:
-                del _connected_bridges[signal]
-                ENDPOINTS.pop(signal, None)
-
-    def close(self) -> None:
-        """Stop collecting metrics."""
-        self._library_metrics.prometheus.end()
-        self._library_metrics.disconnect()
-
-    def _provider(self, signal: Signal) -> Any:
-        if signal in _connected_bridges:
-            _log.warning(
-                "Another bridge already exports the %s of other libraries, and continues to", signal
-            )
-            return None
-        if signal not in _providers:
-            existing = global_provider(signal)
-            created = _create_provider(signal, self._settings)
-            # Until a provider is set, the API returns a proxy, whose class differs per signal.
-            if existing is None or "Proxy" in type(existing).__name__:
-                _PROVIDER_SETTERS[signal](created)
-                _providers[signal] = created
-            elif any(existing is provider for provider in self._launched) and (
-                finish := take_over(signal, existing, created)
-            ):
-                self._unfinished_takeovers.append(finish)
-                _providers[signal] = existing
-            else:
-                _log.warning(
-                    "The application has already set its own %s provider, %s.%s, which receives "
-                    "the %s of other libraries. To export them through heliograph, remove that "
-                    "setup, or call configure(auto_instrument=True) before it",
-                    PROVIDER_KINDS[signal],
-                    type(existing).__module__,
-                    type(existing).__qualname__,
-                    signal,
-                )
-                return None
-        return _providers[signal]
-
-
-def _create_provider(signal: Signal, settings: Settings) -> Any:
-    resource = _shared_resource or settings.resource
+def create_provider(signal: Signal, resource: Resource, settings: Settings) -> Any:
+    """Create a signal's provider, which is not connected to any bridge yet."""
     if signal == "metrics":
         return Meters(resource)
     return (_Tracers if signal == "traces" else _LoggerProvider)(resource, settings)
 
 
-_PROVIDER_SETTERS: Final[Mapping[Signal, Callable[[Any], None]]] = {
-    "traces": trace.set_tracer_provider,
-    "metrics": metrics.set_meter_provider,
-    "logs": set_logger_provider,
-}
+def is_bridge_provider(provider: object) -> bool:
+    """Return whether a provider was created or taken over by `configure`."""
+    installed = [] if registry.providers is None else list(registry.providers.installed.values())
+    return any(provider is candidate for candidate in installed)
+
+
+def library_metrics() -> Iterable[tuple[InstrumentationScope, Metric]]:
+    """Return the current totals of the metrics that libraries record through the API."""
+    collecting = _collecting()
+    return () if collecting is None else collecting.snapshot()
+
+
+def observe_libraries() -> None:
+    """Poll the callbacks and collectors of multiprocess metrics."""
+    if (collecting := _collecting()) is not None:
+        collecting.observe()
+
+
+def keep_library_totals() -> None:
+    """Start tracking totals for `library_metrics`, if deltas are exported."""
+    if (collecting := _collecting()) is not None:
+        collecting.keep_totals()
+
+
+def _collecting() -> LibraryMetrics | None:
+    return None if registry.providers is None else registry.providers.collecting

@@ -83,6 +83,7 @@ class Meters(MeterProvider):
 
     instruments: SharedInstruments
     flush: Callable[[float], object] = staticmethod(flush_nothing)
+    has_been_read: bool = False
 
     def __init__(self, resource: Any) -> None:
         self.instruments = SharedInstruments()
@@ -139,6 +140,7 @@ class Meters(MeterProvider):
     def add_own_reader(self, metric_reader: Any) -> None:
         """Add one of the bridge's readers, without forwarding aggregated values to the SDK."""
         super().add_metric_reader(metric_reader)
+        self.has_been_read = True
 
     @wraps(MeterProvider.get_meter)  # keeps the signature
     def get_meter(self, *args: Any, **options: Any) -> Any:  # type: ignore[override]
@@ -261,6 +263,8 @@ class SharedInstruments:
         # Keyed by identity, because distinct instruments may compare equal.
         self._instruments: dict[int, tuple[Any, Sequence[float] | None]] = {}
         self._forwards_to_sdk = False
+        # They outlive their bridge, because the directory already has the totals that they read.
+        self._counter_pollers: dict[int, _ObservablePoller] = {}
         self._reset(None, exponential=False)
 
     def restart(self) -> None:
@@ -284,12 +288,19 @@ class SharedInstruments:
                 self._connect(instrument, bounds)
         return instrument
 
-    def share(self, aggregate: Aggregate | None, *, exponential: bool = False) -> None:
-        """Route all instruments to `aggregate`, or back to the SDK if it is None."""
+    def share(self, aggregate: Aggregate | None, *, exponential: bool = False) -> list[Record]:
+        """Route all instruments to `aggregate`, or back to the SDK if it is None.
+
+        Returns:
+            The replaced recording methods, which other threads may still be executing.
+        """
+        replaced = []
         with self._lock:
             self._reset(aggregate, exponential=exponential)
             for instrument, bounds in self._instruments.values():
+                replaced.append(vars(instrument).get(_recording_method(instrument)))
                 self._connect(instrument, bounds)
+        return [method for method in replaced if method and method is not _observe_nothing]
 
     def forward_to_sdk(self) -> None:
         """Start sending every value to the SDK as well, for the application's readers."""
@@ -319,9 +330,16 @@ class SharedInstruments:
 
     def _connect(self, instrument: Any, bounds: Sequence[float] | None) -> None:
         method = _recording_method(instrument)
-        vars(instrument).pop(method, None)
+        # Replace the method in one step, so that no concurrent value goes to the SDK instead.
+        if (replacement := self._create_method(instrument, bounds)) is None:
+            vars(instrument).pop(method, None)
+        else:
+            setattr(instrument, method, replacement)
+
+    def _create_method(self, instrument: Any, bounds: Sequence[float] | None) -> object | None:
+        """Return a recording method that writes to the aggregate, or None to use the SDK's."""
         if self._aggregate is None or _is_for_sdk(instrument, self._aggregate.workers is not None):
-            return
+            return None
         definition = _definition(instrument, bounds, exponential=self._exponential)
         # The SDK has already warned about conflicting instruments with the same name.
         key = (definition.scope.name, definition.name, definition.unit, instrument_of(definition))
@@ -336,10 +354,10 @@ class SharedInstruments:
                         definition.name,
                         definition.scope.name,
                     )
-                return
+                return None
         definition, record = self._records[key]
         if not isinstance(instrument, _OBSERVABLES):
-            sdk = getattr(instrument, method)
+            sdk = _sdk_method(instrument)
             record = _record_to_both(record, sdk) if self._forwards_to_sdk else record
             if definition.name.startswith(HTTP_SERVER_METRIC_PREFIX):
                 record = without_own_pages(definition.name, _without_host_labels(record))
@@ -347,26 +365,30 @@ class SharedInstruments:
                     record = _without_raw_target(record)
                 elif definition.scope.name == "fastapi":
                     record = without_disconnect_errors(record)
-            setattr(instrument, method, record)
-            return
-        self._pollers.append(_ObservablePoller(instrument, self._aggregate, definition, record))
-        setattr(instrument, method, _observe_nothing)
+            return record
+        poller = self._counter_pollers.get(id(instrument)) or _ObservablePoller(instrument)
+        poller.connect(self._aggregate, definition, record)
+        if definition.monotonic:
+            self._counter_pollers[id(instrument)] = poller
+        self._pollers.append(poller)
+        return _observe_nothing
 
 
 class _ObservablePoller:
-    def __init__(
-        self, instrument: Any, aggregate: Aggregate, definition: Definition, record: Record
-    ) -> None:
-        self.name: str = definition.name
-        self._call = instrument.callback
-        self._aggregate = aggregate
-        self._definition = definition
-        self._record = record
+    def __init__(self, instrument: Any) -> None:
+        self.name: str = instrument.name
+        self._call = _sdk_method(instrument)
         self._is_counter = isinstance(instrument, _OBSERVABLE_COUNTERS)
         self._lock = threading.Lock()
         self._pid = os.getpid()
         self._previous: _Values = {}
         self._inherited: _Values = {}
+
+    def connect(self, aggregate: Aggregate, definition: Definition, record: Record) -> None:
+        """Set where the observations are recorded."""
+        self._aggregate = aggregate
+        self._definition = definition
+        self._record = record
 
     def before_fork(self) -> None:
         """Record the totals that a forked child will inherit, so that it doesn't count them."""
@@ -485,6 +507,11 @@ def _recording_method(instrument: Any) -> str:
     if isinstance(instrument, Counter | UpDownCounter):
         return "add"
     return "record" if isinstance(instrument, Histogram) else "set"
+
+
+def _sdk_method(instrument: Any) -> Any:
+    """Return the SDK's own recording method, even if it has been replaced."""
+    return getattr(type(instrument), _recording_method(instrument)).__get__(instrument)
 
 
 def _definition(

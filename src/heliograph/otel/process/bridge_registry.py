@@ -1,16 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The registry of running bridges, which shuts them all down gracefully at process exit."""
+"""The owner of the process-wide state: the running bridges, the global providers and the hooks."""
 
 from __future__ import annotations
 
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from heliograph._util.forks.locks import hold_during_fork
-from heliograph.otel.process.exits import install_exit_hooks
+from heliograph.otel.process.exits import ExitHooks
+from heliograph.otel.process.hooks import Hooks, process_hooks
 from heliograph.otel.process.shutdown import ShutdownPhase
+from heliograph.otel.process.signals import is_terminating
+
+# Interval between flushes in a process that is about to be killed.
+_FLUSH_INTERVAL_S: Final = 1.0
 
 
 class ShutdownTarget(Protocol):
@@ -40,61 +45,90 @@ class ShutdownTarget(Protocol):
         ...
 
 
-# Interval between flushes in a process that is about to be killed.
-_FLUSH_INTERVAL_S: Final = 1.0
-_flush_thread_started: Final = threading.Event()
-_registered: Final[dict[int, ShutdownTarget]] = {}
+class BridgeRegistry:
+    """Tracks the running bridges, keeps the hooks installed for them, and shuts them down at exit.
+
+    Attributes:
+        setup_lock: Held from resolving a call's settings until its bridge runs. Otherwise,
+            concurrent calls would each create a bridge, and events would be duplicated.
+        hooks: The disabled hooks and the installed patches.
+        providers: The `GlobalProviders`, once a bridge has enabled auto-instrumentation.
+        has_distro: Whether `opentelemetry-instrument` has loaded heliograph's distro.
+    """
+
+    def __init__(self, hooks: Hooks) -> None:
+        self.setup_lock: threading.RLock = threading.RLock()
+        self.hooks = hooks
+        self.providers: Any = None
+        self.has_distro: bool = False
+        self._targets: dict[int, ShutdownTarget] = {}
+        self._exit_hooks = ExitHooks(self.shut_down_all, self._deadline)
+        self._flushes_periodically = False
+
+    def running(self) -> list[ShutdownTarget]:
+        """Return the running bridges and other registered components, oldest first."""
+        return list(self._targets.values())
+
+    def add(self, target: ShutdownTarget) -> None:
+        """Register a component to be shut down at process exit."""
+        self._targets[id(target)] = target
+        self.install_hooks()
+
+    def install_hooks(self) -> None:
+        """Install the exit hooks that are enabled and missing."""
+        self._exit_hooks.install()
+
+    def remove(self, target: ShutdownTarget) -> None:
+        """Unregister a component that is shutting down."""
+        self._targets.pop(id(target), None)
+
+    def restore_hooks_if_idle(self) -> None:
+        """Restore the hooks, unless a component is running or starting, or a signal needs them."""
+        if not self.setup_lock.acquire(blocking=False):
+            return
+        try:
+            if not self._targets and not is_terminating():
+                self._exit_hooks.uninstall()
+                self.hooks.restore()
+        finally:
+            self.setup_lock.release()
+
+    def shut_down_all(self, when: ShutdownPhase) -> None:
+        """Run one phase of the shutdown at process exit."""
+        if when == "killed soon":
+            if not self._flushes_periodically:
+                self._flushes_periodically = True
+                threading.Thread(
+                    target=self._flush_until_killed, name="heliograph-otel-end", daemon=True
+                ).start()
+            return
+        # Shut down concurrently, so that several bridges take no longer than one. Providers flush
+        # in their own `atexit` handlers, so the bridges that use them have to shut down first.
+        started_at = time.monotonic()
+        waits = [
+            target.begin_ending(started_at + target.exit_timeout, flush_given=when == "now")
+            for target in reversed(self.running())  # or the next would take over the providers
+            if when != "first" or target.uses_others
+        ]
+        for wait in reversed(waits):
+            wait()
+
+    def _deadline(self) -> Callable[[], float]:
+        started_at = time.monotonic()
+        targets = self.running()
+        latest = max((target.exit_timeout for target in targets), default=0.0) + started_at
+        return lambda: max([latest, *(target.ends_by for target in targets)])
+
+    def _flush_until_killed(self) -> None:
+        while self._targets:
+            time.sleep(_FLUSH_INTERVAL_S)  # first, because most processes exit within this time
+            for target in self.running():
+                target.flush(_FLUSH_INTERVAL_S)
 
 
-def register_for_shutdown(target: ShutdownTarget) -> None:
-    """Register a component to be shut down at process exit."""
-    _registered[id(target)] = target
-    install_exit_hooks(_shut_down_all, _deadline)
-
-
-def unregister_for_shutdown(target: ShutdownTarget) -> None:
-    """Unregister a component that has already shut down."""
-    _registered.pop(id(target), None)
-
-
-def running_bridges() -> list[ShutdownTarget]:
-    """Return the running bridges and other registered components, oldest first."""
-    return list(_registered.values())
-
-
-def _shut_down_all(when: ShutdownPhase) -> None:
-    if when == "killed soon":
-        if not _flush_thread_started.is_set():
-            _flush_thread_started.set()
-            threading.Thread(
-                target=_flush_until_killed, name="heliograph-otel-end", daemon=True
-            ).start()
-        return
-    # Shut down concurrently, so that several bridges take no longer than one. Providers flush in
-    # their own `atexit` handlers, so the bridges that use them have to shut down first.
-    started_at = time.monotonic()
-    waits = [
-        target.begin_ending(started_at + target.exit_timeout, flush_given=when == "now")
-        for target in running_bridges()
-        if when != "first" or target.uses_others
-    ]
-    for wait in waits:
-        wait()
-
-
-def _deadline() -> Callable[[], float]:
-    started_at = time.monotonic()
-    targets = running_bridges()
-    latest = max((target.exit_timeout for target in targets), default=0.0) + started_at
-    return lambda: max([latest, *(target.ends_by for target in targets)])
-
-
-def _flush_until_killed() -> None:
-    while running_bridges():
-        time.sleep(_FLUSH_INTERVAL_S)  # sleep first, because most processes exit within this time
-        for target in running_bridges():
-            target.flush(_FLUSH_INTERVAL_S)
-
+registry: Final = BridgeRegistry(process_hooks)
+running_bridges: Final = registry.running
+hold_during_fork("setup", lambda: (registry.setup_lock,))
 
 lifecycle_lock: Final = threading.RLock()
 """Held while a bridge starts or stops. It is reentrant because a signal may trigger shutdown."""

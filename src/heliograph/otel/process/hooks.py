@@ -3,7 +3,7 @@
 
 Code that changes the process does so under one of these names, so that users can turn the change
 off. docs/reference/processes.md describes each hook, and a test compares that list with a snapshot
-of the process. A hook is never uninstalled, because another tool may have wrapped it in turn.
+of the process.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import os
 from collections.abc import Callable, Collection, Generator
 from contextlib import contextmanager
 from functools import wraps
-from typing import Final, Literal, ParamSpec, TypeAlias, get_args
+from typing import Any, Final, Literal, ParamSpec, TypeAlias, get_args
 
 HookName: TypeAlias = Literal[
     "signals",
@@ -30,12 +30,39 @@ HookName: TypeAlias = Literal[
     "prometheus_client",
 ]
 HOOK_NAMES: Final[tuple[HookName, ...]] = get_args(HookName)
+ALL_HOOKS: Final = "all"
 DISABLED_HOOKS_ENV_VAR: Final = "HELIOGRAPH_DISABLED_HOOKS"
 
 _log: Final = logging.getLogger("heliograph.otel")
 _Params = ParamSpec("_Params")
-_disabled_by_argument: Final[set[str]] = set()
 _failed_features: Final[set[str]] = set()
+
+
+class Hooks:
+    """The hooks that the application has disabled, and the patches that can be undone."""
+
+    def __init__(self) -> None:
+        self.disabled: Collection[str] = ()
+        """The latest `disabled_hooks` argument, which adds to the environment variable."""
+        self._patches: dict[tuple[object, str], tuple[object, object]] = {}
+
+    def patch(self, owner: object, name: str, wrap: Callable[[Any], object]) -> None:
+        """Replace an attribute with `wrap(attribute)`, unless it is already patched."""
+        if (owner, name) not in self._patches:
+            original = getattr(owner, name)
+            wrapper = wrap(original)
+            setattr(owner, name, wrapper)
+            self._patches[owner, name] = original, wrapper
+
+    def restore(self) -> None:
+        """Undo the patches, except those that another tool has wrapped in turn."""
+        for (owner, name), (original, wrapper) in self._patches.copy().items():
+            if getattr(owner, name) is wrapper:
+                setattr(owner, name, original)
+                del self._patches[owner, name]
+
+
+process_hooks: Final = Hooks()
 
 
 def disabled_by_environment() -> list[str]:
@@ -43,15 +70,15 @@ def disabled_by_environment() -> list[str]:
     return os.environ.get(DISABLED_HOOKS_ENV_VAR, "").lower().replace(",", " ").split()
 
 
-def set_disabled(names: Collection[str]) -> None:
-    """Set the hooks that are disabled in addition to those in the environment variable."""
-    _disabled_by_argument.update(names)
-    _disabled_by_argument.intersection_update(names)
+def enabled_hooks(disabled: Collection[str]) -> list[HookName]:
+    """Return the hooks that neither `disabled` nor the environment variable lists."""
+    names = {*disabled, *disabled_by_environment()}
+    return [] if ALL_HOOKS in names else [name for name in HOOK_NAMES if name not in names]
 
 
 def is_enabled(name: HookName) -> bool:
     """Return whether a hook may be installed. This is too slow for a hot path."""
-    return name not in _disabled_by_argument and name not in disabled_by_environment()
+    return name in enabled_hooks(process_hooks.disabled)
 
 
 def hook(name: HookName) -> Callable[[Callable[_Params, object]], Callable[_Params, None]]:

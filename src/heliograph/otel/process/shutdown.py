@@ -84,7 +84,7 @@ _state: Final = _ShutdownState()
 
 
 def start_thread() -> None:
-    """Start the shutdown thread. It keeps running after the bridges have been shut down."""
+    """Start the shutdown thread."""
     _state.latest = None  # in a forked child, the parent's shutdown never finishes
     requests: SimpleQueue[Shutdown | None] = SimpleQueue()
     thread = BackgroundThread(target=_run, args=(requests,), name="heliograph-end", daemon=True)
@@ -106,4 +106,5 @@ def shut_down_and_wait(when: ShutdownPhase = "now") -> None:
 
 def stop_thread() -> None:
     """Stop the thread that `start_thread` started."""
+    _state.thread = None
     _state.requests.put(None)

@@ -6,13 +6,17 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary
 
 from heliograph import Telemetry
 from heliograph.events import PROCESS_MEMORY, WORKER_CPU
 
 if TYPE_CHECKING:
     from heliograph.metrics import Aggregate
+
+# The PID and CPU time that each dispatcher last received. A later bridge continues from there.
+_cpu_samples: Final[WeakKeyDictionary[Telemetry, tuple[int, int]]] = WeakKeyDictionary()
 
 
 class WorkerUpkeep:
@@ -37,7 +41,7 @@ class WorkerUpkeep:
         self._observe = observe
         self._memory = telemetry.event(PROCESS_MEMORY.name)
         self._cpu = telemetry.event(WORKER_CPU.name)
-        self._last_cpu_sample = (os.getpid(), 0)
+        self._telemetry = telemetry
 
     def __call__(self) -> None:
         """Perform the tasks, followed by the bridge's own maintenance."""
@@ -45,9 +49,9 @@ class WorkerUpkeep:
         if self._observe is not None:
             self._observe()
         self._memory.execute(self._read_memory())
-        pid, before = self._last_cpu_sample
+        pid, before = _cpu_samples.get(self._telemetry, (0, 0))
         now = (os.getpid(), time.process_time_ns())
-        self._last_cpu_sample = now
+        _cpu_samples[self._telemetry] = now
         # The CPU clock of a forked child starts at 0.
         self._cpu.execute({"cpu_time": now[1] - before if pid == now[0] else now[1]})
         self._run_maintenance()

@@ -92,6 +92,9 @@ class Baggage:
             _attached.remove(self)
         if self._receive in baggage_sources:
             baggage_sources.remove(self._receive)
+        current = get_global_textmap()
+        if not _attached and isinstance(current, _BoundFieldsPropagator):
+            set_global_textmap(current._inner)
 
     def _receive(self) -> Mapping[str, Any]:
         current = get_all()

@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Resolves a call of `configure` or `instrument`, without starting anything.
+
+Everything that a call depends on comes together here: its arguments, the environment, the distro,
+the disabled hooks and the catalogs. The only side effect is that the sensitive fields of the loaded
+catalogs are redacted from then on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
+from typing import Any, NamedTuple, TypeVar
+
+from heliograph import default
+from heliograph.catalog import Catalog
+from heliograph.catalog.errors import CatalogError
+from heliograph.otel.process import hooks
+from heliograph.otel.process.bridge_registry import registry
+from heliograph.otel.settings.catalogs import select_catalogs
+from heliograph.otel.settings.configuration import (
+    SIGNALS,
+    CommonOptions,
+    InstrumentOptions,
+    Options,
+    Settings,
+    Signal,
+    check_common_options,
+    check_signals,
+    resolve_settings,
+    resolve_undeclared,
+)
+from heliograph.otel.settings.propagation import PROPAGATORS_ERROR
+from heliograph.otel.settings.repeated_setup import (
+    EXPLICIT_PROVIDER,
+    SetupIdentity,
+    identify_pipeline_setup,
+    identify_provider_setup,
+)
+from heliograph.otel.settings.variable_parsing import (
+    PROVIDER_KINDS,
+    ConfigurationError,
+    Environment,
+    global_provider,
+)
+
+_Options = TypeVar("_Options", bound=CommonOptions)
+
+
+class PipelineSetup(NamedTuple):
+    """A resolved call of `configure`."""
+
+    options: Options
+    identity: SetupIdentity
+    settings: Settings
+
+
+class ProviderSetup(NamedTuple):
+    """A resolved call of `instrument`."""
+
+    options: InstrumentOptions
+    identity: SetupIdentity
+    providers: Mapping[Signal, Any]
+
+
+def resolve_common_options(options: _Options) -> _Options:
+    """Return the options with the disabled hooks resolved. The other functions expect these."""
+    catalogs = options.catalogs
+    if isinstance(catalogs, Iterator):  # spawned children read them again
+        catalogs = list(catalogs)
+    return replace(
+        options, catalogs=catalogs, disabled_hooks=_disabled_hooks(options.disabled_hooks)
+    )
+
+
+def _disabled_hooks(argument: Any) -> Collection[str]:
+    env = Environment()
+    valid = (*hooks.HOOK_NAMES, hooks.ALL_HOOKS)
+    choices = f"any of {', '.join(valid)}"
+    if unknown := [name for name in hooks.disabled_by_environment() if name not in valid]:
+        problem = f"lists unknown hooks: {', '.join(unknown)}"
+        env.fault(hooks.DISABLED_HOOKS_ENV_VAR, problem, f"use {choices}")
+    names = registry.hooks.disabled if argument is None else argument
+    if isinstance(names, str):
+        names = [names] if names == hooks.ALL_HOOKS else None
+    if not isinstance(names, Collection) or any(name not in valid for name in names):
+        env.fault("disabled_hooks", f"is {argument!r}", f"pass a collection with {choices}")
+    env.report_errors("the unknown names are ignored and the valid ones still apply")
+    return tuple(names or ())
+
+
+def resolve_pipeline_setup(options: Options) -> PipelineSetup:
+    """Resolve a call of `configure`."""
+    if registry.has_distro and options.dispatcher is default():
+        options = replace(options, auto_instrument=True)
+    settings = resolve_settings(options)
+    try:
+        catalog = select_catalogs(options.catalogs)
+    except CatalogError:
+        if not settings.disabled:  # `heliograph catalog draft` runs programs without their catalogs
+            raise
+        catalog = Catalog([])
+    if settings.disabled:  # the arguments are not validated, so they can't be compared
+        return PipelineSetup(
+            options, identify_pipeline_setup(Options(), settings, catalog), settings
+        )
+    return PipelineSetup(options, identify_pipeline_setup(options, settings, catalog), settings)
+
+
+def resolve_provider_setup(options: InstrumentOptions) -> ProviderSetup:
+    """Resolve a call of `instrument`."""
+    env = Environment()
+    check_common_options(options, env)
+    check_signals(options.signals, env)
+    if env.faults:
+        raise ConfigurationError(env.faults)  # the remaining checks rely on the types
+    if PROPAGATORS_ERROR is not None:
+        env.faults.append(PROPAGATORS_ERROR)
+    undeclared_policy = resolve_undeclared(options.undeclared, env)
+    explicit_providers = {
+        "logs": options.logger_provider,
+        "traces": options.tracer_provider,
+        "metrics": options.meter_provider,
+    }
+    providers: dict[Signal, Any] = {}
+    targets: dict[Signal, str | None] = {}
+    for signal in SIGNALS:
+        if signal in options.signals:
+            registered = global_provider(signal)
+            provider = providers[signal] = explicit_providers[signal] or registered
+            targets[signal] = None if provider is registered else EXPLICIT_PROVIDER
+            if provider is None:
+                name = f"OTEL_PYTHON_{PROVIDER_KINDS[signal].upper()}_PROVIDER"
+                problem = f"is {env.text(name)!r}, which can't be loaded"
+                env.fault(name, problem, "install the package that has it, or unset it", [signal])
+    for signal in env.report_errors():
+        del providers[signal], targets[signal]
+    catalog = select_catalogs(options.catalogs)
+    identity = identify_provider_setup(options, catalog, targets, undeclared_policy, providers)
+    return ProviderSetup(options, identity, providers)
