@@ -52,6 +52,23 @@ SCENARIOS = {
     "write is canceled before the pymodbus thread sends it": Scenario(
         Step("write", cancel_after=0), pymodbus="sync"
     ),
+    "long backlog at a device without transaction IDs": Scenario(
+        Step("fault", fault="very late"),
+        Step("set_bit"),
+        Step("write", unit=2, cancel_after=3),
+        Step("set_bit"),
+        Step("write"),
+        Step("poll", every=None),
+        Step("write"),
+        Step("fault", wait=2, unit=2, fault="late", times=6),
+        Step("read", unit=2),
+        Step("poll", wait=1, names=["w22", "echo"]),
+        Step("poll", names=["i12"]),
+        Step("fault", fault="paused"),
+        zero_ids=True,
+        latency=0.01,
+        over="udp",
+    ),
     "response resembles an echo": Scenario(resembles_echo=True, over="rtu"),
     "isolated glitches of a counter": Scenario(Step("read_total", readings="FFF0FF")),
     "concurrent reads of a counter": Scenario(

@@ -295,7 +295,7 @@ def test_outstanding_responses_are_bounded() -> None:
     late = LateResponses()
     for _ in range(1000):
         late.missed(1, 3, 1)
-    for _ in range(4):
+    for _ in range(8):
         assert late.record_unsolicited(1, ResponseSignature(3, 2))
     assert not late
 

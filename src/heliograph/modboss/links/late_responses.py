@@ -23,8 +23,9 @@ RequestFields: TypeAlias = tuple[int, int, int, int]
 """A request's unit ID, function code, address and count. Every request creates one, so it is a
 plain tuple."""
 
-# An offline unit is probed indefinitely, but no more responses than this ever arrive late.
-_MAX_OUTSTANDING: Final = 4
+# An offline unit misses any number of responses. Once it returns, each one that is tracked can
+# cost a probe.
+_MAX_OUTSTANDING: Final = 8
 
 WAIT_BEFORE_REQUEST_S: Final = 0.2
 """How long to wait for late responses on a serial line before sending the next request, which a
