@@ -7,10 +7,13 @@ import asyncio
 import struct
 from contextlib import closing, suppress
 
+import pytest
+
 from heliograph.apps.gateway.exception_codes import BUSY, RefusedError
-from heliograph.modboss.virtual import Silence
+from heliograph.modboss.virtual import Silence, VirtualServer
 from heliograph.testing import capture
-from tests.support.gateway import gateway_with_proxy
+from tests.support.gateway import gateway_with_proxy, run_gateway
+from tests.support.sunspec import model_block, sunspec_device
 from tests.support.virtual_time import virtual_time
 
 SCHEMA = """
@@ -173,3 +176,75 @@ async def test_dropped_values_do_not_suppress_the_report_of_the_daily_limit(tmp_
             await publish(gateway, ("speed", 50))
         assert device["speed"] == 19
         assert "daily" in events.one("gateway.write.refused").metadata["reason"]
+
+
+@virtual_time
+@pytest.mark.parametrize("values", [[255, 0], [50, 0, 50]])
+async def test_pulse_is_not_merged_whichever_number_means_on(tmp_path, values):
+    messages = [("speed", value) for value in values]
+    async with run_pump(tmp_path) as (gateway, device, _):
+        await publish(gateway, *messages)
+        assert list(device.written) == messages
+
+
+@virtual_time
+@pytest.mark.parametrize(("first", "second"), [(5, 7), (1, 0)])
+async def test_stale_value_is_written_if_the_command_after_it_is(tmp_path, first, second):
+    messages = [("amount", first), ("dose", 1), ("amount", second), ("dose", 1)]
+    async with run_pump(tmp_path) as (gateway, device, _):
+        with device.inject(Silence()):
+            earlier = publish(gateway, messages[0])
+            await asyncio.sleep(4)
+            later = publish(gateway, *messages[1:])
+        await asyncio.gather(earlier, later)
+        assert list(device.written) == messages
+
+
+@virtual_time
+async def test_stale_value_is_dropped_together_with_its_stale_command(tmp_path):
+    messages = [("amount", 5), ("dose", 1), ("amount", 7), ("dose", 1)]
+    async with run_pump(tmp_path) as (gateway, device, _):
+        with device.inject(Silence()):
+            pending = publish(gateway, *messages)
+            await asyncio.sleep(4)
+        await pending
+        assert list(device.written) == messages[2:]
+
+
+@virtual_time
+async def test_lease_ends_in_the_safe_value_although_a_clients_write_of_it_is_dropped(tmp_path):
+    async with run_pump(tmp_path, {"limit": {"for": 60, "safe": 2}}) as (_, device, client):
+        await client.write_register(LIMIT_ADDRESS, 30)
+        with device.inject(Silence()):
+            response = asyncio.ensure_future(client.write_register(LIMIT_ADDRESS, 2))
+            await asyncio.sleep(5)
+        assert (await response).exception_code == BUSY
+        await asyncio.sleep(60)
+        assert list(device.written) == [("limit", 30), ("limit", 2)]
+
+
+@virtual_time
+async def test_half_closed_client_receives_its_confirmation(tmp_path):
+    request = struct.pack(">HHHBBHH", 1, 0, 6, 1, 6, LIMIT_ADDRESS, 30)
+    async with run_pump(tmp_path, {"limit": {}}, spacing=1) as (gateway, _, _):
+        reader, writer = await asyncio.open_connection("127.0.0.1", gateway.proxy_port("pump"))
+        with closing(writer):
+            writer.write(request)
+            writer.write_eof()
+            assert await reader.readexactly(len(request)) == request
+
+
+@virtual_time
+async def test_sunspec_set_points_are_merged_but_states_are_not(tmp_path):
+    limit, enabled = "123.WMaxLimPct", "123.WMaxLim_Ena"
+    controls = model_block(123, WMaxLimPct=1000, WMaxLimPct_SF=-1, WMaxLim_Ena=0)
+    device = sunspec_device(model_block(1, Mn="Maker"), model_block(103, W=5), controls)
+    async with VirtualServer(device) as server:
+        writes = {limit: {"maximum": 100}, enabled: {}}
+        entry = {"address": server.url, "schema": "sunspec", "writes": writes}
+        async with run_gateway(tmp_path, {"devices": {"pump": entry}}) as gateway:
+            await gateway.wait_for_device("pump")
+            with capture("gateway.write.done") as events:
+                await publish(gateway, (limit, 40), (limit, 60.5), (limit, 999))
+                await publish(gateway, (enabled, "ENABLED"), (enabled, "DISABLED"))
+    assert [event.metadata["new"] for event in events] == ["60.5", "ENABLED", "DISABLED"]

@@ -40,16 +40,17 @@ class Origin(NamedTuple):
     has_disconnected: Callable[[], bool] = lambda: False
 
 
-def find_staleness(origin: Origin, started_at: float, *, interrupted: bool) -> str | None:
+def find_staleness(origin: Origin, started_at: float, failed_at: float) -> str | None:
     """Return why a write is stale, or None if it isn't.
 
     Args:
         origin: The write's client and arrival.
         started_at: When the write got its turn.
-        interrupted: Whether the device has been unavailable since the write arrived.
+        failed_at: When the device was last unavailable.
     """
     age_s = time.monotonic() - origin.received_at
     is_old = age_s > STALE_AFTER_S
+    interrupted = failed_at > origin.received_at
     if origin.has_disconnected() and (is_old or interrupted):
         return f"dropped after {age_s:.0f} s, because its client has disconnected"
     if is_old and interrupted:
@@ -84,8 +85,8 @@ class MqttWrite:
         if self.newer is None:
             return isinstance(self.value, str) or self.value in (0, 1)
         values = {self.value, self.newer.value}
-        has_state_name = any(isinstance(value, str) for value in values)
-        return values == {0, 1} or (has_state_name and len(values) > 1)
+        # Off is 0, but on may be any number, such as 100 or 255.
+        return len(values) > 1 and any(isinstance(value, str) or value == 0 for value in values)
 
 
 class MqttQueue:
@@ -114,18 +115,18 @@ class MqttQueue:
                 del self._successors[write.mapping]
             write.done.set()
 
-    def check(self, write: MqttWrite, started_at: float, *, interrupted: bool) -> None:
+    def check(self, write: MqttWrite, started_at: float, failed_at: float) -> None:
         """Raise `WriteDroppedError` if a write must not be sent. See `find_staleness`."""
         is_successor = self._successors.get(write.mapping) is write
-        if write.newer is None or write.newer.done.is_set() or (is_successor and not interrupted):
+        if self._is_exempt(write, failed_at):
             return
-        # An action may depend on the set point before it, as in "set the amount, then dose".
-        actions = [] if write.is_action else self._find_actions_before_newer(write)
-        if any(action.newer is None for action in actions):  # that one won't be dropped
-            return
-        if reason := find_staleness(write.origin, started_at, interrupted=interrupted):
+        for action in self._find_dependent_actions(write):
+            staleness = find_staleness(action.origin, started_at, failed_at)
+            if staleness is None or self._is_exempt(action, failed_at):
+                return  # the action may still be sent
+        if reason := find_staleness(write.origin, started_at, failed_at):
             error = WriteDroppedError("stale", reason)
-        elif not (write.is_action or actions or is_successor):
+        elif not (write.is_action or is_successor):
             error = WriteDroppedError("superseded", "dropped, because a newer value has arrived")
         else:
             return
@@ -133,7 +134,19 @@ class MqttQueue:
             self._successors[write.mapping] = self._newest[write.mapping]
         raise error
 
-    def _find_actions_before_newer(self, write: MqttWrite) -> list[MqttWrite]:
+    def _is_exempt(self, write: MqttWrite, failed_at: float) -> bool:
+        """Return whether a write is sent even if it is stale."""
+        if write.newer is None or write.newer.done.is_set():
+            return True
+        interrupted = failed_at > write.origin.received_at
+        return self._successors.get(write.mapping) is write and not interrupted
+
+    def _find_dependent_actions(self, write: MqttWrite) -> list[MqttWrite]:
+        """Return the actions that may rely on a value, as in "set the amount, then dose"."""
+        if write.is_command:
+            return []
         later = islice(self._pending, self._pending.index(write) + 1, None)
         between = takewhile(lambda queued: queued is not write.newer, later)
+        if write.is_action:  # otherwise, two switches would keep each other's stale steps alive
+            return [queued for queued in between if queued.is_command]
         return [queued for queued in between if queued.is_action]
