@@ -154,7 +154,7 @@ def _wrap_request_handler(handle: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a server's request handler to emit a span for each request."""
     from heliograph.modboss.engine.attempts import has_handlers
     from heliograph.modboss.events import SERVE
-    from heliograph.modboss.links.pymodbus_client import fault_of, server_of
+    from heliograph.modboss.links.pymodbus_compat import fault_of, server_of
 
     span: Any = SERVE
 
@@ -231,7 +231,7 @@ def _request_span(span: Any, client: Any, request: Any) -> Iterator[list[Any]]:
 
     Modbus errors that pymodbus raises become the span's result, and are re-raised afterward.
     """
-    from heliograph.modboss.links.pymodbus_client import fault_of, server_of
+    from heliograph.modboss.links.pymodbus_compat import fault_of, server_of
     from heliograph.modboss.links.request_reporter import emit_failure
 
     metadata = {
