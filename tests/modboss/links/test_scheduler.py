@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
@@ -167,3 +169,36 @@ async def test_close_lets_a_custom_client_complete_its_request() -> None:
     client.gate.set()
     await writing
     assert not link_tasks()
+
+
+@virtual_time
+async def test_canceled_request_is_released_while_the_client_is_stuck() -> None:
+    class Values(list[int]):
+        """A list that supports weak references."""
+
+    client = GatedWriter()
+    async with Link(client) as link:
+        stuck = asyncio.create_task(link.unit().write("holding_register", 1, 60))
+        await asyncio.sleep(1)
+        values = Values([1, 2])
+        reference = weakref.ref(values)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(link.unit().write("holding_register", 2, values), 1)
+        del values
+        await asyncio.sleep(1)
+        gc.collect()
+
+        assert reference() is None
+        client.gate.set()
+        await stuck
+
+
+@virtual_time
+async def test_discarded_link_releases_its_client_without_garbage_collection() -> None:
+    client = FakeClient()
+    reference = weakref.ref(client)
+    await Link(client).unit().read("holding_register", 1, 1)
+    del client
+    await asyncio.sleep(1)
+
+    assert reference() is None

@@ -55,7 +55,7 @@ IN_FLIGHT: Final = State.IN_FLIGHT
 DELEGATED: Final = State.DELEGATED
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Job:
     """One use of a link."""
 
@@ -73,11 +73,11 @@ class Job:
 class _ForwardingFuture(asyncio.Future[Any]):
     """Reports its cancellation immediately. By the time of a done callback, a write may be sent."""
 
-    on_cancel: Callable[[], None]
+    on_cancel: Callable[[asyncio.Future[Any]], None]
 
     def cancel(self, msg: Any = None) -> bool:
         if not self.done():
-            self.on_cancel()
+            self.on_cancel(self)
         return super().cancel(msg)
 
 
@@ -110,8 +110,8 @@ class Scheduler:
         """Create a job, and start it now if the link is idle."""
         result: asyncio.Future[Any]
         if self._delegates:
-            result = _ForwardingFuture()
-            result.on_cancel = lambda: self._cancel_client(job)
+            result = _ForwardingFuture(loop=self.loop)
+            result.on_cancel = self._cancel_client
         else:
             result = asyncio.Future(loop=self.loop)
         job = Job(start, result, copy_context())
@@ -156,25 +156,28 @@ class Scheduler:
         """Continue the current job in a task, and finish it with the outcome of `work`."""
         job = self._current
         assert job is not None
-
-        async def run() -> None:
-            try:
-                outcome = await work()
-            except (asyncio.CancelledError, GeneratorExit):
-                raise
-            except BaseException as error:  # noqa: BLE001 - the caller raises it
-                outcome = error
-            self.finish(outcome)
-
-        def finish_if_canceled(_: object) -> None:
-            # `run` can't do this, because a task may be canceled before its first step.
-            if job is self._current:
-                job.result.cancel()
-                self.finish(None)
-
         # `create_task` would use the loop's task factory, and an eager one would reenter the link.
-        job.task = asyncio.Task(run(), loop=self.loop, name="heliograph.modboss.link")
-        job.task.add_done_callback(finish_if_canceled)
+        job.task = asyncio.Task(
+            self._run(job, work), loop=self.loop, name="heliograph.modboss.link"
+        )
+        # `_run` can't handle cancellation, because a task may be canceled before its first step.
+        job.task.add_done_callback(self._finish_canceled)
+
+    async def _run(self, job: Job, work: Callable[[], Awaitable[Any]]) -> None:
+        try:
+            outcome = await work()
+        except (asyncio.CancelledError, GeneratorExit):
+            raise
+        except BaseException as error:  # noqa: BLE001 - the caller raises it
+            outcome = error
+        assert job.task is not None
+        job.task.remove_done_callback(self._finish_canceled)
+        self.finish(outcome)
+
+    def _finish_canceled(self, _: asyncio.Task[None]) -> None:
+        assert self._current is not None
+        self._current.result.cancel()
+        self.finish(None)
 
     def stop_if_canceled(self) -> None:
         """Raise `CancelledError` if no caller is waiting for the current job any more."""
@@ -212,9 +215,15 @@ class Scheduler:
 
     # -- Stopping ---------------------------------------------------------------------------------
 
-    def _cancel_client(self, job: Job) -> None:
-        if job.task is not None and self.state is DELEGATED:
+    def _cancel_client(self, result: asyncio.Future[Any]) -> None:
+        job = self._current
+        if self.state is DELEGATED and job and job.task and job.result is result:
             job.task.cancel()
+
+    def withdraw(self, job: Job) -> None:
+        """Remove a job from the queue, which would otherwise grow while a client is stuck."""
+        if job in self._queue:
+            self._queue.remove(job)
 
     def fail_queued(self, fault: LinkError) -> None:
         """Fail every job that has not started."""
