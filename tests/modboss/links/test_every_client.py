@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import pytest
+from pymodbus.exceptions import ModbusIOException
 
 from heliograph.modboss import (
     AsyncDevice,
@@ -22,6 +23,7 @@ from heliograph.modboss import (
     Schema,
     Tcp,
     WriteMismatchError,
+    WrongCountError,
     holding_register,
     virtual,
 )
@@ -39,6 +41,7 @@ HOLDING = "holding_register"
 
 class Tank(Schema):
     level = holding_register(1, "uint16", mode="rw")
+    volume = holding_register(2, "uint32")
 
 
 @pytest.fixture(params=CLIENTS)
@@ -129,14 +132,75 @@ async def test_fault_fails_one_request(kind: str, over: Any, fault: virtual.Faul
 
 @pytest.mark.parametrize("object_type", [HOLDING, "coil"])
 @virtual_time
-async def test_rtu_response_of_another_size_raises_desync(kind: str, object_type: Any) -> None:
+async def test_rtu_response_of_another_size_raises_desync(object_type: Any) -> None:
     async with (
         scripted_server(virtual.WrongCount(9), over="rtu+tcp") as server,
-        open_client(kind, server.transport) as client,
-        Link(client) as link,
+        Link(server.transport) as link,
     ):
         with pytest.raises(DesyncError):
             await link.unit().read(object_type, 1, 1)
+
+
+@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
+@pytest.mark.parametrize("count", [1, 9])
+@virtual_time
+async def test_pymodbus_response_of_another_size_raises_wrong_count(kind: str, count: int) -> None:
+    async with (
+        scripted_server(virtual.WrongCount(count), over="rtu+tcp") as server,
+        open_client(kind, server.transport) as client,
+        AsyncDevice(Tank, client) as tank,
+    ):
+        with pytest.raises(WrongCountError):
+            await tank.read("volume")
+
+        assert await tank.read("level") == 1
+
+
+@pytest.mark.parametrize("over", ["tcp", "rtu+tcp"])
+@pytest.mark.parametrize("count", [1, 2, 20])
+@virtual_time
+async def test_device_that_ignores_unexpected_reads_recovers(
+    kind: str, over: Any, count: int
+) -> None:
+    async with (
+        scripted_server(virtual.Silence(), over=over, timeout=TIMEOUT_S) as server,
+        open_client(kind, server.transport) as client,
+        Link(client) as link,
+    ):
+        server.inject(virtual.Silence(), object_type="input_register")
+        server.inject(virtual.Silence(), count=set(range(126)) - {count})
+        for address in range(10):
+            with suppress(DeviceError):
+                await link.unit().read(HOLDING, address, count)
+            await asyncio.sleep(10)
+
+        for address in (10, 11):
+            values = await link.unit().read(HOLDING, address, count)
+            assert values == list(range(address, address + count))
+
+
+@virtual_time
+async def test_client_recovers_from_a_longer_late_response_to_the_application() -> None:
+    async with (
+        FakeBusDevice("rtu+tcp", 1.3, *[0.1] * 20).serve(TIMEOUT_S) as transport,
+        open_client("async pymodbus", transport) as client,
+        AsyncDevice(Tank, client) as tank,
+    ):
+        with pytest.raises(ModbusIOException):
+            await client.read_holding_registers(5, count=3)
+        with pytest.raises(WrongCountError):
+            await tank.read("level")
+
+        await assert_reads_are_correct_and_recover(tank.unit)
+
+
+@virtual_time
+async def test_repeated_read_on_a_serial_line_needs_no_probe(kind: str) -> None:
+    async with open_unit(kind, FakeBusDevice("rtu", DROP, ignores_unsupported=True)) as unit:
+        with pytest.raises(ReplyTimeoutError):
+            await unit.read(HOLDING, 1, 1)
+
+        assert await unit.read(HOLDING, 1, 1) == [1]
 
 
 @virtual_time

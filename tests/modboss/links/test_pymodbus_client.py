@@ -281,3 +281,19 @@ async def test_mismatched_confirmation_raises_desync(pdu: str, problem: str) -> 
             pytest.raises(DesyncError, match=problem),
         ):
             await Link(client).unit().write("holding_register", 10, [5, 1])
+
+
+def test_broadcast_that_the_client_is_configured_for_needs_no_confirmation(
+    client: ModbusTcpClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    addresses = []
+
+    def broadcast_like_pymodbus_3_6(address: int, **_: Any) -> bytes:
+        addresses.append(address)
+        return b"no response expected"
+
+    monkeypatch.setattr(client, "write_register", broadcast_like_pymodbus_3_6)
+    with Device(Thermostat, client, 0) as thermostats:
+        thermostats.write({"setpoint": 25})
+
+    assert addresses == [10]

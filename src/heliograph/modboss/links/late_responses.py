@@ -26,6 +26,9 @@ plain tuple."""
 # An offline unit misses any number of responses. Once it returns, each one that is tracked can
 # cost a probe.
 _MAX_OUTSTANDING: Final = 8
+# Some devices ignore every read that doesn't match their register map, and thus every probe. They
+# only recover because a response is considered lost after this long.
+_MAX_RESPONSE_DELAY_S: Final = 60.0
 
 WAIT_BEFORE_REQUEST_S: Final = 0.2
 """How long to wait for late responses on a serial line before sending the next request, which a
@@ -43,6 +46,8 @@ class ResponseSignature(NamedTuple):
     """The byte count of a read response, 0 for a write, or None for an exception response."""
     request: tuple[int, int] = (0, 0)
     """The request's address and count, which a read response does not include."""
+    missed_at: float = 0.0
+    """The `time.monotonic()` since which the response has been outstanding."""
 
 
 def signature_of(pdu: bytes) -> ResponseSignature:
@@ -89,9 +94,7 @@ class LateResponses:
         self.since = now
         outstanding = self.outstanding.setdefault(device_id, [])
         del outstanding[_MAX_OUTSTANDING - 1 :]
-        outstanding.append(
-            ResponseSignature(function, response_byte_count(function, count), (address, count))
-        )
+        outstanding.append(_expect_response(function, address, count))
 
     def is_ambiguous(self, device_id: int, function: int, count: int, address: int) -> bool:
         """Return whether an outstanding response could be wrongly matched to this request.
@@ -100,12 +103,9 @@ class LateResponses:
         is ambiguous if a write is outstanding, since the write may have changed the value.
         """
         outstanding = self.outstanding.get(device_id, ())
-        signature = ResponseSignature(
-            function, response_byte_count(function, count), (address, count)
-        )
         has_write = any(missed.function not in fc.READS for missed in outstanding)
         return any(
-            missed.function == function and (has_write or missed != signature)
+            missed.function == function and (has_write or missed.request != (address, count))
             for missed in outstanding
         )
 
@@ -127,9 +127,7 @@ class LateResponses:
         If it matches an outstanding response, it may be that one, so the current request's own
         response becomes outstanding instead.
         """
-        signature = ResponseSignature(
-            function, response_byte_count(function, count), (address, count)
-        )
+        signature = _expect_response(function, address, count)
         outstanding = self.outstanding.get(device_id, [])
         index = _first_match(
             outstanding, ResponseSignature(function, None) if refused else signature
@@ -138,12 +136,13 @@ class LateResponses:
             device_id, [] if index is None else [*outstanding[index + 1 :], signature]
         )
 
-    def choose_probe(self, device_id: int, function: int) -> tuple[int, int]:
+    def choose_probe(self, device_id: int, function: int, read_count: int = 1) -> tuple[int, int]:
         """Return the function code and count of a read with a distinguishable response.
 
         A different function code is preferred, because that also distinguishes exception
         responses. Some devices ignore function codes that they don't support, so after a failed
-        probe the next one reads the pending request's object type with a different count.
+        probe the next one reads the pending request's object type with a distinguishable count. It
+        prefers the request's own `read_count`, which the device is most likely to accept.
         """
         outstanding = self.outstanding[device_id]
         if function in fc.COIL_WRITES:
@@ -158,19 +157,29 @@ class LateResponses:
         step = 8 if function in fc.BIT_READS else 1
         return function, next(
             count
-            for count in range(1, 99, step)
+            for count in (read_count, *range(1, 99, step))
             if response_byte_count(function, count) not in sizes
         )
 
     def probe_failed(self, device_id: int) -> None:
         """Record that a probe got no response. This is in addition to `missed`."""
         self._failed_probes[device_id] = self._failed_probes.get(device_id, 0) + 1
+        cutoff = time.monotonic() - _MAX_RESPONSE_DELAY_S
+        outstanding = self.outstanding.get(device_id, [])
+        self._set_outstanding(
+            device_id, [missed for missed in outstanding if missed.missed_at > cutoff]
+        )
 
     def _set_outstanding(self, device_id: int, outstanding: list[ResponseSignature]) -> None:
         if outstanding:
             self.outstanding[device_id] = outstanding[:_MAX_OUTSTANDING]
         else:
             self.outstanding.pop(device_id, None)
+
+
+def _expect_response(function: int, address: int, count: int) -> ResponseSignature:
+    size = response_byte_count(function, count)
+    return ResponseSignature(function, size, (address, count), time.monotonic())
 
 
 def _first_match(outstanding: list[ResponseSignature], response: ResponseSignature) -> int | None:

@@ -41,8 +41,8 @@ class Probe(NamedTuple):
 
 def choose_sync_probe(late: LateResponses, request: RequestFields) -> Probe:
     """Return a read whose response can be told apart from the unit's outstanding ones."""
-    device_id, function, address, _ = request
-    function, count = late.choose_probe(device_id, function)
+    device_id, function, address, count = request
+    function, count = late.choose_probe(device_id, function, count if function in fc.READS else 1)
     return Probe(function, min(address, 0x10000 - count), count)
 
 
