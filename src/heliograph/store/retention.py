@@ -337,6 +337,12 @@ class Retention:
         except OSError as failure:
             _log.warning("Readings in %s can't be read and are skipped: %s", directory, failure)
 
+    def can_hold(self, directories: Sequence[Path]) -> bool:
+        """Return whether the segments in other directories would fit without an eviction."""
+        used_bytes = sum(segment.size for _, segment in self.segments())
+        paths = [path for directory in directories for path in directory.glob(f"*{SUFFIX}")]
+        return used_bytes + sum(path.stat().st_size for path in paths) <= self._settings.size
+
     def take_over(self, directory: Path) -> None:
         """Move the pending data from another process's directory into ours."""
         destination = next(

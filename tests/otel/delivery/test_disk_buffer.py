@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from collections.abc import Callable
@@ -473,6 +474,25 @@ def test_flush_includes_the_backlog_of_an_exited_process(
 
     for signal in SIGNALS:
         assert sorted(accepted_numbers(receiver, signal)) == [1, 2]
+
+
+@pytest.mark.medium
+def test_restarting_all_workers_in_an_outage_evicts_nothing(start: Start, tmp_path: Path) -> None:
+    settings = DiskBuffer(tmp_path / "kept", size=2**20, batch=3600, journal=tmp_path / "memory")
+    last_worker = start(free_port(), disk_buffer=settings)
+    for worker in [Store(settings), Store(settings)]:
+        for _ in range(7):
+            worker.put("traces", os.urandom(100_000), 1, time.time_ns())
+        worker.close()
+
+    last_worker.shutdown(WAIT_TIMEOUT_S)
+
+    pending = 0
+    for worker in [Store(settings) for _ in range(3)]:
+        worker.put("logs", b"restarted", 1, time.time_ns())
+        pending += worker.waiting("traces").items
+        worker.close()
+    assert pending == 14
 
 
 def leave_backlog(start: Start, tmp_path: Path) -> None:
