@@ -15,6 +15,7 @@ from opentelemetry import baggage, context, trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, DEFAULT_ON
 
+from heliograph.otel.propagation.propagator import OtelPropagator
 from heliograph.otel.spans import SpanBridge
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import run_script
@@ -22,6 +23,7 @@ from tests.support.exporting import run_script
 KNEAD = "bakery.knead"
 TRACER = TracerProvider(shutdown_on_exit=False).get_tracer("library")
 REMOTE = trace.SpanContext(0xAB, 0xCD, is_remote=True, trace_flags=trace.TraceFlags(1))
+HEADERS = {"traceparent": f"00-{'12' * 16}-{'34' * 8}-01", "baggage": "sender=till"}
 
 
 class Worker:
@@ -208,6 +210,16 @@ def test_span_discards_what_its_body_left_attached(span, job):
         assert run(scenario, span) == run(scenario) == expected, leak
 
 
+def test_extracted_context_ends_despite_what_its_span_left_attached(span):
+    def scenario(leak, worker):
+        with OtelPropagator().extract(HEADERS), worker.span():
+            leak(worker)
+        worker.observe()
+
+    for leak in LEAKS:
+        assert run(partial(scenario, leak), span) == ["nothing"], leak
+
+
 def test_task_that_outlives_such_a_span_stays_its_child(span):
     def scenario(leak, worker):
         with worker.span():
@@ -311,6 +323,19 @@ def exit_stack_outlives_the_job(worker):
     worker.observe()
 
 
+def exit_stack_outlives_a_library_span(worker):
+    def connect():
+        with ExitStack() as stack, TRACER.start_as_current_span("connect"):
+            stack.enter_context(worker.span())
+
+    with TRACER.start_as_current_span("request"):
+        worker.name("job")
+        connect()
+        worker.observe()
+    connect()
+    worker.observe()
+
+
 def block_exits_in_another_context(worker):
     def finish(stack):
         with worker.span():
@@ -334,6 +359,7 @@ def block_exits_in_another_context(worker):
         generators_are_closed_during_the_next_job,
         library_generator_is_closed_after_the_job,
         exit_stack_outlives_the_job,
+        exit_stack_outlives_a_library_span,
         block_exits_in_another_context,
     ],
 )

@@ -13,6 +13,7 @@ The call stack tells them apart. Spans whose own context is current never get he
 
 from __future__ import annotations
 
+import contextvars
 import sys
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR, currentframe
 from types import FrameType
@@ -20,18 +21,21 @@ from typing import Any, Final
 
 from opentelemetry.trace import get_current_span
 
-from heliograph.otel.recording.current_span import CURRENT_CONTEXT, ContextSpan
+from heliograph.otel.recording.current_span import CURRENT_CONTEXT, EMPTY_CONTEXT, ContextSpan
 
 _EXIT_METHODS: Final = frozenset({"__exit__", "__aexit__"})
+_INITIAL_CONTEXT: Final = contextvars.Context().run(CURRENT_CONTEXT.get)
 
 
 def unwind_context(span: ContextSpan) -> None:
     """Discard what the body of an ending span left attached, and update `span.left_behind`."""
     attached = CURRENT_CONTEXT.get()
     current = get_current_span(attached)
-    ends_block = not span.is_unwound and _is_exiting_block()
+    ends_block = not _has_outlived_parent(span, current) and _is_exiting_block()
     span.left_behind = True
     if not ends_block and current is not span:
+        # A twin that has already restored the context has also released its `previous`.
+        span.left_behind = all(twin.previous is not EMPTY_CONTEXT for twin in span.twins.values())
         return
     try:
         CURRENT_CONTEXT.reset(span.token)
@@ -43,6 +47,15 @@ def unwind_context(span: ContextSpan) -> None:
     # `SafeContext` accepts the token of another context, but then leaves this one unchanged.
     if ends_block and CURRENT_CONTEXT.get() is not attached:
         span.left_behind = not _unwind_inner_spans(span, current)
+
+
+def _has_outlived_parent(span: ContextSpan, current: Any) -> bool:
+    """Return whether an enclosing block has exited, whose context must not become current again."""
+    if span.is_unwound or CURRENT_CONTEXT.get() is _INITIAL_CONTEXT:
+        return True
+    # Another tracer's span doesn't set `is_unwound`.
+    parent_end_ns = getattr(get_current_span(span.previous), "end_time", None) or 0
+    return parent_end_ns >= span.start_time and current is not span and current.is_recording()
 
 
 def _unwind_inner_spans(span: ContextSpan, current: Any) -> bool:
