@@ -704,3 +704,13 @@ def test_filter_matches_every_value_that_the_spans_of_a_request_have(tmp_path):
     for name in ("orders", "users", "stock"):
         assert search_ids(history, "SELECT", only={"db.namespace": name}) == ["t0"]
     assert search_ids(history, "SELECT", only={"db.namespace": "other"}) == []
+
+
+def test_full_database_of_an_earlier_release_gets_the_new_tables(tmp_path):
+    file = tmp_path / "page.sqlite"
+    with connected(file) as connection:
+        connection.executescript("DROP TRIGGER forget_span_fields; DROP TABLE span_field; VACUUM")
+        ((pages,),) = connection.execute("PRAGMA page_count")
+
+    with connected(file, pages) as connection:
+        assert connection.execute("SELECT * FROM span_field").fetchall() == []

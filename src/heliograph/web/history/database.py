@@ -163,11 +163,12 @@ def connected(file: Path, pages: int = 0) -> Iterator[sqlite3.Connection]:
             # Skip fsync. A power failure may corrupt the file, but it only holds recent telemetry
             # and is then recreated.
             connection.execute("PRAGMA synchronous = OFF")
+            # The size limit comes later, because an earlier release may have filled the file.
+            if not connection.execute(_HAS_LATEST_SCHEMA).fetchone()[0]:
+                _create_schema(connection, file)
             if pages:
                 connection.execute(f"PRAGMA max_page_count = {pages}")
                 connection.execute(f"PRAGMA journal_size_limit = {_JOURNAL_SIZE_LIMIT_BYTES}")
-            if not connection.execute(_HAS_LATEST_SCHEMA).fetchone()[0]:
-                _create_schema(connection, file)
             yield connection
         finally:
             connection.close()
