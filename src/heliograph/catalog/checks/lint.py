@@ -263,8 +263,9 @@ def _lint_attributes(document: Document) -> Iterator[RawFinding]:
             yield from _lint_attribute(document, field, field.attribute)
         if field.type == "result" and field.declines_attribute and not field.sensitive:
             message = (
-                f"field {field.name!r} exports an error's reason as error.type despite 'attribute: "
-                "none'; remove that, and use 'sensitivity: sensitive' to redact the reason"
+                f"field {field.name!r} exports an error's reason as error.type and in a span's "
+                "status despite 'attribute: none'; remove that setting, or add 'sensitivity: "
+                "sensitive' to redact the reason"
             )
             yield "attribute-none", field.name, message, field.where
     yield from _attribute_collisions(document.fields.values())
