@@ -18,7 +18,6 @@ from heliograph._util.files.appending import lock
 from heliograph.apps.gateway import load
 from heliograph.apps.gateway.devices.readings import DeviceReading
 from heliograph.apps.gateway.mqtt import offline_buffer, publisher
-from heliograph.apps.gateway.mqtt.buffer_directory import buffer_directory
 from heliograph.apps.gateway.mqtt.offline_buffer import OfflineBuffer
 from heliograph.store import DiskBuffer
 from heliograph.testing import capture
@@ -28,11 +27,11 @@ from tests.support.waiting import async_wait_until
 
 
 def open_buffer(directory: Path, gateway: str = "gateway", **limits: Any) -> OfflineBuffer:
-    return OfflineBuffer(DiskBuffer(directory, **limits), directory / f"{gateway}.yaml")
+    return OfflineBuffer(DiskBuffer(directory, **limits), own_directory(directory, gateway))
 
 
-def own_directory(directory: Path) -> Path:
-    return buffer_directory(directory, directory / "gateway.yaml")
+def own_directory(directory: Path, gateway: str = "gateway") -> Path:
+    return directory / "mqtt" / f"{gateway}-{gateway}-devices"
 
 
 @virtual_time(timeout=2 * 86400)
@@ -204,7 +203,7 @@ def test_readings_on_a_read_only_disk_are_replayed_once(
 @pytest.mark.medium
 @pytest.mark.parametrize("on_disk", [True, False])
 def test_full_buffer_drops_and_counts_the_oldest_readings(tmp_path: Path, *, on_disk: bool) -> None:
-    missed = open_buffer(tmp_path, size=2**20) if on_disk else OfflineBuffer(None, tmp_path)
+    missed = open_buffer(tmp_path, size=2**20) if on_disk else OfflineBuffer(None, None)
     padding = "x" * 200
 
     with capture("gateway.readings.dropped") as events:
@@ -223,27 +222,74 @@ def test_full_buffer_drops_and_counts_the_oldest_readings(tmp_path: Path, *, on_
     assert counted == (len(remaining), dropped, not on_disk)
 
 
-def test_gateways_that_share_a_directory_replay_only_their_own_readings(tmp_path: Path) -> None:
-    for energy, gateway in enumerate(("north/gateway", "south/gateway")):
-        open_buffer(tmp_path, gateway).add("meter", {"values": {"energy": energy}})
+def create_publisher(path: Path, device: str = "meter", **mqtt: str) -> publisher.Publisher:
+    """Write and load a gateway file. The files of one directory share a disk buffer."""
+    settings = {
+        "devices": {device: {"address": "tcp://127.0.0.1:1", "schema": "sunspec"}},
+        "disk_buffer": {"directory": "buffer"},
+        "mqtt": {"broker": "mqtt://127.0.0.1:1", **mqtt},
+    }
+    path.write_text(json.dumps(settings))
+    config = load(path)
+    return publisher.Publisher(config.mqtt, lambda: config, None, lambda _: {})
 
-    assert drain(open_buffer(tmp_path, "south/gateway")) == [1]
-    assert drain(open_buffer(tmp_path, "north/gateway")) == [0]
+
+async def replay(instance: publisher.Publisher, device: str = "meter") -> list[int]:
+    await instance.missed.prepare_replay([device])
+    return drain(instance.missed)
 
 
-def test_readings_survive_corrected_settings_and_a_moved_installation(tmp_path: Path) -> None:
-    def start(directory: Path, **mqtt: str) -> publisher.Publisher:
-        path = directory / "gateway.yaml"
-        path.write_text(json.dumps({"devices": {}, "mqtt": mqtt}))
-        config = load(path)
-        return publisher.Publisher(config.mqtt, lambda: config, None, lambda _: {})
+@virtual_time
+async def test_gateways_that_share_a_directory_replay_only_their_own_readings(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    def start(name: str) -> publisher.Publisher:
+        return create_publisher(tmp_path / f"{name}.yaml", topic=name)
 
+    for energy, name in enumerate(("north", "south")):
+        start(name).take(DeviceReading("meter", 0, {"energy": energy}))
+
+    assert await replay(start("south")) == [1]
+    assert "another gateway" in caplog.text
+    assert await replay(start("north")) == [0]
+
+
+@virtual_time
+async def test_readings_survive_corrected_settings_and_a_moved_installation(tmp_path: Path) -> None:
     site = tmp_path / "site"
     site.mkdir()
-    start(site, broker="mqtt://127.0.0.1:1").take(DeviceReading("meter", 0, {"energy": 7}))
-    corrected = start(site.rename(tmp_path / "moved"), broker="mqtt://127.0.0.1:2", topic="north")
+    create_publisher(site / "gateway.yaml").take(DeviceReading("meter", 0, {"energy": 7}))
+    path = site.rename(tmp_path / "moved") / "gateway.yaml"
 
-    assert drain(corrected.missed) == [7]
+    assert await replay(create_publisher(path, broker="mqtt://127.0.0.1:2", topic="north")) == [7]
+
+
+@virtual_time
+async def test_readings_survive_a_renamed_gateway_file(tmp_path: Path) -> None:
+    for version in (1, 2):
+        reading = DeviceReading("meter", 0, {"energy": version})
+        create_publisher(tmp_path / f"v{version}.yaml").take(reading)
+        await asyncio.sleep(1)
+
+    assert await replay(create_publisher(tmp_path / "v3.yaml")) == [1, 2]
+
+
+@virtual_time
+async def test_containers_with_identical_paths_keep_their_own_readings(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "gateway.yaml"
+    north = create_publisher(path, topic="north")
+    north.take(DeviceReading("meter", 0, {"energy": 7}))
+    monkeypatch.setattr(north, "_connect_and_publish", asyncio.Event().wait)  # an outage
+    assert await replay(create_publisher(path, "pump", topic="north"), "pump") == []
+
+    running = asyncio.create_task(north.run())
+    await asyncio.sleep(1)
+    assert await replay(create_publisher(path, topic="south")) == []
+    assert await replay(north) == [7]
+    running.cancel()
+    await asyncio.wait({running})
 
 
 def write_legacy_file(directory: Path, *devices: str) -> Path:
@@ -275,7 +321,7 @@ async def test_legacy_readings_are_replayed_by_the_gateway_of_their_device(tmp_p
 async def test_legacy_readings_are_adopted_once_and_under_a_lock(tmp_path: Path) -> None:
     path = write_legacy_file(tmp_path, "meter")
     buffers = [open_buffer(tmp_path, gateway) for gateway in ("north", "south")]
-    with (tmp_path / "mqtt" / "lock").open("ab") as lock_file:
+    with (tmp_path / "mqtt.lock").open("ab") as lock_file:
         assert lock(lock_file.fileno())
         adoptions = asyncio.gather(*(buffer.prepare_replay(["meter"]) for buffer in buffers))
         await asyncio.sleep(5)
@@ -305,3 +351,17 @@ async def test_expired_readings_are_not_replayed_after_a_restart(tmp_path: Path)
     await buffer.prepare_replay(["meter"])
 
     assert (drain(buffer), buffer.lost) == ([], 1)
+
+
+@virtual_time
+async def test_unusable_lock_file_is_reported_and_own_readings_are_replayed(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    write_legacy_file(tmp_path, "meter")
+    (tmp_path / "mqtt.lock").mkdir()
+    buffer = open_buffer(tmp_path)
+    buffer.add("meter", {"values": {"energy": 9}})
+    await buffer.prepare_replay(["meter"])
+
+    assert drain(buffer) == [9]
+    assert "mqtt.lock" in caplog.text

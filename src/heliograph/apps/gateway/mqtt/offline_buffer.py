@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import json
 import time
@@ -14,9 +15,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.apps.gateway.events import READINGS_DROPPED
 from heliograph.apps.gateway.mqtt.buffer_directory import (
-    adopt_legacy_readings,
-    buffer_directory,
-    find_legacy_files,
+    adopt_readings,
+    find_adoptable_files,
+    lock_directory,
 )
 
 if TYPE_CHECKING:
@@ -42,11 +43,9 @@ class OfflineBuffer:
     Without a disk buffer, only the most recent readings are buffered, in memory.
     """
 
-    def __init__(self, settings: DiskBuffer | None, gateway_file: Path) -> None:
+    def __init__(self, settings: DiskBuffer | None, directory: Path | None) -> None:
         self._settings = settings
-        self._directory: Path | None = None
-        if settings is not None:
-            self._directory = buffer_directory(Path(settings.directory), gateway_file)
+        self._directory = directory
         self.lost: int = 0
         """The number of dropped readings."""
         self._saved: Counter[str] = Counter()
@@ -63,8 +62,8 @@ class OfflineBuffer:
         """The timestamp in the newest file's name, in nanoseconds since the epoch."""
         self._undeletable: set[Path] = set()
         """Files that were delivered but can't be deleted, for example on a read-only disk."""
-        legacy_files = [] if self._directory is None else find_legacy_files(self._directory)
-        self.has_previous_run: bool = bool(self._files() or legacy_files)
+        adoptable = [] if directory is None else find_adoptable_files(directory)
+        self.has_previous_run: bool = bool(self._files() or adoptable)
         """Whether a previous run may have left readings. Counting them would take too long."""
         self.lost_previous_run: bool = False
         """Whether readings from a previous run may have been lost with a deleted directory."""
@@ -120,10 +119,17 @@ class OfflineBuffer:
             or now - self._rotated_at > _MAX_FILE_SHARE * settings.age
         )
 
+    async def hold_lock(self) -> None:
+        """Keep other gateways from adopting the readings, until canceled."""
+        if self._directory is not None:
+            with suppress(OSError):  # `save` handles an unusable directory
+                async with lock_directory(self._directory):
+                    await asyncio.Event().wait()
+
     async def prepare_replay(self, devices: Collection[str]) -> None:
-        """Add the readings that earlier releases buffered for `devices`, and apply the limits."""
+        """Add the readings that earlier runs buffered for `devices`, and apply the limits."""
         if self._directory is not None and self._settings is not None:
-            await adopt_legacy_readings(self._directory, devices)
+            await adopt_readings(self._directory, devices)
             self._check_directory()
             with suppress(OSError):
                 self._evict(self._directory, self._settings)
