@@ -260,6 +260,26 @@ class TestGlobalProviders:
 
         assert values(receiver, "shop.sales")[-1] == values(receiver, "library.calls")[-1] == 103
 
+    @needs_posix
+    def test_multiprocess_library_metrics_continue_with_their_values(self, receiver, tmp_path):
+        script = """
+from prometheus_client import Counter, Gauge
+otel.pipeline_metrics._ELECTION_INTERVAL_S = 600
+bridge = automatic()
+meter.create_observable_up_down_counter("pool.size", [lambda _: [metrics.Observation(5)]])
+Gauge("busy", "Busy", multiprocess_mode="livesum").set(3)
+jobs = Counter("jobs", "Jobs")
+jobs.inc()
+bridge.flush(120)
+automatic(headers={"api-key": "new"})
+jobs.inc()
+"""
+        run_script(PRELUDE + script, export_to=receiver, HELIOGRAPH_MULTIPROCESS_DIR=str(tmp_path))
+
+        assert values(receiver, "jobs")[-1] == 2
+        assert values(receiver, "pool.size")[-2:] == [5, 5]
+        assert values(receiver, "busy")[-2:] == [3, 3]
+
     def test_libraries_get_the_resource_and_limits_of_each_bridge(self, receiver):
         script = """
 for name, limit in ("old", 100), ("new", 50):

@@ -112,9 +112,12 @@ class GlobalProviders:
 
     def close(self, export: LibraryExport) -> None:
         """Let the next bridge collect the metrics, after a bridge's final export."""
-        export.metrics.prometheus.end()
+        prometheus = export.metrics.prometheus
+        successor = self._first_export("metrics")
+        if successor is not None:
+            prometheus.hand_over(successor.metrics.prometheus, successor.metrics.aggregate)
+        prometheus.end()
         if self.collecting is export.metrics:
-            successor = self._first_export("metrics")
             self.collecting = None if successor is None else successor.metrics
             export.metrics.hand_over(self.collecting)
         self._start_collecting()

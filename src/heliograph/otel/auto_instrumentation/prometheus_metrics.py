@@ -64,6 +64,15 @@ class PrometheusMetrics:
         with suppress(ValueError):  # it was never needed, or has removed itself
             sys.meta_path.remove(_ImportHook)
 
+    def hand_over(self, successor: PrometheusMetrics, aggregate: Aggregate | None) -> None:
+        """Pass the running exporter to `successor`, if both store multiprocess metrics."""
+        with self._lock:
+            exporter = self._exporter
+            if exporter and is_enabled("prometheus_client") and exporter.move_to(aggregate):
+                successor._exporter = exporter
+                self._exporter = None
+                PrometheusMetrics.active = successor
+
     def exporter(self) -> RegistryExporter | None:
         """Return the exporter, or None unless this is active and prometheus_client is imported.
 

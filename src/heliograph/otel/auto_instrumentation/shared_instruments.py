@@ -296,6 +296,8 @@ class SharedInstruments:
         """
         replaced = []
         with self._lock:
+            for poller in self._pollers:
+                poller.retract()
             self._reset(aggregate, exponential=exponential)
             for instrument, bounds in self._instruments.values():
                 replaced.append(vars(instrument).get(_recording_method(instrument)))
@@ -411,15 +413,24 @@ class _ObservablePoller:
                 was_reset = self._definition.monotonic and value < previous_value
                 is_delta = self._is_counter and not was_reset
                 self._record(value - previous_value if is_delta else value, attributes)
-            # The remaining series are no longer observed.
-            for key, (attributes, previous_value) in previous.items():
-                if not self._is_counter:
-                    self._aggregate.end(self._definition, attributes)
-                elif not self._definition.monotonic:
-                    self._record(-previous_value, attributes)
-                elif len(self._previous) < self._definition.cardinality_limit:
-                    # Keep the baseline in case the callback only failed once, to avoid recounting.
-                    self._previous[key] = attributes, previous_value
+            self._end_series(previous)
+
+    def retract(self) -> None:
+        """Remove the values that aren't totals, because the next bridge observes them too."""
+        if not self._definition.monotonic and self._pid == os.getpid():
+            previous, self._previous = self._previous, {}
+            self._end_series(previous)
+
+    def _end_series(self, previous: _Values) -> None:
+        """Handle the series that are no longer observed."""
+        for key, (attributes, previous_value) in previous.items():
+            if not self._is_counter:
+                self._aggregate.end(self._definition, attributes)
+            elif not self._definition.monotonic:
+                self._record(-previous_value, attributes)
+            elif len(self._previous) < self._definition.cardinality_limit:
+                # Keep the baseline in case the callback only failed once, to avoid recounting.
+                self._previous[key] = attributes, previous_value
 
     def _read(self) -> _Values:
         """Run the callbacks. Duplicate observations are summed, except for gauges."""

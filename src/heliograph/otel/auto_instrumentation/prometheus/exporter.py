@@ -70,6 +70,14 @@ class RegistryExporter:
             with guarded("Continuing prometheus_client's totals after reconfiguration"):
                 self._mirror.end()
 
+    def move_to(self, aggregate: Aggregate | None) -> bool:
+        """Continue in another aggregate if both are shared, and return whether they are."""
+        if self._mirror is None or aggregate is None or aggregate.workers is None:
+            return False
+        with guarded("Continuing prometheus_client's totals after reconfiguration"):
+            self._mirror.move_to(aggregate)
+        return True
+
     def observe(self) -> None:
         """Add the custom collectors' increase since the last call to the multiprocess metrics."""
         if self._mirror is not None:

@@ -27,6 +27,7 @@ from heliograph.otel.auto_instrumentation.prometheus.write_through import (
     stores_values,
     write_all,
 )
+from heliograph.otel.process.grace_period import wait_until_unused
 
 _log: Final = logging.getLogger("heliograph.otel")
 _GAUGE_MODES: Final[Mapping[str, str]] = {
@@ -56,6 +57,20 @@ class RegistryMirror:
         for metric in filter(stores_values, collectors()):
             if metric._type != "gauge" and metric._name in names:
                 ledger.baseline("shared").mark_counted(map(Totals.of, children_of(metric)))
+
+    def move_to(self, aggregate: Aggregate) -> None:
+        """Continue in another aggregate. Unlike a restart, this misses no concurrent change."""
+        self._aggregate = aggregate
+        self._gauges = {}
+        replaced = list(hooks.series.values())
+        for definition in [series.definition for series in replaced]:
+            record = aggregate.recorder(definition)
+            hooks.series[definition.name] = SharedSeries(aggregate, definition, record)
+        wait_until_unused(replaced)
+        for metric in filter(stores_values, collectors()):
+            if metric._type == "gauge":
+                for child in children_of(metric):
+                    write_all(child)
 
     def mirror(self, metric: Any) -> None:
         """Start mirroring a metric, including its existing values."""
