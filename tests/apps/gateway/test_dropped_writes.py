@@ -248,3 +248,17 @@ async def test_sunspec_set_points_are_merged_but_states_are_not(tmp_path):
                 await publish(gateway, (limit, 40), (limit, 60.5), (limit, 999))
                 await publish(gateway, (enabled, "ENABLED"), (enabled, "DISABLED"))
     assert [event.metadata["new"] for event in events] == ["60.5", "ENABLED", "DISABLED"]
+
+
+@virtual_time
+async def test_reload_does_not_revive_the_backlog_of_an_outage(tmp_path):
+    async with run_pump(tmp_path, attempts=20) as (gateway, device, _):
+        with device.inject(Silence()):
+            writer = await send_pipelined(gateway, 0, range(10, 50))
+            await asyncio.sleep(10)
+        with closing(writer):
+            path = gateway.gateway.config.path
+            path.write_text(path.read_text().replace('"attempts": 20', '"attempts": 2'))
+            gateway.gateway.reload()
+            await asyncio.sleep(20)
+        assert not device.written

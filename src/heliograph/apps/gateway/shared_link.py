@@ -15,7 +15,6 @@ The link also lets the gateway drop a queued write at the last moment (see `writ
 from __future__ import annotations
 
 import asyncio
-import math
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextvars import ContextVar
@@ -109,8 +108,9 @@ class SharedDevice:
 
     def __init__(self, link: SharedLink, unit: Unit) -> None:
         self.unit: Unit = unit
-        self.failed_at: float = -math.inf
-        """When a request last went unanswered, on the monotonic clock."""
+        self.failed_at: float = time.monotonic()
+        """When a request last went unanswered, on the monotonic clock. It starts at the present,
+        because a write from before a reload or takeover may have waited through an outage."""
         self._link = link
         # Each response with the time of its request, oldest first.
         self._cache: dict[_ReadKey, tuple[Sequence[int] | RefusedError, float]] = {}
