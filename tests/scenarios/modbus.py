@@ -71,6 +71,7 @@ def generate(rng):
     actions = ["read", "fault", *draw_subset(rng, OPTIONAL_ACTIONS)]
     faults = draw_subset(rng, draw_subset(rng, list(FAULTS)))
     steps = [generate_step(rng, rng.choice(actions), faults) for _ in range(rng.randint(3, 30))]
+    settings |= draw_options(rng, 0.15, ignores_unmapped=[True])
     return Scenario(*steps, **settings)
 
 
@@ -170,6 +171,7 @@ class ModbusSimulation(Simulation):
         if "zero_ids" in self.settings and not self.uses_pymodbus:
             quirks.append(virtual.WrongTransaction(number=0))
         meter = SimulatedMeter(unit, quirks, self.unreadable, "resembles_echo" in self.settings)
+        meter.ignores_unmapped = "ignores_unmapped" in self.settings
         meter.on_request = lambda request: self.trace(f"unit {unit} executes", request)
         return meter
 
@@ -391,12 +393,23 @@ class ModbusSimulation(Simulation):
         for _ in range(30):
             with suppress(modboss.DeviceError, TimeoutError):
                 async with asyncio.timeout(timeout):
-                    self.check_values(unit, await self.devices[unit].read(["h0"]))
+                    self.check_values(unit, await self.devices[unit].read(["h7"]))
                 return
             await asyncio.sleep(2)
-        self.check("caller_timeout" not in self.settings, "caller-starves", f"unit {unit}")
+        self.check(False, "caller-starves", f"unit {unit}")
+
+    async def wait_for_resynchronization(self, unit):
+        """Keep reading, because a device that ignores probes may fail reads for about a minute."""
+        with anyio.move_on_after(90):
+            while True:
+                with suppress(modboss.DeviceError):
+                    await self.devices[unit].read(READABLE)
+                    return
+                await asyncio.sleep(2)
 
     async def check_everything_is_readable(self, unit):
+        if "ignores_unmapped" in self.settings:
+            await self.wait_for_resynchronization(unit)
         try:
             async with asyncio.timeout(100):
                 values = await self.devices[unit].read(READABLE)

@@ -70,6 +70,9 @@ FAULTS = {
 class SimulatedMeter(virtual.VirtualDevice):
     """A meter with permanent quirks, which also apply while a temporary fault is active."""
 
+    ignores_unmapped = False
+    """Whether a read of an unmapped address gets no response, instead of an exception."""
+
     def __init__(
         self,
         unit: int,
@@ -87,6 +90,13 @@ class SimulatedMeter(virtual.VirtualDevice):
         self._fault_rules: list[virtual.Rule] = []
         if unreadable:
             self._inject_with_quirks([virtual.Refuse(2)], names=unreadable, only="read")
+
+    def admit(self, *args, **kwargs):
+        request, faults, write_rules = super().admit(*args, **kwargs)
+        is_injected = any(isinstance(fault, virtual.Refuse) for fault in faults)
+        if self.ignores_unmapped and request.refused and not is_injected:
+            faults = (*faults, virtual.Silence())
+        return request, faults, write_rules
 
     def add_fault(self, faults: Sequence[virtual.Fault], **conditions) -> None:
         self._fault_rules.append(self._inject_with_quirks(faults, **conditions))

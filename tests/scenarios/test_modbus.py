@@ -69,6 +69,9 @@ SCENARIOS = {
         latency=0.01,
         over="udp",
     ),
+    "device ignores every probe": Scenario(
+        Step("fault", times=6), Step("write"), ignores_unmapped=True
+    ),
     "response resembles an echo": Scenario(resembles_echo=True, over="rtu"),
     "isolated glitches of a counter": Scenario(Step("read_total", readings="FFF0FF")),
     "concurrent reads of a counter": Scenario(
