@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+    from tests.support.scripted_collector import ScriptedCollector
+
 SHOP = """
 import os
 import heliograph
@@ -121,3 +123,39 @@ def test_preloaded_gevent_worker_runs_collectors_in_the_calling_thread(tmp_path:
 
     assert "thread_info" in page
     assert "heliograph-prometheus-reader" not in page
+
+
+RECONFIGURING_SHOP = """
+import heliograph
+from heliograph import otel
+
+bridge = otel.configure(exit_timeout=20)
+
+def app(environ, start_response):
+    heliograph.execute("shop.order")
+    if environ["PATH_INFO"] == "/restart":
+        bridge.shutdown(20)
+    otel.configure(exit_timeout=20, delay=600)
+    heliograph.execute("shop.order")
+    start_response("200 OK", [])
+    return [b"sold"]
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("path", ["/replace", "/restart"])
+def test_preloaded_gevent_worker_can_configure_again(
+    receiver: ScriptedCollector, tmp_path: Path, path: str
+) -> None:
+    (tmp_path / "shop.py").write_text(RECONFIGURING_SHOP, encoding="utf-8")
+
+    with running_app(
+        "gunicorn shop:app -b 127.0.0.1:{port} -k gevent --preload",
+        cwd=tmp_path,
+        export_to=receiver,
+    ) as app:
+        app.request(path)
+        assert app.stop() == 0
+        assert "Traceback" not in app.output()
+
+    assert len(receiver.accepted("logs")) == 2

@@ -7,6 +7,7 @@ exporter's threads have already started.
 
 from __future__ import annotations
 
+import queue
 import sys
 import threading
 from contextlib import suppress
@@ -30,6 +31,15 @@ class BackgroundThread(threading.Thread):
         # Python unregisters a thread under `get_ident()`, which now returns a greenlet's ID.
         with suppress(KeyError):
             super()._delete()  # type: ignore[misc] # a private method
+
+
+def create_inbox() -> queue.SimpleQueue[Any]:
+    """Create the queue that a new thread waits on.
+
+    The class is looked up on each call, because a greenlet that waits on the unpatched one blocks
+    the whole process.
+    """
+    return queue.SimpleQueue()
 
 
 def update_urllib3_ssl_context() -> None:

@@ -15,7 +15,7 @@ from contextlib import suppress
 from queue import SimpleQueue
 from typing import Final, Literal, TypeAlias
 
-from heliograph.otel.process.gevent_support import BackgroundThread
+from heliograph.otel.process.gevent_support import BackgroundThread, create_inbox
 
 _log: Final = logging.getLogger("heliograph.otel")
 
@@ -86,7 +86,7 @@ _state: Final = _ShutdownState()
 def start_thread() -> None:
     """Start the shutdown thread."""
     _state.latest = None  # in a forked child, the parent's shutdown never finishes
-    requests: SimpleQueue[Shutdown | None] = SimpleQueue()
+    requests: SimpleQueue[Shutdown | None] = create_inbox()
     thread = BackgroundThread(target=_run, args=(requests,), name="heliograph-end", daemon=True)
     with suppress(RuntimeError):  # without a thread, shutdown runs in the calling thread
         thread.start()
