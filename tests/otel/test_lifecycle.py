@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import signal
 import sys
 import threading
 import time
@@ -147,6 +148,20 @@ def test_open_span_of_a_provider_outlives_a_replacement(application, telemetry):
     assert "heliograph.orphan" not in span.attributes
 
 
+@pytest.mark.parametrize(("capacity", "delivered"), [(10, 3), (2, 2)])
+def test_new_bridge_delivers_the_backlog_in_memory(capacity, delivered, start, receiver, telemetry):
+    old = start(signals=["logs"])
+    receiver.choose_response = lambda *_: Response(503)
+    for _ in range(3):
+        telemetry.execute("shop.sold", {"count": 1})
+    new = start(signals=["logs"], queue_size=capacity, batch_size=capacity)
+    del receiver.choose_response
+
+    assert new.shutdown(WAIT_TIMEOUT_S)
+    assert len(receiver.accepted("logs")) == delivered
+    assert sum(old.health().signals["logs"].dropped.values()) == 3 - delivered
+
+
 @needs_posix
 def test_new_bridge_delivers_the_backlog_on_disk(start, receiver, telemetry, tmp_path):
     start(disk_buffer=tmp_path, signals=["logs"])
@@ -231,6 +246,24 @@ sell()
 """
 
 
+@needs_posix
+@pytest.mark.thorough
+def test_sigterm_waits_for_the_final_export_of_a_replaced_bridge(receiver):
+    script = """
+import signal, threading
+from heliograph.otel import bridge
+
+configure(signals=["logs"], delay=600)
+heliograph.execute("mill.ground")
+bridge.wait_until_unused = lambda _: signal.raise_signal(signal.SIGTERM)
+configure(signals=["logs"], headers={"api-key": "new"})
+threading.Event().wait()
+"""
+    run_script(PRELUDE + script, export_to=receiver, exit_code=-signal.SIGTERM)
+
+    assert len(receiver.accepted("logs")) == 1
+
+
 def service_names(receiver, signal):
     return [
         attribute.value.string_value
@@ -291,6 +324,17 @@ for name, limit in ("old", 100), ("new", 50):
         spans = receiver.accepted("traces")
         assert [len(span.attributes[0].value.string_value) for span in spans] == [100, 50]
         assert service_names(receiver, "traces") == ["old", "new"]
+
+    @pytest.mark.parametrize(("variable", "length"), [("", 5000), ("10", 10)])
+    def test_other_limits_leave_the_length_of_library_attributes(self, receiver, variable, length):
+        script = """
+automatic(attribute_limits=otel.AttributeLimits(items=5))
+tracer.start_span("INSERT", attributes={"db.statement": "x" * 5000}).end()
+"""
+        run_script(PRELUDE + script, export_to=receiver, OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT=variable)
+
+        (span,) = receiver.accepted("traces")
+        assert len(span.attributes[0].value.string_value) == length
 
     def test_disconnected_tracer_passes_its_parent_on(self, receiver):
         script = """

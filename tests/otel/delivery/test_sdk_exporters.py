@@ -9,6 +9,7 @@ from functools import partial
 
 import pytest
 from opentelemetry import trace
+from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.metrics import Counter, Histogram, ObservableCounter
 from opentelemetry.sdk.metrics.export import (
     AggregationTemporality,
@@ -185,6 +186,23 @@ class TestLifeCycle:
         start = partial(start_export, "none", CATALOG, exporters={"traces": exporter})
 
         assert start() is start()
+
+    @pytest.mark.parametrize("is_first_builtin", [True, False])
+    def test_each_collector_receives_a_span_once(
+        self, start_export, telemetry, collector, receiver, is_first_builtin
+    ):
+        start = partial(start_export, collector, CATALOG, signals=["traces"])
+        other = {"traces": partial(OTLPSpanExporter, f"{receiver.endpoint()}/v1/traces")}
+        first = start(exporters=None if is_first_builtin else other)
+        second = start(
+            exporters={"traces": partial(OTLPSpanExporter, f"{collector.http}/v1/traces")}
+        )
+        fill(telemetry)
+        assert first.shutdown(WAIT_TIMEOUT_S)
+        assert second.shutdown(WAIT_TIMEOUT_S)
+
+        assert len(collector.spans) == 1
+        assert len(receiver.accepted("traces")) == (0 if is_first_builtin else 1)
 
     def test_instance_survives_the_replacement_of_its_bridge(self, start_export, telemetry):
         exporter = RecordingExporter()

@@ -102,12 +102,22 @@ class BridgeRegistry:
                     target=self._flush_until_killed, name="heliograph-otel-end", daemon=True
                 ).start()
             return
+        deadline = self._deadline()
+        targets = self.running()
+        self._shut_down(targets, when)
+        # A replacement in progress still has to start its bridge, or to export the old one's data.
+        remaining = max(0.0, deadline() - time.monotonic())
+        if when != "first" and self.setup_lock.acquire(timeout=remaining):
+            self.setup_lock.release()
+            self._shut_down([target for target in self.running() if target not in targets], when)
+
+    def _shut_down(self, targets: list[ShutdownTarget], when: ShutdownPhase) -> None:
         # Shut down concurrently, so that several bridges take no longer than one. Providers flush
         # in their own `atexit` handlers, so the bridges that use them have to shut down first.
         started_at = time.monotonic()
         waits = [
             target.begin_ending(started_at + target.exit_timeout, flush_given=when == "now")
-            for target in reversed(self.running())  # or the next would take over the providers
+            for target in reversed(targets)  # or the next would take over the providers
             if when != "first" or target.uses_others
         ]
         for wait in reversed(waits):

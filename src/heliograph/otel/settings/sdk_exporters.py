@@ -36,6 +36,12 @@ class SdkExporter:
     """Creates another instance. It is None if the application owns the instance."""
     pid: int = field(compare=False, default_factory=os.getpid)
 
+    @property
+    def destination(self) -> str:
+        """The endpoint of an OTLP exporter, which has no public getter, or else the name."""
+        is_otlp = type(self.instance).__module__.startswith("opentelemetry.exporter.otlp.")
+        return getattr(self.instance, "_endpoint", self.name) if is_otlp else self.name
+
     def metric_preferences(self) -> tuple[str, bool] | None:
         """Return the preferred temporality, and whether histograms should be exponential."""
         try:  # the SDK has no public getters
