@@ -34,6 +34,7 @@ from tests.support.modbus_clients import open_client
 
 UNITS = (1, 2)
 MAX_BACKOFF_S = 10
+MAX_RESYNCHRONIZATION_S = 240
 DOCUMENTED_ERRORS = (modboss.DeviceError, modboss.WrongCountError)
 # There are only a few delays, so that cancellations, timeouts and responses often coincide.
 DELAYS_S = [0, 0, 0.01, 0.02, 0.1, 0.2, 0.5, 1, 1, 1.2, 1.5, 2, 3]
@@ -185,6 +186,10 @@ class ModbusSimulation(Simulation):
         kind = "sync pymodbus" if self.settings["pymodbus"] == "sync" else "async pymodbus"
         async with open_client(kind, replace(self.server.transport, timeout=TIMEOUT_S)) as client:
             yield modboss.Link(client, **options)
+        # pymodbus can start several of these tasks, and `close` only cancels the last one.
+        for task in asyncio.all_tasks():
+            if task.get_name() == "transport reconnect":
+                task.cancel()
 
     def create_device(self, unit):
         options = self.select_settings("on_refusal", "max_gap", "single_writes")
@@ -371,6 +376,8 @@ class ModbusSimulation(Simulation):
         if not self.server.serving:
             await self.server.start()
         await asyncio.sleep(130)
+        if "ignores_unmapped" in self.settings:
+            await asyncio.sleep(MAX_RESYNCHRONIZATION_S)
         for group in list(self.polling.groups):
             self.check_poll_recovered(group)
             self.polling.remove(group)
@@ -390,7 +397,8 @@ class ModbusSimulation(Simulation):
         """Check that a timeout that suffices on a healthy link doesn't starve its caller."""
         delays = self.select_settings("connect_delay", "message_spacing", "tick")
         timeout = self.settings.get("caller_timeout", 60) + 2 * sum(delays.values())
-        for _ in range(30):
+        attempts = MAX_RESYNCHRONIZATION_S // 2 if "ignores_unmapped" in self.settings else 30
+        for _ in range(attempts):
             with suppress(modboss.DeviceError, TimeoutError):
                 async with asyncio.timeout(timeout):
                     self.check_values(unit, await self.devices[unit].read(["h7"]))
@@ -399,8 +407,8 @@ class ModbusSimulation(Simulation):
         self.check(False, "caller-starves", f"unit {unit}")
 
     async def wait_for_resynchronization(self, unit):
-        """Keep reading, because a device that ignores probes may fail reads for about a minute."""
-        with anyio.move_on_after(90):
+        """Keep reading, because a device that ignores probes may fail reads for a few minutes."""
+        with anyio.move_on_after(MAX_RESYNCHRONIZATION_S):
             while True:
                 with suppress(modboss.DeviceError):
                     await self.devices[unit].read(READABLE)
