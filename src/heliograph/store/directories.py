@@ -51,7 +51,7 @@ class Claim:
         locks: Sequence[int],
         errors: Sequence[OSError] = (),
     ) -> None:
-        self.number = number
+        self.number: int = number
         self.directories: tuple[Path, ...] = tuple(directories)
         self.errors: tuple[OSError, ...] = tuple(errors)
         self._locks = dict(zip(directories, locks, strict=True))
