@@ -72,6 +72,22 @@ SCENARIOS = {
     "device ignores every probe": Scenario(
         Step("fault", times=6), Step("write"), ignores_unmapped=True
     ),
+    "late response resembles an echo": Scenario(
+        Step("read", names=["w27", "w21", "h3", "h1", "echo"]),
+        Step("poll"),
+        Step("fault", fault="busy"),
+        Step("read"),
+        Step("poll", wait=0.01, every=1),
+        Step("fault", times=6),
+        Step("read", wait=3),
+        Step("fault", wait=1.5, only="write"),
+        Step("read", wait=3),
+        Step("stop_poll", restart=True),
+        Step("fault", fault="just in time", times=12),
+        on_refusal="split",
+        resembles_echo=True,
+        over="rtu",
+    ),
     "response resembles an echo": Scenario(resembles_echo=True, over="rtu"),
     "isolated glitches of a counter": Scenario(Step("read_total", readings="FFF0FF")),
     "concurrent reads of a counter": Scenario(

@@ -55,7 +55,10 @@ class EchoFilter:
             if start < 0 or (not self.echoes and response_may_equal_request(*request[1:])):
                 continue
             is_latest = index == len(self._sent) - 1
-            if not (is_latest and self._response_may_start_with(request)):
+            # A late echo is followed by the unit ID of the next frame, whereas a late response of
+            # two registers that starts with its request always ends with a zero byte.
+            may_be_response = is_latest or data.startswith(b"\0", start + len(frame))
+            if not (may_be_response and self._response_may_start_with(request)):
                 self.echoes = True
             elif self.echoes is False:
                 continue
