@@ -5,7 +5,7 @@
 2.  Compare it with the running bridges, and build the new bridge's components.
 3.  Change the process: install the hooks, and swap the new bridge in; see `Bridge.attach`.
 
-Only the first two steps reject a call, so a rejected call leaves the process as it was.
+Only the first two steps reject a call, so a rejected call changes no bridge or hook.
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ _locks: Final[WeakValueDictionary[tuple[int, int], threading.Lock]] = WeakValueD
 class _SdkPoster:
     """Calls an exporter on behalf of one sender in one process.
 
-    An exporter retries by itself and doesn't report why it gave up. A failure is therefore handled
+    An exporter retries internally and doesn't report why it gave up. A failure is therefore handled
     like HTTP 500: the disk buffer retries the batch, and one in memory is dropped and counted.
     """
 
