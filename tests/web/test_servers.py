@@ -41,7 +41,7 @@ SERVERS = {
     ),
     "uWSGI, lazy": (
         "uwsgi --http-socket 127.0.0.1:{port} --module shop:wsgi --master -p 3 --die-on-term"
-        " --lazy-apps"
+        " --lazy-apps --hook-accepting print:worker-is-ready"
     ),
 }
 
@@ -64,8 +64,8 @@ def test_every_worker_serves_the_totals_of_all_workers(kind: str, tmp_path: Path
         variables = shop_variables(receiver.port, data_directory)
         with ServerProcess(command, tmp_path / "log", **variables) as server:
             server.wait_for_port(port)
-            if "lazy" in kind:  # uWSGI doesn't stop workers that are still loading
-                server.wait_for_log(r"WSGI app 0 \(mountpoint=''\) ready", count=3)
+            if "lazy" in kind:
+                server.wait_for_log("(?m)^worker-is-ready", count=3)
             served: list[int] = []
             for number in range(REQUEST_COUNT):
                 served.append(int(get_from_any_worker(port, f"/{number}")))
@@ -75,7 +75,12 @@ def test_every_worker_serves_the_totals_of_all_workers(kind: str, tmp_path: Path
                 if number % 10 == 0:
                     page = get_from_any_worker(port, "/ops/metrics")
                     assert sum_samples(page, "shop_orders_total") == number + 1
-            pages = [get_from_any_worker(port, "/ops/metrics") for _ in range(12)]
+            pages = [get_from_any_worker(port, "/ops/metrics?final") for _ in range(12)]
+            if "lazy" in kind:
+                # Only the workers export here. One that is still loading, like the replacement,
+                # misses SIGTERM, and one that hasn't logged its request skips its exit handlers.
+                server.wait_for_log("(?m)^worker-is-ready", count=4)
+                server.wait_for_log(r"GET /ops/metrics\?final", count=len(pages))
             server.stop()
         exported = exported_orders(receiver)
 
