@@ -119,6 +119,16 @@ def test_rejected_certificate_is_named_with_each_tls_version(
     run(main)
 
 
+def test_peer_that_closes_during_the_tls_handshake_suggests_the_certificate(run, issue_certificate):
+    tls = issue_certificate("a@127.0.0.1")
+
+    async def main():
+        async with fake_peer(closes=True) as (address, _), make_node("a", tls=tls) as a:
+            await assert_join_fails(a, PEER, address, "TLS handshake .* this node's certificate")
+
+    run(main)
+
+
 @pytest.mark.parametrize("secret", [None, KEY])
 def test_other_node_at_the_address_is_named_without_blaming_the_secret(run, caplog, secret):
     async def main():
