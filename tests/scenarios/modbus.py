@@ -290,8 +290,6 @@ class ModbusSimulation(Simulation):
         self.call(getattr(self.link, method), **interruptions)
 
     async def do_poll(self, unit=1, names=("h0",), every=5):
-        if list(names) == ["echo"] and "resembles_echo" in self.settings:
-            return  # only the response to another read shows that the line doesn't echo
         if len(self.polling.groups) < 3 and list(names) != [self.unreadable]:
             group = f"group{next(self.unique_numbers)}"
             self.polling.add(self.devices[unit], names, every=every, group=group)

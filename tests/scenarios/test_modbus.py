@@ -89,6 +89,13 @@ SCENARIOS = {
         over="rtu",
     ),
     "response resembles an echo": Scenario(resembles_echo=True, over="rtu"),
+    "first response of every poll resembles an echo": Scenario(
+        Step("poll", names=["echo"]),
+        Step("read"),
+        close_after=0.5,
+        resembles_echo=True,
+        over="rtu+tcp",
+    ),
     "isolated glitches of a counter": Scenario(Step("read_total", readings="FFF0FF")),
     "concurrent reads of a counter": Scenario(
         Step("read", names=["w22", "i11", "h2", "energy", "i17"]),

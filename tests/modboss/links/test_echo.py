@@ -184,15 +184,26 @@ async def test_response_that_starts_with_its_request_is_accepted(echoes: bool) -
         await unit.write("holding_register", 1, 60)
 
 
+@pytest.mark.parametrize("over", ["rtu", "rtu+tcp"])
 @virtual_time
-async def test_first_response_that_may_be_an_echo_does_not_enable_echo_removal() -> None:
+async def test_first_response_that_may_be_an_echo_does_not_enable_echo_removal(over) -> None:
     device = VirtualDevice(raw={"holding_register": {1: 0, LOOKALIKE_ADDRESS: LOOKALIKE_VALUES}})
-    async with VirtualServer(device, over="rtu") as server, Link(server.transport) as link:
+    async with VirtualServer(device, over=over) as server, Link(server.transport) as link:
         unit = link.unit()
-        with pytest.raises(LinkError):
-            await unit.read("holding_register", LOOKALIKE_ADDRESS, 2)
+        assert await unit.read("holding_register", LOOKALIKE_ADDRESS, 2) == LOOKALIKE_VALUES
         await unit.write("holding_register", 1, 60)
         assert await unit.read("holding_register", LOOKALIKE_ADDRESS, 2) == LOOKALIKE_VALUES
+
+
+@virtual_time
+async def test_echo_followed_by_noise_is_never_accepted_as_a_response() -> None:
+    async with (
+        raw_server(lambda request: [request, b"\x00"]) as port,
+        Link(RtuOverTcp("127.0.0.1", port)) as link,
+    ):
+        for _ in range(30):
+            with pytest.raises(LinkError):
+                await link.unit().read("holding_register", LOOKALIKE_ADDRESS, 2)
 
 
 @virtual_time

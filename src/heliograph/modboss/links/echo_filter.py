@@ -13,6 +13,7 @@ from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.late_responses import RequestFields, response_byte_count
 
 _MAX_LATE_ECHOES: Final = 3
+_RTU_READ_REQUEST_BYTES: Final = 8
 
 
 def response_may_equal_request(function: int, address: int, count: int) -> bool:
@@ -75,6 +76,14 @@ class EchoFilter:
     def record_timeout(self) -> None:
         """Record that the latest request got no response, on a line that wouldn't lose an echo."""
         self._infer_echo(self.bytes_received)
+
+    def may_have_skipped_response(self, request: RequestFields) -> bool:
+        """Return whether the start of the latest response may have been taken for an echo."""
+        return (
+            self.echoes is None
+            and self.bytes_received > _RTU_READ_REQUEST_BYTES
+            and self._response_may_start_with(request)
+        )
 
     def _infer_echo(self, extra_bytes: int) -> None:
         """Update `echoes` from the number of received bytes that were not the response."""

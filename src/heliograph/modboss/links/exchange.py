@@ -50,6 +50,7 @@ _MAX_BYTES_SHOWN: Final = 16
 # A frame has up to 516 bytes, and late responses can arrive together with the expected one.
 _MAX_BUFFERED_BYTES: Final = 4096
 _MAX_TRANSACTION_ID: Final = 65000
+_NO_ADDRESS: Final = -1
 _GATEWAY_TARGET_FAILED: Final = b"\x0b"  # exception code 11
 
 
@@ -124,6 +125,11 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     def idle(self) -> float:
         """Seconds since the latest request was sent."""
         return time.monotonic() - self._sent_at
+
+    @property
+    def may_have_skipped_response(self) -> bool:
+        """Whether the latest request was a read whose response may have been taken for an echo."""
+        return self.echo.may_have_skipped_response(self._last_request)
 
     async def end(self) -> None:
         """Close the connection and wait for it to finish closing. Abort it after one second."""
@@ -400,6 +406,9 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     def _record_missed_response(self) -> None:
         """Record that the latest request's response may still arrive, even after reconnecting."""
         device_id, function, address, count = self._last_request
+        if self.may_have_skipped_response:
+            # Even the same read then needs a probe, which shows whether the line echoes.
+            address = _NO_ADDRESS
         self._late.missed(device_id, function, count, time.monotonic(), address)
 
 
