@@ -96,6 +96,15 @@ SCENARIOS = {
         resembles_echo=True,
         over="rtu+tcp",
     ),
+    "ignored probes of several polls keep a unit out of sync": Scenario(
+        Step("toggle_server"),
+        Step("poll", names=["w22"]),
+        Step("read"),
+        Step("poll", names=["i17"]),
+        Step("poll", names=["i11", "w22", "h0", "energy", "h2"]),
+        over="udp",
+        ignores_unmapped=True,
+    ),
     "isolated glitches of a counter": Scenario(Step("read_total", readings="FFF0FF")),
     "concurrent reads of a counter": Scenario(
         Step("read", names=["w22", "i11", "h2", "energy", "i17"]),

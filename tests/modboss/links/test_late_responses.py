@@ -280,6 +280,26 @@ def test_probe_varies_the_function_code_and_then_the_count() -> None:
     assert not late
 
 
+def test_pending_read_stays_the_probe_only_if_a_responsive_unit_ignores_the_others() -> None:
+    late = LateResponses()
+    for _ in range(3):
+        late.missed(1, 3, 1, address=9)
+
+    def fail_two_probes_and_respond_to_the_third() -> None:
+        for _ in range(2):
+            late.missed(1, *late.choose_probe(1, 3))
+            late.probe_failed(1)
+        assert late.choose_probe(1, 3) == (3, 1)
+        assert late.choose_probe(1, 3, may_repeat=False) != (3, 1)
+        late.record_response(1, 3, 1, refused=False)
+
+    fail_two_probes_and_respond_to_the_third()
+    assert late.choose_probe(1, 3) == (4, 1)  # the unit may have been offline until now
+
+    fail_two_probes_and_respond_to_the_third()
+    assert late.choose_probe(1, 3) == (3, 1)
+
+
 def test_ambiguous_probe_response_leaves_the_unit_out_of_sync() -> None:
     late = LateResponses()
     for function in (3, 4, 4):

@@ -15,6 +15,7 @@ Repeating the same read needs no probe, because the late response is equally val
 from __future__ import annotations
 
 import time
+from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
 from heliograph.modboss.links import function_codes as fc
@@ -26,8 +27,7 @@ plain tuple."""
 # An offline unit misses any number of responses. Once it returns, each one that is tracked can
 # cost a probe.
 _MAX_OUTSTANDING: Final = 8
-# Some devices ignore every read that doesn't match their register map, and thus every probe. They
-# only recover because a response is considered lost after this long.
+# After a failed probe, a response that is this late is considered lost.
 _MAX_RESPONSE_DELAY_S: Final = 60.0
 
 WAIT_BEFORE_REQUEST_S: Final = 0.2
@@ -36,6 +36,18 @@ unit that is about to respond would miss."""
 WAIT_BEFORE_CLOSE_S: Final = 1.0
 """How long to wait for late responses before closing a serial line. The next process to open it
 would mistake them for responses to its own requests."""
+
+
+class _ProbeKind(IntEnum):
+    """The kinds of probe. When one fails, the unit's next probe is of the next kind."""
+
+    OTHER_FUNCTION = 0
+    """A different function code, which also distinguishes exception responses."""
+    OTHER_SIZE = 1
+    """A distinguishable count, for devices that ignore function codes that they don't support."""
+    SAME_READ = 2
+    """The pending read itself, for devices that ignore everything outside their register map. Each
+    response replaces an outstanding one, until all that remain are valid for that read."""
 
 
 class ResponseSignature(NamedTuple):
@@ -72,14 +84,14 @@ class LateResponses:
     `last_arrival_ns` is the `time.monotonic_ns()` at which a late response last arrived.
     """
 
-    __slots__ = ("_failed_probes", "last_arrival_ns", "outstanding", "since")
+    __slots__ = ("_probe_kinds", "_responsive_units", "last_arrival_ns", "outstanding", "since")
 
     def __init__(self) -> None:
         self.since: float = 0.0
         self.last_arrival_ns: int = 0
         self.outstanding: dict[int, list[ResponseSignature]] = {}
-        # Counted by unit, in order to alternate between two kinds of probe.
-        self._failed_probes: dict[int, int] = {}
+        self._probe_kinds: dict[int, _ProbeKind] = {}
+        self._responsive_units: set[int] = set()  # have responded since they went out of sync
 
     def __contains__(self, device_id: int) -> bool:
         return device_id in self.outstanding
@@ -127,6 +139,10 @@ class LateResponses:
         If it matches an outstanding response, it may be that one, so the current request's own
         response becomes outstanding instead.
         """
+        if device_id not in self._responsive_units:
+            self._responsive_units.add(device_id)
+            if self._probe_kinds.get(device_id) is _ProbeKind.SAME_READ:
+                del self._probe_kinds[device_id]  # the other kinds may have failed in an outage
         signature = _expect_response(function, address, count)
         outstanding = self.outstanding.get(device_id, [])
         index = _first_match(
@@ -136,20 +152,26 @@ class LateResponses:
             device_id, [] if index is None else [*outstanding[index + 1 :], signature]
         )
 
-    def choose_probe(self, device_id: int, function: int, read_count: int = 1) -> tuple[int, int]:
-        """Return the function code and count of a read with a distinguishable response.
+    def choose_probe(
+        self, device_id: int, function: int, read_count: int = 1, *, may_repeat: bool = True
+    ) -> tuple[int, int]:
+        """Return the function code and count of the next probe.
 
-        A different function code is preferred, because that also distinguishes exception
-        responses. Some devices ignore function codes that they don't support, so after a failed
-        probe the next one reads the pending request's object type with a distinguishable count. It
-        prefers the request's own `read_count`, which the device is most likely to accept.
+        Args:
+            device_id: The unit ID.
+            function: The pending request's function code.
+            read_count: The pending read's count, which the device is most likely to accept.
+            may_repeat: Whether the client can read while identical reads are outstanding.
         """
         outstanding = self.outstanding[device_id]
         if function in fc.COIL_WRITES:
             function = fc.READ_COILS  # a relay board may only support coils
         elif function not in fc.READS:
             function = fc.READ_HOLDING_REGISTERS
-        if self._failed_probes.get(device_id, 0) % 2 == 0:
+        kind = self._probe_kinds.get(device_id, _ProbeKind.OTHER_FUNCTION)
+        if kind is _ProbeKind.SAME_READ and may_repeat:
+            return function, read_count
+        if kind is _ProbeKind.OTHER_FUNCTION:
             if outstanding[0].function == fc.READ_HOLDING_REGISTERS:
                 return fc.READ_INPUT_REGISTERS, 1
             return fc.READ_HOLDING_REGISTERS, 1
@@ -163,7 +185,8 @@ class LateResponses:
 
     def probe_failed(self, device_id: int) -> None:
         """Record that a probe got no response. This is in addition to `missed`."""
-        self._failed_probes[device_id] = self._failed_probes.get(device_id, 0) + 1
+        kind = self._probe_kinds.get(device_id, _ProbeKind.OTHER_FUNCTION)
+        self._probe_kinds[device_id] = _ProbeKind((kind + 1) % len(_ProbeKind))
         cutoff = time.monotonic() - _MAX_RESPONSE_DELAY_S
         outstanding = self.outstanding.get(device_id, [])
         self._set_outstanding(
@@ -175,6 +198,7 @@ class LateResponses:
             self.outstanding[device_id] = outstanding[:_MAX_OUTSTANDING]
         else:
             self.outstanding.pop(device_id, None)
+            self._responsive_units.discard(device_id)
 
 
 def _expect_response(function: int, address: int, count: int) -> ResponseSignature:

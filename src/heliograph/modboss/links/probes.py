@@ -39,10 +39,13 @@ class Probe(NamedTuple):
     quantity: int
 
 
-def choose_sync_probe(late: LateResponses, request: RequestFields) -> Probe:
-    """Return a read whose response can be told apart from the unit's outstanding ones."""
+def choose_sync_probe(
+    late: LateResponses, request: RequestFields, *, may_repeat: bool = True
+) -> Probe:
+    """Return a read that rules out outstanding responses; see `LateResponses.choose_probe`."""
     device_id, function, address, count = request
-    function, count = late.choose_probe(device_id, function, count if function in fc.READS else 1)
+    read_count = count if function in fc.READS else 1
+    function, count = late.choose_probe(device_id, function, read_count, may_repeat=may_repeat)
     return Probe(function, min(address, 0x10000 - count), count)
 
 
