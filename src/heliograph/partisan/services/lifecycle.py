@@ -286,14 +286,14 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
 
 async def flush(driver: Driver, seconds: float) -> int:
     """Wait until the currently queued messages are acknowledged. Return how many remain."""
-    streams = list(driver.core.delivery.streams())
-    accepted_by_stream = {stream: stream.accepted for stream in streams if len(stream)}
+    streams = [stream for stream in driver.core.delivery.streams() if len(stream)]
+    accepted_by_stream = {stream: stream.accepted for stream in streams}
     with anyio.move_on_after(seconds):
         while accepted_by_stream:
             await driver.wait_for_progress()
             current = set(driver.core.delivery.streams())  # removed ones are reported as dropped
             # Rejected messages may have moved to a dedicated stream for their name.
-            new = [stream for stream in current.difference(streams) if stream.shared is not None]
+            new = [stream for stream in current.difference(streams) if stream.name is not None]
             accepted_by_stream |= {stream: stream.accepted for stream in new}
             streams += new
             accepted_by_stream = {
