@@ -3,7 +3,7 @@
 %% Waits until an observer's relay has caught up. The relay runs concurrently with the processes that emit
 %% events, so no fixed delay is long enough.
 -module(await).
--export([monitored/0, exit_reported/1, events_handled/1]).
+-export([monitored/0, exit_reported/1, events_handled/1, idle/1, untracked/2]).
 
 %% Returns once a relay monitors the calling process. The reason of an earlier exit is reported as `noproc`.
 monitored() ->
@@ -19,10 +19,24 @@ events_handled(InitialCredit) ->
     {_, Credit, _, _} = handler_config(),
     until(fun() -> atomics:get(Credit, 1) =:= InitialCredit end).
 
+%% Returns once a relay has received all events so far, or has exited.
+idle(Relay) ->
+    Idle = [{message_queue_len, 0}, {status, waiting}],
+    until(fun() -> lists:member(process_info(Relay, [message_queue_len, status]), [Idle, undefined]) end).
+
+%% Returns once a relay doesn't monitor a process.
+untracked(Relay, Pid) ->
+    until(fun() -> not is_tracked(Relay, Pid) end).
+
 is_tracked(Pid) ->
     {_, _, Relay, _} = handler_config(),
-    {dictionary, Tracked} = process_info(Relay, dictionary),
-    lists:keymember(Pid, 1, Tracked).
+    is_tracked(Relay, Pid).
+
+is_tracked(Relay, Pid) ->
+    case process_info(Relay, dictionary) of
+        {dictionary, Tracked} -> lists:keymember(Pid, 1, Tracked);
+        undefined -> false
+    end.
 
 %% The config of the only handler that forwards events.
 handler_config() ->
