@@ -135,6 +135,18 @@ async def test_ecto_queries_are_detected_under_any_repository_name(shop, reposit
 
 
 @pytest.mark.anyio
+async def test_ecto_prefix_from_start_options_is_detected(shop) -> None:
+    shop.evaluate("persistent_term:put(running_repositories, ['Elixir.Shop.Repo', archive])")
+    try:
+        async with shop.connect() as node:
+            libraries = await node.libraries()
+    finally:
+        shop.evaluate("persistent_term:erase(running_repositories)")
+
+    assert {"shop.repo.query", "shop.archive.query"} <= libraries
+
+
+@pytest.mark.anyio
 async def test_live_view_params_that_are_not_a_map_are_passed_on(shop) -> None:
     async with shop.connect() as node:
         catalog = await node.catalog(["phoenix"], sensitive=True)

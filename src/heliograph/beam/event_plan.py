@@ -194,6 +194,10 @@ class Plan:
                     Field(use.key, self._metadata_converter(use, kind), _absent_atoms(use))
                 )
                 metadata_extractors.append(_build_extractor(kind, _remote_key(use)))
+            elif use.required and use.field.type == "map":
+                # The contents stay on the node, but handlers may rely on a required key.
+                metadata.append(Field(use.key, lambda _: {}, frozenset()))
+                metadata_extractors.append(_build_extractor("text"))
 
         route = Route((event.name,), event.kind, event.span, tuple(measurements), tuple(metadata))
         if whole_span is not None:
@@ -261,11 +265,13 @@ class Plan:
         field = use.field
         if use.key == SPAN_CONTEXT:
             return "raw"
+        redacted = field.sensitive or event.class_only
         if field.type == "exception":  # the message may contain user input
-            redacted = field.sensitive or event.class_only
             return "reason" if self._fetch_values and not redacted else "class"
         if field.type == "result":
-            return "raw" if self._fetch_values else "result"
+            if self._fetch_values:
+                return "raw"
+            return "redacted_result" if redacted else "result"
         if field.sensitive:
             return None
         if field.type == "stacktrace":

@@ -20,6 +20,7 @@
 %% Don't use binary pattern matching: Erlang/OTP 29 rejects the code that older compilers generate for it.
 -module(heliograph_tap).
 -export([event/4, start/6, count/4, counting/1, exporters/0, sweep/0, dead/1, prefixes/0, handled/0, seen/1]).
+-export([gauge_events/0, read_gauges/2]).
 
 %% Size limits for all values of an event, for one value and for one string.
 -define(MAX_EVENT_BYTES, 16384).
@@ -41,6 +42,7 @@
 -define(MAX_MAP_KEYS, 64).
 -define(MAX_FRAMES, 20).
 -define(MAX_REASON_DEPTH, 8).
+-define(MAX_WORD_BYTES, 64).
 %% The maximum number of open spans per process whose start tags the metrics handler saves.
 -define(MAX_SAVED_SPANS, 16).
 %% The maximum number of events that `seen` counts.
@@ -75,6 +77,11 @@
 -define(MARKER_EVENT, [heliograph, observer]).
 %% The maximum number of processes with open spans that the relay monitors.
 -define(MAX_MONITORED, 10000).
+
+%% The events of polled gauges.
+-define(MEMBERS_EVENT, [partisan, membership, members]).
+-define(REACHABILITY_EVENT, [partisan, membership, peer, reachability]).
+-define(CONNECTIONS_EVENT, [partisan, connection, connections]).
 
 %% The arguments of telemetry:attach_many, and the system time at which the handler was last known to be attached.
 -record(handler, {id, events, function, config, attached_at}).
@@ -232,17 +239,22 @@ reduce(Kind, Value, Budget) when Kind =:= system_time; Kind =:= monotonic_time -
 reduce(headers, Values, Budget) ->
     [reduce(text, Value, Budget) || Value <- Values];
 
-%% `result`: only the outcome, and the class of an error.
+%% `result`: only the outcome, and the type of an error. A `redacted_result` never contains a string.
 reduce(result, ok, _) ->
     ok;
 reduce(result, {ok, _}, _) ->
     ok;
 reduce(result, Tuple, _) when element(1, Tuple) =:= error, tuple_size(Tuple) >= 2 ->
-    {error, class(element(2, Tuple), ?MAX_REASON_DEPTH)};
+    {error, error_type(element(2, Tuple), ?MAX_REASON_DEPTH)};
 reduce(result, error, _) ->
     error;
 reduce(result, #{'__exception__' := true} = Reason, _) ->
     {error, class(Reason, ?MAX_REASON_DEPTH)};
+reduce(redacted_result, Value, Budget) ->
+    case reduce(result, Value, Budget) of
+        {error, Word} when is_binary(Word) -> {error, ?ABSENT};
+        Result -> Result
+    end;
 
 %% `class` and `reason`: an exception, without and with its message.
 reduce(class, Value, _) ->
@@ -355,6 +367,20 @@ class(#{'__exception__' := true, '__struct__' := Name}, _) when is_atom(Name) ->
 class(Value, _) when is_atom(Value) -> Value;
 class(Value, Limit) when is_tuple(Value), tuple_size(Value) > 0, Limit > 0 -> class(element(1, Value), Limit - 1);
 class(_, _) -> ?ABSENT.
+
+%% Like `class`, but a result's reason may also be a single word. Python's `error_type` has the same rule.
+error_type(Text, _) when is_binary(Text), byte_size(Text) > 0, byte_size(Text) =< ?MAX_WORD_BYTES ->
+    [First | Rest] = binary_to_list(Text),
+    case is_word_start(First) andalso lists:all(fun is_word_part/1, Rest) of
+        true -> binary:copy(Text);
+        false -> ?ABSENT
+    end;
+error_type(Tuple, Limit) when tuple_size(Tuple) > 0, Limit > 0 -> error_type(element(1, Tuple), Limit - 1);
+error_type(Reason, Limit) -> class(Reason, Limit).
+
+is_word_start(Char) -> (Char >= $a andalso Char =< $z) orelse (Char >= $A andalso Char =< $Z) orelse Char =:= $_.
+
+is_word_part(Char) -> is_word_start(Char) orelse lists:member(Char, "0123456789.-").
 
 %% A frame may contain the arguments instead of the arity. Only their count is sent.
 frames([{Module, Function, Arity, Location} | Rest], Limit) when Limit > 0, is_atom(Module), is_atom(Function) ->
@@ -973,25 +999,81 @@ prefixes() ->
 
 repository_prefixes() ->
     try 'Elixir.Ecto.Repo':all_running() of
-        Processes ->
-            Modules = lists:usort(lists:flatmap(fun repository_module/1, Processes)),
-            lists:flatmap(fun telemetry_prefix/1, Modules)
+        Repositories -> lists:usort(lists:flatmap(fun telemetry_prefix/1, Repositories))
     catch
         _:_ -> [] % Ecto hasn't started
     end.
 
-%% A repository's process may have any name, or none. Returns a list with its module, unless it has just stopped.
-repository_module(NameOrPid) ->
+%% Returns a list with a repository's prefix, unless the repository has just stopped or its `init` callback fails.
+%% Start options override the module's configuration, but only SQL adapters reveal the resulting event name.
+telemetry_prefix(NameOrPid) ->
     try
-        [maps:get(repo, 'Elixir.Ecto.Adapter':lookup_meta(NameOrPid))]
+        case 'Elixir.Ecto.Adapter':lookup_meta(NameOrPid) of
+            #{telemetry := {_, _, [_ | _] = QueryEvent}} -> [lists:droplast(QueryEvent)];
+            #{repo := Module} -> [Prefix || {telemetry_prefix, Prefix} <- Module:config()]
+        end
     catch
         _:_ -> []
     end.
 
-%% Returns a list with a repository's prefix, unless its `init` callback fails.
-telemetry_prefix(Module) ->
-    try
-        [Prefix || {telemetry_prefix, Prefix} <- Module:config()]
-    catch
-        _:_ -> []
+%% -- Polled gauges: state that a library doesn't report in events ----------------------------------------------
+
+gauge_events() -> [?MEMBERS_EVENT, ?REACHABILITY_EVENT, ?CONNECTIONS_EVENT].
+
+%% Returns {Status, Readings, Cache}, where each reading is {Event, Measurements, Metadata}. The observer passes
+%% `Cache` to the next call, and [] to the first. Partisan's manager blocks while it dials an unresponsive peer, so
+%% after a timeout, the cached members are compared with the connection table, which is always readable.
+read_gauges(CachedMembers, TimeoutMs) ->
+    case whereis(partisan_sup) =/= undefined andalso fetch_members(TimeoutMs) of
+        false -> {ok, [], []};
+        {ok, Members} -> {ok, membership_readings(lists:usort(Members)), lists:usort(Members)};
+        {error, Reason} -> {Reason, membership_readings(CachedMembers), CachedMembers}
     end.
+
+%% Partisan's call has no timeout, so it runs in a process that can be killed.
+fetch_members(TimeoutMs) ->
+    {Caller, Monitor} = spawn_monitor(fun() -> exit(catch partisan_peer_service:members()) end),
+    receive
+        {'DOWN', Monitor, _, _, {ok, Members}} -> {ok, Members};
+        {'DOWN', Monitor, _, _, _} -> {error, members_unavailable}
+    after TimeoutMs ->
+        demonitor(Monitor, [flush]),
+        exit(Caller, kill),
+        {error, timeout}
+    end.
+
+membership_readings([]) ->
+    [];
+membership_readings(Members) ->
+    Node = partisan:node(),
+    Peers = [{Peer, connected_channels(Peer)} || Peer <- Members, Peer =/= Node],
+    States = [up | [member_state(Peer, Channels) || {Peer, Channels} <- Peers]],
+    Counts = [
+        {?MEMBERS_EVENT, #{count => occurrences(State, States)}, #{node => Node, state => State}}
+     || State <- [up, partial, down]
+    ],
+    Counts ++ lists:append([peer_readings(Node, Peer, Channels) || {Peer, Channels} <- Peers]).
+
+%% Returns the channel of each outgoing connection to a peer. Partisan doesn't list incoming ones.
+connected_channels(Peer) ->
+    [partisan_peer_connections:channel(Connection) || Connection <- partisan_peer_connections:connections(Peer)].
+
+member_state(_, []) ->
+    down;
+member_state(Peer, _) ->
+    case partisan_peer_connections:is_fully_connected(Peer) of
+        true -> up;
+        false -> partial
+    end.
+
+peer_readings(Node, Peer, []) ->
+    [{?REACHABILITY_EVENT, #{unreachable => 1}, #{node => Node, name => Peer}}];
+peer_readings(Node, Peer, Channels) ->
+    Metadata = #{node => Node, peer => Peer, side => client},
+    Connections = [
+        {?CONNECTIONS_EVENT, #{count => Count, size => Count}, Metadata#{channel => Channel}}
+     || Channel <- lists:usort(Channels), Count <- [occurrences(Channel, Channels)]
+    ],
+    [{?REACHABILITY_EVENT, #{unreachable => 0}, #{node => Node, name => Peer}} | Connections].
+
+occurrences(Value, List) -> length([Element || Element <- List, Element =:= Value]).

@@ -5,4 +5,5 @@
 
 lookup_meta(stopped) -> error(badarg);
 lookup_meta(misconfigured) -> #{repo => 'Elixir.Shop.MissingRepo'};
+lookup_meta(archive) -> #{repo => 'Elixir.Shop.Repo', telemetry => {'Elixir.Shop.Repo', debug, [shop, archive, query]}};
 lookup_meta(_) -> #{repo => 'Elixir.Shop.Repo'}.
