@@ -209,7 +209,8 @@ def test_senders_of_large_messages_yield_to_other_tasks(run_on_asyncio_sockets: 
 def test_node_stops_if_its_task_is_canceled_during_the_exit(
     run_on_asyncio_sockets: Run, *, keeps_canceling: bool
 ) -> None:
-    async def cancel_after(iterations: int) -> None:
+    async def cancel_after(iterations: int) -> bool:
+        """Return whether the exit was still in progress."""
         address = f"127.0.0.1:{free_port()}"
         a = make_node("a", listen=address)
         changes = a.changes()
@@ -237,9 +238,12 @@ def test_node_stops_if_its_task_is_canceled_during_the_exit(
             await async_wait_until(lambda: b.members()[0].state == "down" and not a.connections())
         async with make_node("a", listen=address) as restarted:
             assert restarted.listen_addrs == (address,)
+        return was_running
 
     async def main() -> None:
-        for iterations in range(16):
-            await cancel_after(iterations)
+        iterations = 0
+        while await cancel_after(iterations):
+            iterations += 1
+        assert iterations > 0
 
     run_on_asyncio_sockets(main)
