@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.partisan import CallError, EncodeError, Limits, Node
+from heliograph.partisan import CallError, EncodeError, Limits, Node, ProtocolConfig
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.link import Link
 from heliograph.partisan.wire import Atom
@@ -23,6 +23,7 @@ from tests.partisan.node.support import (
     read_until_closed,
 )
 from tests.support.cluster import NO_PINGS, cluster, make_node, wait_until_connected
+from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
 
 GARBAGE = {
@@ -64,6 +65,24 @@ def test_silent_client_is_disconnected(run: Run, telemetry_events: Captured) -> 
 
     run(main)
     telemetry_events.assert_event("partisan.socket.close", None, {"reason": "timeout"})
+
+
+@pytest.mark.parametrize(
+    ("limits", "protocol", "seconds"),
+    [
+        (Limits(), ProtocolConfig(), 5),
+        (Limits(handshake=15), ProtocolConfig(), 15),
+        (Limits(), ProtocolConfig.in_seconds(handshake_timeout=15), 15),
+        (Limits(handshake=12), ProtocolConfig.in_seconds(handshake_timeout=15), 12),
+    ],
+)
+@virtual_time
+async def test_either_setting_raises_the_handshake_timeout(
+    limits: Limits, protocol: ProtocolConfig, seconds: float
+) -> None:
+    async with make_node("a", limits=limits, protocol=protocol) as a, await connect(a) as stream:
+        with assert_elapsed(seconds):
+            await read_until_closed(stream)
 
 
 def test_undecodable_frame_of_a_known_peer_is_dropped_without_closing(
@@ -312,3 +331,12 @@ def test_connections_per_address_are_limited(run: Run) -> None:
 def test_zero_limit_is_rejected(name: str) -> None:
     with pytest.raises(ValueError, match=f"limit {name} is 0"):
         Limits(**{name: 0})
+
+
+@pytest.mark.parametrize("arguments", [{"count": 3}, bytearray(b"x")])
+@virtual_time
+async def test_call_warns_if_it_unpacks_a_single_argument(arguments: Any) -> None:
+    async with cluster("a", "b") as (a, b):
+        b.serve("shop", "count", lambda *values: len(values))
+        with pytest.warns(UserWarning, match="single argument"):
+            assert await a.call(b.name, "shop", "count", arguments) == 1
