@@ -22,7 +22,6 @@ from dataclasses import dataclass, field, replace
 from functools import partialmethod
 from random import Random
 from typing import Any, Self
-from unittest.mock import patch
 
 import anyio
 import anyio.abc
@@ -85,8 +84,7 @@ def make_node(name: str, **options: Any) -> Node:
     # Each node needs a different seed, because peers recognize a restart by a new random ID.
     number = _created_node_count.get()
     _created_node_count.set(number + 1)
-    with patch("random.SystemRandom", lambda: Random(f"{_SEED}:{number}")):
-        return Node(full_name, **options)
+    return Node(full_name, rng=Random(f"{_SEED}:{number}"), **options)
 
 
 @dataclass
