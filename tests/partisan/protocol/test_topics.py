@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -311,3 +313,47 @@ def test_evicted_message_is_only_announced_if_it_arrived_during_the_absence(abse
     offered = [parse_stamp(message_id) for _, message_id in node.topics.offer(0, absent_since)]
 
     assert [offer.sequence for offer in offered if offer.kind != MESSAGE] == expected
+
+
+def pass_messages(effects, receiver, now):
+    """Deliver what a node has written to n2, as if n2 had sent it, and return the response."""
+    return [
+        effect
+        for write in of_type(WriteAll, effects)
+        if 2 in write.connections
+        for effect in receiver.trees.received(N2, replace(write.message, sender=N2), UNDEFINED, now)
+    ]
+
+
+def test_offering_a_missing_head_does_not_cancel_its_announcement():
+    sender, receiver = RecordingNode(), RecordingNode()
+    sender.topics.incarnation = b"sender"
+    sender.trees.congested = lambda _: True
+    sender.trees.broadcast(CHAT, "last", 0)
+    sender.fire("topics", SECOND_NS)
+    sender.trees.congested = lambda _: False
+    pass_messages(sender.fire("lazy"), receiver, SECOND_NS)  # the graft has no effect
+    receiver.fire("repair", times=6)
+    assert receiver.gaps == [1]
+
+    receiver.fire("topics", 10 * SECOND_NS)
+    pass_messages(receiver.fire("lazy"), sender, 10 * SECOND_NS)
+    effects = sender.fire("lazy")
+    for node in (receiver, sender, receiver):
+        effects = pass_messages(effects, node, 11 * SECOND_NS)
+
+    assert receiver.delivered == ["last"]
+
+
+def test_missing_head_is_offered_as_a_hint_until_it_arrives():
+    relay, leaf = RecordingNode(), RecordingNode()
+    head_id = stamp(1).pack(b"context")
+    relay.trees.received(N3, IHave(stamp(1).pack_hint(), CHAT, 0, N3, N3), UNDEFINED, 0)
+    relay.fire("topics")
+
+    pass_messages(relay.fire("lazy"), leaf, 0)
+    leaf.fire("repair", times=6)
+    relay.receive(head_id)
+
+    assert leaf.gaps == [1]
+    assert set(relay.topics.offer(0, None)) == {(CHAT, head_id)}

@@ -16,6 +16,9 @@ identify a stream: the messages of one sender on one topic.
 No message has an ID of the last two kinds, so other nodes ignore them. An `evicted` ID is announced
 to a neighbor that was disconnected when the message was sent, if the message is no longer cached. A
 `request` ID is grafted to make a neighbor announce a range of messages.
+
+A node that knows of a message but hasn't received it announces a hint: the message's ID with `?` as
+its trace context. The real ID would make a neighbor that has the message stop announcing it.
 """
 
 from __future__ import annotations
@@ -49,6 +52,10 @@ class Stamp(NamedTuple):
     def pack(self, context: bytes = b"") -> bytes:
         """Return the message ID."""
         return _LAYOUT.pack(*self) + context
+
+    def pack_hint(self) -> bytes:
+        """Return an ID that reveals the message's existence, without claiming to have it."""
+        return self.pack(b"?")
 
 
 class RepairRequest(NamedTuple):

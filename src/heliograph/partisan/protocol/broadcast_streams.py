@@ -167,6 +167,8 @@ class Stream:
             self.head = stamp
             self.head_id = message_id
             self.changed = now
+        elif sequence == self.head.sequence and not self.has(sequence):
+            self.head_id = message_id  # the earlier ID may have been a hint
 
         if stamp.sent < self._started:
             self._last_before_start = max(self._last_before_start, sequence)

@@ -235,7 +235,9 @@ class Topic(BroadcastHandler):
             if stream.head.sent < owner.wall_time - _STREAM_LIFETIME_NS:
                 continue
             if stream.head_id and stream.changed >= changed_since:
-                yield stream.head_id
+                is_own = stream.head.incarnation == owner.incarnation
+                has_head = is_own or stream.has(stream.head.sequence)
+                yield stream.head_id if has_head else stream.head.pack_hint()
             if absent_since is not None and stream.evicted is not None:
                 evicted_stamp, arrived = stream.evicted
                 if arrived >= absent_since:
