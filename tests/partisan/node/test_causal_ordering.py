@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.partisan import Atom, EncodeError, UnknownNodeError
+from heliograph.partisan import Atom, EncodeError, Node, UnknownNodeError
 from heliograph.partisan.faults import Fault, Faults
 from heliograph.partisan.wire.messages import Causal
 from heliograph.telemetry import set_propagator
@@ -198,3 +198,34 @@ def test_causal_message_carries_trace_context(run: Run) -> None:
 
     run(main)
     assert propagator.extracted == [{"traceparent": "00-word"}]
+
+
+async def wait_for_state(node: Node, peer: str, state: str) -> None:
+    await async_wait_until(
+        lambda: any(member.name == peer and member.state == state for member in node.members())
+    )
+
+
+@pytest.mark.parametrize("sender_returns", [False, True])
+def test_restarted_receiver_does_not_wait_for_a_stopped_sender(
+    run: Run, sender_returns: bool
+) -> None:
+    async def main() -> None:
+        async with cluster("a", "b", "c", causal_labels=["talk"]) as nodes:
+            a, b, c = nodes
+            for peer in (c, b):
+                inbox = peer.register("sink")
+                await a.send(peer.name, "sink", 1, causal="talk")
+                await inbox.receive()
+                await nodes.stop(c if peer is c else a)
+            await wait_for_state(b, a.name, "down")
+            if sender_returns:
+                await nodes.restart(a, join=b)
+                await wait_for_state(b, a.name, "up")
+
+            inbox = (await nodes.restart(c, join=b)).register("sink")
+            await b.send(c.name, "sink", 2, ack=True, causal="talk")
+
+            assert await inbox.receive(timeout=20) == 2
+
+    run(main)

@@ -100,10 +100,9 @@ def test_restarted_sender_does_not_reuse_its_counts() -> None:
 def test_baseline_only_covers_the_messages_that_are_not_resent() -> None:
     sender, restarted = make_order(A), make_order(B)
     _, second, third = (sender.emit(B, SINK, number) for number in (1, 2, 3))
-    sender.receiver_down(B)
     baseline = sender.baseline(B, SINK, [second, third])
 
-    assert contents(restarted.received(baseline, 0)) == [[]]
+    assert restarted.received_baseline(baseline) == []
     assert restarted.received(third, 0) == []
     assert contents(restarted.received(second, 0)) == [2, 3]
 
@@ -112,16 +111,60 @@ def test_baseline_covers_earlier_messages_of_other_senders() -> None:
     a, c, restarted = make_order(A), make_order(C), make_order(B)
     c.emit(B, SINK, "received by the previous incarnation")
     a.received(c.emit(A, SINK, "go"), 0)
-    a.receiver_down(B)
 
-    restarted.received(a.baseline(B, SINK, []), 0)
+    restarted.received_baseline(a.baseline(B, SINK, []))
 
     assert contents(restarted.received(a.emit(B, SINK, "new"), 0)) == ["new"]
 
 
+def test_baseline_does_not_cover_a_sender_that_has_sent_its_own() -> None:
+    a, b, c = make_order(A), make_order(B), make_order(C)
+    c.received_baseline(a.baseline(C, SINK, [], timestamp=1))
+    question = a.emit(C, SINK, "question")
+    b.received(a.emit(B, SINK, "question"), 0)
+
+    c.received_baseline(b.baseline(C, SINK, []))
+
+    assert c.received(b.emit(C, SINK, "answer"), 0) == []
+    assert contents(c.received(question, 0)) == ["question", "answer"]
+
+
+def test_baseline_of_an_older_node_applies_only_to_its_receiver() -> None:
+    a, b, c = make_order(A), make_order(B), make_order(C)
+    _, to_c, _, to_b = (a.emit(node, SINK, node) for node in (C, C, B, B))
+    b.received(to_b, 0)
+    bystander = make_order(Atom("d"))
+    baseline = Causal(LABEL, B, SINK, [], ((A, 3),), [])
+
+    assert b.received_baseline(baseline) == [to_b]
+    bystander.received_baseline(baseline)
+    c.received(bystander.emit(C, SINK, "hello"), 0)
+    assert c.received(to_c, 0) == []
+
+
+def test_order_holds_if_an_older_node_merges_a_baseline_into_its_clock() -> None:
+    a, b, c = make_order(A), make_order(B), make_order(C)
+    first, second = a.emit(C, SINK, 1), a.emit(C, SINK, 2)
+    b.received(a.baseline(B, SINK, [], timestamp=10), 0)
+
+    assert c.received(second, 0) == []
+    assert c.received(b.emit(C, SINK, 3), 0) == []
+    assert contents(c.received(first, 0)) == [1, 2, 3]
+
+
+def test_timeout_does_not_force_an_unrelated_newer_message() -> None:
+    a, b, c = make_order(A), make_order(B), make_order(C)
+    for sender in (a, a, b):
+        sender.emit(C, SINK, "lost")
+    c.received(a.emit(C, SINK, "older"), 0)
+    c.received(b.emit(C, SINK, "newer"), SECOND)
+
+    assert contents(c.due(30 * SECOND)) == ["older"]
+    assert c.next_due() == 31 * SECOND
+
+
 def test_receiver_without_earlier_messages_needs_no_baseline() -> None:
     sender = make_order(A)
-    sender.receiver_down(B)
 
     assert sender.baseline(B, SINK, [sender.emit(B, SINK, 1)]) is None
 
