@@ -89,6 +89,8 @@ def test_remote_failure_raises_call_error(run: Run, telemetry_events: Captured) 
                     await a.call(b.name, "orders", "fails", [object()])
                 with pytest.raises(NameTakenError, match="orders:fails is already served"):
                     b.serve("orders", "fails", fails)
+                with pytest.raises(NameTakenError, match="reserved"):
+                    b.serve("heliograph", "fails", fails)
             with pytest.raises(CallError, match="does not exist") as missing:
                 await a.call(b.name, "orders", "fails")
             assert missing.value.reason == "undef"
@@ -185,6 +187,23 @@ def test_call_propagates_trace_context_to_a_heliograph_node(run: Run) -> None:
             async with cluster("a", "b", trace=True) as (a, b):
                 b.serve("orders", "echo", lambda term: term)
                 assert await a.call(b.name, "orders", "echo", [b"x"]) == b"x"
+        finally:
+            set_propagator(before)
+
+    run(main)
+    assert propagator.extracted == [{"traceparent": "00-word"}]
+
+
+def test_call_to_a_member_that_is_still_connecting_propagates_trace_context(run: Run) -> None:
+    propagator = RecordingPropagator()
+
+    async def main() -> None:
+        before = set_propagator(propagator)
+        try:
+            async with cluster("a", "b", trace=True) as (a, b), make_node("c", trace=True) as c:
+                b.serve("math", "abs", abs)
+                await c.join(a.name, a.listen_addrs[0])
+                assert await c.call(b.name, "math", "abs", [-1]) == 1
         finally:
             set_propagator(before)
 

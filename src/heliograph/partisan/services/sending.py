@@ -18,7 +18,6 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext
-from enum import Enum
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
@@ -37,6 +36,7 @@ from heliograph.partisan.transport.framing import build_frame, encode_checked, r
 from heliograph.partisan.transport.routes import Retained, Route, partition_key_error
 from heliograph.partisan.wire import Atom, Term, decode, encode
 from heliograph.partisan.wire.messages import UNDEFINED, AckedForward, Clock
+from heliograph.partisan.wire.names import name_to_atom
 from heliograph.partisan.wire.refs import RemoteRef, target
 
 if TYPE_CHECKING:
@@ -429,7 +429,7 @@ def _wire_target(to: Term) -> Term:
     if type(to) is str:
         return Atom(to)
     if isinstance(to, str) and not isinstance(to, Atom):
-        return Atom(to.value if isinstance(to, Enum) else to)
+        return name_to_atom(to)
     return to
 
 

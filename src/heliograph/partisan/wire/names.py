@@ -1,0 +1,15 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Converts the names that an application chooses, such as topics and channels, to atoms."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from heliograph.erlang.terms import Atom
+
+
+def name_to_atom(name: str) -> Atom:
+    """Return a name's atom. A string enum member stands for its value, not for `Topic.NEWS`."""
+    if isinstance(name, Enum) and isinstance(name, str):
+        return Atom(name.value)
+    return Atom(name)
