@@ -5,12 +5,38 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
+from itertools import product
 
 import pytest
 
-from heliograph.partisan import ProtocolConfig
-from tests.support.cluster import cluster
+import heliograph
+from heliograph.partisan import ClientServer, FullMesh, HyParView, ProtocolConfig
+from heliograph.poller import Poller
+from heliograph.testing import capture
+from tests.support.cluster import Cluster, cluster, wait_until_connected
 from tests.support.virtual_time import virtual_time
+
+
+@pytest.fixture
+def drops():
+    """Count the dropped messages by reason."""
+    counts = Counter()
+
+    def count(_event, measurements, metadata, _config):
+        counts[metadata["reason"]] += measurements["count"]
+
+    heliograph.attach("drops", "partisan.message.dropped", count)
+    yield counts
+    heliograph.detach("drops")
+
+
+async def poll(node, queue):
+    """Return the value of `partisan.queue.<queue>.count`, summed over peers and channels."""
+    node.poll_with(Poller())
+    with capture(f"partisan.queue.{queue}.count") as events:
+        await node._polled_gauges[-1].measure()
+    return sum(event.measurements["count"] for event in events)
 
 
 async def send_all(sender, receiver, messages, name="jobs"):
@@ -53,15 +79,132 @@ async def test_exit_waits_for_an_inbox_that_has_filled_before():
         assert await consumer == list(range(40))
 
 
-@pytest.mark.parametrize(("size", "count"), [(1_000, 600), (100_000, 30)])
+@pytest.mark.parametrize(("size", "count"), [(4_000, 400), (100_000, 30)])
 @virtual_time
 async def test_backlog_needs_no_timer_after_the_consumer_has_paused(size, count):
     async with cluster("a", "b", protocol=ProtocolConfig()) as (a, b):
         inbox = b.register("jobs", capacity=10)
         await send_all(a, b, [bytes(size)] * count)
+        await asyncio.sleep(1)
+        await receive(inbox, 5, delay=0.1)
         await asyncio.sleep(3)
+        assert len(inbox) < count / 2
+        retransmitted = await poll(a, "retransmitted")
         resumed_at = time.monotonic()
 
-        await receive(inbox, count)
+        await receive(inbox, count - 5)
 
         assert time.monotonic() - resumed_at < 0.01
+        assert await poll(a, "retransmitted") == retransmitted
+
+
+@virtual_time
+async def test_flush_ignores_messages_that_are_sent_after_it_started():
+    async with cluster("a", "b") as (a, b):
+        await send_all(a, b, range(3))
+        flush = asyncio.create_task(a.flush(timeout=60))
+        await asyncio.sleep(1)
+        await send_all(a, b, range(5), name="unregistered")
+
+        b.register("jobs")
+
+        assert await asyncio.wait_for(flush, 5) == 0
+
+
+@virtual_time
+async def test_removing_a_connected_node_waits_for_its_acknowledgments_only(drops):
+    async with cluster("a", "b", "c") as (a, b, c):
+        consumer = asyncio.create_task(receive(b.register("jobs", capacity=2), 50, delay=0.02))
+        await send_all(a, b, range(50))
+        await send_all(a, c, range(1), name="unregistered")
+
+        assert await asyncio.wait_for(a.leave(b.name, timeout=60), 5) == 0
+
+        assert await consumer == list(range(50))
+        assert not drops
+
+
+@virtual_time
+async def test_removing_a_stalled_node_drops_its_unacknowledged_messages(drops):
+    async with cluster("a", "b") as (a, b):
+        b.register("jobs", capacity=2)
+        await send_all(a, b, range(10))
+
+        assert await a.leave(b.name, timeout=1) == 8
+
+        assert drops == {"departed": 8}
+
+
+async def start_with_unread_messages(nodes, topology):
+    """Return a sender, and a receiver that has read three of its ten messages."""
+    sender_manager, receiver_manager = MANAGERS[topology]
+    b = await nodes.start("b", manager=receiver_manager)
+    a = await nodes.start("a", manager=sender_manager, join=b)
+    await wait_until_connected(nodes)
+    inbox = b.register("jobs")
+    await send_all(a, b, range(10))
+    await receive(inbox, 3)
+    await asyncio.sleep(1)
+    return a, b
+
+
+MANAGERS = {
+    "mesh": (FullMesh(), FullMesh()),
+    "client_server": (ClientServer("client"), ClientServer("server")),
+    "hyparview": (HyParView(), HyParView()),
+}
+
+
+@pytest.mark.parametrize(
+    ("topology", "action"),
+    [
+        *product(["mesh", "client_server"], ["remove"]),
+        *product(MANAGERS, ["leave", "exit"]),
+        ("hyparview", "expire"),
+    ],
+)
+@virtual_time
+async def test_unread_messages_of_a_node_that_is_down_are_reported_once(drops, topology, action):
+    async with Cluster(protocol=ProtocolConfig()) as nodes:
+        a, b = await start_with_unread_messages(nodes, topology)
+        await nodes.crash(b)
+        await asyncio.sleep(1)
+        assert await a.flush() == 0
+
+        if action == "expire":
+            await asyncio.sleep(ProtocolConfig().retain / 1e9 + 5)
+        elif action != "exit":
+            assert await a.leave(b.name if action == "remove" else None) == 7
+
+    assert drops == {"shutdown" if action == "exit" else "departed": 7}
+
+
+@pytest.mark.parametrize("action", ["remove", "leave", "receiver_leaves", "exit"])
+@pytest.mark.parametrize("topology", MANAGERS)
+@virtual_time
+async def test_unread_messages_of_a_running_node_are_not_dropped(drops, topology, action):
+    async with Cluster(protocol=ProtocolConfig()) as nodes:
+        a, b = await start_with_unread_messages(nodes, topology)
+
+        if action == "receiver_leaves":
+            await b.leave()
+        elif action != "exit":
+            assert await a.leave(b.name if action == "remove" else None) == 0
+        await asyncio.sleep(1)
+
+    assert not drops
+
+
+@virtual_time
+async def test_totals_continue_after_a_peer_has_left_and_rejoined():
+    async with cluster("a", "b") as (a, b):
+        b.register("jobs")
+        await send_all(a, b, range(5))
+        await a.leave(b.name)
+        await asyncio.sleep(1)
+        await b.sync_join(a.name, a.listen_addrs)
+
+        await send_all(a, b, range(2))
+        await a.flush()
+
+        assert await poll(a, "delivered") == 7

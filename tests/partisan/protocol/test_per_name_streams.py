@@ -13,7 +13,7 @@ from heliograph.partisan.protocol import (
     inputs,
 )
 from heliograph.partisan.protocol.core import NAMES, REFUSED
-from heliograph.partisan.protocol.effects import Refused, Transmit
+from heliograph.partisan.protocol.effects import Refused, Transmit, Undelivered
 from heliograph.partisan.protocol.heliograph_marks import has_per_name_stream, sender_retries
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import UNDEFINED, Ack, Clock, Forward
@@ -101,6 +101,9 @@ def test_refused_messages_are_dropped_beyond_the_limit_on_names() -> None:
     node, connection, first = start_sender(JOBS, OTHERS, names_apart=0)
     effects = refuse(node, connection, first)
     assert of_type(Refused, effects) == [Refused(N2, UNDEFINED, [], 1)]
+    assert of_type(Undelivered, effects) == [
+        Undelivered(N2, UNDEFINED, [(JOBS, 0)], "unknown_name")
+    ]
     assert transmitted(effects) == [[(OTHERS, 1)]]
 
 

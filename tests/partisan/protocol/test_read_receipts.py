@@ -6,7 +6,7 @@ from __future__ import annotations
 import random
 
 from heliograph.partisan.protocol import Delivery, DeliveryConfig, OutgoingStream, new_identity
-from heliograph.partisan.protocol.acknowledged_messages import _UnreadBatch, _UnreadMessages
+from heliograph.partisan.protocol.acknowledged_messages import Entry, _UnreadBatch, _UnreadMessages
 from heliograph.partisan.wire import Atom
 
 PEER, CHANNEL = Atom("n2@127.0.0.1"), Atom("undefined")
@@ -51,11 +51,12 @@ def test_acknowledged_messages_are_not_retained_without_read_receipts() -> None:
 
 
 def make_batch(last_number, payloads, size=1):
-    return _UnreadBatch(last_number, payloads, [size] * len(payloads), position=0)
+    entries = [Entry(0, payload, size, sent_at=0) for payload in payloads]
+    return _UnreadBatch(last_number, entries, size * len(entries))
 
 
 def take_payloads(unread):
-    return [payload for batch in unread.take() for payload in batch.payloads]
+    return [entry.payload for batch in unread.take() for entry in batch.entries]
 
 
 def test_read_receipt_only_covers_its_own_stream() -> None:
@@ -68,7 +69,7 @@ def test_read_receipt_only_covers_its_own_stream() -> None:
     assert len(unread) == 4
     unread.discard_through(STREAM + 5)
 
-    assert unread.take() == [make_batch(2 * STREAM + 2, ["e"])]
+    assert take_payloads(unread) == ["e"]
     assert unread.take() == []
 
 

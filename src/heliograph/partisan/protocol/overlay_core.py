@@ -408,7 +408,10 @@ class OverlayCore(BaseCore):
         deadline = partner.last_used_at + self.config.linger
         if now < deadline:
             return [out.SetTimer(TimerKey("linger", partner.name), deadline)]
-        return self._disconnect_peer(partner, "closed", now)
+        was_down = partner.is_down
+        effects = self._disconnect_peer(partner, "closed", now)
+        partner.is_down = was_down  # this close is not a failure
+        return effects
 
     # --- connections and incoming messages ---
 
@@ -482,7 +485,7 @@ class OverlayCore(BaseCore):
             self._record_latency(name, (now - connection.began) // 2)
         effects += [connected, *partner.opened(connection.number, channel), *announcement]
         if not self.acknowledges(name):
-            effects += self._drop_undelivered(name)  # it would crash on them
+            effects += self._drop_undelivered(partner)  # it would crash on them
         is_first_of_channel = self._reroute(name, channel) == 1
         partner.failed_address_count = 0
         partner.spec = self.overlay.neighbors.get(name, partner.spec)  # it may have moved
@@ -777,11 +780,11 @@ class OverlayCore(BaseCore):
 
     def _retain_or_remove(self, partner: Partner, now: int) -> list[Effect]:
         """Release a peer: retain its record if it is still needed, and otherwise remove it."""
-        streams = self.delivery.streams_to(partner.name)
-        if not any(len(stream) for stream in streams):
+        ledgers = self.delivery.ledgers(partner.name)
+        if not any(ledger.unacknowledged_count for ledger in ledgers):
             if self._is_reconnecting_to(partner.name):
                 return []  # the application can send to it, as to a member of a full mesh
-            if not any(stream.unread for stream in streams):
+            if not any(ledger.has_unread for ledger in ledgers):
                 return self._remove_peer(partner)
         partner.retain_until = partner.retain_until or now + self.config.retain
         return [out.SetTimer(TimerKey("forget", partner.name), partner.retain_until)]
@@ -792,7 +795,7 @@ class OverlayCore(BaseCore):
         if self.peers.get(name) is not partner or partner.connected or partner.dialling:
             return []
         del self.peers[name]
-        effects = self._drop_undelivered(name)
+        effects = self._drop_undelivered(partner)
         timers = [out.CancelTimer(TimerKey(kind, name)) for kind in ("connect", "linger", "lost")]
         return [*effects, *timers, out.Forgotten(name)]
 

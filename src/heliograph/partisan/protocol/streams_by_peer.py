@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Manages all of a node's acknowledged streams, including refusals and peer restarts.
 
-Each lane of each channel to a peer has one stream; see `acknowledged_messages`.
+Each channel to a peer has a `Ledger`, with one stream for each lane; see `acknowledged_messages`.
 
 *   The receiver may refuse a message because its destination name is not registered or its inbox
     is full. To avoid head-of-line blocking, the sender then moves all messages for that name to a
@@ -28,9 +28,10 @@ Invariants:
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Hashable, Iterator
 from operator import itemgetter
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from heliograph.partisan.protocol.acknowledged_messages import (
     DeliveryConfig,
@@ -44,11 +45,15 @@ from heliograph.partisan.protocol.heliograph_marks import (
     run_of,
     stream_key,
 )
+from heliograph.partisan.protocol.ledger import Ledger
 from heliograph.partisan.wire import Atom
 
 __all__ = ["Delivery", "DeliveryConfig", "IncomingStream", "OutgoingStream", "Verdict"]
 
 _T = TypeVar("_T")
+
+_MAX_CLEARED_LEDGERS: Final = 4_096
+"""How many ledgers of former peers are kept, so that their totals continue if the peers return."""
 
 
 class Delivery(Generic[_T]):
@@ -66,18 +71,18 @@ class Delivery(Generic[_T]):
     """
 
     __slots__ = (
+        "_cleared_ledgers",
         "_config",
         "_departed",
         "_identity",
         "_incarnations",
         "_incoming",
         "_incoming_keys",
-        "_lane_counts",
+        "_ledgers",
         "_next_stream_id",
         "_outgoing_by_key",
         "_pending_acks",
-        "_per_name_streams",
-        "_shared_streams",
+        "_serials",
         "name_of",
         "undelivered",
         "undelivered_bytes",
@@ -87,10 +92,10 @@ class Delivery(Generic[_T]):
         self._identity = identity
         self._config = config if config is not None else DeliveryConfig()
         self._next_stream_id = 1
-        self._shared_streams: dict[tuple[Atom, Atom, int], OutgoingStream[_T]] = {}
-        self._per_name_streams: list[OutgoingStream[_T]] = []
+        self._serials = itertools.count()
+        self._ledgers: dict[Atom, dict[Atom, Ledger[_T]]] = {}  # by peer and channel
+        self._cleared_ledgers: dict[tuple[Atom, Atom], Ledger[_T]] = {}  # oldest first
         self.name_of: Callable[[Any], Hashable] = itemgetter(0)
-        self._lane_counts: dict[tuple[Atom, Atom], int] = {}
         self._outgoing_by_key: dict[int, OutgoingStream[_T]] = {}
         self._incarnations: dict[Atom, int | None] = {}  # peer -> heliograph incarnation
         self._incoming: dict[int, IncomingStream[_T]] = {}
@@ -102,37 +107,45 @@ class Delivery(Generic[_T]):
 
     # --- sending ---
 
+    def ledgers(self, peer: Atom | None = None) -> list[Ledger[_T]]:
+        """Return the ledgers that are in use, for one peer or for all."""
+        peers = self._ledgers.values() if peer is None else [self._ledgers.get(peer, {})]
+        return [ledger for channels in peers for ledger in channels.values() if ledger.streams]
+
+    def _ledger(self, peer: Atom, channel: Atom) -> Ledger[_T]:
+        channels = self._ledgers.setdefault(peer, {})
+        if channel not in channels:
+            channels[channel] = self._cleared_ledgers.pop((peer, channel), Ledger(peer, channel))
+        return channels[channel]
+
+    def next_serial(self) -> int:
+        """Return a serial number that separates the messages so far from all later ones."""
+        return next(self._serials)
+
     def outgoing(self, peer: Atom, channel: Atom, lane: int) -> OutgoingStream[_T]:
         """Return the stream of a lane, creating it on first use. Callers may cache it."""
-        key = (peer, channel, lane)
-        stream = self._shared_streams.get(key)
-        if stream is None:
-            cumulative = self._incarnations.get(peer) is not None
-            stream = self._shared_streams[key] = OutgoingStream(
-                peer, channel, lane, self._new_base(), self._config, cumulative=cumulative
-            )
-            self._outgoing_by_key[stream_key(stream.base)] = stream
-        return stream
+        try:
+            return self._ledgers[peer][channel].lanes[lane]
+        except KeyError:
+            stream = self._new_stream(peer, channel, lane)
+            self._ledger(peer, channel).lanes[lane] = stream
+            return stream
 
     def lane_count(self, peer: Atom, channel: Atom, wanted: int) -> int:
         """Return a channel's lane count, which only changes to `wanted` once it has drained."""
-        key = (peer, channel)
-        current_count = self._lane_counts.get(key, wanted)
-        if current_count != wanted and any(
-            len(stream) for stream in self.streams_to(peer) if stream.channel == channel
-        ):
-            return current_count
-        self._lane_counts[key] = wanted
-        return wanted
+        ledger = self._ledger(peer, channel)
+        if not ledger.lane_count or not ledger.unacknowledged_count:
+            ledger.lane_count = wanted
+        return ledger.lane_count
 
     def streams(self) -> Iterator[OutgoingStream[_T]]:
         """Yield the streams to all peers."""
-        yield from self._shared_streams.values()
-        yield from self._per_name_streams
+        for ledger in self.ledgers():
+            yield from ledger.streams
 
     def streams_to(self, peer: Atom) -> list[OutgoingStream[_T]]:
         """Return the streams to one peer."""
-        return [stream for stream in self.streams() if stream.peer == peer]
+        return [stream for ledger in self.ledgers(peer) for stream in ledger.streams]
 
     def on_acknowledgment(self, number: int, now: int) -> OutgoingStream[_T] | None:
         """Apply an acknowledgment, and return the stream if this freed window capacity."""
@@ -146,26 +159,27 @@ class Delivery(Generic[_T]):
         for stream in self.streams_to(peer):
             stream.apply_read_receipt(number)
 
-    def on_refusal(self, number: int, now: int) -> tuple[list[OutgoingStream[_T]], int]:
+    def apply_refusal(self, number: int, now: int) -> tuple[list[OutgoingStream[_T]], list[_T]]:
         """Handle a peer's refusal of a message.
 
         Returns:
-            The streams that must be resent, and the number of dropped messages. The streams are
+            The streams that must be resent, and the payloads that were dropped. The streams are
             the renumbered shared stream and the per-name stream. Messages are dropped if the
             limit on per-name streams has been reached.
         """
         stream = self._outgoing_by_key.get(stream_key(number))
         if stream is None or not stream.refuse(number, now) or stream.shared is not None:
-            return [], 0
+            return [], []
         name = self.name_of(stream.oldest)
         per_name = self._assign_per_name_stream(stream, name)
-        moved_count = stream.move_matching(
-            lambda payload: self.name_of(payload) == name, per_name, now
-        )
+        refused = [
+            entry.payload for entry in stream.entries() if self.name_of(entry.payload) == name
+        ]
+        stream.move_matching(lambda payload: self.name_of(payload) == name, per_name, now)
         self._renumber(stream, cumulative=True)
         if per_name is None:
-            return [stream], moved_count
-        return [stream, per_name], 0
+            return [stream], refused
+        return [stream, per_name], []
 
     def _assign_per_name_stream(
         self, shared: OutgoingStream[_T], name: Hashable
@@ -176,7 +190,7 @@ class Delivery(Generic[_T]):
         if shared.idle_streams:
             stream = shared.idle_streams.pop()
         elif len(shared.per_name_streams) < self._config.names_apart:
-            stream = self._new_per_name_stream(shared)
+            stream = self._new_stream(shared.peer, shared.channel, shared.lane, shared)
         else:
             return None
         stream.name = name
@@ -191,13 +205,16 @@ class Delivery(Generic[_T]):
         stream.renumber(base, cumulative=cumulative)
         self._outgoing_by_key[stream_key(base)] = stream
 
-    def _new_per_name_stream(self, shared: OutgoingStream[_T]) -> OutgoingStream[_T]:
-        base = self._new_base(per_name=True)
+    def _new_stream(
+        self, peer: Atom, channel: Atom, lane: int, shared: OutgoingStream[_T] | None = None
+    ) -> OutgoingStream[_T]:
+        base = self._new_base(per_name=shared is not None)
+        cumulative = self._incarnations.get(peer) is not None
         stream: OutgoingStream[_T] = OutgoingStream(
-            shared.peer, shared.channel, shared.lane, base, self._config, cumulative=True
+            peer, channel, lane, base, self._config, cumulative=cumulative, serials=self._serials
         )
         stream.shared = shared
-        self._per_name_streams.append(stream)
+        self._ledger(peer, channel).streams.append(stream)
         self._outgoing_by_key[stream_key(base)] = stream
         return stream
 
@@ -239,31 +256,30 @@ class Delivery(Generic[_T]):
         """Return a peer's incarnation, or None if it is an Erlang node or not known yet."""
         return self._incarnations.get(peer)
 
-    def forget(self, peer: Atom) -> dict[Atom, list[_T]]:
-        """Drop the unacknowledged messages for a peer that has left, and return them by channel.
+    def forget(self, peer: Atom, *, is_down: bool = False) -> dict[Atom, list[_T]]:
+        """Clear a peer's ledgers, and return the dropped messages by channel; see `ledger`.
 
         Incoming streams are retained until other peers need the capacity, so they can resume if
         the same incarnation returns.
         """
         self._incarnations.pop(peer, None)
         dropped: dict[Atom, list[_T]] = {}
-        self._lane_counts = {
-            key: count for key, count in self._lane_counts.items() if key[0] != peer
-        }
-        for stream in self.streams_to(peer):
-            if stream.shared is None:
-                del self._shared_streams[stream.peer, stream.channel, stream.lane]
-            del self._outgoing_by_key[stream_key(stream.base)]
-            size = stream.bytes
-            payloads = stream.drop()
-            if payloads:
-                dropped.setdefault(stream.channel, []).extend(payloads)
-                key = (peer, stream.channel)
-                self.undelivered[key] = self.undelivered.get(key, 0) + len(payloads)
+        for ledger in self.ledgers(peer):
+            key = (peer, ledger.channel)
+            entries = ledger.undelivered(self.name_of, is_down=is_down)
+            if entries:
+                dropped[ledger.channel] = [entry.payload for entry in entries]
+                size = sum(entry.size for entry in entries)
+                self.undelivered[key] = self.undelivered.get(key, 0) + len(entries)
                 self.undelivered_bytes[key] = self.undelivered_bytes.get(key, 0) + size
-        self._per_name_streams = [
-            stream for stream in self._per_name_streams if stream.peer != peer
-        ]
+            for stream in ledger.streams:
+                del self._outgoing_by_key[stream_key(stream.base)]
+        for channel, ledger in self._ledgers.pop(peer, {}).items():
+            ledger.clear()
+            if ledger.totals.delivered or ledger.totals.retransmitted:
+                self._cleared_ledgers[peer, channel] = ledger
+        while len(self._cleared_ledgers) > _MAX_CLEARED_LEDGERS:
+            del self._cleared_ledgers[next(iter(self._cleared_ledgers))]
         if peer in self._incoming_keys:
             self._departed[peer] = None
         return dropped
@@ -359,6 +375,11 @@ class Delivery(Generic[_T]):
         return base
 
     # --- backward compatibility ---
+
+    def on_refusal(self, number: int, now: int) -> tuple[list[OutgoingStream[_T]], int]:
+        """Call `apply_refusal`, but return the number of dropped messages."""
+        streams, dropped = self.apply_refusal(number, now)
+        return streams, len(dropped)
 
     lanes = lane_count
     acknowledged = on_acknowledgment

@@ -208,16 +208,15 @@ class Gauges:
         for root in trees.roots:
             add(events.PLUMTREE_BROADCAST_NEWEAGERS, len(trees.eager(root)), root=str(root))
             add(events.PLUMTREE_BROADCAST_LAZY_SETS, len(trees.lazy(root)), root=str(root))
-        for stream in list(core.delivery.streams()):
-            unsent = stream.unsent
-            unsent_bytes = stream.unsent_bytes
-            tags = {"peer": str(stream.peer), "channel": str(stream.channel)}
-            add(events.QUEUE_UNACKNOWLEDGED_COUNT, len(stream) - unsent, **tags)
-            add(events.QUEUE_UNACKNOWLEDGED_BYTES, stream.bytes - unsent_bytes, "bytes", **tags)
-            add(events.QUEUE_UNDELIVERED_COUNT, unsent, **tags)
-            add(events.QUEUE_UNDELIVERED_BYTES, unsent_bytes, "bytes", **tags)
-            add(events.QUEUE_RETRANSMITTED_COUNT, stream.retransmitted, **tags)
-            add(events.QUEUE_RETRANSMITTED_BYTES, stream.retransmitted_bytes, "bytes", **tags)
-            add(events.QUEUE_DELIVERED_COUNT, stream.delivered, **tags)
-            add(events.QUEUE_DELIVERED_BYTES, stream.delivered_bytes, "bytes", **tags)
+        for ledger in core.delivery.ledgers():
+            tags = {"peer": str(ledger.peer), "channel": str(ledger.channel)}
+            add(events.QUEUE_UNACKNOWLEDGED_COUNT, ledger.in_flight.messages, **tags)
+            add(events.QUEUE_UNACKNOWLEDGED_BYTES, ledger.in_flight.bytes, "bytes", **tags)
+            add(events.QUEUE_UNDELIVERED_COUNT, ledger.unsent.messages, **tags)
+            add(events.QUEUE_UNDELIVERED_BYTES, ledger.unsent.bytes, "bytes", **tags)
+            totals = ledger.totals
+            add(events.QUEUE_RETRANSMITTED_COUNT, totals.retransmitted, **tags)
+            add(events.QUEUE_RETRANSMITTED_BYTES, totals.retransmitted_bytes, "bytes", **tags)
+            add(events.QUEUE_DELIVERED_COUNT, totals.delivered, **tags)
+            add(events.QUEUE_DELIVERED_BYTES, totals.delivered_bytes, "bytes", **tags)
         return values

@@ -16,7 +16,7 @@ import anyio.lowlevel
 
 from heliograph.erlang.errors import reason_of
 from heliograph.partisan.addresses import check_node_name, parse_address, resolve
-from heliograph.partisan.errors import JoinError, MismatchError
+from heliograph.partisan.errors import JoinError, MismatchError, UnknownNodeError
 from heliograph.partisan.limits import as_tuple
 from heliograph.partisan.managers import CustomOverlay
 from heliograph.partisan.own_addresses import advertised_addresses
@@ -286,24 +286,30 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
 
 async def flush(driver: Driver, seconds: float) -> int:
     """Wait until the currently queued messages are acknowledged. Return how many remain."""
-    streams = [stream for stream in driver.core.delivery.streams() if len(stream)]
-    accepted_by_stream = {stream: stream.accepted for stream in streams}
+    delivery = driver.core.delivery
+    serial = delivery.next_serial()
     with anyio.move_on_after(seconds):
-        while accepted_by_stream:
+        while not all(ledger.is_acknowledged_before(serial) for ledger in delivery.ledgers()):
             await driver.wait_for_progress()
-            current = set(driver.core.delivery.streams())  # removed ones are reported as dropped
-            # Rejected messages may have moved to a dedicated stream for their name.
-            new = [stream for stream in current.difference(streams) if stream.name is not None]
-            accepted_by_stream |= {stream: stream.accepted for stream in new}
-            streams += new
-            accepted_by_stream = {
-                stream: accepted
-                for stream, accepted in accepted_by_stream.items()
-                if stream.delivered - stream.recovered < accepted
-                and len(stream)
-                and stream in current
-            }
-    return sum(map(len, accepted_by_stream))
+    return sum(ledger.count_unacknowledged_before(serial) for ledger in delivery.ledgers())
+
+
+async def remove_peer(driver: Driver, name: Atom, seconds: float) -> int:
+    """Flush a peer while it is connected, and remove it. Return the number of dropped messages."""
+    core = driver.core
+    peer = core.peers.get(name)
+    if peer is None:
+        raise UnknownNodeError(f"{name} is not a member of the cluster; members() lists them")
+    serial = core.delivery.next_serial()
+    with anyio.move_on_after(seconds):
+        while peer.connected and not all(
+            ledger.is_acknowledged_before(serial) for ledger in core.delivery.ledgers(name)
+        ):
+            await driver.wait_for_progress()
+    lost = core.count_undelivered(name)
+    if name in core.peers:
+        driver.dispatch(inputs.Leave(name))
+    return lost
 
 
 async def _wait_until_read(driver: Driver) -> None:
@@ -320,7 +326,7 @@ async def _wait_until_read(driver: Driver) -> None:
 
 
 async def leave(driver: Driver, seconds: float) -> int:
-    """Leave the cluster, and return the number of unacknowledged messages that were dropped."""
+    """Leave the cluster, and return the number of messages that were dropped."""
     try:
         with anyio.move_on_after(seconds):
             await flush(driver, seconds)
@@ -329,10 +335,9 @@ async def leave(driver: Driver, seconds: float) -> int:
             driver.leaving = True
             await flush(driver, seconds)
         driver.leaving = True
+        driver.receiver.report_read()
         await _wait_until_read(driver)
-        lost: Counter[str] = Counter()
-        for stream in driver.core.delivery.streams():
-            lost[str(stream.peer)] += len(stream)
+        lost = Counter({name: driver.core.count_undelivered(name) for name in driver.core.peers})
         driver.dispatch(inputs.Leave(None))
     finally:
         driver.leaving = False
