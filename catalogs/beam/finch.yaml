@@ -2,12 +2,12 @@
 # The events of Finch 0.23, the HTTP client that Req uses, as its documentation lists them: https://finch.hexdocs.pm/Finch.Telemetry.html
 # A key `request__host` is the field `host` of the struct `request`; its headers and its body stay on the node.
 catalog: finch
-version: 1.0.2
+version: 1.1.0
 brief: HTTP requests that an application makes with Finch or Req.
-schema_url: https://heliograph.example/schemas/finch/1.0.2
+schema_url: https://heliograph.example/schemas/finch/1.1.0
 stability: development
 # Exception messages may quote the URL, including any token in it.
-exceptions: class
+exceptions: frames
 
 fields:
   name: {type: string, brief: The Finch instance, attribute: finch.name, examples: [Shop.Finch]}
@@ -20,6 +20,10 @@ fields:
   port: {type: int, brief: Server port, attribute: server.port, examples: [443]}
   scheme: {type: string, brief: http or https, attribute: url.scheme, values: [http, https]}
   status: {type: int, brief: HTTP response status code, attribute: http.response.status_code, examples: [200, 503]}
+  # The result of a stream is the caller's accumulator, which may be any value.
+  result_status:
+    {key: result__status, type: int, brief: HTTP response status code, attribute: http.response.status_code, examples: [200, 503],
+     erlang: {type: integer}}
   result: {type: result, brief: "`{:ok, response}` or `{:error, exception}`; the response stays on the node"}
   failure: {key: error, type: result, brief: Failure reason}
   idle_time: {type: int, unit: ns, brief: Time the connection was idle, attribute: finch.idle_time, examples: [900000000]}
@@ -29,7 +33,7 @@ spans:
     brief: An HTTP request, from the call until the response is complete
     kind: client
     metadata: [name, method, request_scheme, request_host, request_port, "path?"]
-    stop: {metadata: [result]}
+    stop: {metadata: [result, "result_status?"]}
   finch.queue:
     brief: An HTTP/1 request waits for a pooled connection
     metadata: ["name?", request_host, request_port]
@@ -39,14 +43,17 @@ spans:
     kind: client
     metadata: ["name?", scheme, host, port]
     stop: {metadata: ["failure?"]}
+  # An HTTP/2 pool emits these two spans for all callers in its own process, and no recv.stop after a timeout.
   finch.send:
     brief: A request is sent
     metadata: [method, request_host, request_port]
     stop: {measurements: ["idle_time?"], metadata: ["failure?"]}
+    erlang: {leaf: true}
   finch.recv:
     brief: A response is received
     metadata: ["name?", method, request_host, request_port]
     stop: {measurements: ["idle_time?"], metadata: ["status?", "failure?"]}
+    erlang: {leaf: true}
 
 events:
   finch.reused_connection:

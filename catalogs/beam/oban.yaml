@@ -2,12 +2,12 @@
 # The events of Oban 2.23, as its documentation lists them: https://oban.hexdocs.pm/Oban.Telemetry.html
 # A key `job__queue` is the field `queue` of the struct `job`; its arguments stay on the node.
 catalog: oban
-version: 1.0.2
+version: 1.1.0
 brief: Oban jobs and queues.
-schema_url: https://heliograph.example/schemas/oban/1.0.2
+schema_url: https://heliograph.example/schemas/oban/1.1.0
 stability: development
 # Exception messages often quote the job's arguments.
-exceptions: class
+exceptions: frames
 
 fields:
   instance: {key: conf__name, type: string, brief: The Oban instance, attribute: oban.name, examples: [Oban]}

@@ -5,12 +5,12 @@
 #   all others: https://phoenix.hexdocs.pm/Phoenix.Logger.html
 # A key `conn__status` is the field `status` of the struct `conn`; the rest of the struct stays on the node.
 catalog: phoenix
-version: 1.0.2
+version: 1.1.0
 brief: Requests, sockets, channels and live views of a Phoenix application.
-schema_url: https://heliograph.example/schemas/phoenix/1.0.2
+schema_url: https://heliograph.example/schemas/phoenix/1.1.0
 stability: development
 # Exception messages often quote the parameters that caused them.
-exceptions: class
+exceptions: frames
 
 fields:
   # --- requests ---
@@ -25,7 +25,10 @@ fields:
   error_status: {key: status, type: int, brief: HTTP status code of the error response, attribute: http.response.status_code, examples: [404, 500]}
   route: {type: string, brief: The matched route, attribute: http.route, examples: ["/orders/:id"]}
   plug: {type: string, brief: Module that handles the route, attribute: phoenix.plug, examples: [ShopWeb.OrderController]}
-  action: {key: plug_opts, type: string, brief: Controller action, attribute: phoenix.action, examples: [show]}
+  # For a plug that isn't a controller, these are arbitrary options, which may be secrets.
+  action: {key: plug_opts, type: string, brief: Controller action, attribute: phoenix.action, examples: [show], erlang: {type: atom}}
+  response_state: {key: conn__state, type: string, brief: State of the response, attribute: none, examples: [sent, upgraded]}
+  failure: {key: error, type: result, brief: "The error that caused a 5xx response, if there was one"}
   template: {type: string, brief: Template name, attribute: phoenix.template, examples: [show]}
   format: {type: string, brief: Template format, attribute: phoenix.format, examples: [html, json]}
   error_kind: {key: kind, type: string, brief: How the error was raised, attribute: phoenix.error.kind, values: [error, exit, throw]}
@@ -59,10 +62,20 @@ spans:
     brief: An HTTP request, from the endpoint to the response
     kind: server
     metadata: [method, scheme, host, port, "path?"]
-    stop: {metadata: [status]}
+    stop: {metadata: [status, "route?", "failure?"]}
+    # The stop event comes from a before-send callback, which an exit, an error outside the router and a WebSocket upgrade all skip.
+    erlang:
+      inner: phoenix.router_dispatch
+      ended_by:
+        - {event: phoenix.error_rendered}
+        - {event: phoenix.router_dispatch.stop, when: {response_state: upgraded}, set: {status: 101}}
   phoenix.router_dispatch:
     brief: A matched route is handled
     metadata: [method, "route?", "plug?", "action?"]
+    stop: {metadata: ["response_state?"]}
+    # Phoenix emits no end event if a pipeline's plug raises.
+    erlang:
+      ended_by: [{event: phoenix.error_rendered, emits: exception}]
   phoenix.controller.render:
     brief: A template is rendered
     metadata: ["template?", "format?"]
@@ -93,7 +106,7 @@ events:
   phoenix.error_rendered:
     brief: An error response was rendered, including a 404 for an unknown route
     measurements: ["system_time?", took]
-    metadata: [method, error_status, error_kind]
+    metadata: [method, error_status, error_kind, "reason?", "stacktrace?"]
     severity: error
   phoenix.socket_connected:
     brief: "A client connected to a socket, or was rejected"
@@ -133,7 +146,7 @@ metrics:
   phoenix.route.duration:
     brief: Time spent handling a route
     instrument: histogram
-    event: phoenix.router_dispatch.stop
+    event: phoenix.router_dispatch
     measurement: duration
     unit: s
     tags: [method, route]
@@ -145,6 +158,14 @@ metrics:
     event: phoenix.error_rendered
     unit: "{error}"
     tags: [method, error_status]
+  phoenix.server_errors:
+    brief: Responses with a standard 5xx status
+    instrument: counter
+    event: phoenix.endpoint.stop
+    unit: "{response}"
+    tags: [route, status]
+    keep: {status: [500, 501, 502, 503, 504, 505, 506, 507, 508, 510, 511]}
+    alert: {above: 0, over: 5m, severity: warning, summary: Requests get 5xx responses}
   phoenix.route.exceptions:
     brief: Exceptions raised while handling a route, including those that Phoenix renders as a 4xx response
     instrument: counter

@@ -22,6 +22,7 @@ from heliograph.catalog.errors import UnknownCatalogError
 from heliograph.catalog.loading.loader import load_document
 from heliograph.testing import capture
 from tests.beam.erlang_nodes import SHOP_CATALOG
+from tests.beam.recordings import replay
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
@@ -57,39 +58,40 @@ async def test_phoenix_ecto_oban_and_finch_events_become_traces(shop) -> None:
                 capture(telemetry=node.telemetry) as events,
                 catalog.enforce("report", telemetry=node.telemetry),
             ):
-                shop.evaluate('web:request(<<"7">>), web:job(), web:call()')
-                await events.until("finch.request.stop", timeout=WAIT_TIMEOUT_S)
+                replay(shop, "phoenix", "GET /orders/1", "GET /out/200", "GET /job/error")
+                await events.until("oban.job.exception", timeout=WAIT_TIMEOUT_S)
         bridge.shutdown()
 
     assert not [event for event in events if event.event == "heliograph.catalog.violation"]
-    spans = {span.name: span for span in exporter.get_finished_spans()}
-    names = {span.context.span_id: name for name, span in spans.items()}
-    parents = {
-        name: names[span.parent.span_id] if span.parent else None for name, span in spans.items()
-    }
-    assert parents == {
-        "ecto.query": "phoenix.router_dispatch",
-        "phoenix.router_dispatch": "phoenix.endpoint",
-        "phoenix.endpoint": None,
-        "oban.job": None,
-        "finch.recv": "finch.request",
-        "finch.request": None,
+    finished = exporter.get_finished_spans()
+    spans = {span.name: span for span in reversed(finished)}  # the first of each name
+    names = {span.context.span_id: span.name for span in finished}
+    parents = {name: span.parent and names.get(span.parent.span_id) for name, span in spans.items()}
+    assert parents.items() >= {
+        ("ecto.query", "phoenix.router_dispatch"),
+        ("phoenix.router_dispatch", "phoenix.endpoint"),
+        ("phoenix.endpoint", None),
+        ("oban.job", None),
+        ("finch.send", "finch.request"),
+        ("finch.recv", "finch.request"),
+        ("finch.request", "phoenix.router_dispatch"),
     }
     assert dict(spans["phoenix.endpoint"].attributes) == {
         "http.request.method": "GET",
+        "http.route": "/orders/:id",
         "url.scheme": "http",
-        "server.address": "shop.example",
-        "server.port": 80,
+        "server.address": "127.0.0.1",
+        "server.port": 34000,
         "http.response.status_code": 200,
     }
     query = spans["ecto.query"]
-    assert query.end_time - query.start_time == 2_000_000
+    assert query.end_time - query.start_time == 5_862_657
     assert query.attributes["db.collection.name"] == "orders"
-    assert query.attributes["ecto.queue_time"] == 500_000
+    assert query.attributes["ecto.queue_time"] == 5_094_216
     assert spans["oban.job"].attributes["error.type"] == "Oban.PerformError"
-    assert spans["oban.job"].attributes["oban.job.state"] == "failure"
-    assert spans["finch.recv"].attributes["http.response.status_code"] == 201
-    for secret in ("a secret", "ada@", "/orders/7", "/pay"):
+    assert spans["oban.job"].attributes["oban.job.state"] == "discard"
+    assert spans["finch.recv"].attributes["http.response.status_code"] == 200
+    for secret in ("SECRET", "/orders/1", "/status/200"):
         assert secret not in repr(list(events)), secret
 
 
@@ -102,7 +104,7 @@ async def test_nil_query_source_is_omitted_and_plug_exception_is_unwrapped(shop)
             catalog.enforce("report", telemetry=node.telemetry),
         ):
             async with node.events(catalog):
-                shop.evaluate("web:failure()")
+                replay(shop, "phoenix", "GET /boom", "GET /exits", "GET /slow", "GET /pipe")
                 failed = await events.until(
                     "phoenix.router_dispatch.exception", timeout=WAIT_TIMEOUT_S
                 )
@@ -110,7 +112,7 @@ async def test_nil_query_source_is_omitted_and_plug_exception_is_unwrapped(shop)
     assert not [event for event in events if event.event == "heliograph.catalog.violation"]
     [query] = [event for event in events if event.event == "ecto.query.start"]
     assert "source" not in query.metadata
-    assert type(failed.metadata["reason"]).__name__ == "ArgumentError"
+    assert type(failed.metadata["reason"]).__name__ == "RuntimeError"
 
 
 @pytest.mark.anyio
@@ -152,7 +154,12 @@ async def test_live_view_params_that_are_not_a_map_are_passed_on(shop) -> None:
         catalog = await node.catalog(["phoenix"], sensitive=True)
         with capture(telemetry=node.telemetry) as events:
             async with node.events(catalog, sensitive=True):
-                shop.evaluate("web:nested_live_view()")
+                # A nested live view has no URL parameters, and a client may push a JSON array.
+                shop.evaluate("""
+                    [telemetry:execute([phoenix, live_view, Span, Stage], #{}, #{params => Params})
+                     || {Span, Params} <- [{mount, not_mounted_at_router}, {handle_event, [3, 1, 2]}],
+                        Stage <- [start, stop]]
+                """)
                 await events.until("phoenix.live_view.handle_event.stop", timeout=WAIT_TIMEOUT_S)
 
     params = [event.metadata["params"] for event in events if event.event.endswith(".start")]
@@ -178,11 +185,11 @@ async def test_sensitive_values_are_exported_on_request(shop) -> None:
         catalog = await node.catalog("oban", sensitive=True)
         async with node.events(catalog, sensitive=True):
             with capture(telemetry=node.telemetry) as events:
-                shop.evaluate("web:job()")
+                replay(shop, "phoenix", "GET /job/error")
                 failed = await events.until("oban.job.exception", timeout=WAIT_TIMEOUT_S)
 
-    assert failed.metadata["job__args"] == {"to": "ada@shop.example"}
-    assert str(failed.metadata["reason"]) == "no such address: ada@shop.example"
+    assert any("SECRET" in value for value in failed.metadata["job__args"].values())
+    assert "SECRET" in str(failed.metadata["reason"])
 
 
 @pytest.mark.anyio

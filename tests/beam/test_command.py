@@ -23,12 +23,14 @@ from heliograph.catalog import load as load_catalog
 from heliograph.cli.root import root
 from heliograph.store.inspection import inspect_buffer
 from tests.beam.erlang_nodes import AWAIT_HANDLER_REMOVAL, BEAM_EXAMPLES, COOKIE
+from tests.beam.recordings import replay
 from tests.support.http_client import http_get
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
 SOAK_CATALOG = Path(__file__).parent / "soak.yaml"
+FINCH_SPANS = {"finch.request", "finch.queue", "finch.connect", "finch.send", "finch.recv"}
 
 
 class RunningCommand:
@@ -96,9 +98,8 @@ def test_watch_prints_declared_and_undeclared_events(start, shop) -> None:
     )  # fmt: skip
     watcher.wait_for_stderr("events of shop@127.0.0.1")
 
-    shop.evaluate(
-        'web:request(<<"7">>), telemetry:execute([shop, cart, emptied], #{items => 2}, #{who => 1})'
-    )
+    replay(shop, "phoenix", "GET /orders/1")
+    shop.evaluate("telemetry:execute([shop, cart, emptied], #{items => 2}, #{who => 1})")
 
     shown = [watcher.process.stdout.readline().split() for _ in range(3)]
     assert [line[0] for line in shown] == sorted(line[0] for line in shown)
@@ -176,8 +177,8 @@ def test_export_survives_restarts_of_the_node(start, shop, start_node, collector
 
     exporter.wait_for_stderr("store@127.0.0.1 is observed: phoenix, ecto")
     # The second request's process crashes, and the third request never ends.
+    replay(store, "phoenix", "GET /slow")
     store.evaluate("""
-        web:request(<<"1">>),
         Crashing = spawn(fun() ->
             telemetry:execute([phoenix, router_dispatch, start], #{},
                 #{route => <<"/killed">>, telemetry_span_context => make_ref()}),
@@ -195,7 +196,7 @@ def test_export_survives_restarts_of_the_node(start, shop, start_node, collector
     restarted = start_node("store")
     exporter.process.send_signal(signal.SIGCONT)
     exporter.wait_for_stderr("is observed: phoenix", 2)
-    restarted.evaluate('web:request(<<"2">>)')
+    replay(restarted, "phoenix", "GET /stream")
     documents = []
     for item in received.documents():  # the restarted node can't end the stuck span
         documents.append(item)
@@ -215,7 +216,7 @@ def test_export_survives_restarts_of_the_node(start, shop, start_node, collector
     documents += received.documents()
     spans = [item for item in documents if item["kind"] == "span"]
     assert sorted(span["name"] for span in spans) == sorted(
-        ["phoenix.endpoint", "phoenix.router_dispatch", "ecto.query"] * 2
+        ["phoenix.endpoint", "phoenix.router_dispatch"] * 2 + ["ecto.query"] * 4
     )
     assert len({span["trace_id"] for span in spans}) == 2
     assert {span["resource"]["service.name"] for span in spans} == {"store"}
@@ -248,15 +249,15 @@ def test_sensitive_values_are_exported_on_request(start, shop, collector, tmp_pa
     exporter = start("beam", "export", "--file", str(file))
     exporter.wait_for_stderr("shop@127.0.0.1 is observed: phoenix")
 
-    shop.evaluate('web:request(<<"7">>), web:failure()')
+    replay(shop, "phoenix", "GET /boom")
     assert exporter.terminate() == 0
     received.process.send_signal(signal.SIGINT)
 
     attributes = {}
     for document in received.documents():
         attributes |= document["attributes"] if document["kind"] in {"span", "log"} else {}
-    assert attributes["url.path"] == "/orders/7"
-    assert attributes["exception.message"] == "a secret"
+    assert attributes["url.path"] == "/boom"
+    assert "SECRET" in attributes["exception.message"]
 
 
 @pytest.mark.slow
@@ -325,10 +326,10 @@ def test_gateway_exports_the_spans_of_its_beam_nodes(start, shop, collector, tmp
     gateway = start("gateway", str(file))
     gateway.wait_for_stderr("shop@127.0.0.1 is observed: finch")
 
-    shop.evaluate("web:call()")
+    replay(shop, "clients", "finch_stream")
 
     spans = (item for item in received.documents() if item["kind"] == "span")
-    assert {next(spans)["name"] for _ in range(2)} == {"finch.request", "finch.recv"}
+    assert {next(spans)["name"] for _ in FINCH_SPANS} == FINCH_SPANS
     assert gateway.terminate() == 0
     assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
@@ -343,10 +344,13 @@ def test_buffered_spans_of_a_killed_exporter_are_sent_after_a_restart(
     file.write_text(f"endpoint: http://127.0.0.1:{free_port()}\n{text}")
     exporter = start("beam", "export", "--file", str(file))
     exporter.wait_for_stderr("shop@127.0.0.1 is observed: finch")
-    shop.evaluate("web:call()")
+    replay(shop, "clients", "finch_stream")
     buffer_directory = tmp_path / "kept" / shop.name
     wait_until(
-        lambda: sum(item.waiting["traces"].items for item in inspect_buffer(buffer_directory)) >= 2
+        lambda: (
+            sum(item.waiting["traces"].items for item in inspect_buffer(buffer_directory))
+            >= len(FINCH_SPANS)
+        )
     )
     exporter.process.kill()
     exporter.process.wait(WAIT_TIMEOUT_S)  # it locks the buffer until it has exited
@@ -355,7 +359,7 @@ def test_buffered_spans_of_a_killed_exporter_are_sent_after_a_restart(
     restarted = start("beam", "export", "--file", str(file))
 
     spans = (item for item in received.documents() if item["kind"] == "span")
-    assert {next(spans)["name"] for _ in range(2)} == {"finch.request", "finch.recv"}
+    assert {next(spans)["name"] for _ in FINCH_SPANS} == FINCH_SPANS
     assert restarted.terminate() == 0
 
 
@@ -624,7 +628,7 @@ def test_sighup_keeps_the_endpoint_option(start, shop, collector, tmp_path: Path
     file.write_text(f"{common}nodes: {{shop@127.0.0.1: {{catalogs: [phoenix]}}}}")
     exporter.process.send_signal(signal.SIGHUP)
     exporter.wait_for_stderr("is observed: phoenix")
-    shop.evaluate('web:request(<<"7">>)')
+    replay(shop, "phoenix", "GET /slow")
 
     assert any("phoenix.endpoint" in line for line in collect_command.process.stdout)
     assert exporter.terminate() == 0

@@ -10,6 +10,8 @@ import pytest
 
 from heliograph import Error, Telemetry, otel
 from heliograph.catalog import Catalog, load_text
+from heliograph.catalog.checks.diff import diff
+from heliograph.catalog.outputs.catalog_values import serialize_catalog
 from heliograph.catalog.policy import register
 from heliograph.handlers import Console, JsonLines, LogLine
 from heliograph.poller import Poller
@@ -34,6 +36,7 @@ spans:
   shop.read: {brief: A file is read, stop: {metadata: [result?, about?, folder?]}}
   shop.sum: {brief: Orders are added up, exceptions: text, metadata: [folder?]}
 """
+FRAMES_CATALOG = CATALOG.replace("exceptions: class", "exceptions: frames")
 SECRET = "ann"
 
 
@@ -188,3 +191,24 @@ def test_poller_failure_is_redacted_like_the_measurements_event(
     for text in (console.getvalue(), repr(events.one("heliograph.poller.failure"))):
         assert "LookupError" in text
         assert SECRET not in text
+
+
+def test_frames_setting_exports_the_stack_but_no_message(collector: FakeCollector) -> None:
+    catalog = Catalog([load_text(FRAMES_CATALOG, "shop.yaml")])
+    telemetry = Telemetry()
+    bridge = otel.configure(collector.http, catalogs=catalog, telemetry=telemetry)
+
+    fail(telemetry)
+    bridge.shutdown()
+
+    assert "in fail" in collector.log("shop.read.exception").attributes["exception.stacktrace"]
+    assert f"/home/{SECRET}/" not in repr(collector.batches)
+
+
+def test_frames_setting_is_serialized_and_compared() -> None:
+    without_frames = load_text(CATALOG)
+    with_frames = load_text(FRAMES_CATALOG)
+
+    assert serialize_catalog(with_frames)["spans"]["shop.read"]["exceptions"] == "frames"
+    assert {change.impact for change in diff(without_frames, with_frames).changes} == {"additive"}
+    assert {change.impact for change in diff(with_frames, without_frames).changes} == {"breaking"}

@@ -2,7 +2,7 @@
 """Compile catalog events into an extraction plan for the tap and routes for the events it sends.
 
 A field key such as `conn__status` extracts `status` from the map or struct `conn`, so that the
-rest of `conn` never leaves the node.
+rest of `conn` never leaves the node. A path also passes through `{:ok, map}`.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from heliograph.beam.event_names import atoms_of
+from heliograph.beam.span_rules import SpanRules
 from heliograph.beam.values import (
     ABSENT,
     NOTHING,
@@ -68,7 +69,7 @@ class TapInstruction(NamedTuple):
     measurements: list[Extractor]
     metadata: list[Extractor]
 
-    def to_term(self) -> Term:
+    def to_term(self) -> tuple[list[Atom], Term]:
         """Return the instruction in the format that the tap expects."""
         details = self.route_index, self.depth_change, self.measurements, self.metadata
         return self.remote_name, details
@@ -133,11 +134,8 @@ class Plan:
         """Converts the node's native time units to nanoseconds."""
         self._fetch_values = values
         self._include_system_time = dated
-        self.failures: dict[str, frozenset[str]] = {
-            name: frozenset([use.key for use in span.exception.metadata])
-            for name, span in catalog.spans.items()
-        }
-        """The metadata keys of each span's exception event."""
+        self.spans: Mapping[str, SpanSpec] = catalog.spans
+        self.span_rules: SpanRules = SpanRules(catalog, names)
         chosen = set(selected)
         renamed = set(names.values())
         # The node calls a handler once for each time that it lists an event, so each name on the
@@ -175,7 +173,9 @@ class Plan:
             remote_key = _remote_key(use)
             if whole_span is not None and remote_key == "duration":
                 remote_key = "total_time"  # as Ecto names it
-            measurement_kind = use.key if use.key in _CLOCK_KEYS else "text"
+            measurement_kind = (
+                use.key if use.key in _CLOCK_KEYS else use.field.erlang.type or "text"
+            )
             measurements.append(
                 Field(use.key, self._measurement_converter(use), _absent_atoms(use))
             )
@@ -276,7 +276,7 @@ class Plan:
             return None
         if field.type == "stacktrace":
             return "frames"
-        return "text" if field.type in _SCALAR_TYPES else "raw"
+        return field.erlang.type or ("text" if field.type in _SCALAR_TYPES else "raw")
 
 
 def _remote_key(use: Use) -> str:

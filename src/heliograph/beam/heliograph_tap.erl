@@ -15,6 +15,8 @@
 %% A separate handler aggregates metrics in an ETS table that is owned by a keeper process. The keeper outlives
 %% the observer by several minutes, so that the next observer can continue the same totals.
 %%
+%% Some libraries skip or repeat a span's end event. Both handlers first balance such spans, by the same rules.
+%%
 %% Nodes load the precompiled `heliograph_tap.beam`. After any change to this file, rebuild it with:
 %%   python -m tests.beam.compile_tap
 %% Don't use binary pattern matching: Erlang/OTP 29 rejects the code that older compilers generate for it.
@@ -43,8 +45,10 @@
 -define(MAX_FRAMES, 20).
 -define(MAX_REASON_DEPTH, 8).
 -define(MAX_WORD_BYTES, 64).
-%% The maximum number of open spans per process whose start tags the metrics handler saves.
+%% The maximum number of spans per process whose start tags are saved for metrics, or that a handler balances.
 -define(MAX_SAVED_SPANS, 16).
+%% The maximum number of handlers whose balanced spans a process saves. Each observer has two handlers.
+-define(MAX_BALANCING_HANDLERS, 16).
 %% The maximum number of events that `seen` counts.
 -define(MAX_TRACED_CALLS, 100000).
 
@@ -86,6 +90,15 @@
 %% The arguments of telemetry:attach_many, and the system time at which the handler was last known to be attached.
 -record(handler, {id, events, function, config, attached_at}).
 
+%% A span that a handler balances.
+-record(span, {
+    name,
+    started_at,         % monotonic time
+    state = open,       % `open`, {held, StopEvent, CausePath} or `ended`
+    fields = [],        % {Path, Value} for each field that its end event inherits
+    cause = ?ABSENT     % a result with the class of the error that occurred inside it
+}).
+
 -record(relay, {
     observer,           % a pid, or {Node, Name} for a member of a Partisan cluster
     id,                 % identifies this relay in messages to the observer
@@ -116,12 +129,19 @@
 %% -- Event handler (runs in application processes) -------------------------------------------------------------
 
 %% Tap modules of other heliograph versions read the config's last two elements, so its shape must not change.
-event(Event, Measurements, Metadata, {Plan, Credit, Relay, RelayTable}) ->
+event(Event, Measurements, Metadata, {Plan, _, Relay, _} = Config) ->
+    case persistent_term:get(Plan) of
+        #{Event := {balanced, _, _}} = Instructions ->
+            handle_balanced({Event, Measurements, Metadata}, Instructions, Relay, fun forward/4, Config);
+        #{Event := Instruction} ->
+            forward(Instruction, Measurements, Metadata, Config)
+    end.
+
+forward({Route, Step, MeasurementFields, MetadataFields}, Measurements, Metadata, {_, Credit, Relay, RelayTable}) ->
     case atomics:sub_get(Credit, ?EVENTS, 1) of
         Remaining when Remaining >= 0 ->
             case atomics:get(Credit, ?BYTES) > 0 of
                 true ->
-                    #{Event := {Route, Step, MeasurementFields, MetadataFields}} = persistent_term:get(Plan),
                     {Budget, MeasurementValues} = extract(MeasurementFields, Measurements, ?MAX_EVENT_BYTES, []),
                     {Unused, Values} = extract(MetadataFields, Metadata, Budget, MeasurementValues),
                     Size = ?EVENT_OVERHEAD_BYTES + ?MAX_EVENT_BYTES - Unused,
@@ -166,7 +186,7 @@ extract([{Kind, Key, Path} | Rest], Map, Budget, Acc) ->
 
         % For headers, `Path` lists their names. Plug and Phoenix have a `conn`, and Cowboy has a `req`.
         #{conn := #{req_headers := Headers}} when Kind =:= headers ->
-            add_value(Kind, [header(Name, Headers, ?MAX_HEADERS) || Name <- Path], Rest, Map, Budget, Acc);
+            add_value(Kind, [lookup(Name, Headers, ?MAX_HEADERS) || Name <- Path], Rest, Map, Budget, Acc);
         #{req := #{headers := Headers}} when Kind =:= headers ->
             add_value(Kind, [find([Name], Headers) || Name <- Path], Rest, Map, Budget, Acc);
 
@@ -193,11 +213,13 @@ add_value(Kind, Value, Rest, Map, Budget, Acc) ->
 
 find([Key | Rest], Map) when is_map_key(Key, Map) -> find(Rest, map_get(Key, Map));
 find([], Value) -> Value;
+find(Path, {ok, #{} = Map}) -> find(Path, Map);
 find(_, _) -> ?ABSENT.
 
-header(Name, [{Name, Value} | _], _) -> Value;
-header(Name, [_ | Rest], Limit) when Limit > 0 -> header(Name, Rest, Limit - 1);
-header(_, _, _) -> ?ABSENT.
+%% Searches the start of a list of pairs.
+lookup(Name, [{Name, Value} | _], _) -> Value;
+lookup(Name, [_ | Rest], Limit) when Limit > 0 -> lookup(Name, Rest, Limit - 1);
+lookup(_, _, _) -> ?ABSENT.
 
 %% Reduces a value to the small form that is sent. An oversized value is omitted, but a result keeps its outcome.
 reduce(Kind, Value, _) when is_integer(Value), Value >= 0, Value < 1 bsl 58, Kind =:= text orelse Kind =:= raw ->
@@ -238,6 +260,12 @@ reduce(Kind, Value, Budget) when Kind =:= system_time; Kind =:= monotonic_time -
     reduce(text, Value, Budget);
 reduce(headers, Values, Budget) ->
     [reduce(text, Value, Budget) || Value <- Values];
+
+%% `atom` and `integer`: a value of any other type is absent.
+reduce(atom, Value, _) when is_atom(Value) ->
+    Value;
+reduce(integer, Value, Budget) when is_integer(Value) ->
+    reduce(text, Value, Budget);
 
 %% `result`: only the outcome, and the type of an error. A `redacted_result` never contains a string.
 reduce(result, ok, _) ->
@@ -382,28 +410,162 @@ is_word_start(Char) -> (Char >= $a andalso Char =< $z) orelse (Char >= $A andals
 
 is_word_part(Char) -> is_word_start(Char) orelse lists:member(Char, "0123456789.-").
 
-%% A frame may contain the arguments instead of the arity. Only their count is sent.
+%% A frame may contain the arguments instead of the arity. Only their count is sent, and of the location, whose
+%% `error_info` may also contain values, only the file and the line.
 frames([{Module, Function, Arity, Location} | Rest], Limit) when Limit > 0, is_atom(Module), is_atom(Function) ->
     ArgumentCount = if
         is_integer(Arity) -> Arity band 255;
         true -> count_arguments(Arity, 0)
     end,
-    [{Module, Function, ArgumentCount, line(Location, 8)} | frames(Rest, Limit - 1)];
+    File = reduce(text, lookup(file, Location, 8), ?MAX_TEXT_BYTES),
+    Line = reduce(integer, lookup(line, Location, 8), ?MAX_TEXT_BYTES),
+    [{Module, Function, ArgumentCount, File, Line} | frames(Rest, Limit - 1)];
 frames(_, _) -> [].
 
 count_arguments([_ | Rest], Count) when Count < 255 -> count_arguments(Rest, Count + 1);
 count_arguments(_, Count) -> Count.
 
-line([{line, Line} | _], _) when is_integer(Line) -> Line band 16#FFFFFFF;
-line([_ | Rest], Limit) when Limit > 0 -> line(Rest, Limit - 1);
-line(_, _) -> 0.
+%% -- Balancing spans (runs in application processes) -----------------------------------------------------------
+
+%% Applies an event's rules, and calls `Handle` for each resulting event that the handler has an instruction for.
+%% The process dictionary has a list of spans, newest first, for each relay or keeper (`Owner`).
+handle_balanced(Event, Instructions, Owner, Handle, Config) ->
+    Saved = saved_list(heliograph_balanced),
+    {Spans, Others} = case lists:keytake(Owner, 1, Saved) of
+        {value, {_, OwnSpans}, Rest} -> {OwnSpans, Rest};
+        false -> {[], lists:sublist(Saved, ?MAX_BALANCING_HANDLERS - 1)}
+    end,
+    {Events, NewSpans} = balance(Event, Spans, Instructions),
+    put(heliograph_balanced, [{Owner, NewSpans} | Others]),
+    [
+        Handle(Instruction, Measurements, Metadata, Config)
+     || {Name, Measurements, Metadata} <- Events,
+        {balanced, _, Instruction} <- [map_get(Name, Instructions)],
+        Instruction =/= ?ABSENT
+    ].
+
+%% Returns the events to handle in place of `Event`, and the updated spans.
+balance({Name, _, _} = Event, Spans, Instructions) ->
+    #{Name := {balanced, Rules, _}} = Instructions,
+    apply_rules(Rules, Event, Spans, Instructions, []).
+
+apply_rules([Rule | Rest], Event, Spans, Instructions, Acc) ->
+    {Events, NewSpans} = apply_rule(Rule, Event, Spans, Instructions),
+    apply_rules(Rest, Event, NewSpans, Instructions, Acc ++ Events);
+apply_rules([], _, Spans, _, Acc) -> {Acc, Spans}.
+
+%% `pass`: the event doesn't belong to a balanced span.
+apply_rule(pass, Event, Spans, _) ->
+    {[Event], Spans};
+
+%% `open`: a span starts. An ended span of the same name was only saved to recognize a repeated end event.
+apply_rule({open, Name}, Event, Spans, _) ->
+    Others = [Span || Span <- Spans, Span#span.name =/= Name orelse Span#span.state =/= ended],
+    Started = #span{name = Name, started_at = erlang:monotonic_time()},
+    {[Event], lists:sublist([Started | Others], ?MAX_SAVED_SPANS)};
+
+%% `release`: the inner span has ended, so a held stop event has nothing more to wait for.
+apply_rule({release, Name}, _, Spans, _) ->
+    case find_span(Name, Spans, []) of
+        {Newer, #span{state = {held, Stop, CausePath}, cause = Cause}, Older} ->
+            {[add_cause(CausePath, Cause, Stop)], Newer ++ [ended(Name) | Older]};
+        _ ->
+            {[], Spans}
+    end;
+
+%% `close`: a span ends. A repeated end event is dropped, but not one whose start preceded the observation.
+apply_rule({close, Name, FailureRule}, Event, Spans, _) ->
+    case find_span(Name, Spans, []) of
+        {Newer, #span{state = open, fields = Fields} = Span, Older} ->
+            {Events, Closed} = close_span(Span, put_fields(Fields, Event), FailureRule, Newer),
+            {Events, Newer ++ [Closed | Older]};
+        _ ->
+            {[Event || not lists:keymember(Name, #span.name, Spans)], Spans}
+    end;
+
+%% `inherit` and `blame`: the inner span starts or fails, which supplies fields or a cause.
+apply_rule({inherit, Name, Copies}, {_, _, Metadata}, Spans, _) ->
+    {[], update_span(Name, #span.fields, copy_fields(Copies, Metadata), Spans)};
+apply_rule({blame, Name}, {_, _, #{reason := Reason}}, Spans, _) ->
+    Class = case class(Reason, ?MAX_REASON_DEPTH) of
+        {Struct, _} -> #{'__exception__' => true, '__struct__' => Struct};
+        Atom -> Atom
+    end,
+    {[], update_span(Name, #span.cause, {error, Class}, Spans)};
+apply_rule({blame, _}, _, Spans, _) ->
+    {[], Spans};
+
+%% `finish`: if the span is still open, create its end event from this event.
+apply_rule({finish, Name, Conditions, EndName, Copies, Constants}, {_, _, Metadata} = Event, Spans, Instructions) ->
+    IsMet = fun({Path, Values}) -> lists:member(find(Path, Metadata), Values) end,
+    case lists:all(IsMet, Conditions) andalso find_span(Name, Spans, []) of
+        {_, #span{state = open, started_at = StartedAt}, _} ->
+            Measurements = #{duration => erlang:monotonic_time() - StartedAt},
+            End = {EndName, Measurements, maps:remove(telemetry_span_context, Metadata)},
+            {[], Blamed} = apply_rule({blame, Name}, Event, Spans, Instructions),
+            balance(put_fields(copy_fields(Copies, Metadata) ++ Constants, End), Blamed, Instructions);
+        _ ->
+            {[], Spans}
+    end.
+
+%% A stop event with an error status gets the cause. While the inner span is open, the cause may be yet to come, so
+%% the event is held, with only its declared fields.
+close_span(#span{name = Name}, Event, ?ABSENT, _) ->
+    {[Event], ended(Name)};
+close_span(#span{name = Name, cause = Cause} = Span, {StopName, Measurements, Metadata} = Stop, FailureRule, Newer) ->
+    {StatusPath, MinStatus, CausePath, Inner, Paths} = FailureRule,
+    Status = find(StatusPath, Metadata),
+    case is_integer(Status) andalso Status >= MinStatus andalso find_span(Inner, Newer, []) of
+        false ->
+            {[Stop], ended(Name)};
+        none ->
+            {[add_cause(CausePath, Cause, Stop)], ended(Name)};
+        _ ->
+            Held = put_fields(copy_fields(lists:zip(Paths, Paths), Metadata), {StopName, Measurements, #{}}),
+            {[], Span#span{state = {held, Held, CausePath}}}
+    end.
+
+ended(Name) -> #span{name = Name, state = ended}.
+
+add_cause(_, ?ABSENT, Event) -> Event;
+add_cause(Path, Cause, Event) -> put_fields([{Path, Cause}], Event).
+
+%% Splits the list at the newest span of this name that hasn't ended.
+find_span(Name, [#span{name = Name, state = State} = Span | Older], Newer) when State =/= ended ->
+    {lists:reverse(Newer), Span, Older};
+find_span(Name, [Span | Older], Newer) -> find_span(Name, Older, [Span | Newer]);
+find_span(_, [], _) -> none.
+
+update_span(Name, Position, Value, Spans) ->
+    case find_span(Name, Spans, []) of
+        {Newer, Span, Older} -> Newer ++ [setelement(Position, Span, Value) | Older];
+        none -> Spans
+    end.
+
+copy_fields(Copies, Metadata) ->
+    [{To, Value} || {From, To} <- Copies, Value <- [find(From, Metadata)], Value =/= ?ABSENT].
+
+put_fields([{Path, Value} | Rest], {Name, Measurements, Metadata}) ->
+    put_fields(Rest, {Name, Measurements, put_path(Path, Value, Metadata)});
+put_fields([], Event) -> Event.
+
+put_path([], Value, _) -> Value;
+put_path([Key | Rest], Value, #{} = Map) -> Map#{Key => put_path(Rest, Value, maps:get(Key, Map, #{}))};
+put_path(Path, Value, _) -> put_path(Path, Value, #{}).
 
 %% -- Metrics handler (runs in application processes) -----------------------------------------------------------
 
 %% The plan lists each event's groups, which are metrics that share tags and filters. A group has one row per
 %% combination of tag values, consisting of the key, the modification time and the metrics' cells.
-count(Event, Measurements, Metadata, {Plan, Table, _}) ->
-    #{Event := {Step, Groups}} = persistent_term:get(Plan),
+count(Event, Measurements, Metadata, {Plan, _, Keeper} = Config) ->
+    case persistent_term:get(Plan) of
+        #{Event := {balanced, _, _}} = Instructions ->
+            handle_balanced({Event, Measurements, Metadata}, Instructions, Keeper, fun aggregate/4, Config);
+        #{Event := Instruction} ->
+            aggregate(Instruction, Measurements, Metadata, Config)
+    end.
+
+aggregate({Step, Groups}, Measurements, Metadata, {Plan, Table, _}) ->
     try
         StartValues = track_span(Step, Plan, Metadata),
         [record_group(Group, Measurements, Metadata, StartValues, Table) || Group <- Groups]
@@ -416,18 +578,18 @@ count(Event, Measurements, Metadata, {Plan, Table, _}) ->
 track_span({start, Span, Fields}, Plan, Metadata) ->
     {_, Values} = extract(Fields, Metadata, ?MAX_EVENT_BYTES, []),
     Entry = {{Plan, Span}, context(Metadata), lists:reverse(Values)},
-    put(heliograph, lists:sublist([Entry | open_spans()], ?MAX_SAVED_SPANS)),
+    put(heliograph, lists:sublist([Entry | saved_list(heliograph)], ?MAX_SAVED_SPANS)),
     [];
 track_span({stop, Span}, Plan, Metadata) ->
-    {Values, Others} = pop_span({Plan, Span}, context(Metadata), open_spans()),
+    {Values, Others} = pop_span({Plan, Span}, context(Metadata), saved_list(heliograph)),
     put(heliograph, Others),
     Values;
 track_span(?ABSENT, _, _) -> [].
 
-open_spans() ->
-    case get(heliograph) of
+saved_list(Key) ->
+    case get(Key) of
         undefined -> [];
-        Spans -> Spans
+        List -> List
     end.
 
 context(#{telemetry_span_context := Context}) -> Context;
@@ -617,6 +779,7 @@ tap_handlers() ->
 %% Starts a relay. `Events` is a list of {Event, {Route, Step, MeasurementFields, MetadataFields}}, where `Step` is 1
 %% for the start of a span and -1 for its end. `Exporter` is absent, or a label and whether the exporter must be the
 %% only one. Also returns how many events earlier observers had not handled, and how many they had not exported.
+%% Here and in `counting`, an event with balancing rules has {balanced, Rules, Instruction} as its instruction.
 start(Observer, Id, Name, Events, Credit, Exporter) ->
     Starter = self(),
     {Relay, Monitor} = spawn_monitor(fun() -> run_relay(Starter, Observer, Id, Name, Events, Credit, Exporter) end),

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from heliograph import Telemetry
 from heliograph.beam.event_plan import HEADERS, Field, Plan, Route
-from heliograph.beam.values import unknown_exception
+from heliograph.beam.values import NodeError, unknown_exception
 from heliograph.erlang import Atom, Term, decode
 from heliograph.erlang.errors import DecodeError
 from heliograph.spans import SPAN_CONTEXT
@@ -113,7 +113,8 @@ class EventReceiver:
     def __init__(self, plan: Plan, telemetry: Telemetry) -> None:
         self.counts: Counter[str] = Counter()
         self._routes = plan.routes
-        self._failures = plan.failures
+        self._spans = plan.spans
+        self._leaves = {name for name, span in plan.spans.items() if span.erlang.leaf}
         self._telemetry = telemetry
         self._execute = telemetry.execute
         self.processes: dict[bytes, Process] = {}
@@ -159,6 +160,7 @@ class EventReceiver:
             pids = [pids]
         pid, *callers = pids  # only a task has callers
         if kind in {"point", "undeclared"}:
+            _attach_frames(metadata)
             context = self._context_for(pid, *callers) or self._default_context
             context.run(self._execute, route.names[0], measurements, metadata)
         elif kind == "start":
@@ -217,8 +219,11 @@ class EventReceiver:
         started_ns = _read_time(measurements, "system_time")
         monotonic_ns = _read_time(measurements, "monotonic_time")
         process.open.append(OpenSpan(span, span_context, metadata, started_ns, monotonic_ns))
-        process.context.run(self._emit_start, carrier, route.names[0], measurements, metadata)
-        process.span_contexts[span, span_context] = process.context.copy()
+        is_leaf = span in self._leaves
+        context = process.context.copy() if is_leaf else process.context
+        context.run(self._emit_start, carrier, route.names[0], measurements, metadata)
+        if not is_leaf:
+            process.span_contexts[span, span_context] = context.copy()
 
     def _prepare_process(self, pid: bytes, callers: Iterable[bytes], span: str) -> Process:
         """Return the process that is starting a span, with the capacity and context for it."""
@@ -295,10 +300,7 @@ class EventReceiver:
         crash = self._crashed[pid]
         lost_spans = [open_span for open_span in process.open if is_lost(open_span)]
         for open_span in reversed(lost_spans):
-            declared_keys = self._failures.get(open_span.span, ())
-            metadata = {
-                key: value for key, value in open_span.metadata.items() if key in declared_keys
-            }
+            metadata = self._known_metadata(open_span, lost_spans)
             metadata[SPAN_CONTEXT] = open_span.context
             metadata.update(kind="exit", reason=crash.reason, stacktrace=StackSummary())
             duration = max(crash.time_ns - open_span.started_ns, 0)
@@ -311,6 +313,18 @@ class EventReceiver:
                 self._execute, f"{open_span.span}.exception", measurements, metadata
             )
             self._close(pid, open_span)
+
+    def _known_metadata(self, span: OpenSpan, others: Iterable[OpenSpan]) -> dict[str, Any]:
+        """Return the fields of a lost span's exception event that it or its inner span has."""
+        spec = self._spans.get(span.span)
+        if spec is None:  # it was adopted from an observation with other catalogs
+            return {}
+        values: dict[str, Any] = {}
+        for other in others:
+            if other.span == spec.erlang.inner:
+                values.update(other.metadata)
+        values.update(span.metadata)
+        return {use.key: values[use.key] for use in spec.exception.metadata if use.key in values}
 
     def _close(self, pid: bytes, open_span: OpenSpan) -> None:
         """Stop tracking a span."""
@@ -413,9 +427,14 @@ def _complete_exception(metadata: dict[str, Any]) -> None:
     """Ensure that an exception event has a reason and a stack trace."""
     if metadata.get("reason") is None:  # a span only counts as failed if it has a reason
         metadata["reason"] = unknown_exception()
-    frames = metadata.setdefault("stacktrace", StackSummary())
-    if frames:
-        # The exception has no Python traceback, so attach the node's stack trace as a note.
+    metadata.setdefault("stacktrace", StackSummary())
+    _attach_frames(metadata)
+
+
+def _attach_frames(metadata: Mapping[str, Any]) -> None:
+    """Attach the node's stack trace to the exception as a note, since it has no traceback."""
+    frames = metadata.get("stacktrace")
+    if frames and type(frames) is StackSummary and isinstance(metadata.get("reason"), NodeError):
         text = "".join(frames.format()).rstrip()
         metadata["reason"].add_note(f"On the node (most recent call last):\n{text}")
 

@@ -110,7 +110,8 @@ class Relay:
         is_reconnect = self._progress.handled > 0
         reply_to = connection.address, relay_id, connection.relay_name
         role = ABSENT if exporter is None else tuple(exporter)
-        events = [instruction.to_term() for instruction in plan.instructions]
+        instructions = [instruction.to_term() for instruction in plan.instructions]
+        events = plan.span_rules.add_to(instructions, may_hold=True)
         match await connection.call(tap_module, "start", *reply_to, events, credit, role):
             case ("ok", pid, int(unhandled), int(unexported)):
                 self._pid = pid

@@ -15,7 +15,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from traceback import FrameSummary, StackSummary
 from typing import Any, Final, TypeAlias
 
@@ -29,6 +29,7 @@ __all__ = [
     "Convert",
     "NodeError",
     "converter",
+    "matching_terms",
     "nanoseconds",
     "not_nullable",
     "operation",
@@ -200,10 +201,14 @@ def _to_stack_summary(term: Term) -> StackSummary:
     summary = StackSummary()
     for frame in reversed(term) if isinstance(term, list) else ():
         match frame:
-            case (Atom() as module, Atom() as function, int(arity), int(line)):
+            case (Atom() as module, Atom() as function, int(arity), file, line):
                 name = f"{function}/{arity}"
                 filename = module.removeprefix("Elixir.")
-                summary.append(FrameSummary(filename, line, name, lookup_line=False, line=""))
+                if type(file) is bytes:
+                    name = f"{filename}.{name}"
+                    filename = file.decode(errors="replace")
+                number = line if type(line) is int else 0
+                summary.append(FrameSummary(filename, number, name, lookup_line=False, line=""))
     return summary
 
 
@@ -237,6 +242,23 @@ def samples(term: Term) -> Mapping[str, Any]:
         str(key): _to_result(value) if isinstance(value, tuple) else _to_builtin(value)
         for key, value in fields.items()
     }
+
+
+def matching_terms(values: Iterable[str | int | float | bool]) -> list[Term]:
+    """Return every Erlang term that a filter on these values should match."""
+    terms: list[Term] = []
+    for value in values:
+        if isinstance(value, str):
+            terms += [value.encode(), Atom(value), Atom(f"Elixir.{value}")]
+            if value in {"true", "false"}:
+                terms.append(value == "true")
+        elif isinstance(value, bool):
+            terms.append(value)
+        else:
+            terms += [value, float(value)]
+            if value == int(value):
+                terms.append(int(value))
+    return terms
 
 
 _CONVERTERS: Final[Mapping[str, Convert]] = {

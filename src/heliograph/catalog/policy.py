@@ -140,7 +140,8 @@ def restrict_event(event: EventSpec, policy: Policy) -> EventSpec:
         is_sensitive = (
             use.key in hidden_keys
             or use.field.attribute in policy.sensitive_attributes
-            or (class_only and use.field.type in {"exception", "stacktrace"})
+            or (class_only and use.field.type == "exception")
+            or (class_only and use.field.type == "stacktrace" and not event.keeps_frames)
         )
         return replace(use, field=replace(use.field, sensitive=True)) if is_sensitive else use
 

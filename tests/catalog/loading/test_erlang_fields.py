@@ -37,3 +37,16 @@ def test_changed_erlang_option_is_a_patch() -> None:
     [change] = diff(load_field("unit: ns"), load_field("unit: ns, erlang: {unit: ms}")).changes
 
     assert change.impact == "patch"
+
+
+def test_erlang_type_is_loaded_and_serialized() -> None:
+    serialized = serialize_catalog(load_field("erlang: {type: integer}"))
+
+    assert serialized["fields"]["wait"]["erlang"] == {"type": "integer"}
+
+
+def test_erlang_type_requires_a_scalar_field() -> None:
+    field = "{type: map, brief: Options, erlang: {type: atom}}"
+
+    with pytest.raises(CatalogError, match="scalar field"):
+        load_text(f"{{catalog: shop, version: 1.0.0, brief: Shop, fields: {{options: {field}}}}}")

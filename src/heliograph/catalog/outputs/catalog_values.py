@@ -19,6 +19,7 @@ from heliograph.catalog.model import (
     Alert,
     Condition,
     Document,
+    ErlangEnding,
     EventSpec,
     FieldSpec,
     MetricSpec,
@@ -113,6 +114,7 @@ def _serialize_field(field: FieldSpec, document: Document) -> Values:
             key=field.erlang.key,
             unit=field.erlang.unit,
             nullable=None if field.erlang.nullable else False,
+            type=field.erlang.type,
         ),
     )
 
@@ -130,7 +132,7 @@ def _serialize_event(event: EventSpec, document: Document) -> Values:
         metadata=_serialize_uses(event.metadata),
         severity=_unless_default(event.severity, "info"),
         log=_unless_default(event.log, default=True),
-        exceptions="class" if event.class_only else None,
+        exceptions=_exception_detail(event),
     )
 
 
@@ -148,7 +150,12 @@ def _serialize_span(span: SpanSpec, document: Document) -> Values:
         span_name=span.span_name,
         metadata=shared,
         expected=list(span.expected),
-        exceptions="class" if span.exception.class_only else None,
+        exceptions=_exception_detail(span.exception),
+        erlang=_omit_empty(
+            ended_by=[_serialize_ending(ending) for ending in span.erlang.ended_by],
+            inner=span.erlang.inner,
+            leaf=_unless_default(span.erlang.leaf, default=False),
+        ),
     )
     for event in span.events:
         first_implied = _FIRST_IMPLIED_MEASUREMENT[event.kind]
@@ -159,6 +166,21 @@ def _serialize_span(span: SpanSpec, document: Document) -> Values:
         if stage:
             values[event.kind] = stage
     return values
+
+
+def _exception_detail(event: EventSpec) -> str | None:
+    if not event.class_only:
+        return None
+    return "frames" if event.keeps_frames else "class"
+
+
+def _serialize_ending(ending: ErlangEnding) -> Values:
+    return _omit_empty(
+        event=ending.event,
+        emits=_unless_default(ending.emits, "stop"),
+        when={field.name: value for field, value in ending.when},
+        set={field.name: value for field, value in ending.set},
+    )
 
 
 def _list_own_fields(uses: Iterable[Use], first_implied: str) -> list[str]:

@@ -269,7 +269,9 @@ def _deprecation_fixes(document: Document) -> tuple[dict[str, str], dict[str, st
 
 
 def _forbidden_attributes(event: EventSpec) -> frozenset[str]:
-    """Return the exception attributes that are forbidden if only the class may be exported."""
+    """Return the exception attributes that the event's `exceptions` setting redacts."""
+    if event.keeps_frames:
+        return frozenset({EXCEPTION_MESSAGE})
     return frozenset({EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE} if event.class_only else ())
 
 
