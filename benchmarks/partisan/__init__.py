@@ -1,15 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Cluster messaging benchmarks.
 
-`messages` measures latency and throughput between two nodes on loopback, `blocking` the cost of a
-blocking inbox, and `codec` serialization. Their docstrings describe the method.
+`messages` measures latency and throughput between two nodes on loopback, `recovery` throughput
+after a consumer's pause, `blocking` the cost of a blocking inbox, and `codec` serialization. Their
+docstrings describe the method.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from benchmarks.partisan import blocking, codec, messages
+from benchmarks.partisan import blocking, codec, messages, recovery
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,5 +26,6 @@ DISTRIBUTIONS = (*codec.DISTRIBUTIONS, "uvloop", "anyio", "pyzmq", "nats-py")
 def rows(effort: Effort) -> Iterator[Row]:
     """Yield the rows in table order."""
     yield from messages.rows(effort)
+    yield from recovery.rows(effort)
     yield from blocking.rows(effort)
     yield from codec.rows(effort)

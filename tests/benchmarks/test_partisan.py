@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from benchmarks.harness import Effort
-from benchmarks.partisan import blocking, codec
+from benchmarks.partisan import blocking, codec, recovery
 from tests.benchmarks.support import run_module
 from tests.support.processes import REPOSITORY
 
@@ -56,6 +56,13 @@ def test_blocking_inbox_is_measured() -> None:
 
     assert row.is_measured
     assert row.threshold == 30_000
+
+
+@pytest.mark.slow
+def test_throughput_after_a_pause_is_compared_for_both_sizes() -> None:
+    rows = list(recovery.rows(Effort(rounds=1, share=0.01)))
+
+    assert [(row.is_measured, 1 / row.threshold) for row in rows] == [(True, 0.8)] * 2
 
 
 def test_missing_codec_libraries_are_reported_as_not_measured(

@@ -47,6 +47,19 @@ def test_retransmission_leaves_the_unsent_messages_of_a_full_inbox_alone():
     assert delivery.ledgers()[0].due_retransmissions(SECOND_NS) == [(per_name, batch)]
 
 
+def test_per_name_stream_replaces_each_acknowledged_message_in_flight():
+    delivery, shared = send(*["jobs"] * 10, size=100_000)
+    (_, per_name), _ = delivery.apply_refusal(shared.base + 1, 0)
+    batches = [per_name.resend(0)]
+
+    for sequence in (1, 2, 4):
+        delivery.on_acknowledgment(per_name.base + sequence, 0)
+        batches.append(delivery.advance_per_name_stream(per_name, 0))
+
+    assert [len(batch) for batch in batches] == [1, 3, 1, 2]
+    assert per_name.retransmitted == 0
+
+
 @pytest.mark.parametrize(("is_down", "positions"), [(True, [1, 3]), (False, [3])])
 def test_unread_messages_are_only_dropped_if_the_peer_is_down(is_down, positions):
     delivery, stream = send("jobs", "jobs", None, "jobs")  # a reply has no name

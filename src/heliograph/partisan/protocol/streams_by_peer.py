@@ -15,7 +15,7 @@ A per-name stream has these states:
 | state   | behavior                         | next state                                    |
 | ------- | -------------------------------- | --------------------------------------------- |
 | refused | only sends its first message     | sending or idle, when that is acknowledged    |
-| sending | sends one batch at a time        | refused on a refusal; idle once it is empty   |
+| sending | keeps 256 KiB in flight          | refused on a refusal; idle once it is empty   |
 | idle    | is empty and has no name         | refused, when it is reused for a refused name |
 
 Invariants:
@@ -225,7 +225,7 @@ class Delivery(Generic[_T]):
         """
         stream.refused = False
         if len(stream):
-            return stream.next_batch(now) if stream.unsent == len(stream) else []
+            return stream.next_batch(now)
         assert stream.shared is not None
         del stream.shared.per_name_streams[stream.name]
         stream.shared.idle_streams.append(stream)
