@@ -11,7 +11,15 @@ from itertools import product
 import pytest
 
 import heliograph
-from heliograph.partisan import ClientServer, FullMesh, HyParView, ProtocolConfig
+from heliograph.erlang import DEFAULT_LIMITS
+from heliograph.partisan import (
+    Channel,
+    ClientServer,
+    EncodeError,
+    FullMesh,
+    HyParView,
+    ProtocolConfig,
+)
 from heliograph.poller import Poller
 from heliograph.testing import capture
 from tests.support.cluster import Cluster, cluster, wait_until_connected
@@ -208,3 +216,39 @@ async def test_totals_continue_after_a_peer_has_left_and_rejoined():
         await a.flush()
 
         assert await poll(a, "delivered") == 7
+
+
+@pytest.mark.parametrize("compression", [False, True])
+@pytest.mark.parametrize("name", ["a", "a" * 200], ids=["short_name", "long_name"])
+@virtual_time
+async def test_broken_connection_only_drops_messages_without_retransmission(
+    drops, name, compression
+):
+    async with cluster(name, "b", channels=[Channel("data", compression=compression)]) as (a, b):
+        inbox = b.register("jobs")
+        link = a._driver.link_to(b.name, "data")
+        link.pause_writing()
+        for retransmission in (False, True, False):
+            await a.send(
+                b.name, "jobs", bytes(500), channel="data", ack=True, retransmission=retransmission
+            )
+
+        link.abort("failure")
+
+        assert await a.flush() == 0
+        assert len(inbox) == 1
+        assert drops == {"disconnected": 2}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [{}, {"ack": True}, {"ack": True, "retransmission": False}])
+@virtual_time
+async def test_envelope_counts_toward_the_receivers_limit_on_elements(options):
+    async with cluster("a", "b") as (a, b):
+        inbox = b.register("jobs")
+
+        with pytest.raises(EncodeError, match="elements"):
+            await a.send(b.name, "jobs", [7] * DEFAULT_LIMITS.elements, **options)
+
+        await a.send(b.name, "jobs", 1, **options)
+        assert await receive(inbox, 1) == [1]
