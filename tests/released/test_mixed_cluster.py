@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node of this version works with a process that runs version 0.2.0, also across restarts."""
+"""A node of this version works with a process that runs an earlier one, also across restarts."""
 
 from __future__ import annotations
 
@@ -32,6 +32,18 @@ async def main():
     jobs, news = node.register("jobs"), node.subscribe("news", replay=False)
     node.serve("test", "source_file", lambda: heliograph.__file__)
 
+    backlog = node.register("backlog", capacity=5)
+
+    async def consume(count):
+        return [(await backlog.receive())[0] for _ in range(count)]
+
+    async def produce(count):
+        for number in range(count):
+            await node.send("new@127.0.0.1", "backlog", (number, bytes(20_000)), ack=True)
+
+    node.serve("test", "consume", consume)
+    node.serve("test", "produce", produce)
+
     async def echo_jobs():
         async for job in jobs:
             await node.send("new@127.0.0.1", "results", job, causal="jobs", ack=True)
@@ -48,10 +60,10 @@ asyncio.run(main())
 """
 
 
-@pytest.fixture(scope="module")
-def old_source(tmp_path_factory):
-    """Extract the source of 0.2.0 from the repository's history."""
-    commit = Release(RECORDS_DIR / "0.2.0").commit
+@pytest.fixture(scope="module", params=["0.2.0", "0.3.0"])
+def old_source(request, tmp_path_factory):
+    """Extract the source of a release from the repository's history."""
+    commit = Release(RECORDS_DIR / request.param).commit
     command = ["git", "archive", "--format=zip", commit, "src"]
     archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if archive.returncode:
@@ -123,5 +135,69 @@ def test_messages_calls_and_broadcasts_survive_a_restart_of_the_new_node(old_sou
             for round_number in range(2):
                 async with make_node("new", causal_labels=["jobs"]) as node:
                     await exchange_messages(node, address, old_source, round_number)
+
+    asyncio.run(main())
+
+
+BACKLOG = 60
+with_0_3_0 = pytest.mark.parametrize("old_source", ["0.3.0"], indirect=True)
+
+
+@with_0_3_0
+def test_full_inbox_of_the_old_node_gets_every_message_despite_a_restart(old_source):
+    async def fill(node):
+        for number in range(BACKLOG):
+            await node.send(OLD_NAME, "backlog", (number, bytes(20_000)), ack=True)
+        async with asyncio.timeout(WAIT_TIMEOUT_S):
+            while (remaining := await node.flush(timeout=0.1)) > BACKLOG - 5:
+                pass
+        assert remaining == BACKLOG - 5
+
+    async def drain(node):
+        assert await node.call(OLD_NAME, "test", "consume", [BACKLOG]) == list(range(BACKLOG))
+        assert await node.flush(timeout=WAIT_TIMEOUT_S) == 0
+
+    async def main():
+        async with make_node("new") as node:
+            address = f"127.0.0.1:{free_port()}"
+            async with old_node(old_source, address):
+                await node.sync_join(OLD_NAME, address)
+                await fill(node)
+            await async_wait_until(lambda: node.members()[1].state == "down")
+
+            address = f"127.0.0.1:{free_port()}"
+            async with old_node(old_source, address):
+                await node.sync_join(OLD_NAME, address)
+                await drain(node)
+                await fill(node)
+                await drain(node)
+
+    asyncio.run(main())
+
+
+@with_0_3_0
+def test_full_inbox_of_the_new_node_gets_every_message_despite_a_restart(old_source):
+    async def fill(node, inbox):
+        await node.call(OLD_NAME, "test", "produce", [BACKLOG])
+        await async_wait_until(lambda: len(inbox) > inbox.capacity)
+
+    async def drain(inbox):
+        messages = [await inbox.receive(timeout=WAIT_TIMEOUT_S) for _ in range(BACKLOG)]
+        assert [number for number, _ in messages] == list(range(BACKLOG))
+
+    async def main():
+        address = f"127.0.0.1:{free_port()}"
+        async with old_node(old_source, address):
+            async with make_node("new") as node:
+                inbox = node.register("backlog", capacity=5)
+                await node.sync_join(OLD_NAME, address)
+                await fill(node, inbox)
+
+            async with make_node("new") as node:
+                inbox = node.register("backlog", capacity=5)
+                await node.sync_join(OLD_NAME, address)
+                await drain(inbox)
+                await node.call(OLD_NAME, "test", "produce", [BACKLOG])
+                await drain(inbox)
 
     asyncio.run(main())
