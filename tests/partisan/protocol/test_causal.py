@@ -152,6 +152,28 @@ def test_order_holds_if_an_older_node_merges_a_baseline_into_its_clock() -> None
     assert contents(c.received(first, 0)) == [1, 2, 3]
 
 
+def test_baseline_covers_what_a_held_message_reveals_about_an_absent_sender() -> None:
+    a, b, restarted = make_order(A), make_order(B), make_order(C)
+    first, _, second = (a.emit(node, SINK, 0) for node in (B, C, B))
+    b.received(second, 0)
+
+    restarted.received_baseline(b.baseline(C, SINK, []))
+    b.received(first, 0)
+
+    assert contents(restarted.received(b.emit(C, SINK, "new"), 0)) == ["new"]
+
+
+def test_baseline_covers_a_message_that_was_read_before_an_earlier_one() -> None:
+    sender, restarted = make_order(A), make_order(B)
+    unread, _ = (sender.emit(B, SINK, number, timestamp=10) for number in (1, 2))
+    baseline = sender.baseline(B, SINK, [unread])
+
+    restarted.received_baseline(parse_payload(decode(encode(baseline.term()))))
+
+    assert restarted.received(sender.emit(B, SINK, 3), 0) == []
+    assert contents(restarted.received(unread, 0)) == [1, 3]
+
+
 def test_timeout_does_not_force_an_unrelated_newer_message() -> None:
     a, b, c = make_order(A), make_order(B), make_order(C)
     for sender in (a, a, b):

@@ -103,14 +103,14 @@ class Model:
         elif roll < 0.3:
             self.send(name)
         elif roll < 0.5 and node.inbox:
-            number = node.inbox.pop(0)
+            number = node.inbox.pop(self.rng.randrange(len(node.inbox)))  # as with several inboxes
             for sender in self.nodes.values():
                 sender.retained.pop(number, None)
         elif node.in_flight:
             self.arrive(node, *self.rng.choice(node.in_flight))
 
 
-@pytest.mark.parametrize("seed", [*range(30), 280])  # 280: a held message outlives its sender
+@pytest.mark.parametrize("seed", [*range(30), 620])  # 620: both ends of a held message restart
 def test_message_waits_exactly_for_its_outstanding_predecessors(seed: int) -> None:
     model = Model(seed)
 
