@@ -8,6 +8,7 @@ and `run(scenario)` returns its `Violations`. Whatever `run` prints is the scena
 from __future__ import annotations
 
 import argparse
+import gc
 import importlib
 import os
 import random
@@ -19,7 +20,7 @@ from types import ModuleType
 
 from tests.scenarios.scenario import Scenario, Violations, minimize
 
-DEFAULT_COUNTS = {"modbus": 3000, "export": 300, "gateway": 500}
+DEFAULT_COUNTS = {"modbus": 3000, "export": 300, "gateway": 500, "cluster": 3000}
 """The harnesses, and the number of scenarios that each runs by default."""
 
 
@@ -52,6 +53,7 @@ def count_failures(name: str, arguments: argparse.Namespace) -> int:
     harness = importlib.import_module(f"tests.scenarios.{name}")
     seeds = range(arguments.seed, arguments.seed + (arguments.count or DEFAULT_COUNTS[name]))
     print(f"{name}: seeds {seeds[0]} to {seeds[-1]}", flush=True)
+    gc.freeze()  # otherwise, every full collection scans the imported modules
     failed_seeds = defaultdict(list)
     for seed in seeds:
         scenario = harness.generate(random.Random(seed))

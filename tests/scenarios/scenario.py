@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -64,8 +65,13 @@ def minimize(scenario: Scenario, fails: Callable[[Scenario], bool]) -> Scenario:
     while True:
         previous = scenario
         for simplify in (_with_fewer_steps, _with_fewer_options):
-            while smaller := next(filter(fails, simplify(scenario)), None):
-                scenario = smaller
+            # Continue after a removal, because the earlier candidates would mostly pass again.
+            index = 0
+            while candidate := next(islice(simplify(scenario), index, None), None):
+                if fails(candidate):
+                    scenario = candidate
+                else:
+                    index += 1
         if scenario is previous:
             return scenario
 

@@ -100,7 +100,10 @@ class Simulation:
             options = dict(step.options)
             await pause(options.pop("wait", 0), options.pop("turns", 0))
             self.trace(step)
-            await getattr(self, f"do_{step.action}")(**options)
+            await self.run_step(step.action, options)
+
+    async def run_step(self, action: str, options: dict[str, Any]) -> None:
+        await getattr(self, f"do_{action}")(**options)
 
     async def do_stall(self, seconds: float = 0.5) -> None:
         """Block the event loop, so that timers and data become ready together."""

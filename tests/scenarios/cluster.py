@@ -1,0 +1,452 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Two to four nodes with small inboxes, pausing consumers, restarts and a faulty network.
+
+Whatever happens, an `ack=True` message is read once and in order, or is reported as dropped. Causal
+order holds, monitors fire, and delivery is prompt again once the faults have ended.
+
+By default, `a` sends to `b`, and `b` has the faults.
+"""
+
+# ruff: noqa: ASYNC109 - steps pass their timeout on to the node
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+import time
+from contextlib import suppress
+
+from heliograph import partisan
+from tests.scenarios.cluster_delivery import DeliveryOracle, Message
+from tests.scenarios.cluster_generator import generate
+from tests.scenarios.cluster_nodes import (
+    INBOXES,
+    MAX_BACKOFF_S,
+    MAX_CAUSAL_WAIT_S,
+    MAX_DETECTION_S,
+    TOPIC,
+    Incarnation,
+    full_name,
+    short_name,
+)
+from tests.scenarios.cluster_probes import find_numbers, make_body, probes
+from tests.scenarios.simulation import Simulation
+from tests.support.faulty_network import faulty_network
+
+__all__ = ["generate", "run"]
+
+DOCUMENTED_ERRORS = (
+    partisan.NoReplyError,
+    partisan.NotConnectedError,
+    partisan.UnknownNodeError,
+    partisan.NodeClosedError,
+)
+CALL_TIMEOUT_S = 5
+RECOVERY_S = 3 * MAX_BACKOFF_S
+"""The time to reconnect in both directions, and to retransmit."""
+MAX_IDLE_S = 0.8
+"""How long a consumer may wait for a queued message; less than a retransmission timeout."""
+SETTLING_DELAYS_S = (0.2, 1, 2, 4, 8, 16, 32)
+TRACED_EVENTS = (
+    "membership.peer.up",
+    "membership.peer.down",
+    "membership.peer.join",
+    "membership.peer.leave",
+    "membership.neighbor",
+    "socket.close",
+    "message.dropped",
+    "message.forced",
+    "broadcast.gap",
+)
+FREQUENT_EVENTS = (".recv", ".send", ".tag_msg", "beat")
+
+
+def run(scenario):
+    return ClusterSimulation(scenario).run()
+
+
+class ClusterSimulation(Simulation):
+    def __init__(self, scenario):
+        super().__init__(scenario)
+        self.oracle = DeliveryOracle(self.check, self.settings)
+        self.nodes = {}
+        """The latest incarnation of each node."""
+        self.ports = itertools.count(5000)
+        self.tokens = itertools.count()
+        self.monitors = []
+        self.busy = {}
+        """The tasks of the nodes that are restarting, rejoining or reopening an inbox."""
+        self.disturbed_until = dict.fromkeys(["network", "nodes", "consumers"], 0)
+        self.may_block_channels = False
+        """Whether there is traffic that blocks its channel at a full inbox."""
+
+    async def main(self):
+        with (
+            faulty_network(self.settings.get("latency", 0)) as self.network,
+            probes(
+                on_causal_receipt=self.probe(self.oracle.on_causal_receipt),
+                on_arrival=self.probe(self.oracle.on_arrival),
+                on_drop=self.probe(self.oracle.on_drop),
+            ),
+        ):
+            try:
+                for name in "abcd"[: self.settings.get("nodes", 2)]:
+                    await self.start_node(name, next(self.ports))
+                    await self.join_all(name)
+                await asyncio.sleep(0.5)
+                await self.run_steps()
+                await self.check_recovery()
+            finally:
+                await asyncio.gather(*(node.stop() for node in self.nodes.values()))
+        for log in self.oracle.logs.values():
+            log.check_stopped()
+
+    async def run_step(self, action, options):
+        names = options.get("node", "") + options.get("peer", "") + options.get("path", "")
+        if set(names) <= set(self.nodes):  # minimizing may have removed a node
+            await super().run_step(action, options)
+
+    def start_on(self, name, call):
+        return self.nodes[name].host.run(self.start_call, call)
+
+    # -- Traffic ----------------------------------------------------------------------------------
+
+    async def submit(self, message, size=0, timeout=None):
+        self.oracle.on_send(message)
+        self.may_block_channels |= not message.ack or bool(message.causal)
+        node = message.sender.node
+        body = make_body(message.number, size)
+        try:
+            if message.to is None:
+                await node.broadcast(TOPIC, body)
+            else:
+                await node.send(
+                    full_name(message.to),
+                    message.inbox,
+                    body,
+                    ack=message.ack,
+                    channel=message.channel,
+                    partition_key=message.partition_key,
+                    causal=message.causal,
+                    timeout=timeout,
+                )
+        except DOCUMENTED_ERRORS as error:
+            self.trace("rejected", message, repr(error))
+            self.check(timeout or self.calm_since() > message.sent_at, "send-fails", repr(error))
+            self.oracle.on_rejected(message)
+        else:
+            self.trace("sent", message)
+            self.oracle.on_accepted(message)
+
+    async def do_send(
+        self,
+        node="a",
+        peer="b",
+        *,
+        count=1,
+        size=0,
+        interval=0,
+        timeout=None,
+        cancel_after=None,
+        **mode,
+    ):
+        sender = self.nodes[node]
+        mode = {"inbox": "jobs", "ack": True, "partition_key": 1, **mode}
+
+        async def send():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(cancel_after):
+                    for _ in range(count):
+                        await self.submit(Message(sender, peer, **mode), size, timeout)
+                        if interval:
+                            await asyncio.sleep(interval)
+
+        if node != peer:
+            self.start_on(node, send())
+
+    async def do_chain(self, path="ab", **mode):
+        """Pass a causal message along a path, on which each node first writes to the last one."""
+        for node, successor in itertools.pairwise(path):
+            for peer in dict.fromkeys([path[-1], successor]):
+                await self.do_send(node, peer, causal="chat", **mode)
+            await asyncio.sleep(0.03)
+
+    async def do_broadcast(self, node="a", count=1, size=0):
+        async def broadcast(sender):
+            for _ in range(count):
+                await self.submit(Message(sender, None, TOPIC), size)
+
+        self.start_on(node, broadcast(self.nodes[node]))
+
+    async def do_call(self, node="a", peer="b", *, count=1, takes=0, request=False, channel=None):
+        caller = self.nodes[node]
+        callee = self.nodes[peer]
+        options = {"channel": channel, "timeout": CALL_TIMEOUT_S}
+        self.may_block_channels |= request
+
+        async def call(token):
+            started_at = time.monotonic()
+            try:
+                if request:
+                    reply = await caller.node.request(full_name(peer), "jobs", token, **options)
+                else:
+                    arguments = [takes, token]
+                    reply = await caller.node.call(
+                        full_name(peer), "test", "echo", arguments, **options
+                    )
+            except partisan.NoReplyError:
+                # A node that has just restarted must get its responses too.
+                is_excused = (
+                    takes > CALL_TIMEOUT_S
+                    or callee.stopped
+                    or caller.stopped
+                    or self.calm_since(ignore_nodes=not request) > started_at
+                    or (request and "overflow" in self.settings)
+                )
+                self.check(is_excused, "reply-lost", f"from {peer} to {node}")
+            except DOCUMENTED_ERRORS as error:
+                self.check(self.calm_since() > started_at, "call-fails", repr(error))
+            else:
+                self.check(reply == token, "wrong-reply", reply)
+
+        if node != peer:
+            for token in itertools.islice(self.tokens, count):
+                self.start_on(node, call(token))
+
+    async def do_flush(self, node="a", timeout=30):
+        async def flush(sender):
+            started_at = time.monotonic()
+            queued = set(self.oracle.outstanding(sender))
+            with suppress(partisan.NodeClosedError):
+                remaining = await sender.node.flush(timeout=timeout)
+                missing = len(queued.intersection(self.oracle.outstanding(sender)))
+                self.check(remaining >= missing, "flush-returns-early", f"{missing} missing")
+                has_waited = time.monotonic() - started_at >= timeout
+                self.check(has_waited or not remaining, "flush-returns-early", remaining)
+                await sender.poller.poll_async()
+
+        self.start_on(node, flush(self.nodes[node]))
+
+    async def do_monitor(self, node="a", peer="b", inbox="jobs"):
+        """Monitor an inbox, or with None, the whole node."""
+        watcher = self.nodes[node]
+        target = self.nodes[peer]
+        if node == peer:
+            return
+        with suppress(*DOCUMENTED_ERRORS):
+            if inbox is None:
+                monitor = watcher.node.monitor_node(full_name(peer))
+            else:
+                monitor = watcher.host.run(watcher.node.monitor, full_name(peer), inbox)
+            self.monitors.append((monitor, target, time.monotonic()))
+
+    # -- Faults -----------------------------------------------------------------------------------
+
+    def disturb(self, part, seconds):
+        self.disturbed_until[part] = max(self.disturbed_until[part], time.monotonic() + seconds)
+
+    def calm_since(self, *, ignore_nodes=False):
+        """Return the time from which no fault excuses a delay or an error."""
+        times = [self.disturbed_until["network"], *self.oracle.departed_until.values()]
+        if not ignore_nodes:
+            times.append(math.inf if self.busy else self.disturbed_until["nodes"])
+        if self.may_block_channels:
+            times.append(self.disturbed_until["consumers"])
+        return max(times)
+
+    def disturb_network(self, seconds):
+        # HyParView replaces a lost neighbor at its own pace, so only a join is sure to restore it.
+        is_permanent = self.settings.get("manager") == "HyParView"
+        self.disturb("network", math.inf if is_permanent else seconds + RECOVERY_S)
+
+    async def do_pause(self, node="b", inbox="jobs", seconds=3, after=0):
+        self.disturb("consumers", seconds + RECOVERY_S)
+        self.nodes[node].pause(inbox, seconds, after)
+
+    async def do_stall(self, seconds=0.5):
+        self.disturb_network(seconds)
+        await super().do_stall(seconds)
+
+    async def do_delay(self, node="a", peer="b", seconds=1):
+        self.disturb_network(seconds)
+        self.network.stall(node, peer, seconds)
+
+    async def do_partition(self, node="b", seconds=1):
+        for peer in self.nodes:
+            await self.do_delay(node, peer, seconds)
+            await self.do_delay(peer, node, seconds)
+
+    async def do_reset(self, node="b", peer="a", dialed_by=None, only=None, end=None):
+        """Reset connections between two nodes. If `end` is given, the other end isn't notified."""
+        self.disturb_network(MAX_DETECTION_S if end else 0)
+        clients = []
+        if dialed_by != "peer":
+            clients += self.network.connections(node, peer)
+        if dialed_by != "node":
+            clients += self.network.connections(peer, node)
+        for client in clients if only is None else clients[only::4]:
+            if end != "server":
+                client.reset()
+            if end != "client":
+                client.peer.reset()
+
+    async def do_reopen(self, node="b", inbox="jobs", seconds=1):
+        async def reopen(receiver):
+            await receiver.close_inbox(inbox)
+            await asyncio.sleep(seconds)
+            receiver.open_inbox(inbox)
+
+        await self.disrupt(node, reopen)
+
+    async def do_restart(self, node="b", *, how="exit", seconds=1, move=False, blocking=False):
+        async def restart(previous):
+            if how != "exit":
+                self.network.crash(previous.host, silently=how == "power")
+            if how == "power":
+                self.disturb_network(MAX_DETECTION_S)
+            await previous.stop()
+            await asyncio.sleep(seconds)
+            await self.start_node(node, next(self.ports) if move else previous.port)
+            await self.join_all(node)
+
+        await self.disrupt(node, restart, blocking=blocking)
+
+    async def do_leave(self, node="b", *, seconds=1, timeout=5, blocking=False):
+        await self.do_remove(node, node, seconds=seconds, timeout=timeout, blocking=blocking)
+
+    async def do_remove(self, node="a", peer="b", *, seconds=1, timeout=5, blocking=False):
+        async def remove(remover):
+            self.oracle.departed_until[peer] = math.inf
+            await remover.poller.poll_async()
+            with suppress(partisan.UnknownNodeError):
+                await remover.node.leave(full_name(peer), timeout=timeout)
+            await asyncio.sleep(seconds)
+            await self.join_all(peer)
+
+        await self.disrupt(node, remove, blocking=blocking)
+
+    async def disrupt(self, name, disruption, *, blocking=False):
+        """Run one disruption at a time on each node. The next step waits for a blocking one."""
+
+        async def run_disruption():
+            await disruption(self.nodes[name])
+            del self.busy[name]
+            self.disturb("nodes", RECOVERY_S)
+
+        if name not in self.busy:
+            self.busy[name] = self.start_on(name, run_disruption())
+            if blocking:
+                await self.busy[name]
+
+    # -- Membership -------------------------------------------------------------------------------
+
+    async def start_node(self, name, port):
+        self.nodes[name] = Incarnation(name, port, self.settings, self.on_read)
+        await self.nodes[name].start()
+
+    async def join_all(self, name):
+        pairs = [(name, peer) for peer in self.nodes if peer != name]
+        if self.settings.get("manager") == "Static":
+            pairs += [(peer, name) for _, peer in pairs]
+        await asyncio.gather(*(self.start_on(node, self.join(node, peer)) for node, peer in pairs))
+
+    async def join(self, name, peer):
+        contact = self.nodes[peer]
+        if contact.stopped:
+            return
+        try:
+            await self.nodes[name].node.join(
+                full_name(peer), f"127.0.0.1:{contact.port}", timeout=20
+            )
+        except (partisan.JoinError, partisan.NodeClosedError) as error:
+            self.trace("join failed:", error)
+            self.oracle.on_failed_join(self.nodes[name], peer)
+
+    # -- Checks -----------------------------------------------------------------------------------
+
+    def probe(self, callback):
+        def on_message(name, number):
+            node = self.nodes[short_name(name)]
+            if not node.host.crashed:
+                callback(node, self.oracle.messages[number])
+
+        return on_message
+
+    def on_read(self, receiver, inbox, body, idle_since):
+        [number] = find_numbers(body)
+        message = self.oracle.messages[number]
+        self.trace(receiver, "read", message)
+        self.oracle.on_read(receiver, inbox, message)
+        if message.ack and not self.may_block_channels:
+            idle_s = time.monotonic() - max(idle_since, message.sent_at, self.calm_since())
+            # On a link with latency, a message may be queued behind a long transfer.
+            is_prompt = (
+                idle_s < MAX_IDLE_S or self.network.latency > 0.01 or "tick" in self.settings
+            )
+            self.check(is_prompt, "consumer-starves", f"{message} after {idle_s:.1f} s")
+
+    def on_event(self, event, measurements, metadata):
+        if not event.startswith("partisan.") or event.endswith(FREQUENT_EVENTS):
+            return
+        event = event.removeprefix("partisan.")
+        node = self.nodes[short_name(metadata["node"])]
+        self.oracle.logs[node].record(event, measurements, metadata)
+        if event.startswith(TRACED_EVENTS):
+            self.trace(event, dict(measurements), *metadata.values())
+        if event == "message.forced" and "held" not in self.settings and not node.stopped:
+            was_calm = self.calm_since(ignore_nodes=True) < time.monotonic() - MAX_CAUSAL_WAIT_S
+            is_needless = was_calm and not self.oracle.causality.is_anything_missing(node)
+            self.check(not is_needless, "forced-without-loss", node)
+
+    async def check_recovery(self):
+        """Wait for the faults to end, and check that the cluster settles and still works."""
+        await asyncio.gather(*self.busy.values())
+        await asyncio.sleep(max(self.network.stalled_until.values()) - time.monotonic())
+        await self.settle(self.unconnected, rejoin=True)
+        await self.finish_calls(200)
+        for node, peer in itertools.permutations(self.nodes, 2):
+            await self.do_send(node, peer)
+        await self.finish_calls(200)
+        await self.settle(self.undelivered, rejoin=True)
+        for monitor, _, created_at in self.monitors:
+            self.check(not monitor.ended or self.calm_since() > created_at, "monitor-fires-early")
+        if self.monitors:
+            for node, inbox in itertools.product(self.nodes.values(), INBOXES):
+                await node.close_inbox(inbox)
+            await self.settle(self.unfired_monitors)
+
+    async def settle(self, find_violations, *, rejoin=False):
+        """Wait until a check finds nothing. Idle time is expensive, so it isn't a fixed delay."""
+        for delay in SETTLING_DELAYS_S:
+            await asyncio.sleep(delay)
+            violations = [violation async for violation in find_violations()]
+            if not violations:
+                return
+            if rejoin and self.calm_since() == math.inf:
+                for name in self.nodes:
+                    await self.join_all(name)
+        for invariant, example in violations:
+            self.check(False, invariant, example)
+
+    async def unconnected(self):
+        for node in self.nodes.values():
+            states = [member.state for member in node.node.members()]
+            if states.count("up") != len(self.nodes) - 1:
+                yield "never-converges", f"{node} has {states}"
+
+    async def undelivered(self):
+        for violation in self.oracle.unsettled(self.nodes.values()):
+            yield violation
+        for node in self.nodes.values():
+            if await node.node.flush(timeout=0):
+                yield "never-acknowledged", node
+            await node.poller.poll_async()
+            if backlogs := self.oracle.logs[node].backlogs():
+                yield "gauge-stays-up", backlogs
+
+    async def unfired_monitors(self):
+        for monitor, target, _ in self.monitors:
+            is_due = target.stopped or isinstance(monitor, partisan.Monitor)
+            if is_due and not monitor.ended:
+                yield "monitor-never-fires", f"{type(monitor).__name__} of {target}"

@@ -1,0 +1,195 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Checks each message against the delivery guarantees in docs/clustering/messaging.md.
+
+Every exception that this oracle makes is documented there, or in docs/reference/limits.md. Times
+are readings of the virtual clock, which are all distinct, so they also order the history.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import Counter, defaultdict
+from dataclasses import dataclass, field
+
+from tests.scenarios.cluster_causality import CausalOracle
+from tests.scenarios.cluster_events import EventLog
+from tests.scenarios.cluster_nodes import RETAIN_S, TOPIC, Incarnation
+
+
+@dataclass(eq=False, repr=False)
+class Message:
+    sender: Incarnation
+    to: str | None
+    """None for a broadcast."""
+    inbox: str
+    ack: bool = False
+    channel: str = "undefined"
+    partition_key: int | None = None
+    causal: str | None = None
+    number: int = 0
+    sent_at: float = 0
+    accepted_at: float = math.inf
+    """When `send` returned. A message whose send was canceled may or may not arrive."""
+    rejected: bool = False
+    reported: bool = False
+    arrived: list[Incarnation] = field(default_factory=list)
+    """The receivers whose inbox it has entered."""
+    received: list[Incarnation] = field(default_factory=list)
+    """The receivers that have it in an inbox, or hold it back for its causal predecessors."""
+    read_by: list[Incarnation] = field(default_factory=list)
+
+    def __repr__(self):
+        return f"message {self.number} from {self.sender} to {self.to or 'all'}.{self.inbox}"
+
+    @property
+    def accepted(self):
+        return self.accepted_at < math.inf
+
+
+class DeliveryOracle:
+    def __init__(self, check, settings):
+        self.messages = []
+        self.logs = defaultdict(lambda: EventLog(check))
+        """By incarnation."""
+        self.causality = CausalOracle(check)
+        self.departed_until = defaultdict(float)
+        """By name: until when a node that left, was removed or failed to join was not a member."""
+        self._check = check
+        self._settings = settings
+        self._newest_read = defaultdict(float)
+        self._matched_drops = Counter()
+        self._unexplained_drops = defaultdict(list)
+
+    def on_send(self, message):
+        message.number = len(self.messages)
+        message.sent_at = time.monotonic()
+        self.messages.append(message)
+        if message.causal:
+            self.causality.on_send(message)
+
+    def on_accepted(self, message):
+        message.accepted_at = time.monotonic()
+        if message.causal:
+            self.causality.on_accepted(message)
+
+    def on_rejected(self, message):
+        message.rejected = True
+        self._check(not message.received, "rejected-but-delivered", message)
+
+    def on_causal_receipt(self, receiver, message):
+        message.received.append(receiver)
+        self.causality.on_receipt(receiver, message)
+
+    def on_arrival(self, receiver, message):
+        def may_skip(predecessor):
+            was_forced = self.logs[receiver].forced_at > predecessor.sent_at
+            spans_restart = predecessor.sent_at < receiver.started_at
+            return (
+                was_forced
+                or (spans_restart and predecessor.sender is not message.sender)
+                or self._spans_departure(predecessor)
+            )
+
+        self._check(not message.rejected, "rejected-but-delivered", message)
+        self._check(receiver not in message.arrived, "duplicate", message)
+        self._check(message.ack or not message.to or not message.arrived, "duplicate", message)
+        if message.causal:
+            self.causality.on_arrival(receiver, message, may_skip)
+        message.received.append(receiver)
+        message.arrived.append(receiver)
+
+    def on_read(self, receiver, inbox, message):
+        is_addressee = message.to in {None, receiver.name} and message.inbox == inbox
+        self._check(is_addressee, "misdelivered", message)
+        message.read_by.append(receiver)
+        # Without acknowledgments, the order only holds for as long as the connections do.
+        has_reconnected = self.logs[message.sender].closed_at[message.to]
+        if message.partition_key and (message.ack or not has_reconnected):
+            mode = (message.ack, message.channel, message.partition_key, message.causal)
+            lane = (message.sender, receiver, inbox, mode)
+            # Concurrent sends have no order.
+            self._check(self._newest_read[lane] < message.accepted_at, "out-of-order", message)
+            self._newest_read[lane] = max(self._newest_read[lane], message.sent_at)
+
+    def on_drop(self, node, message):
+        """Check that a node that reports a message as dropped was entitled to give up on it."""
+        message.reported = True
+        self._matched_drops[node] += 1
+        if node is message.sender and not node.stopped and not self._spans_departure(message):
+            outage = time.monotonic() - self.logs[node].lost_at.get(message.to, math.inf)
+            has_expired = "manager" in self._settings and outage > RETAIN_S - 0.5
+            if not has_expired:
+                self._unexplained_drops[node, message.to].append(message)
+
+    def on_failed_join(self, node, contact):
+        """Accept the drops that a join has reported just before it raised its error."""
+        self._unexplained_drops.pop((node, contact), None)
+        self.departed_until[node.name] = math.inf
+
+    def outstanding(self, sender):
+        """Return a node's `ack=True` messages that can't have been acknowledged or dropped yet."""
+        return [
+            message
+            for message in self.messages
+            if message.sender is sender and message.ack and message.accepted
+            if not message.received and not message.reported
+        ]
+
+    def unsettled(self, running):
+        """Yield the invariants that would be violated if nothing more arrived, with examples."""
+        for messages in self._unexplained_drops.values():
+            yield "dropped-without-cause", messages[0]
+        unregistered = Counter()
+        for node, log in self.logs.items():
+            unregistered[node.name] += log.dropped["unknown_name"]
+            if self._matched_drops[node] > log.dropped.total():
+                yield "drop-not-counted", node
+        for message in self.messages:
+            if not message.to or not message.accepted or message.read_by or message.reported:
+                continue
+            if message.ack:
+                if not self._may_lose_acknowledged(message):
+                    yield "lost-without-report", message
+            elif not self._may_lose_unacknowledged(message):
+                unregistered[message.to] -= 1
+                if unregistered[message.to] < 0:
+                    yield "lost-on-intact-connection", message
+        for node in running:
+            missed = [message for message in self.messages if self._is_missed(node, message)]
+            if missed and not node.inboxes[TOPIC].dropped:
+                yield "broadcast-lost-without-gap", f"{missed[0]} at {node}"
+
+    def _spans_departure(self, message):
+        ends = (message.sender.name, message.to)
+        return any(self.departed_until[name] > message.sent_at for name in ends)
+
+    def _may_lose_acknowledged(self, message):
+        sender = message.sender
+        if sender.host.crashed:
+            return True
+        if not message.received or not message.received[-1].stopped:
+            return False
+        # The receiver stopped without reading it, so it depends on the sender's copy.
+        lane_total = sum(
+            other.ack
+            and (other.sender, other.to, other.channel) == (sender, message.to, message.channel)
+            for other in self.messages
+        )
+        may_be_evicted = lane_total > self._settings.get("window_messages", math.inf)
+        was_up_at_exit = self.logs[sender].lost_at.get(message.to, math.inf) > sender.stopped_at
+        return may_be_evicted or was_up_at_exit or self._spans_departure(message)
+
+    def _may_lose_unacknowledged(self, message):
+        if message.received:
+            return message.received[-1].stopped
+        # While its channel has no connection, a message uses the default channel.
+        return any(
+            self.logs[message.sender].closed_at[message.to, "client", channel] > message.sent_at
+            for channel in (message.channel, "undefined")
+        )
+
+    def _is_missed(self, node, message):
+        is_broadcast = message.to is None and message.accepted and message.sender is not node
+        is_available = not message.sender.stopped and message.sent_at > node.started_at
+        return is_broadcast and is_available and node not in message.read_by

@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The nodes of a cluster scenario, and the application that reads their inboxes."""
+
+import asyncio
+import math
+import time
+from collections import defaultdict
+from random import Random
+
+from heliograph import partisan
+from heliograph.partisan.protocol.causal import CausalConfig
+from heliograph.poller import Poller
+from tests.support.faulty_network import Host
+
+INBOXES = ("jobs", "logs")
+TOPIC = "news"
+# The timeouts are shorter than the defaults, because even idle time costs CPU time.
+MAX_BACKOFF_S = 1
+RETAIN_S = 8
+MAX_CAUSAL_WAIT_S = 8
+MAX_DETECTION_S = 11
+"""The time after which heartbeats have detected a dead connection."""
+
+
+def full_name(name):
+    return f"{name}@127.0.0.1"
+
+
+def short_name(name):
+    return name.partition("@")[0]
+
+
+def select(settings, *names):
+    return {name: settings[name] for name in names if name in settings}
+
+
+def create_node(name, port, settings, rng):
+    delivery = partisan.DeliveryConfig.in_seconds(
+        retransmit_limit=MAX_BACKOFF_S,
+        **select(settings, "window_messages", "retransmit_burst", "incoming_streams"),
+    )
+    protocol = partisan.ProtocolConfig.in_seconds(
+        idle_timeout=5,
+        ping_timeout=2,
+        ping_attempts=2,
+        backoff_limit=MAX_BACKOFF_S,
+        retain=RETAIN_S,
+        delivery=delivery,
+        causal=CausalConfig.in_seconds(max_wait=MAX_CAUSAL_WAIT_S, **select(settings, "held")),
+        detection=partisan.DetectionConfig() if "detection" in settings else None,
+    )
+    managers = {
+        "HyParView": partisan.HyParView(),
+        "Static": partisan.Static([], interval=MAX_BACKOFF_S),
+    }
+    return partisan.Node(
+        full_name(name),
+        listen=f"127.0.0.1:{port}",
+        channels=[partisan.Channel("data", 2)],
+        causal_labels=["chat"],
+        manager=managers.get(settings.get("manager")),
+        limits=partisan.Limits(**select(settings, "unsent")),
+        protocol=protocol,
+        rng=rng,
+        **select(settings, "secret", "trace"),
+    )
+
+
+class Incarnation:
+    """One run of a node.
+
+    It calls `on_read(incarnation, inbox, body, idle_since)` for each message that it reads.
+    """
+
+    def __init__(self, name, port, settings, on_read):
+        self.name = name
+        self.port = port
+        self.host = Host(name)
+        self.started_at = time.monotonic()
+        self.stopped_at = math.inf
+        """When it crashed or started to shut down."""
+        rng = Random(f"{settings.get('seed')}:{name}:{self.started_at}")
+        self.node = create_node(name, port, settings, rng)
+        self.node.serve("test", "echo", asyncio.sleep)
+        self.poller = Poller()
+        self.node.poll_with(self.poller)
+        self.inboxes = {}
+        self._settings = settings
+        self._on_read = on_read
+        self._consumers = {}
+        self._pauses = defaultdict(lambda: (0, 0))
+        self._stop_requested = asyncio.Event()
+
+    def __repr__(self):
+        return self.name
+
+    @property
+    def stopped(self):
+        return self._stop_requested.is_set()
+
+    async def start(self):
+        started = asyncio.Event()
+        self._task = self.host.run(asyncio.create_task, self._run(started))
+        await started.wait()
+
+    async def stop(self):
+        self.stopped_at = time.monotonic()
+        self._stop_requested.set()
+        for consumer in self._consumers.values():
+            consumer.cancel()
+        if self.host.crashed:  # interrupt the graceful shutdown
+            asyncio.get_running_loop().call_soon(self._task.cancel)
+        await asyncio.wait([self._task])
+        if not self._task.cancelled():
+            self._task.result()
+
+    async def _run(self, started):
+        for name in (*INBOXES, TOPIC):
+            self.open_inbox(name)
+        async with self.node:
+            started.set()
+            await self._stop_requested.wait()
+
+    def open_inbox(self, name):
+        create = self.node.subscribe if name == TOPIC else self.node.register
+        self.inboxes[name] = create(name, **select(self._settings, "capacity", "overflow"))
+        self._consumers[name] = asyncio.create_task(self._consume(self.inboxes[name]))
+
+    async def close_inbox(self, name):
+        """Close an inbox, and wait until its consumer has drained it."""
+        self.host.run(self.inboxes[name].close)
+        await self._consumers[name]
+
+    def pause(self, inbox, seconds, after):
+        """Make a consumer skip `after` messages, and block on the next until `seconds` from now."""
+        self._pauses[inbox] = (time.monotonic() + seconds, after)
+
+    async def _consume(self, inbox):
+        idle_since = time.monotonic()
+        async for item in inbox:
+            if isinstance(item, partisan.Request):
+                item.reply(item.message)
+            else:
+                self._on_read(self, inbox.name, item, idle_since)
+            delay = self._settings.get("work", 0)
+            paused_until, remaining = self._pauses[inbox.name]
+            if remaining:
+                self._pauses[inbox.name] = (paused_until, remaining - 1)
+            else:
+                delay = max(delay, paused_until - time.monotonic())
+            if delay:
+                await asyncio.sleep(delay)
+            idle_since = time.monotonic()
