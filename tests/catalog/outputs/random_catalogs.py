@@ -51,7 +51,7 @@ class _Generator:
         )
 
     def exceptions(self) -> dict[str, Any]:
-        return self.maybe(exceptions=self.random.choice(["text", "class"]))
+        return self.maybe(exceptions=self.random.choice(["text", "frames", "class"]))
 
     def alias(self, target: str) -> dict[str, Any]:
         deprecated = {"renamed_to": target} | self.maybe(note="Renamed")
@@ -64,7 +64,7 @@ class _Generator:
         self.fields["color"] |= self.maybe(key="shade", values=["red", "blue"])
         sections = [
             ("events", {"lib.sent": self.event(), "lib.done": self.event()}),
-            ("spans", {"lib.send": self.span()}),
+            ("spans", {"lib.send": self.span(), "lib.encode": self.documentation()}),
         ]
         sections[0][1].update(self.maybe(**{"lib.posted": self.alias("lib.sent")}))
         sections[0][1].update(self.maybe(**{"lib.ended": self.alias("lib.send.stop")}))
@@ -109,6 +109,8 @@ class _Generator:
         erlang = self.maybe(key=f"{name}_on_node", nullable=False)
         if field.get("unit") == "ns":
             erlang |= self.maybe(unit=self.random.choice(["s", "ms", "us"]))
+        if field_type in SAMPLE_VALUES:
+            erlang |= self.maybe(type=self.random.choice(["atom", "integer"]))
         return field | self.maybe(erlang=erlang)
 
     def event(self) -> dict[str, Any]:
@@ -129,6 +131,8 @@ class _Generator:
         }
 
     def span(self) -> dict[str, Any]:
+        ending = {"event": "lib.done"}
+        ending |= self.maybe(emits="exception", when={"color": "red"}, set={"color": "blue"})
         return {
             **self.documentation(),
             **self.exceptions(),
@@ -138,6 +142,7 @@ class _Generator:
                 expected=self.some(["KeyError", "json.JSONDecodeError"]),
                 start=self.stage(),
                 exception=self.stage(),
+                erlang=self.maybe(ended_by=[ending], inner="lib.encode", leaf=True),
             ),
             "metadata": self.uses(["color", *self.add_fields(TYPES)]),
             "stop": self.stage("size"),
