@@ -22,9 +22,9 @@ from heliograph.partisan.protocol import MEMBERSHIP, ProtocolConfig, inputs
 from heliograph.partisan.simulator.network import MILLISECOND, SECOND, Network
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
 from heliograph.partisan.wire.messages import UNDEFINED
-from tests.support.cluster import FAST_TIMERS, make_node, wait_until_connected
+from tests.support.cluster import FAST_TIMERS, cluster, make_node, wait_until_connected
 from tests.support.timeouts import WAIT_TIMEOUT_S
-from tests.support.virtual_time import run_in_virtual_time
+from tests.support.virtual_time import run_in_virtual_time, virtual_time
 from tests.support.waiting import async_wait_until
 
 Main = Callable[[], Awaitable[None]]
@@ -191,6 +191,38 @@ def test_closing_flushes_delayed_frames(run: Run) -> None:
             assert [await inbox.receive() for _ in range(20)] == [*range(20)]
 
     run(main)
+
+
+@virtual_time
+async def test_message_fault_exempts_read_receipts() -> None:
+    b_to_a = (("b@127.0.0.1",), ("a@127.0.0.1",))
+    faults = Faults([Fault("drop", frames="messages", between=b_to_a)])
+    async with cluster("a", "b", faults=faults) as nodes:
+        a, b = nodes
+        unread = b.register("jobs")
+        await a.send(b.name, "jobs", "job", ack=True)
+        await a.flush()
+        assert len(unread) == 1
+
+        b = await nodes.restart(b, join=a)
+
+        assert await b.register("jobs").receive() == "job"
+
+
+@pytest.mark.parametrize(("heals_at", "reason"), [(3.0, "closed"), (60.0, "timeout")])
+@virtual_time
+async def test_close_does_not_cross_a_partition(heals_at: float, reason: str) -> None:
+    faults = Faults([Fault("partition", begin=1.0, end=heals_at, groups=(("a@127.0.0.1",),))])
+    started_at = anyio.current_time()
+    async with cluster("a", "b", faults=faults) as nodes:
+        a, b = nodes
+        monitor = b.monitor_node(a.name)
+        await anyio.sleep(1)
+
+        await nodes.crash(a)
+
+        assert (await monitor.down()).reason == reason
+        assert anyio.current_time() - started_at >= 3
 
 
 # -- Scripts ---------------------------------------------------------------------------------------

@@ -21,8 +21,9 @@ equivalent objects in Python:
     groups = [["py1@127.0.0.1"], ["py2@127.0.0.1", "py3@127.0.0.1"]]
 
 Delays and network partitions preserve TCP semantics: a delayed frame is never overtaken, and the
-frames held back by a partition arrive in order when it heals. Only `drop`, `duplicate` and
-`reorder` violate them, to model a broken proxy or a process that is killed with frames in flight.
+frames held back by a partition arrive in order when it heals. So does the close of a connection.
+Only `drop`, `duplicate` and `reorder` violate those semantics, to model a broken proxy or a process
+that is killed with frames in flight.
 """
 
 from __future__ import annotations

@@ -5,12 +5,17 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import count
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.partisan.local.event_reporter import frame_tag
+from heliograph.partisan.protocol.base_core import NAMES
+from heliograph.partisan.protocol.failure_detection import DETECTOR
 from heliograph.partisan.transport.framing import payload_start
+from heliograph.partisan.wire import encode
+from heliograph.partisan.wire.messages import Forward
 
 if TYPE_CHECKING:
     import asyncio
@@ -24,6 +29,13 @@ _MAX_HELD_FRAMES: Final = 65_536
 """The connection is aborted if it has to hold back more frames than this."""
 _RECHECK_INTERVAL_NS: Final = 1_000_000
 """Minimum time between checks whether held frames can be released."""
+_LOSS_RECHECK_INTERVAL_NS: Final = 10_000_000
+"""Time between checks whether a partition still hides the loss of a connection."""
+_PROTOCOL_PREFIXES: Final = tuple(
+    encode(Forward(name, []).term())[:-1]  # the last byte is the empty list
+    for name in (NAMES, DETECTOR)
+)
+"""Read receipts, refusals and probes are framed like application messages to these names."""
 
 
 class _HeldFrame(NamedTuple):
@@ -58,6 +70,12 @@ class FaultyTransport:
         self._last_ordered_at = 0
         self._timer: Timer | None = None
         self._on_drained: Callable[[], object] | None = None
+        link.defer_loss = self._defer_loss
+
+    def _is_partitioned(self, now: int) -> bool:
+        # Until an incoming peer has sent its name, its own side enforces the partition.
+        peer = self._link.peer
+        return peer is not None and self._faults.apart(self._node, peer, now)
 
     # -- Writing ----------------------------------------------------------------------------------
 
@@ -79,7 +97,9 @@ class FaultyTransport:
 
     def _schedule_frame(self, frame: bytes) -> None:
         now = self._now()
-        is_message = frame_tag(payload_start(frame), 0) == "forward_message"
+        payload = payload_start(frame)
+        is_forwarded = frame_tag(payload, 0) == "forward_message"
+        is_message = is_forwarded and not payload.startswith(_PROTOCOL_PREFIXES)
         delivery = self._faults.way(self._node, self._link.peer or "", now, message=is_message)
         for delay in delivery.delays:
             due_at = now + delay
@@ -96,9 +116,8 @@ class FaultyTransport:
         held = self._delayed_frames
         if self._transport.is_closing():
             held.clear()  # frames in flight are lost with the connection
-        # Until an incoming peer has sent its name, its own side enforces the partition.
-        peer = self._link.peer
-        partitioned = peer is not None and self._faults.apart(self._node, peer, now)
+            self._on_drained = None
+        partitioned = self._is_partitioned(now)
         while held and held[0].due_at <= now and not partitioned:
             self._transport.write(heapq.heappop(held).frame)
         if self._timer is not None:
@@ -113,6 +132,14 @@ class FaultyTransport:
             callback()
 
     # -- Closing ----------------------------------------------------------------------------------
+
+    def _defer_loss(self, failure: BaseException | None) -> bool:
+        """Hide the peer's close until the partition heals or this side closes the link too."""
+        now = self._now()
+        if self._link.close_reason is not None or not self._is_partitioned(now):
+            return False
+        self._call_at(now + _LOSS_RECHECK_INTERVAL_NS, partial(self._link.connection_lost, failure))
+        return True
 
     def _after_draining(self, callback: Callable[[], object]) -> None:
         self._on_drained = callback
