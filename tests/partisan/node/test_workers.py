@@ -10,21 +10,33 @@ import signal
 import subprocess
 import sys
 from contextlib import AsyncExitStack, ExitStack, suppress
+from dataclasses import replace
 
 import anyio
 import pytest
 from websockets.exceptions import WebSocketException
 from websockets.sync.client import connect
 
-from heliograph.partisan import FullMesh, ListenError, Node, NodeClosedError
-from tests.support.cluster import make_node, wait_until_connected
+from heliograph.partisan import (
+    FullMesh,
+    HyParView,
+    ListenError,
+    Node,
+    NodeClosedError,
+    ProtocolConfig,
+)
+from heliograph.partisan.discovery import ListSource
+from tests.support.cluster import FAST_TIMERS, Cluster, make_node, wait_until_connected
 from tests.support.ports import free_port
 from tests.support.processes import REPOSITORY
 from tests.support.threads import run_concurrently
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until, wait_until
 
 GUIDE = REPOSITORY / "docs" / "clustering" / "quickstart.md"
+RETAIN_S = 3
+SHORT_RETENTION = replace(FAST_TIMERS, retain=RETAIN_S * 10**9)
 
 
 @pytest.mark.medium
@@ -32,7 +44,11 @@ GUIDE = REPOSITORY / "docs" / "clustering" / "quickstart.md"
 def test_workers_find_each_other_and_reuse_the_name_of_one_that_exited(run, tmp_path, manager):
     def make_worker():
         return make_node(
-            "web", workers=tmp_path / "shared", manager=manager, secret="sixteen-byte-key"
+            "web",
+            workers=tmp_path / "shared",
+            manager=manager,
+            secret="sixteen-byte-key",
+            protocol=SHORT_RETENTION,
         )
 
     async def main():
@@ -80,6 +96,75 @@ def test_worker_that_exited_is_not_reported_as_unreachable(run, tmp_path, teleme
 
     run(main)
     assert not telemetry_events.named("partisan.membership.peer.reachability")
+
+
+@pytest.mark.parametrize("crash", [False, True])
+@virtual_time
+async def test_replacement_receives_the_unread_messages_of_a_worker(tmp_path, crash):
+    async with Cluster(protocol=ProtocolConfig.in_seconds(retain=RETAIN_S)) as nodes:
+        seed = await nodes.start("seed")
+        options = {"workers": tmp_path, "discovery": [ListSource(seed.listen_addrs)]}
+        first = await nodes.start("web", **options)
+        second = await nodes.start("web", **options)
+        inbox = second.register("jobs")
+        for job in range(2):  # each exit starts a new retention period
+            await first.send(second.name, "jobs", job, ack=True)
+            await first.flush()
+            await (nodes.crash(second) if crash else nodes.stop(second))
+            await anyio.sleep(RETAIN_S - 1)
+
+            second = await nodes.start("web", **options)
+            inbox = second.register("jobs")
+            assert await inbox.receive() == job
+            await anyio.sleep(RETAIN_S)
+
+
+@pytest.mark.parametrize(
+    "manager", [None, FullMesh(), HyParView()], ids=["default", "mesh", "hyparview"]
+)
+@virtual_time
+async def test_worker_that_left_stays_out_until_it_joins(tmp_path, manager):
+    async with Cluster(workers=tmp_path, manager=manager, protocol=ProtocolConfig()) as nodes:
+        first, second, third = [await nodes.start("web") for _ in range(3)]
+        await wait_until_connected(nodes)
+
+        await third.leave()
+        await anyio.sleep(3)
+        assert [len(node.members()) for node in (first, second, third)] == [2, 2, 1]
+        await nodes.start("web")
+        await anyio.sleep(3)
+        assert [len(node.members()) for node in nodes] == [3, 3, 1, 3]
+
+        await third.join(first.name, first.listen_addrs)
+        await wait_until_connected(nodes)
+        assert (tmp_path / third.name).read_text() == f"{third.listen_addrs[0]}\n"
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_idle_hyparview_workers_keep_their_neighbors(tmp_path):
+    async with Cluster(workers=tmp_path, manager=HyParView(), protocol=ProtocolConfig()) as nodes:
+        first, *others = [await nodes.start("web") for _ in range(8)]
+        inboxes = [node.subscribe("news") for node in others]
+        await anyio.sleep(6)
+        downs = []
+        for node in nodes:
+            node.on_down(None, downs.append)
+
+        await anyio.sleep(8)
+
+        assert not downs
+        await first.broadcast("news", "hello")
+        assert [await inbox.receive() for inbox in inboxes] == ["hello"] * 7
+
+
+@virtual_time
+async def test_workers_emit_no_discovery_events(tmp_path, telemetry_events):
+    async with Cluster(workers=tmp_path) as nodes:
+        await wait_until_connected([await nodes.start("web") for _ in range(2)])
+
+    assert not telemetry_events.named("partisan.discovery.attempt.start")
+    assert not telemetry_events.named("partisan.discovery.contact.start")
 
 
 def test_unusable_directory_is_an_error(tmp_path):

@@ -52,7 +52,9 @@ class _FixedTopology(Overlay):
         match happened:
             case on.Join(contact) if contact.name != self.spec.name:
                 self._targets[contact.name] = contact
-                return [*self._resume(now), *self._connect_missing()]
+                # Other missing nodes wait for the timer, because they may have left on purpose.
+                dials = [] if contact.name in self.neighbors else [Connect((contact,))]
+                return [*self._resume(now), *dials]
             case on.Leave(node):
                 if node is None or node == self.spec:
                     return self._depart()

@@ -8,54 +8,26 @@ so the locked files are exactly the live workers, and nothing has to be cleaned 
 
 from __future__ import annotations
 
-import logging
 import os
 import sys
 import weakref
-from collections.abc import Sequence
-from contextlib import suppress
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final
 
 import anyio
 
 from heliograph._util.forks.sockets import close_in_children
 from heliograph.erlang.errors import reason_of
-from heliograph.partisan.errors import ListenError, NodeClosedError, PartisanError
+from heliograph.partisan.discovery.sources import Found, Source
+from heliograph.partisan.errors import ListenError, NodeClosedError
 
-if TYPE_CHECKING:
-    from anyio.abc import TaskGroup
-
-    from heliograph.partisan.services.members import Member
-
-_SCAN_INTERVAL_S: Final = 0.5
-_JOIN_TIMEOUT_S: Final = 2.0
-"""The timeout of each join attempt, which bounds how long a hung worker delays a new one."""
 _MAX_ADDRESS_BYTES: Final = 256
 _CLAIM_FLAGS: Final = os.O_RDWR | os.O_CREAT | getattr(os, "O_NOFOLLOW", 0)
-_log: Final = logging.getLogger("heliograph.partisan")
 
 
-class WorkerNode(Protocol):
-    """The part of `Node` that workers depend on."""
-
-    @property
-    def listen_addrs(self) -> tuple[str, ...]:
-        """The advertised addresses."""
-
-    def members(self) -> Sequence[Member]:
-        """Return the known members."""
-
-    async def sync_join(self, name: str, address: str, *, deadline: float) -> None:
-        """Join a node, and wait for the connections in both directions."""
-
-    async def leave(self, name: str) -> int:
-        """Remove a node."""
-
-
-class Workers:
-    """Holds one worker's name, and keeps its node connected to the other workers.
+class WorkerDirectory(Source):
+    """Holds one worker's name, and lists the workers that have published an address.
 
     Attributes:
         name: The node name with this worker's number.
@@ -64,12 +36,12 @@ class Workers:
         ListenError: The directory can't be used.
     """
 
-    def __init__(self, node: WorkerNode, name: str, directory: Path | str) -> None:
+    def __init__(self, name: str, directory: Path | str) -> None:
         if not os.fspath(directory):
             raise ValueError("workers is empty: specify a directory, such as /run/shop")
         if os.name == "nt":
             raise ListenError("workers needs POSIX file locks, which Windows lacks")
-        self._node = node
+        self.text: str = f"workers:{directory}"
         self._directory = Path(directory).absolute()
         self._prefix, _, self._host = name.partition("@")
         try:
@@ -83,10 +55,9 @@ class Workers:
         self.name: str = claimed
         self._close_file = weakref.finalize(self, os.close, self._file)
         self._pid = os.getpid()
-        self._joining: set[tuple[str, str]] = set()
-        self._next_scan: anyio.Event | None = None
-        self._stopped = False
-        close_in_children(self, Workers._descriptors)  # a child would keep the name locked
+        self._exited_at: dict[str, float] = {}
+        self._changed: anyio.Event | None = None
+        close_in_children(self, WorkerDirectory._descriptors)  # a child would keep the name locked
 
     def _descriptors(self) -> list[int]:
         return [self._file] if self._close_file.alive else []
@@ -119,21 +90,13 @@ class Workers:
                 " example in the application's lifespan"
             )
 
-    async def start(self, tasks: TaskGroup) -> None:
-        """Publish the address, connect to the running workers, and keep scanning in `tasks`."""
-        os.write(self._file, f"{self._node.listen_addrs[0]}\n".encode())
-        async with anyio.create_task_group() as first_joins:
-            await self._scan(first_joins)
-        tasks.start_soon(self._scan_until_stopped, tasks, name=f"partisan workers {self.name}")
+    def publish(self, address: str) -> None:
+        """List this worker, so that the others join it."""
+        os.lseek(self._file, 0, os.SEEK_SET)
+        os.write(self._file, f"{address}\n".encode())
 
-    def peer_connected(self) -> None:
-        """Scan immediately, because the peer may be a new worker."""
-        if self._next_scan is not None:
-            self._next_scan.set()
-
-    def stop(self) -> None:
-        """Stop scanning and withdraw the address, but keep the name until `release`."""
-        self._stopped = True
+    def withdraw(self) -> None:
+        """Stop listing this worker, but keep its name until `release`."""
         if self._close_file.alive:
             os.ftruncate(self._file, 0)
 
@@ -141,38 +104,34 @@ class Workers:
         """Let another worker take the name."""
         self._close_file()
 
-    async def _scan_until_stopped(self, tasks: TaskGroup) -> None:
-        while not self._stopped:
-            self._next_scan = next_scan = anyio.Event()
-            await self._scan(tasks)
-            with anyio.move_on_after(_SCAN_INTERVAL_S):
-                await next_scan.wait()
-
-    async def _scan(self, tasks: TaskGroup) -> None:
-        """Join the live workers that aren't connected, and remove the members that have exited."""
-        members = {member.name: member for member in self._node.members()}
+    async def find(self) -> list[Found]:
+        self._changed = anyio.Event()
+        workers = []
         for name in map(self._name_of, count(1)):
             try:
                 address = _read_address(self._directory / name)
             except OSError:  # files are never deleted, so the first missing one ends the list
-                return
-            member = members.get(name)
-            if member is not None and member.state != "down":
-                continue
-            if address is None and member is not None:
-                with suppress(PartisanError):  # already removed, or this node is stopping
-                    await self._node.leave(name)
-            elif address and (name, address) not in self._joining:
-                self._joining.add((name, address))
-                tasks.start_soon(self._join, name, address)
+                break
+            if address is None:
+                self._exited_at.setdefault(name, anyio.current_time())
+            else:
+                self._exited_at.pop(name, None)
+            if address:
+                workers.append(Found(address, name))
+        return workers
 
-    async def _join(self, name: str, address: str) -> None:
-        try:
-            await self._node.sync_join(name, address, deadline=_JOIN_TIMEOUT_S)
-        except (PartisanError, ValueError) as error:
-            _log.info("%s cannot join the worker %s yet: %s", self.name, name, error)
-        finally:
-            self._joining.discard((name, address))
+    def is_vacant(self, name: str, seconds: float) -> bool:
+        """Return whether a worker exited at least `seconds` ago and has not been replaced."""
+        return name in self._exited_at and anyio.current_time() - self._exited_at[name] >= seconds
+
+    async def changed(self) -> None:
+        if self._changed is not None:
+            await self._changed.wait()
+
+    def peer_connected(self) -> None:
+        """Trigger a poll, because the peer may be a new worker."""
+        if self._changed is not None:
+            self._changed.set()
 
 
 def _lock(file: int, *, exclusive: bool) -> None:
