@@ -1,11 +1,12 @@
 # yaml-language-server: $schema=../catalog.schema.json
 # The events that Erlang's Partisan emits. For an observed node, this catalog takes the place of ../partisan.yaml, which describes Python nodes.
 # Both have the same name, so that a metric that measures the same thing has one instrumentation scope, dashboard panel and alert rule.
-# Version 5.0.3 emits only channel.configured and the two heartbeats. The rest follows version 6's source, which in places differs from its documentation.
+# Version 5.0.3 emits only channel.configured and the two heartbeats. The membership is polled.
+# The rest follows version 6's source, which in places differs from its documentation.
 catalog: partisan
-version: 1.0.0
+version: 1.1.0
 brief: "An Erlang node that runs Partisan 5 or 6. Version 6 is untested with a running node."
-schema_url: https://heliograph.example/schemas/beam/partisan/1.0.0
+schema_url: https://heliograph.example/schemas/beam/partisan/1.1.0
 stability: development
 # An exit reason may quote the message that a connection was sending.
 exceptions: class
@@ -14,6 +15,7 @@ fields:
   # --- identity ---
   node: {type: string, brief: Name of the local node, attribute: partisan.node.name, examples: [n1@127.0.0.1]}
   peer: {type: string, brief: Name of the remote node, attribute: partisan.peer.name, examples: [n2@127.0.0.1], erlang: {key: peer_node}}
+  peer_name: {key: name, type: string, brief: Name of the affected peer, attribute: partisan.peer.name, examples: [n2@127.0.0.1]}
   # Partisan documents this `peer_node` as a name, but passes a node spec.
   neighbor:
     {key: peer, type: string, brief: Name of the remote node, attribute: partisan.peer.name, examples: [n2@127.0.0.1],
@@ -35,6 +37,8 @@ fields:
   channel_sockets: {key: size, type: int, unit: "{socket}", brief: Open connections of the channel, attribute: partisan.channel.sockets}
 
   # --- connections ---
+  connections: {key: count, type: int, unit: "{connection}", brief: Open connections, attribute: none}
+  side: {type: string, brief: "This node's side of the socket; Partisan only lists outgoing ones", attribute: partisan.socket.side, values: [client]}
   occurrences: {key: count, type: int, unit: "{occurrence}", brief: "Number of occurrences, always 1", attribute: none}
   latency: {type: int, unit: ns, brief: Round-trip time of a heartbeat, attribute: none, examples: [2000000], erlang: {unit: ms}}
   attempt_time: {key: latency, type: int, unit: ns, brief: Duration of the attempt, attribute: none, examples: [8000000], erlang: {unit: ms}}
@@ -58,6 +62,11 @@ fields:
   max_concurrency: {key: max, type: int, brief: Maximum number of concurrent calls, attribute: partisan.rpc.max_concurrency, examples: [10000]}
 
   # --- membership ---
+  member_state:
+    {key: state, type: string, brief: "Whether all, some or none of the connections to a member are open; the node itself is up",
+     attribute: partisan.member.state, values: [up, partial, down]}
+  member_count: {key: count, type: int, unit: "{node}", brief: Members in this state, attribute: none}
+  unreachable: {type: int, unit: "{peer}", brief: "1 if no connection to the peer is open, otherwise 0", attribute: none}
   added: {type: int, unit: "{node}", brief: Members that were added, attribute: partisan.membership.added}
   removed: {type: int, unit: "{node}", brief: Members that were removed, attribute: partisan.membership.removed}
   total: {type: int, unit: "{node}", brief: Members after the change, attribute: partisan.membership.total}
@@ -75,6 +84,21 @@ fields:
   max_attempts: {type: int, unit: "{attempt}", brief: Highest number of delivery attempts of a waiting message, attribute: none}
 
 events:
+  # --- polled by the observer ---
+  partisan.membership.members:
+    {brief: Number of members in a given state, measurements: [member_count], metadata: [node, member_state], severity: debug, log: false,
+     note: Polled by the observer}
+  partisan.membership.peer.reachability:
+    {brief: Whether a member is unreachable, measurements: [unreachable], metadata: [node, peer_name], severity: debug, log: false,
+     note: Polled by the observer}
+  partisan.connection.connections:
+    {brief: Connections open to one peer on one channel, measurements: [connections, channel_sockets], metadata: [node, peer, channel, side],
+     severity: debug, log: false, note: Polled by the observer}
+  partisan.membership.peer.expired:
+    {brief: The observer stopped reporting a former member, metadata: [node, peer_name], severity: debug, log: false}
+  partisan.connection.expired:
+    {brief: The observer stopped reporting a channel without connections, metadata: [node, peer, channel, side], severity: debug, log: false}
+
   # --- versions 5 and 6 ---
   partisan.channel.configured:
     brief: The node configured a channel
@@ -199,9 +223,41 @@ metrics:
   partisan.membership.channel.sockets:
     brief: Open connections of a channel
     instrument: last_value
-    event: partisan.channel.connections
+    event: [partisan.channel.connections, partisan.connection.connections]
     measurement: channel_sockets
     tags: [node, peer, channel]
+    ended_by: partisan.connection.expired
+    note: Shared with Python nodes
+  partisan.connection.count:
+    brief: Open connections
+    instrument: last_value
+    event: partisan.connection.connections
+    measurement: connections
+    tags: [node, peer, channel, side]
+    ended_by: partisan.connection.expired
+    note: Shared with Python nodes
+  partisan.membership.member.count:
+    brief: Members by state
+    instrument: last_value
+    event: partisan.membership.members
+    measurement: member_count
+    tags: [node, member_state]
+    note: Shared with Python nodes
+  partisan.membership.down.count:
+    brief: Members that are down
+    instrument: last_value
+    event: partisan.membership.members
+    measurement: member_count
+    tags: [node]
+    keep: {member_state: down}
+    note: Shared with Python nodes
+  partisan.membership.peer.unreachable:
+    brief: Unreachable peers
+    instrument: last_value
+    event: partisan.membership.peer.reachability
+    measurement: unreachable
+    tags: [node, peer_name]
+    ended_by: partisan.membership.peer.expired
     note: Shared with Python nodes
   partisan.membership.peer.joins:
     brief: Nodes that joined the cluster

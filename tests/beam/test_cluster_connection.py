@@ -32,6 +32,7 @@ class FakeTap:
             ("code", "is_loaded", lambda _name: (Atom("file"), [])),
             ("erlang", "convert_time_unit", lambda *_: 1_000_000_000),
             (compiled_tap()[0], "handled", list),
+            (compiled_tap()[0], "gauge_events", list),
             (compiled_tap()[0], "start", self.start),
         ):
             member.serve(module, function, call)

@@ -10,6 +10,7 @@ from heliograph.beam import catalogs
 from heliograph.catalog import PatternError, load
 from heliograph.catalog.exported import otel_instrument
 from heliograph.testing import capture
+from tests.beam.recordings import replay
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 PEER = "peer_node => 'n2@host', channel => undefined"
@@ -39,6 +40,13 @@ VERSION_6_EVENTS = {
     "broadcast.interior_load": ("value => 2", "group => news, engine => partisan_thicket_engine"),
     "causal.backlog": ("buffered => 6, order_buffer_size => 3, max_attempts => 1", "label => orders"),
 }  # fmt: skip
+POLLED_EVENTS = {
+    "partisan.membership.members",
+    "partisan.membership.peer.reachability",
+    "partisan.membership.peer.expired",
+    "partisan.connection.connections",
+    "partisan.connection.expired",
+}
 
 
 def emit(erlang_node, event: str, measurements: str, metadata: str) -> None:
@@ -48,6 +56,31 @@ def emit(erlang_node, event: str, measurements: str, metadata: str) -> None:
     assert erlang_node.evaluate(f"telemetry:execute({expression})") == "ok"
 
 
+@pytest.mark.medium
+@pytest.mark.anyio
+async def test_recorded_version_5_events_conform_and_feed_the_latency_metric(shop) -> None:
+    async with shop.connect() as node:
+        catalog = await node.catalog("partisan")
+        aggregate = metrics.Aggregate(metrics.from_catalog(catalog), telemetry=node.telemetry)
+        aggregate.attach()
+        with capture("partisan.**", telemetry=node.telemetry) as events:
+            async with node.events(catalog):
+                replay(shop, "partisan")
+
+    assert [event.event for event in events] == [
+        *["partisan.connection.client.heartbeat"] * 6,
+        *["partisan.channel.configured"] * 6,
+    ]
+    for event in events:
+        del event.measurements["system_time"]  # the observer adds it to every point event
+        assert catalog.check(event.event, event.measurements, event.metadata) == []
+    [latency] = [metric for metric in aggregate.collect() if metric.name.startswith("partisan.")]
+    seconds = {tuple(point.attributes.values()): point.sum for point in latency.points}
+    assert len(seconds) == 6
+    assert seconds["e2@127.0.0.1", "e1@127.0.0.1", "undefined"] == pytest.approx(0.001)
+
+
+# The recording has no heartbeats of incoming connections.
 @pytest.mark.anyio
 @pytest.mark.parametrize("spelling", ["hearbeat", "heartbeat"])
 @pytest.mark.parametrize("is_python_catalog", [False, True])
@@ -80,7 +113,7 @@ async def test_version_6_events_conform_to_the_catalog_and_feed_its_metrics(shop
                 await events.until("partisan.causal.backlog", timeout=WAIT_TIMEOUT_S)
 
     by_name = {event.event: event for event in events}
-    assert by_name.keys() == set(catalog.select("partisan.**"))
+    assert by_name.keys() == set(catalog.select("partisan.**")) - POLLED_EVENTS
     for event in events:
         del event.measurements["system_time"]  # the observer adds it to every point event
         assert catalog.check(event.event, event.measurements, event.metadata) == []
@@ -89,7 +122,11 @@ async def test_version_6_events_conform_to_the_catalog_and_feed_its_metrics(shop
     points = {
         metric.name.removeprefix("partisan."): metric.points[0] for metric in aggregate.collect()
     }
-    assert len(points) == len([name for name in catalog.metrics if name.startswith("partisan.")])
+    assert points.keys() == {
+        name.removeprefix("partisan.")
+        for name, metric in catalog.metrics.items()
+        if metric.catalog == "partisan" and not POLLED_EVENTS.issuperset(metric.events)
+    }
     assert points["connection.latency"].sum == pytest.approx(0.5)
     assert points["connection.latency"].attributes == {
         "partisan.node.name": "n1@host",
