@@ -361,3 +361,16 @@ def test_health_check_only_drops_the_requests_that_it_caused(caused_by_check):
         contextvars.Context().run(serve_order, telemetry, parent_id)
 
     assert len(received) == (0 if caused_by_check else 2)
+
+
+def test_quiet_root_span_is_only_exported_with_a_failure():
+    sampling = TailSampling(quiet_spans=["bakery.bake"])
+    with exporting_spans(tail_sampling=sampling) as (telemetry, received):
+        bake(telemetry)
+        bake(telemetry, fails=True)
+    assert [span.name for span in received] == ["bakery.knead", "bakery.bake"]
+
+
+def test_quiet_spans_rejects_a_string():
+    with pytest.raises(TypeError, match="quiet_spans"):
+        TailSampling(quiet_spans="bakery.bake")
