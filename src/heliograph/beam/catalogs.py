@@ -66,20 +66,21 @@ async def load(
     Raises:
         CatalogError: A catalog is invalid or unknown.
     """
-    catalog = read(await running(connection) if given is None else given)
-    return (
-        Catalog([_without_sensitivity(document) for document in catalog.documents])
-        if sensitive
-        else catalog
-    )
+    return read(await running(connection) if given is None else given, sensitive=sensitive)
 
 
-def read(given: Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]]) -> Catalog:
+def read(
+    given: Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]],
+    *,
+    sensitive: bool = False,
+) -> Catalog:
     """Load catalogs by name or path, plus the catalog of this package's own events.
 
     Raises:
         CatalogError: A catalog is invalid or unknown.
     """
+    if sensitive:
+        return Catalog([_without_sensitivity(document) for document in read(given).documents])
     if isinstance(given, Catalog):
         if any(document.name == _OBSERVER_NAME for document in given.documents):
             return given

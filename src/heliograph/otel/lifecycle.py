@@ -273,7 +273,7 @@ def _start(
     bridge = Bridge(
         parts.catalog, parts.telemetry, exit_timeout=exit_timeout, identity=identity, parts=parts
     )
-    learn = partial(bridge.add, exponential=parts.exponential) if identity.is_open_ended else None
+    learn = bridge.add if identity.is_open_ended else None
     previously_disabled = registry.hooks.disabled
     registry.hooks.disabled = setup.options.disabled_hooks or ()
     try:

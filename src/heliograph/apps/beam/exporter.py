@@ -122,5 +122,13 @@ class Exporter:
 
                 directory = None if config.disk_buffer is None else config.disk_buffer / name
                 node = ObservedNode(node_config, config.endpoint, config.otlp, directory)
-                task = asyncio.create_task(node.run(), name=name)
+                task = asyncio.create_task(self._run_node(node), name=name)
                 self._nodes[name] = node, task
+
+    async def _run_node(self, node: ObservedNode) -> None:
+        predecessors = [
+            task for task in self._stopping_tasks if task.get_name() == node.config.name
+        ]
+        if predecessors and self._config.disk_buffer is not None:
+            await asyncio.wait(predecessors)  # they still use the node's directory
+        await node.run()

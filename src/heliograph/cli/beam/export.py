@@ -35,6 +35,21 @@ Examples:
 @click.option("--service-name", help="Defaults to the node name before the @.")
 @click.option("--file", "path", type=click.Path(dir_okay=False), help="Read the nodes from a file.")
 @click.option("--standby", is_flag=True, help="Wait while another exporter observes a node.")
+@click.option(
+    "--span-name",
+    "span_names",
+    nargs=2,
+    multiple=True,
+    metavar="SPAN TEMPLATE",
+    help="Name a span after its fields.",
+)
+@click.option(
+    "--quiet-span",
+    "quiet_spans",
+    multiple=True,
+    metavar="SPAN",
+    help="Export this root span's traces only if they fail.",
+)
 @click.option("--check", is_flag=True, help="Validate the configuration and exit.")
 @click.option("--print-default", is_flag=True, help="Print a starter configuration and exit.")
 @CATALOG
@@ -49,6 +64,8 @@ def export(
     service_name: str | None,
     path: str | None,
     standby: bool,
+    span_names: tuple[tuple[str, str], ...],
+    quiet_spans: tuple[str, ...],
     check: bool,
     print_default: bool,
     catalogs: tuple[str, ...],
@@ -81,6 +98,8 @@ def export(
                 catalogs=catalogs or None,
                 service_name=service_name,
                 standby=standby,
+                span_names=dict(span_names),
+                quiet_spans=quiet_spans,
             )
             for name in nodes
         }
