@@ -28,10 +28,14 @@ def replay(node: ErlangNode, recording: str, *scenarios: str) -> None:
 async def exporting(node: ErlangNode, *catalogs: str, **options) -> AsyncIterator[FakeCollector]:
     """Export a node during the block, and yield a collector that has all data after the block.
 
-    The options are those of `NodeConfig`.
+    Without catalogs, they are detected. The options are those of `NodeConfig`.
     """
     settings = NodeConfig(
-        node.name, catalogs, cookie_file=node.cookie_file, epmd_port=node.epmd_port, **options
+        node.name,
+        catalogs or None,
+        cookie_file=node.cookie_file,
+        epmd_port=node.epmd_port,
+        **options,
     )
     with FakeCollector() as collector:
         exporter = Exporter(ExportConfig({node.name: settings}, collector.endpoint()))

@@ -3,14 +3,19 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
-from heliograph.apps.beam import load
+from heliograph.apps.beam import DEFAULT, load
+from heliograph.cli.beam.export import export
 from tests.beam.erlang_nodes import AWAIT_HANDLER_REMOVAL, COOKIE, ErlangNode
+from tests.beam.recordings import replay
 from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT
 from tests.support.processes import REPOSITORY, clean_environment
 
@@ -36,10 +41,26 @@ def test_exporter_file_is_valid(directory: Path) -> None:
         node.check()
 
 
+@pytest.mark.medium
+def test_export_commands_and_the_starter_file_are_valid(directory: Path) -> None:
+    commands = re.findall(r"beam export (shop@.*)", GUIDE.replace("\\\n", ""))
+    starter_file = directory / "starter.yaml"
+    starter_file.write_text(DEFAULT)
+    runner = CliRunner(env={"HELIOGRAPH_BEAM_COOKIE": COOKIE})
+
+    assert commands
+    for arguments in [*map(shlex.split, commands), ["--file", str(starter_file)]]:
+        result = runner.invoke(export, [*arguments, "--check"])
+        assert result.exit_code == 0, result.output
+
+
 @pytest.mark.thorough
-def test_program_prints_the_documented_output(directory: Path, shop: ErlangNode) -> None:
+@pytest.mark.parametrize("program", ["checkouts.py", "reads.py"])
+def test_program_prints_the_documented_output(
+    directory: Path, shop: ErlangNode, program: str
+) -> None:
     with subprocess.Popen(
-        [sys.executable, "-u", "checkouts.py"],
+        [sys.executable, "-u", program],
         cwd=directory,
         env=clean_environment(ERL_EPMD_PORT=str(shop.epmd_port)),
         stdout=subprocess.PIPE,
@@ -49,9 +70,10 @@ def test_program_prints_the_documented_output(directory: Path, shop: ErlangNode)
         try:
             output = process.stdout.readline()
             shop.evaluate('shop:checkout(<<"tea">>, 1)')
+            replay(shop, "modboss", "one")
             output += process.stdout.readline()
         finally:
             process.kill()
 
-    assert f"$ python checkouts.py\n{output}```" in GUIDE
+    assert f"$ python {program}\n{output}```" in GUIDE
     assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"

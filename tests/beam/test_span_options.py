@@ -3,11 +3,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 from click.testing import CliRunner
 
+from heliograph.apps.beam import load
 from heliograph.cli.beam.export import export
 from heliograph.cli.exit_codes import ExitCode
+from tests.beam.erlang_nodes import BEAM_EXAMPLES
 from tests.beam.recordings import exporting, replay
 
 pytestmark = [pytest.mark.anyio, pytest.mark.medium]
@@ -65,12 +69,34 @@ async def test_server_span_is_named_after_its_route(shop) -> None:
     assert names == ["GET /orders/:id", "GET", "GET /boom", "GET /exits"]
 
 
-async def test_job_span_is_named_after_its_worker(shop) -> None:
-    async with exporting(shop, "oban", span_names={"oban.job": "process {worker}"}) as collector:
-        replay(shop, "phoenix")
+@pytest.mark.thorough
+@pytest.mark.parametrize("sensitive", [False, True])
+async def test_example_exports_the_same_with_detected_and_listed_catalogs(
+    start_node, sensitive: bool
+) -> None:
+    [example] = load(BEAM_EXAMPLES / "nodes.yaml").nodes.values()
+    options = {"span_names": example.span_names, "quiet_spans": example.quiet_spans}
+    node = start_node()
+    node.evaluate("""
+        [{application:load({application, Name, []}), application:start(Name)}
+         || Name <- [phoenix, ecto, oban, finch]]
+    """)
+    exports = []
+    for catalogs in [(), ("phoenix", "ecto", "oban", "finch")]:
+        async with exporting(node, *catalogs, sensitive=sensitive, **options) as collector:
+            replay(node, "phoenix")
+            replay(node, "oban-idle")
+        names = {span.name for span in collector.spans}
+        assert {"GET /orders/:id", "query orders"} <= names
+        assert names.isdisjoint({"oban.job", "oban.plugin"})
+        assert ("SECRET" in repr(collector.batches)) == sensitive
+        spans = Counter((span.name, *sorted(span.attributes)) for span in collector.spans)
+        logs = Counter((log.event_name, *sorted(log.attributes)) for log in collector.logs)
+        metrics = {metric.name for metric in collector.metrics if not metric.name.startswith("vm.")}
+        exports.append((spans, logs, metrics))
 
-    jobs = [span for span in collector.spans if span.kind == "consumer"]
-    assert {span.name for span in jobs} == {f"process {jobs[0].attributes['oban.worker']}"}
+    detected, listed = exports
+    assert detected == listed
 
 
 @pytest.mark.parametrize(
