@@ -154,10 +154,10 @@ class Cluster:
     async def crash(self, node: Node) -> None:
         """Stop a node as if its process were killed: it sends nothing more, not even its queues."""
         driver = node._driver
-        driver.stopping = True
-        driver.limits = replace(driver.limits, closing=1e-9)
+        driver.scheduler.stopping = True
+        driver.setup = replace(driver.setup, limits=replace(node.limits, closing=1e-9))
         driver.dialer.close_now()
-        for link in list(driver.links.values()):
+        for link in list(driver.connections.links.values()):
             link.abort("shutdown")
         await self.stop(node)
 

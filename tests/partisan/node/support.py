@@ -46,6 +46,11 @@ def assert_elapsed(seconds: float) -> Iterator[None]:
     assert anyio.current_time() - started_at == pytest.approx(seconds, abs=0.01)
 
 
+def unacknowledged_count(node: Node) -> int:
+    """Return the number of the node's messages that await acknowledgment."""
+    return sum(ledger.unacknowledged_count for ledger in node._core.delivery.ledgers())
+
+
 async def receive_exactly(inbox: Inbox, count: int, delay_s: float = 0.0) -> list[Any]:
     """Receive `count` messages with a delay after each, and assert that no others are queued."""
     messages = []

@@ -106,7 +106,9 @@ def test_full_subscription_applies_backpressure_and_loses_nothing(run):
             inbox = b.subscribe("ticks", capacity=1)
             for number in range(3):
                 await a.broadcast("ticks", number)
-                await async_wait_until(lambda: any(each.held for each in b._driver.links.values()))
+                await async_wait_until(
+                    lambda: any(each.held for each in b._driver.connections.links.values())
+                )
             assert await receive_many(inbox, 3) == [0, 1, 2]
 
     run(main)

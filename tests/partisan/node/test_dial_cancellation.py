@@ -311,7 +311,9 @@ def test_transport_is_not_closed_within_resume_writing(
     async def main() -> None:
         async with make_node("a") as a, make_node("b") as b:
             await a.sync_join(b.name, *b.listen_addrs)
-            link = next(link for link in a._driver.links.values() if link.side == "client")
+            link = next(
+                link for link in a._driver.connections.links.values() if link.side == "client"
+            )
             link.pause_writing()
             link.close("failure")
             link.resume_writing()
@@ -329,7 +331,9 @@ def test_broken_connection_receives_no_writes(
     async def main() -> None:
         async with make_node("a") as a, make_node("b") as b:
             await a.sync_join(b.name, *b.listen_addrs)
-            link = next(link for link in a._driver.links.values() if link.side == "client")
+            link = next(
+                link for link in a._driver.connections.links.values() if link.side == "client"
+            )
             link.transport.abort()
             for _ in range(10):
                 await a.send(b.name, "sink", b"lost")

@@ -114,7 +114,7 @@ async def partial_views() -> None:
                 await first.join(other.name, other.listen_addrs[0])
         # Send a shuffle with a negative TTL.
         neighbors = first._core.overlay.neighbors  # type: ignore[attr-defined] # an overlay core
-        links = (first._driver.link_to(name, None) for name in neighbors)
+        links = (first._driver.routes.link_to(name, None) for name in neighbors)
         with capture("partisan.protocol.dropped") as events:
             malformed = Shuffle((), -1, first._core.spec)
             # A neighbor may just have lost its connection.

@@ -226,7 +226,7 @@ async def test_broken_connection_only_drops_messages_without_retransmission(
 ):
     async with cluster(name, "b", channels=[Channel("data", compression=compression)]) as (a, b):
         inbox = b.register("jobs")
-        link = a._driver.link_to(b.name, "data")
+        link = a._driver.routes.link_to(b.name, "data")
         link.pause_writing()
         for retransmission in (False, True, False):
             await a.send(

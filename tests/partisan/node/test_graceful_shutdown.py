@@ -141,7 +141,7 @@ def test_large_messages_and_replies_are_flushed_at_shutdown(
 def reset_incoming_connections(node: Node) -> None:
     """Reset a node's incoming connections, without yielding to the event loop."""
     libc = ctypes.CDLL(None, use_errno=True)
-    for link in node._driver.links.values():
+    for link in node._driver.connections.links.values():
         if link.side == "server":
             end = link.transport.get_extra_info("socket")
             unspecified_address = ctypes.create_string_buffer(

@@ -184,8 +184,8 @@ def test_announced_frame_size_is_not_allocated_in_advance(run: Run) -> None:
 
 
 async def links(node: Node) -> list[Link]:
-    await async_wait_until(lambda: node._driver.links)
-    return [*node._driver.links.values()]
+    await async_wait_until(lambda: node._driver.connections.links)
+    return [*node._driver.connections.links.values()]
 
 
 def test_frame_over_the_receivers_limit_closes_the_connection(

@@ -451,7 +451,7 @@ class TestInvalidInput:
 
             def send(*messages: Message) -> None:
                 frames = b"".join([build_frame(encode(message.term())) for message in messages])
-                attacker._driver.link_to(victim.name, None).write(frames)
+                attacker._driver.routes.link_to(victim.name, None).write(frames)
 
             yield victim, send
             for node in overlay.nodes:

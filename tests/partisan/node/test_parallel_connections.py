@@ -52,7 +52,7 @@ async def test_round_robin_send_does_not_overfill_a_blocked_connection(blocked_k
 async def test_messages_use_the_remaining_connections_after_one_breaks(ack):
     async with cluster("a", "b", protocol=ProtocolConfig()) as (a, b):
         inbox = b.register("sink")
-        a._driver.link_to(b.name, "data").transport.abort()
+        a._driver.routes.link_to(b.name, "data").transport.abort()
         await anyio.sleep(0.001)  # much shorter than the reconnect backoff
 
         for number in range(8):

@@ -15,7 +15,7 @@ RECONNECT_S = 1.0
 
 
 def abort_outgoing_connections(node):
-    for number, link in list(node._driver.links.items()):
+    for number, link in list(node._driver.connections.links.items()):
         if node._core.connections[number].dialled:
             link.abort("failure")
 

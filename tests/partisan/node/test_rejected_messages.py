@@ -9,7 +9,13 @@ import anyio
 import pytest
 
 from heliograph.partisan import Inbox, InboxClosedError
-from tests.partisan.node.support import Run, parse_numbers, receive_exactly, send_numbers
+from tests.partisan.node.support import (
+    Run,
+    parse_numbers,
+    receive_exactly,
+    send_numbers,
+    unacknowledged_count,
+)
 from tests.support.cluster import NO_PINGS, cluster, make_node
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
@@ -34,7 +40,7 @@ def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
             done = parse_numbers(await drain(jobs))
             # The other inbox is unaffected, and the queued jobs count as unacknowledged.
             assert parse_numbers(await receive_exactly(others, 3000)) == [*range(3000)]
-            await async_wait_until(lambda: a._driver.unacknowledged_count() == 3000 - len(done))
+            await async_wait_until(lambda: unacknowledged_count(a) == 3000 - len(done))
             assert await a.flush(timeout=0.01) == 3000 - len(done)
             await send_numbers(a, b.name, "jobs", range(3000, 3010))
             with pytest.raises(InboxClosedError):

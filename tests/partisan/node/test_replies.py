@@ -74,7 +74,9 @@ def test_reply_returns_false_after_the_requester_has_stopped(run: Run, restarted
                 await client.sync_join(server.name, *server.listen_addrs)
                 tasks.start_soon(request_until_disconnected, client, server)
                 first = await inbox.receive()
-            await async_wait_until(lambda: not server._driver.is_connected_by(client.name))
+            await async_wait_until(
+                lambda: not server._driver.connections.is_connected_by(client.name)
+            )
             if not restarted:
                 assert not first.reply(b"job")
                 return

@@ -263,7 +263,7 @@ async def test_forget_after_does_not_cancel_a_waiting_join():
 async def test_member_is_partial_while_one_of_its_connections_is_down():
     async with cluster("a", "b") as (a, b):
         await b._driver.listeners.close()
-        link = a._driver.link_to(b.name, "data")
+        link = a._driver.routes.link_to(b.name, "data")
 
         link.abort("failure")
 

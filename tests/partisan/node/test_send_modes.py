@@ -65,7 +65,7 @@ async def test_message_is_compressed_if_its_channel_is(mode):
     channels = [Channel("packed", compression=True)]
     async with cluster("a", "b", channels=channels, causal_labels=["talk"]) as (a, b):
         inbox = b.register("sink")
-        link = a._driver.link_to(b.name, "packed")
+        link = a._driver.routes.link_to(b.name, "packed")
         written_before = link._written
 
         await a.send(b.name, "sink", bytes(50_000), channel="packed", **mode)

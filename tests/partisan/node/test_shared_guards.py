@@ -196,7 +196,7 @@ def test_shutdown_counts_the_messages_in_the_transport_buffer(run_on_sockets, te
         async with cluster("a", "b", protocol=NO_PINGS) as nodes:
             a, b = nodes
             inbox = b.register("sink", capacity=1_000_000)
-            for link in b._driver.links.values():
+            for link in b._driver.connections.links.values():
                 if link.side == "server":
                     link.transport.pause_reading()
             sent = 0
@@ -209,7 +209,7 @@ def test_shutdown_counts_the_messages_in_the_transport_buffer(run_on_sockets, te
             dropped = telemetry_events.named("partisan.message.dropped")
             lost = sum(event.measurements["count"] for event in dropped)
             assert lost > queued
-            for link in list(b._driver.links.values()):
+            for link in list(b._driver.connections.links.values()):
                 link.transport.resume_reading()
             await async_wait_until(lambda: len(inbox) + lost >= sent)
 

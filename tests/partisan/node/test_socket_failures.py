@@ -148,7 +148,7 @@ def test_tls_alert_during_discovery_is_logged_and_closes_the_socket(
 def test_all_connections_disable_nagles_algorithm(run_on_sockets: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, _):
-            links = a._driver.links.values()
+            links = a._driver.connections.links.values()
             assert {link.side for link in links} == {"client", "server"}
             for link in links:
                 sock = link.transport.get_extra_info("socket")

@@ -5,7 +5,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests.partisan.node.support import Run, parse_numbers, receive_exactly, send_numbers
+from tests.partisan.node.support import (
+    Run,
+    parse_numbers,
+    receive_exactly,
+    send_numbers,
+    unacknowledged_count,
+)
 from tests.support.cluster import NO_PINGS, make_node
 from tests.support.fault_proxy import FaultProxy
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -63,7 +69,7 @@ def test_acknowledgments_are_queued_until_there_is_a_connection(
             await async_wait_until(
                 lambda: sum(stream.retransmitted for stream in a._core.delivery.streams()) >= 30
             )
-            assert a._driver.unacknowledged_count() == 10
+            assert unacknowledged_count(a) == 10
             proxy.heal()
             proxy.reset_connections()
             assert await a.flush(timeout=WAIT_TIMEOUT_S) == 0

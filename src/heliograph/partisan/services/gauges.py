@@ -12,12 +12,13 @@ from heliograph import Event
 from heliograph.partisan import events
 from heliograph.partisan.errors import NodeClosedError
 from heliograph.partisan.protocol.overlay_core import OverlayCore
-from heliograph.partisan.services.members import members_of
 
 if TYPE_CHECKING:
     from heliograph.partisan.local.inbox import Inbox
     from heliograph.partisan.local.membership_changes import Watchers
-    from heliograph.partisan.transport.driver import Driver
+    from heliograph.partisan.protocol.base_core import BaseCore
+    from heliograph.partisan.services.runtime import Runtime
+    from heliograph.partisan.transport.dialer import Dialer
     from heliograph.poller import Poller
 
 
@@ -50,11 +51,11 @@ _BACKLOGS: Final = (
 """Gauges that are 0 once the node has stopped."""
 
 
-def _count_members(driver: Driver) -> dict[str, int]:
+def _count_members(runtime: Runtime) -> dict[str, int]:
     """Count the members by state, with this node as up. All counts are 0 once it is stopping."""
     counts = {"up": 0, "partial": 0, "down": 0}
-    if not driver.stopping:
-        for member in members_of(driver.core):
+    if not runtime.scheduler.stopping:
+        for member in runtime.membership.members():
             counts["up" if member.state == "self" else member.state] += 1
     return counts
 
@@ -80,37 +81,45 @@ class MemberGauges:
         self._has_workers = has_workers
         self._reported: dict[str, int] = {}
 
-    def unreachable_by_peer(self, driver: Driver) -> dict[str, int]:
+    def unreachable_by_peer(self, runtime: Runtime) -> dict[str, int]:
         """Return 1 or 0 for each peer that the node should be connected to."""
-        core = driver.core
-        if driver.stopping:
+        membership = runtime.membership
+        if runtime.scheduler.stopping:
             return {}
-        if not isinstance(core, OverlayCore):
-            names = [spec.name for spec in core.specs() if spec.name != core.name]
-        elif self._has_workers:
+        if self._has_workers and membership.overlay is not None:
             return {}  # the overlay still lists the workers that the server has recycled
-        else:
-            names = core.permanent_peers()
-        connected = {name for name, peer in core.peers.items() if peer.connected}
-        return {str(name): int(name not in connected) for name in names}
+        return {
+            str(name): int(not membership.is_connected(name))
+            for name in membership.permanent_peers()
+        }
 
-    def report_counts(self, driver: Driver) -> None:
+    def report_counts(self, runtime: Runtime) -> None:
         """Emit the number of members in each state."""
         if events.MEMBERSHIP_MEMBERS.handlers:
-            for state, count in _count_members(driver).items():
-                metadata: Any = {"node": str(driver.name), "state": state}
+            for state, count in _count_members(runtime).items():
+                metadata: Any = {"node": str(runtime.setup.name), "state": state}
                 events.MEMBERSHIP_MEMBERS.execute({"count": count}, metadata)
 
-    def report_reachability(self, driver: Driver) -> None:
+    def report_reachability(self, runtime: Runtime) -> None:
         """Emit the values that have changed. A peer that was removed changes to 0."""
         event = events.MEMBERSHIP_PEER_REACHABILITY
         if not event.handlers:
             return
         previous = self._reported
-        self._reported = self.unreachable_by_peer(driver)
+        self._reported = self.unreachable_by_peer(runtime)
         for name, value in (dict.fromkeys(previous, 0) | self._reported).items():
             if value != previous.get(name):
-                event.execute({"unreachable": value}, {"node": str(driver.name), "name": name})
+                event.execute(
+                    {"unreachable": value}, {"node": str(runtime.setup.name), "name": name}
+                )
+
+
+class GaugeSources(NamedTuple):
+    """The parts of a started node that the polled gauges read."""
+
+    runtime: Runtime
+    core: BaseCore
+    dialer: Dialer
 
 
 class Gauges:
@@ -118,12 +127,12 @@ class Gauges:
 
     def __init__(
         self,
-        driver: Callable[[], Driver],
+        sources: Callable[[], GaugeSources],
         inboxes: Callable[[], list[Inbox]],
         members: MemberGauges,
         watchers: Watchers,
     ) -> None:
-        self._driver = driver
+        self._sources = sources
         self._inboxes = inboxes
         self._members = members
         self._watchers = watchers
@@ -139,11 +148,11 @@ class Gauges:
     async def measure(self) -> None:
         """Emit all gauge events. The poller may call this from another thread than the node's."""
         try:
-            driver = self._driver()
+            runtime = self._sources().runtime
         except NodeClosedError:  # the poller has started before the node
             return
         for attempt in range(_MAX_SNAPSHOT_ATTEMPTS):
-            opened = driver.opened
+            opened = runtime.connections.opened
             try:
                 values = self._snapshot(opened - self._last_opened_count)
                 break
@@ -154,7 +163,7 @@ class Gauges:
         removed_series = dict.fromkeys(self._reported_series - values.keys(), 0)
         self._reported_series = {series for series in values if series.event not in _TOTALS}
         for (event, measurement, metadata), value in {**values, **removed_series}.items():
-            is_cleared = driver.stopped and event in _BACKLOGS
+            is_cleared = runtime.scheduler.stopped and event in _BACKLOGS
             event.execute({measurement: 0 if is_cleared else value}, dict(metadata))
 
     def clear_backlogs(self) -> None:
@@ -164,9 +173,8 @@ class Gauges:
                 event.execute({measurement: 0}, dict(metadata))
 
     def _snapshot(self, opened: int) -> Counter[_Series]:
-        driver = self._driver()
-        core = driver.core
-        node = str(driver.name)
+        runtime, core, dialer = self._sources()
+        node = str(runtime.setup.name)
         values: Counter[_Series] = Counter()
 
         def add(
@@ -174,14 +182,14 @@ class Gauges:
         ) -> None:
             values[_Series(event, measurement, (("node", node), *tags.items()))] += value
 
-        for state, count in _count_members(driver).items():
+        for state, count in _count_members(runtime).items():
             add(events.MEMBERSHIP_MEMBERS, count, state=state)
-        for member in members_of(core):
+        for member in runtime.membership.members():
             if member.state != "self":
                 add(events.MEMBERSHIP_PEER_RECENT_DOWNS, member.downs, "downs", name=member.name)
-        for name, unreachable in self._members.unreachable_by_peer(driver).items():
+        for name, unreachable in self._members.unreachable_by_peer(runtime).items():
             add(events.MEMBERSHIP_PEER_REACHABILITY, unreachable, "unreachable", name=name)
-        links = list(driver.links.values())
+        links = list(runtime.connections.links.values())
         for link in links:
             if link.peer is not None and link.channel is not None:
                 tags = {"peer": link.peer, "channel": link.channel, "side": link.side}
@@ -191,7 +199,7 @@ class Gauges:
             add(events.INBOX_DEPTH, depth, inbox=name)
         add(events.CONNECTION_MONITORS, len(core.remote) + self._watchers.monitor_count)
         add(events.CONNECTION_NEW, opened)
-        add(events.CONNECTION_OUTSTANDING, driver.dialer.in_progress)
+        add(events.CONNECTION_OUTSTANDING, dialer.in_progress)
         add(events.CONNECTION_OWNERS, len(links))
         if isinstance(core, OverlayCore):
             passive = getattr(core.overlay, "passive", ())

@@ -24,12 +24,16 @@ from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.base_core import BaseCore
 from heliograph.partisan.protocol.core import NodeCore
 from heliograph.partisan.protocol.overlay_core import OverlayCore
+from heliograph.partisan.services.members import MembershipView
+from heliograph.partisan.services.messaging import Messaging
+from heliograph.partisan.services.runtime import Runtime
 from heliograph.partisan.transport.dial_failures import DialFailure
 from heliograph.partisan.transport.dialer import describe_unreachable_address
-from heliograph.partisan.transport.driver import Driver, Services, Setup, measure_system_offset
+from heliograph.partisan.transport.driver import Driver, measure_system_offset
 from heliograph.partisan.transport.link import Link
 from heliograph.partisan.transport.listening import Listeners
 from heliograph.partisan.transport.loops import AsyncioLoop, Loop
+from heliograph.partisan.transport.node_setup import Services, Setup
 from heliograph.partisan.transport.tls import Certificates
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term
 
@@ -67,7 +71,8 @@ async def listening_driver(
     listeners = Listeners(setup.name, reporter, has_secret=setup.keyring is not None)
 
     def new_link() -> Link:
-        return driver.new_link()  # connections are only accepted after `driver` is assigned
+        # Connections are only accepted after `driver` is assigned.
+        return driver.link_context.incoming_link()
 
     try:
         bound: list[ListenAddr] = []
@@ -83,6 +88,19 @@ async def listening_driver(
         await listeners.close()
         raise
     return driver
+
+
+def runtime_of(driver: Driver) -> Runtime:
+    """Select the parts of a driver that the other services may use."""
+    return Runtime(
+        setup=driver.setup,
+        loop=driver.scheduler.loop,
+        scheduler=driver.scheduler,
+        connections=driver.connections,
+        routes=driver.routes,
+        membership=MembershipView(driver.core),
+        dispatch=driver.dispatch,
+    )
 
 
 def _running_loop(tasks: TaskGroup) -> Loop:
@@ -142,9 +160,9 @@ class PendingJoins:
     ) -> None:
         """Join through a peer, and wait for membership (`"join"`) or all connections (`"up"`)."""
         atom = Atom(check_node_name(name))
-        if name == driver.name:
+        if name == driver.setup.name:
             return
-        driver.check_thread()
+        driver.scheduler.check_thread()
         deadline = anyio.current_time() + seconds
         contact = as_tuple(address)
         addresses = await _resolve_contact(name, contact, seconds)
@@ -169,11 +187,11 @@ class PendingJoins:
             self._joins[name] -= 1
             if not self._joins[name]:
                 del self._joins[name]
-                if not joined and not driver.stopped:
+                if not joined and not driver.scheduler.stopped:
                     driver.dispatch(inputs.AbandonJoin(atom))
         cause = failure.cause if isinstance(failure, DialFailure) else failure
         raise JoinError(
-            f"{driver.name} could not join {name} at {', '.join(contact)} in {seconds:g} s:"
+            f"{driver.setup.name} could not join {name} at {', '.join(contact)} in {seconds:g} s:"
             f" {reason}"
         ) from (cause if isinstance(cause, BaseException) else None)
 
@@ -206,7 +224,7 @@ async def _wait_until_joined(driver: Driver, name: Atom, until: ChangeKind) -> b
     while not _is_joined(driver, name, until):
         if isinstance(driver.dialer.failures.get(name), MismatchError):
             return False
-        await driver.wait_for_progress()
+        await driver.scheduler.wait_for_progress()
     return True
 
 
@@ -223,38 +241,38 @@ def _describe_failed_join(driver: Driver, name: Atom, addresses: Iterable[Listen
         return str(failure)
     if not responded:
         return "no connection to it is open"
-    if not driver.is_connected_by(name):
+    if not driver.connections.is_connected_by(name):
         return dialer.describe_missing_connect_back(name)
     if not driver.core.joined(name):
         return "it is connected, but has not accepted this node as a member"
     return "it is connected, but some connections are still missing"
 
 
-async def wait_joined(driver: Driver, peers: int, seconds: float) -> None:
+async def wait_joined(runtime: Runtime, peers: int, seconds: float) -> None:
     """Wait until enough members are connected; see `Node.wait_joined`."""
-    core = driver.core
+    membership = runtime.membership
 
     def connected() -> int:
-        return sum(map(core.is_member, core.trees.plumtree.neighbors))
+        return sum(map(membership.is_member, membership.neighbors()))
 
     with anyio.move_on_after(seconds):
         while connected() < peers:
-            await driver.wait_for_progress()
+            await runtime.scheduler.wait_for_progress()
     if connected() < peers:
         raise JoinError(
-            f"{driver.name} is connected to {connected()} of {peers} peers after {seconds:g} s:"
-            " check that they are running and that its discovery sources list them"
+            f"{runtime.setup.name} is connected to {connected()} of {peers} peers after"
+            f" {seconds:g} s: check that they are running and that its discovery sources list them"
         )
 
 
 async def _wait_for_connect_back(driver: Driver, name: Atom) -> None:
     """Wait until an Erlang peer has connected back. Other peers queue their replies."""
     while (
-        driver.manager.mesh
+        driver.setup.manager.mesh
         and not driver.core.is_heliograph(name)
-        and not driver.is_connected_by(name)
+        and not driver.connections.is_connected_by(name)
     ):
-        await driver.wait_for_progress()
+        await driver.scheduler.wait_for_progress()
 
 
 def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
@@ -263,13 +281,15 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
         return False
     if until == "join":
         return True
-    incoming_counts = Counter(link.peer for link in driver.links.values() if link.side == "server")
-    parallelism = sum(channel.parallelism for channel in driver.channels)
-    is_custom_overlay = isinstance(driver.manager, CustomOverlay)
+    incoming_counts = Counter(
+        link.peer for link in driver.connections.links.values() if link.side == "server"
+    )
+    parallelism = sum(channel.parallelism for channel in driver.setup.channels)
+    is_custom_overlay = isinstance(driver.setup.manager, CustomOverlay)
     for spec in core.specs():
         peer = core.peers.get(spec.name)
         # In a full mesh, only the contact node matters.
-        if peer is None or (driver.manager.mesh and spec.name != name):
+        if peer is None or (driver.setup.manager.mesh and spec.name != name):
             continue
         # Replies travel over the peer's outgoing connections, so wait for those too. An Erlang node
         # needs a second for each connection of a channel, and one is enough for it to reply.
@@ -290,7 +310,7 @@ async def flush(driver: Driver, seconds: float) -> int:
     serial = delivery.next_serial()
     with anyio.move_on_after(seconds):
         while not all(ledger.is_acknowledged_before(serial) for ledger in delivery.ledgers()):
-            await driver.wait_for_progress()
+            await driver.scheduler.wait_for_progress()
     return sum(ledger.count_unacknowledged_before(serial) for ledger in delivery.ledgers())
 
 
@@ -305,7 +325,7 @@ async def remove_peer(driver: Driver, name: Atom, seconds: float) -> int:
         while peer.connected and not all(
             ledger.is_acknowledged_before(serial) for ledger in core.delivery.ledgers(name)
         ):
-            await driver.wait_for_progress()
+            await driver.scheduler.wait_for_progress()
     lost = core.count_undelivered(name)
     if name in core.peers:
         driver.dispatch(inputs.Leave(name))
@@ -318,48 +338,48 @@ async def _wait_until_read(driver: Driver) -> None:
     Peers close their connections as soon as they learn that this node has left. That notification
     uses a different connection, so it could overtake messages.
     """
-    with anyio.move_on_after(driver.limits.closing):
-        since = driver.now()
+    with anyio.move_on_after(driver.setup.limits.closing):
+        since = driver.scheduler.now()
         driver.dispatch(inputs.PingAll())
         while driver.core.unread(since):
-            await driver.wait_for_progress()
+            await driver.scheduler.wait_for_progress()
 
 
-async def leave(driver: Driver, seconds: float) -> int:
+async def leave(driver: Driver, messaging: Messaging, seconds: float) -> int:
     """Leave the cluster, and return the number of messages that were dropped."""
     try:
         with anyio.move_on_after(seconds):
             await flush(driver, seconds)
             # Reject new messages from now on. Otherwise, an application that keeps sending would
             # prevent the node from leaving.
-            driver.leaving = True
+            messaging.leaving = True
             await flush(driver, seconds)
-        driver.leaving = True
+        messaging.leaving = True
         driver.receiver.report_read()
         await _wait_until_read(driver)
         lost = Counter({name: driver.core.count_undelivered(name) for name in driver.core.peers})
         driver.dispatch(inputs.Leave(None))
     finally:
-        driver.leaving = False
+        messaging.leaving = False
     if lost.total():
         _log.warning(
             "%s left the cluster and dropped messages that were not acknowledged within %g s: %s",
-            driver.name,
+            driver.setup.name,
             seconds,
             ", ".join(f"{count} by {peer}" for peer, count in lost.items() if count),
         )
-    with anyio.move_on_after(driver.limits.closing):
-        await driver.all_closed()
+    with anyio.move_on_after(driver.setup.limits.closing):
+        await driver.connection_manager.all_closed()
     return lost.total()
 
 
 async def stop(driver: Driver) -> None:
     """Drain pending messages for up to `Limits.closing` seconds, then close all connections."""
-    end = anyio.current_time() + driver.limits.closing
+    end = anyio.current_time() + driver.setup.limits.closing
     try:
         with anyio.CancelScope(shield=True):
             driver.receiver.report_read()
-            await flush(driver, driver.limits.closing)
+            await flush(driver, driver.setup.limits.closing)
     except asyncio.CancelledError:
         # The shield doesn't stop `Task.cancel` or `asyncio.timeout`, and the sockets must not leak.
         await driver.stop(anyio.current_time())

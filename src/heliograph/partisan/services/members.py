@@ -1,15 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Snapshots of a node's membership and connections, as returned by the public API."""
+"""Queries about a node's peers and connections, and the snapshots that the public API returns."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
 from heliograph.partisan.local.event_reporter import addresses
 from heliograph.partisan.protocol.base_core import BaseCore
+from heliograph.partisan.protocol.overlay.interface import Overlay
+from heliograph.partisan.protocol.overlay_core import OverlayCore
+from heliograph.partisan.wire import Atom, NodeSpec
 
 if TYPE_CHECKING:
     from heliograph.partisan.transport.link import Link
@@ -53,25 +56,72 @@ class Connection:
     peer_addr: str
 
 
-def members_of(core: BaseCore) -> list[Member]:
-    """Return the cluster members, including the node itself, sorted by name."""
-    members: dict[str, Member] = {}
-    for spec in core.specs():
-        peer = core.peers.get(spec.name)
-        state: Literal["self", "up", "partial", "down"] = "down"
-        if spec.name == core.name:
-            state = "self"
-        elif peer is not None and peer.connected:
-            state = "up" if peer.is_fully_connected else "partial"
-        downs = 0 if peer is None else peer.recent_downs(time.monotonic_ns())
-        # A node that restarted at another address may have several entries, so use its latest spec.
-        latest = spec
-        if state == "self":
-            latest = core.spec
-        elif peer is not None:
-            latest = peer.spec
-        members[str(spec.name)] = Member(str(spec.name), tuple(addresses(latest)), state, downs)
-    return [members[name] for name in sorted(members)]
+class MembershipView:
+    """Answers questions about a node's peers, so that callers needn't know the core's structure.
+
+    Attributes:
+        overlay: The partial-view overlay, or None in a full mesh.
+    """
+
+    def __init__(self, core: BaseCore) -> None:
+        self._core = core
+        self.overlay: Overlay | None = core.overlay if isinstance(core, OverlayCore) else None
+        # These are bound instead of wrapped, because remote calls use them on their hot path.
+        self.is_heliograph = core.is_heliograph
+        self.is_expected = core.is_expected
+        self.is_lost_by = core.is_lost_by
+        self.is_member = core.is_member
+
+    @property
+    def own_spec(self) -> NodeSpec:
+        """This node's name, advertised addresses and channels."""
+        return self._core.spec
+
+    def neighbors(self) -> Collection[Atom]:
+        """Return the peers with which this node exchanges broadcasts."""
+        return self._core.trees.plumtree.neighbors
+
+    def permanent_peers(self) -> list[Atom]:
+        """Return the peers to which this node should always be connected."""
+        core = self._core
+        if isinstance(core, OverlayCore):
+            return core.permanent_peers()
+        return [spec.name for spec in core.specs() if spec.name != core.name]
+
+    def present_peers(self) -> set[Atom]:
+        """Return the connected heliograph peers, and the peers that are about to connect."""
+        core = self._core
+        return {
+            node
+            for node, peer in core.peers.items()
+            if peer.is_expected or (peer.connected and core.is_heliograph(node))
+        }
+
+    def is_connected(self, name: Atom) -> bool:
+        """Return whether this node has an established connection to a peer."""
+        peer = self._core.peers.get(name)
+        return peer is not None and peer.connected
+
+    def members(self) -> list[Member]:
+        """Return the cluster members, including the node itself, sorted by name."""
+        core = self._core
+        members: dict[str, Member] = {}
+        for spec in core.specs():
+            peer = core.peers.get(spec.name)
+            state: Literal["self", "up", "partial", "down"] = "down"
+            if spec.name == core.name:
+                state = "self"
+            elif peer is not None and peer.connected:
+                state = "up" if peer.is_fully_connected else "partial"
+            downs = 0 if peer is None else peer.recent_downs(time.monotonic_ns())
+            # A node that restarted at another address may have several entries. Use the latest.
+            latest = spec
+            if state == "self":
+                latest = core.spec
+            elif peer is not None:
+                latest = peer.spec
+            members[str(spec.name)] = Member(str(spec.name), tuple(addresses(latest)), state, downs)
+        return [members[name] for name in sorted(members)]
 
 
 def connections_of(links: Mapping[int, Link]) -> list[Connection]:

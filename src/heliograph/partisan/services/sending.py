@@ -99,7 +99,7 @@ class Sender:
             return
         if transitive and not ack and causal is None and not self._is_connected(node, channel):
             encode_checked(message, self._max_frame)
-            messaging.driver.dispatch(inputs.Relay(Atom(node), to, message, ttl))
+            messaging.runtime.dispatch(inputs.Relay(Atom(node), to, message, ttl))
             return
 
         route = messaging.route(node, channel)
@@ -160,12 +160,12 @@ class Sender:
     async def _request(
         self, node: str, to: Term, message: Term, channel: str | None, seconds: float
     ) -> Term:
-        driver = self._messaging.running()
-        driver.check_thread()
+        runtime = self._messaging.running()
+        runtime.scheduler.check_thread()
         processes = self._messaging.processes
         ref, caller = processes.borrow()
-        tag = driver.core.remote.new_reference(driver.random, alias=True)
-        pending = PendingReply(node, tag, driver.loop, seconds)
+        tag = self._messaging.remote.new_reference(runtime.setup.random, alias=True)
+        pending = PendingReply(node, tag, runtime.loop, seconds)
         processes.await_reply(ref, pending)
         try:
             call = (_CALL, (caller, tag), message)
@@ -223,17 +223,17 @@ class Sender:
         if link.full and not route.monotonic:
             route, link = await self._wait_for_link(route, link, to, deadline)
         if self._write_plain(route, link, to, message):
-            await self._messaging.driver.loop.checkpoint()
+            await self._messaging.runtime.loop.checkpoint()
 
     async def _send_retained(
         self, route: Route, to: Term, message: Term, key: int | None, deadline: float
     ) -> None:
-        driver = self._messaging.driver
+        runtime = self._messaging.runtime
         lane = route.lane_of(key)
-        while not (queued := driver.routes.send_acked(route, lane, to, message)):
+        while not (queued := runtime.routes.send_acked(route, lane, to, message)):
             route = await self._wait_for_lane(route, lane, to, deadline)
         if queued is not True:  # it is the link, which has so much queued that senders must yield
-            await driver.loop.checkpoint()
+            await runtime.loop.checkpoint()
 
     async def _send_unretained(
         self, route: Route, to: Term, message: Term, key: int | None, deadline: float
@@ -243,7 +243,7 @@ class Sender:
         if link.full:
             route, link = await self._wait_for_link(route, link, to, deadline)
         if self._write_unretained(route, link, to, message):
-            await self._messaging.driver.loop.checkpoint()
+            await self._messaging.runtime.loop.checkpoint()
 
     async def _send_causal(
         self,
@@ -262,7 +262,7 @@ class Sender:
         Later messages depend on a message as soon as it is wrapped. Therefore, everything that can
         fail, time out or be canceled comes first, and nothing is awaited until it is queued.
         """
-        driver = self._messaging.driver
+        runtime = self._messaging.runtime
         if key is None:
             key = 0  # over parallel connections, a burst would overflow the receiver's buffer
         if retained:
@@ -278,13 +278,13 @@ class Sender:
             message = self._with_context(route, message)
             message = self._messaging.ordering.wrap(label, route.peer, to, message)
             if retained:
-                should_yield = driver.routes.send_acked(route, lane, to, message) is not True
+                should_yield = runtime.routes.send_acked(route, lane, to, message) is not True
             elif ack:
                 should_yield = self._write_unretained(route, link, to, message)
             else:
                 should_yield = self._write_plain(route, link, to, message)
         if should_yield:
-            await driver.loop.checkpoint()
+            await runtime.loop.checkpoint()
 
     # -- Writing ----------------------------------------------------------------------------------
 
@@ -294,7 +294,7 @@ class Sender:
         """Queue a plain or retained message if there is capacity, and return whether there was."""
         if ack:
             require_ack_support(route)
-            return bool(self._messaging.driver.routes.send_acked(route, key, to, message))
+            return bool(self._messaging.runtime.routes.send_acked(route, key, to, message))
         link = _select_link(route, key)
         if link.full and not route.monotonic:
             return False
@@ -304,7 +304,7 @@ class Sender:
     def _write_plain(self, route: Route, link: Link, to: Term, message: Term) -> bool:
         """Queue a plain message, and return whether the caller should yield to the event loop."""
         messaging = self._messaging
-        should_yield, superseded = messaging.driver.routes.write(route, link, to, message)
+        should_yield, superseded = messaging.runtime.routes.write(route, link, to, message)
         if not superseded:
             return should_yield
         if MESSAGE_DROPPED.handlers:
@@ -326,12 +326,12 @@ class Sender:
 
     def _stream_for(self, route: Route, lane: int, to: Term) -> OutgoingStream[Retained]:
         """Return the stream that would retain a message."""
-        shared = self._messaging.driver.routes.stream(route, lane)
+        shared = self._messaging.runtime.routes.stream(route, lane)
         return shared.per_name_streams.get(registered_name(to), shared)
 
     async def _wait_for_lane(self, route: Route, lane: int, to: Term, deadline: float) -> Route:
         """Wait until a full lane may have capacity, and return the current route."""
-        wait = partial(self._messaging.driver.routes.wait, self._stream_for(route, lane, to))
+        wait = partial(self._messaging.runtime.routes.wait, self._stream_for(route, lane, to))
         await self._wait_for_capacity(route.peer, to, deadline, wait)
         route = self._messaging.route(route.peer, route.channel)
         require_ack_support(route)
@@ -361,18 +361,18 @@ class Sender:
         The warning comes from a timer, because a sender that interrupted its wait would lose its
         turn, and could miss the only notification.
         """
-        driver = self._messaging.driver
-        driver.check_thread()
+        runtime = self._messaging.runtime
+        runtime.scheduler.check_thread()
         started_at = time.monotonic()
         timer: Timer
 
         def warn() -> None:
             nonlocal timer
-            timer = driver.loop.call_at(driver.now() + _STALL_WARNING_NS, warn)
+            timer = runtime.loop.call_at(runtime.scheduler.now() + _STALL_WARNING_NS, warn)
             waited = time.monotonic() - started_at
             self._messaging.reporter.sender_stalled(node, _target_name(to), waited)
 
-        timer = driver.loop.call_at(driver.now() + _STALL_WARNING_NS, warn)
+        timer = runtime.loop.call_at(runtime.scheduler.now() + _STALL_WARNING_NS, warn)
         try:
             with anyio.move_on_after(deadline - started_at):
                 await capacity_available()
@@ -401,10 +401,7 @@ class Sender:
 
     def _with_context(self, route: Route, message: Term) -> Term:
         """Attach the current trace context, if tracing is enabled and the peer runs heliograph."""
-        if (
-            not self._traced
-            or self._messaging.driver.core.delivery.incarnation_of(route.peer) is None
-        ):
+        if not self._traced or not self._messaging.runtime.membership.is_heliograph(route.peer):
             return message
         pairs = context_pairs()
         return (_PADDED, (_CONTEXT, pairs), message) if pairs else message

@@ -13,25 +13,24 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from heliograph.partisan.transport.dial_failures import Stage
 from heliograph.partisan.transport.framing import build_frame
+from heliograph.partisan.transport.node_setup import Setup
 from heliograph.partisan.transport.peer_admission import peer_host
-from heliograph.partisan.wire import Atom
+from heliograph.partisan.transport.timers import Timers
 from heliograph.partisan.wire.authentication import (
     MAX_FRAME_BYTES,
     REJECTED,
     AcceptorExchange,
     AuthenticationError,
     DialerExchange,
-    Keyring,
 )
 
 if TYPE_CHECKING:
-    from heliograph.partisan.limits import Limits
     from heliograph.partisan.transport.link import Link
-    from heliograph.partisan.transport.loops import Loop, Timer
+    from heliograph.partisan.transport.loops import Loop
 
 _MAX_PENDING: Final = 1_024
 """Maximum number of incoming connections that have not authenticated yet."""
@@ -41,24 +40,6 @@ _MAX_WARNINGS_PER_INTERVAL: Final = 100
 _log: Final = logging.getLogger("heliograph.partisan")
 
 
-class AuthenticatorOwner(Protocol):
-    """The part of the driver that the authenticator depends on."""
-
-    name: Atom
-    limits: Limits
-    loop: Loop
-    now: Callable[[], int]
-
-    def authenticated(self, link: Link) -> None:
-        """Continue with the handshake."""
-
-    def authentication_failed(self, link: Link, error: AuthenticationError) -> None:
-        """Report the failure and close the link."""
-
-    def dialer_gave_up(self, link: Link) -> None:
-        """Close the link without reporting a failure."""
-
-
 @dataclass(slots=True)
 class _Pending:
     exchange: AcceptorExchange | DialerExchange
@@ -66,48 +47,62 @@ class _Pending:
 
 
 class Authenticator:
-    """Authenticates a node and its peers. Without a keyring, it only responds to challenges."""
+    """Authenticates a node and its peers. Without a keyring, it only responds to challenges.
 
-    def __init__(self, owner: AuthenticatorOwner, keyring: Keyring | None) -> None:
-        self._owner = owner
-        self._keyring = keyring
+    Args:
+        on_success: Continues with the handshake.
+        on_failure: Reports the failure and closes the link.
+        on_canceled: Closes a link whose peer has canceled its dial.
+    """
+
+    def __init__(
+        self,
+        setup: Setup,
+        loop: Loop,
+        *,
+        on_success: Callable[[Link], None],
+        on_failure: Callable[[Link, AuthenticationError], None],
+        on_canceled: Callable[[Link], None],
+    ) -> None:
+        self._name = setup.name
+        self._keyring = setup.keyring
+        self._timeout_s = setup.limits.handshake
+        self._loop = loop
+        self._on_success = on_success
+        self._on_failure = on_failure
+        self._on_canceled = on_canceled
         # The timeouts of pending incoming links, oldest first. Outgoing links are covered by the
         # protocol's handshake timeout.
-        self._timeouts: dict[Link, Timer] = {}
+        self._timeouts: Timers[Link] = Timers(loop)
 
     def begin(self, link: Link) -> None:
         """Start the exchange on a link that has just opened. This requires a keyring."""
-        owner = self._owner
         assert self._keyring is not None
         if link.side == "client":
-            self._intercept(link, DialerExchange(self._keyring, owner.name, link.peer or ""))
+            self._intercept(link, DialerExchange(self._keyring, self._name, link.peer or ""))
             return
         if len(self._timeouts) >= _MAX_PENDING:
             # Evict the oldest, so that idle connections can't lock out a peer that responds.
             reason = f"more than {_MAX_PENDING} connections are waiting to authenticate"
-            owner.authentication_failed(next(iter(self._timeouts)), AuthenticationError(reason))
-        seconds = owner.limits.handshake
-        timed_out = AuthenticationError(f"it did not authenticate within {seconds:g} s")
+            self._on_failure(next(iter(self._timeouts)), AuthenticationError(reason))
+        timed_out = AuthenticationError(f"it did not authenticate within {self._timeout_s:g} s")
         # Neither case sends `REJECTED`, which a slow peer would take for a different secret.
-        self._timeouts[link] = owner.loop.call_at(
-            owner.now() + int(seconds * 1e9), partial(owner.authentication_failed, link, timed_out)
-        )
-        exchange = AcceptorExchange(self._keyring, owner.name)
+        deadline = self._loop.now() + int(self._timeout_s * 1e9)
+        self._timeouts.set(link, deadline, partial(self._on_failure, link, timed_out))
+        exchange = AcceptorExchange(self._keyring, self._name)
         self._intercept(link, exchange)
         link.write(build_frame(exchange.challenge))
 
     def respond_anonymously(self, link: Link, challenge: bytes) -> None:
         """Respond to a challenge without a secret, which fails unless the peer allows that."""
-        self._intercept(link, DialerExchange(None, self._owner.name, link.peer or ""))
+        self._intercept(link, DialerExchange(None, self._name, link.peer or ""))
         assert link.intercept is not None
         link.intercept(build_frame(challenge))
 
     def end(self, link: Link) -> None:
         """Stop tracking a link that has authenticated or is closing."""
         link.intercept = None
-        timeout = self._timeouts.pop(link, None)
-        if timeout is not None:
-            timeout.cancel()
+        self._timeouts.cancel(link)
 
     def _intercept(self, link: Link, exchange: AcceptorExchange | DialerExchange) -> None:
         link.intercept = partial(self._receive, link, _Pending(exchange))
@@ -117,7 +112,7 @@ class Authenticator:
         try:
             frame = _take_frame(pending, data)
             if frame == b"" and link.side == "server":
-                self._owner.dialer_gave_up(link)
+                self._on_canceled(link)
                 return
             reply = None if frame is None else pending.exchange.receive(frame)
         except AuthenticationError as error:
@@ -128,12 +123,12 @@ class Authenticator:
         if pending.exchange.peer is not None:
             link.authenticated_name = pending.exchange.peer
             self.end(link)
-            self._owner.authenticated(link)
+            self._on_success(link)
 
     def _fail(self, link: Link, error: AuthenticationError) -> None:
         if link.side == "server":
             link.write(build_frame(REJECTED))
-        self._owner.authentication_failed(link, error)
+        self._on_failure(link, error)
 
 
 class FailureLog:

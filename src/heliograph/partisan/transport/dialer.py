@@ -11,27 +11,28 @@ from __future__ import annotations
 
 import logging
 import ssl
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 import anyio
 
 from heliograph.partisan.errors import MismatchError
 from heliograph.partisan.protocol import effects, inputs
 from heliograph.partisan.protocol.base_core import BaseCore
+from heliograph.partisan.transport.connection_table import ConnectionTable
 from heliograph.partisan.transport.dial_failures import DialFailure, Stage
 from heliograph.partisan.transport.framing import build_frame
-from heliograph.partisan.transport.link import Link, LinkOwner
+from heliograph.partisan.transport.link import Link
+from heliograph.partisan.transport.node_setup import Setup
+from heliograph.partisan.transport.scheduler import Scheduler
 from heliograph.partisan.transport.sockets import EMPTY_FRAME
+from heliograph.partisan.transport.timers import Timers
 from heliograph.partisan.wire import Atom, encode
 from heliograph.partisan.wire.messages import UNDEFINED, ClientHello
 
 if TYPE_CHECKING:
-    from heliograph.partisan.faults import Faults
-    from heliograph.partisan.limits import Limits
     from heliograph.partisan.local.event_reporter import EventReporter
-    from heliograph.partisan.transport.loops import Loop, Timer
     from heliograph.partisan.transport.peer_admission import AdmissionControl
     from heliograph.partisan.transport.tls import Certificates
 
@@ -56,53 +57,27 @@ def describe_unreachable_address(peer: str, failure: DialFailure) -> str:
     )
 
 
-class DialerOwner(LinkOwner, Protocol):
-    """The part of the driver that the dialer depends on."""
-
-    name: Atom
-    limits: Limits
-    loop: Loop
-    core: BaseCore
-    has_secret: bool
-    live: set[int]
-    """IDs of the connections that the protocol core tracks."""
-    links: dict[int, Link]
-    """The open connections, by ID."""
-    now: Callable[[], int]
-
-    def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *arguments: object) -> None:
-        """Start a task."""
-
-    def dispatch(self, event: inputs.Input) -> None:
-        """Pass an input to the protocol."""
-
-    def call_later(self, nanoseconds: int, call: Callable[[], object]) -> None:
-        """Schedule a callback, unless the node is shutting down."""
-
-    def is_connected_by(self, peer: str) -> bool:
-        """Return whether the peer has an incoming connection."""
-
-    def notify_progress(self) -> None:
-        """Wake the tasks that wait for progress."""
-
-    async def wait_for_progress(self) -> None:
-        """Wait until the state of a connection or a dial may have changed."""
-
-
 class Dialer:
     """Establishes the outgoing connections of one node."""
 
     def __init__(
         self,
-        driver: DialerOwner,
+        setup: Setup,
+        core: BaseCore,
+        scheduler: Scheduler,
+        table: ConnectionTable,
         admission: AdmissionControl,
-        faults: Faults | None,
         reporter: EventReporter,
         certificates: Certificates | None,
+        dispatch: Callable[[inputs.Input], None],
     ) -> None:
-        self._driver = driver
+        self.has_secret: bool = setup.keyring is not None
+        self._setup = setup
+        self._core = core
+        self._scheduler = scheduler
+        self._table = table
+        self._dispatch = dispatch
         self._admission = admission
-        self._faults = faults
         self._reporter = reporter
         self._certificates = certificates
         # Why the last dial to each peer failed.
@@ -112,7 +87,7 @@ class Dialer:
         self._dials: dict[int, anyio.CancelScope] = {}
         self._handshakes: dict[int, Link] = {}  # dials that await the peer's state
         self._canceled: dict[int, Link] = {}  # canceled, but the peer has not sent data yet
-        self._timers: dict[int, Timer] = {}
+        self._timers: Timers[int] = Timers(scheduler.loop)
         self._skip_grace_period = False
 
     def context(self) -> ssl.SSLContext | None:
@@ -136,56 +111,50 @@ class Dialer:
 
     # -- Dialing ----------------------------------------------------------------------------------
 
-    def begin(self, dial: effects.Dial) -> None:
+    def begin(self, dial: effects.Dial, link: Link) -> None:
         """Start connecting to a peer."""
-        driver = self._driver
         number = dial.connection
-        link = Link(
-            driver, number, "client", driver.now(), peer=str(dial.peer), channel=str(dial.channel)
-        )
-        link.peer_addr = str(dial.address)
-        driver.live.add(number)
+        self._table.track(number)
         self._handshakes[number] = link
-        driver.spawn(self._dial, dial, link)
+        self._scheduler.spawn(self._dial, dial, link)
 
     async def _dial(self, dial: effects.Dial, link: Link) -> None:
-        driver = self._driver
         number = dial.connection
         failure: BaseException | None = None
         # Shielded, so that canceling the node also goes through the safe cancellation below.
         self._dials[number] = scope = anyio.CancelScope(shield=True)
         with scope:
             try:
-                if number in driver.live:  # not canceled before this task started
+                if number in self._table.live:  # not canceled before this task started
                     self._admission.check_listed(dial.peer)
                     self._check_partition(dial.peer)
-                    with anyio.fail_after(driver.limits.handshake):
-                        await driver.loop.connect(
+                    with anyio.fail_after(self._setup.limits.handshake):
+                        await self._scheduler.loop.connect(
                             dial.address.host, dial.address.port, link, self.context()
                         )
             except (OSError, ssl.SSLError) as error:  # a TimeoutError is an OSError
                 failure = error
         del self._dials[number]
         if number not in self._canceled:
-            self._cancel_timer(number)
-        if scope.cancelled_caught and number in driver.links:
+            self._timers.cancel(number)
+        if scope.cancelled_caught and number in self._table.links:
             # When a dial is canceled, uvloop closes the socket without calling `connection_lost`.
             link.abort("shutdown")
-            driver.call_soon(partial(self._ensure_closed, link))
+            self._scheduler.loop.call_soon(partial(self._ensure_closed, link))
         if not link.connected:
             self.ended(link, failure or "cancelled")
-            if number in driver.live:
-                driver.live.discard(number)
-                driver.dispatch(inputs.DialFailed(number))
-        driver.notify_progress()
+            if number in self._table.live:
+                self._table.untrack(number)
+                self._dispatch(inputs.DialFailed(number))
+        self._scheduler.notify_progress()
 
     def _check_partition(self, peer: Atom) -> None:
-        driver = self._driver
-        if self._faults is not None and self._faults.apart(driver.name, peer, driver.now()):
+        faults = self._setup.faults
+        if faults is not None and faults.apart(self._setup.name, peer, self._scheduler.now()):
             raise TimeoutError("the nodes are separated by an injected network partition")
 
     def _ensure_closed(self, link: Link) -> None:
-        if link.number in self._driver.links:
+        if link.number in self._table.links:
             link.connection_lost(None)
 
     def greeted(self, link: Link, name: str) -> None:
@@ -205,18 +174,17 @@ class Dialer:
         """
         if self._handshakes.pop(link.number, None) is None:
             return
-        driver = self._driver
         peer = link.peer or ""
         if failure is None:
             self.forget(peer)
-        elif Atom(peer) in driver.core.peers and failure not in _CANCEL_REASONS:
+        elif Atom(peer) in self._core.peers and failure not in _CANCEL_REASONS:
             dial_failure = DialFailure(link.peer_addr, link.stage, detail or failure, self.refusal)
             self.fail(peer, dial_failure)
             self._warn_if_one_way(peer, dial_failure)
         self._reporter.connected(
             link,
             link.peer_addr,
-            driver.now() - link.opened,
+            self._scheduler.now() - link.opened,
             failure,
             tls=self._certificates is not None,
         )
@@ -245,7 +213,7 @@ class Dialer:
 
     def describe_missing_connect_back(self, peer: str) -> str:
         """Explain that a peer was reached, but has not connected to this node."""
-        advertised = ", ".join(map(str, self._driver.core.spec.listen_addrs))
+        advertised = ", ".join(map(str, self._core.spec.listen_addrs))
         return (
             f"{peer} responded, but has not connected back to this node's advertised address"
             f" {advertised}; check that it can reach that address, or set advertise= on this node"
@@ -253,26 +221,24 @@ class Dialer:
 
     def expect_connect_back(self, peer: Atom) -> None:
         """Log a warning later, unless a peer that is now up has connected back by then."""
-        driver = self._driver
-        links = driver.core.route(peer, UNDEFINED)
+        links = self._core.route(peer, UNDEFINED)
 
         def check() -> None:
-            stayed_connected = any(number in driver.live for number in links)
-            if stayed_connected and not driver.is_connected_by(peer):
-                _log.warning("%s: %s", driver.name, self.describe_missing_connect_back(peer))
+            stayed_connected = any(number in self._table.live for number in links)
+            if stayed_connected and not self._table.is_connected_by(peer):
+                _log.warning("%s: %s", self._setup.name, self.describe_missing_connect_back(peer))
 
-        driver.call_later(_CONNECT_BACK_WARNING_NS, check)
+        self._scheduler.call_later(_CONNECT_BACK_WARNING_NS, check)
 
     def _warn_if_one_way(self, peer: str, failure: DialFailure) -> None:
         """Warn once if dials keep failing although another connection with the peer works."""
-        driver = self._driver
-        if not (driver.core.peers[Atom(peer)].connected or driver.is_connected_by(peer)):
+        if not (self._core.peers[Atom(peer)].connected or self._table.is_connected_by(peer)):
             self._one_way_since.pop(peer, None)
             return
-        since = self._one_way_since.setdefault(peer, driver.now())
-        if since is not None and driver.now() - since >= _ONE_WAY_WARNING_NS:
+        since = self._one_way_since.setdefault(peer, self._scheduler.now())
+        if since is not None and self._scheduler.now() - since >= _ONE_WAY_WARNING_NS:
             self._one_way_since[peer] = None
-            _log.warning("%s: %s", driver.name, describe_unreachable_address(peer, failure))
+            _log.warning("%s: %s", self._setup.name, describe_unreachable_address(peer, failure))
 
     # -- Cancellation -----------------------------------------------------------------------------
 
@@ -280,7 +246,7 @@ class Dialer:
         """Cancel a dial in progress, after a grace period."""
         scope = self._dials.get(number)
         if scope is not None and number not in self._timers:
-            self._timers[number] = self._after_grace_period(scope.cancel)
+            self._after_grace_period(number, scope.cancel)
 
     def give_up_all(self) -> None:
         """Cancel all dials in progress."""
@@ -292,7 +258,7 @@ class Dialer:
         # Don't rely on the timers, because on Trio they run in a task that may be canceled.
         with anyio.move_on_after(_CANCEL_GRACE_NS / 1e9):
             while not self.idle:
-                await self._driver.wait_for_progress()
+                await self._scheduler.wait_for_progress()
         self.close_now()
 
     def close_now(self) -> None:
@@ -318,16 +284,11 @@ class Dialer:
         self.ended(link, reason)
         link.give_up(reason)
         self._canceled[number] = link
-        self._cancel_timer(number)
+        self._timers.cancel(number)
         if self._skip_grace_period:
             self._send_hello_and_close(link)
             return
-        self._timers[number] = self._after_grace_period(partial(self._send_hello_and_close, link))
-
-    def received(self, link: Link) -> None:
-        """Close a canceled connection, which is safe now that the peer has sent data."""
-        if link.number in self._canceled:
-            link.abort("shutdown")
+        self._after_grace_period(number, partial(self._send_hello_and_close, link))
 
     def is_closing(self, link: Link) -> bool:
         """Return whether the dialer is about to close a link."""
@@ -335,25 +296,19 @@ class Dialer:
 
     def closed(self, number: int) -> None:
         """Clean up after a closed connection."""
-        self._cancel_timer(number)
+        self._timers.cancel(number)
         if self._canceled.pop(number, None) is not None:
-            self._driver.notify_progress()
+            self._scheduler.notify_progress()
 
     def _send_hello_and_close(self, link: Link) -> None:
         if link.transport.is_closing():
             return
-        if not self._driver.has_secret:
-            hello = ClientHello(self._driver.name, Atom(link.channel or ""))
+        if not self.has_secret:
+            hello = ClientHello(self._setup.name, Atom(link.channel or ""))
             link.transport.write(build_frame(encode(hello.term())))
         elif not link.has_written:
             link.transport.write(EMPTY_FRAME)
         link.transport.close()
 
-    def _after_grace_period(self, call: Callable[[], object]) -> Timer:
-        driver = self._driver
-        return driver.loop.call_at(driver.now() + _CANCEL_GRACE_NS, call)
-
-    def _cancel_timer(self, number: int) -> None:
-        timer = self._timers.pop(number, None)
-        if timer is not None:
-            timer.cancel()
+    def _after_grace_period(self, number: int, call: Callable[[], object]) -> None:
+        self._timers.set(number, self._scheduler.now() + _CANCEL_GRACE_NS, call)

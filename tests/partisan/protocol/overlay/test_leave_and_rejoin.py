@@ -8,7 +8,7 @@ import pytest
 from heliograph.partisan import ClientServer, HyParView, ScampConfig, ScampV1, ScampV2
 from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.inputs import TimerKey
-from heliograph.partisan.services.members import members_of
+from heliograph.partisan.services.members import MembershipView
 from heliograph.partisan.simulator import Network, NetworkConditions
 from tests.partisan.protocol.support import N1, N2, N3, S1, S2, S3, SECOND_NS, node_spec
 
@@ -144,5 +144,5 @@ def test_contact_reports_the_new_address_of_a_restarted_neighbor(overlay, half_o
     join(network, N2)
     network.run(200 * SECOND_NS)
 
-    _, neighbor = members_of(network.nodes[N1].core)
+    _, neighbor = MembershipView(network.nodes[N1].core).members()
     assert (neighbor.state, neighbor.listen_addrs) == ("up", ("127.0.0.1:10099",))
