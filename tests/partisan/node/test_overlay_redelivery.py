@@ -6,7 +6,7 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from heliograph.partisan import ClientServer, HyParView, ProtocolConfig, UnknownNodeError
+from heliograph.partisan import ClientServer, HyParView, ProtocolConfig, Static, UnknownNodeError
 from tests.partisan.node.support import receive_exactly
 from tests.support.cluster import Cluster, wait_until_connected
 from tests.support.virtual_time import virtual_time
@@ -112,3 +112,18 @@ async def test_messages_do_not_expire_at_the_deadline_of_an_earlier_outage():
         await nodes.restart(server)
 
         assert await nodes.latest_inbox.receive(timeout=30) == "second"
+
+
+@pytest.mark.parametrize("moves", [True, False])
+@virtual_time
+async def test_join_adds_an_address_to_a_static_peer_that_is_still_connected(moves):
+    new_address = "127.0.0.1:5999"
+    async with Workers(manager=Static([])) as nodes:
+        receiver = await nodes.start("receiver")
+        sender = await nodes.start("sender", join=receiver)
+
+        await sender.join(receiver.name, new_address)
+        await nodes.restart(receiver, crash=True, **({"listen": new_address} if moves else {}))
+        await sender.send(receiver.name, "jobs", 1, ack=True)
+
+        assert await nodes.latest_inbox.receive(timeout=30) == 1

@@ -303,10 +303,16 @@ class OverlayCore(BaseCore):
 
     def _join(self, join: inputs.Join, now: int) -> list[Effect]:
         partner = self.peers.get(join.name)
-        if join.name == self.name or (
-            partner is not None and partner.neighbor and partner.connected
-        ):
+        if join.name == self.name:
             return []
+        if partner is not None and partner.neighbor and partner.connected:
+            if not self._is_reconnecting_to(join.name):
+                return []
+            # The peer may have moved before its former connections have timed out.
+            addresses = tuple(dict.fromkeys([*join.listen_addrs, *partner.addresses]))
+            moved = NodeSpec(join.name, addresses, partner.spec.channels)
+            self._joins.pop(join.name, None)  # its retry would restore the former addresses
+            return self._notify_overlay(on.Join(moved), now)
         contact = NodeSpec(join.name, join.listen_addrs, self.spec.channels)
         self._joins[join.name] = _PendingJoin(contact)
         return self._attempt_join(contact, now)
