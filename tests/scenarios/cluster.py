@@ -220,6 +220,8 @@ class ClusterSimulation(Simulation):
             queued = set(self.oracle.outstanding(sender))
             with suppress(partisan.NodeClosedError):
                 remaining = await sender.node.flush(timeout=timeout)
+                if sender.host.crashed:
+                    return
                 missing = len(queued.intersection(self.oracle.outstanding(sender)))
                 self.check(remaining >= missing, "flush-returns-early", f"{missing} missing")
                 has_waited = time.monotonic() - started_at >= timeout

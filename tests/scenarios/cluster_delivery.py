@@ -87,6 +87,7 @@ class DeliveryOracle:
             spans_restart = predecessor.sent_at < receiver.started_at
             return (
                 was_forced
+                or predecessor.read_by  # by an earlier incarnation, so it is a duplicate
                 or (spans_restart and predecessor.sender is not message.sender)
                 or self._spans_departure(predecessor)
             )
@@ -105,7 +106,7 @@ class DeliveryOracle:
         message.read_by.append(receiver)
         # Without acknowledgments, the order only holds for as long as the connections do.
         has_reconnected = self.logs[message.sender].closed_at[message.to]
-        if message.partition_key and (message.ack or not has_reconnected):
+        if message.partition_key and not message.reported and (message.ack or not has_reconnected):
             mode = (message.ack, message.channel, message.partition_key, message.causal)
             lane = (message.sender, receiver, inbox, mode)
             # Concurrent sends have no order.

@@ -59,7 +59,7 @@ def create_node(name, port, settings, rng):
         channels=[partisan.Channel("data", 2)],
         causal_labels=["chat"],
         manager=managers.get(settings.get("manager")),
-        limits=partisan.Limits(**select(settings, "unsent")),
+        limits=partisan.Limits(handshake=2, **select(settings, "unsent")),
         protocol=protocol,
         rng=rng,
         **select(settings, "secret", "trace"),
