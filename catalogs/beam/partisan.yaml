@@ -220,6 +220,7 @@ metrics:
     tags: [node, channel, error.type]
     buckets: [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5]
     note: Shared with Python nodes. Erlang only measures the TCP and TLS handshakes, and doesn't report why an attempt failed
+  # With `workers: max`, a restarted exporter doesn't restore the polled values of former members from its disk buffer.
   partisan.membership.channel.sockets:
     brief: Open connections of a channel
     instrument: last_value
@@ -227,6 +228,7 @@ metrics:
     measurement: channel_sockets
     tags: [node, peer, channel]
     ended_by: partisan.connection.expired
+    workers: max
     note: Shared with Python nodes
   partisan.connection.count:
     brief: Open connections
@@ -235,6 +237,7 @@ metrics:
     measurement: connections
     tags: [node, peer, channel, side]
     ended_by: partisan.connection.expired
+    workers: max
     note: Shared with Python nodes
   partisan.membership.member.count:
     brief: Members by state
@@ -242,6 +245,7 @@ metrics:
     event: partisan.membership.members
     measurement: member_count
     tags: [node, member_state]
+    workers: max
     note: Shared with Python nodes
   partisan.membership.down.count:
     brief: Members that are down
@@ -250,6 +254,7 @@ metrics:
     measurement: member_count
     tags: [node]
     keep: {member_state: down}
+    workers: max
     note: Shared with Python nodes
   partisan.membership.peer.unreachable:
     brief: Unreachable peers
@@ -258,6 +263,7 @@ metrics:
     measurement: unreachable
     tags: [node, peer_name]
     ended_by: partisan.membership.peer.expired
+    workers: max
     note: Shared with Python nodes
   partisan.membership.peer.joins:
     brief: Nodes that joined the cluster

@@ -3,11 +3,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
 
 from heliograph import metrics
+from heliograph.apps.beam import ExportConfig, Exporter, NodeConfig
 from heliograph.beam import gauge_poller
 from heliograph.testing import capture
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -106,3 +108,32 @@ async def test_polling_resumes_after_an_error_on_the_node(member, caplog) -> Non
         await async_wait_until(lambda: "Cannot poll" in caplog.text)
         member.evaluate("persistent_term:put(peers, #{})")
         await async_wait_until(lambda: gauge("membership.down.count") == {"n1@host": 0})
+
+
+async def test_former_member_is_not_restored_from_the_disk_buffer(
+    member, collector, tmp_path
+) -> None:
+    settings = NodeConfig(
+        member.name, ("partisan",), cookie_file=member.cookie_file, epmd_port=member.epmd_port
+    )
+    config = ExportConfig(
+        {member.name: settings},
+        collector.endpoint(),
+        disk_buffer=tmp_path,
+        otlp={"metric_interval": 0.05},
+    )
+
+    def exported_peers() -> set[str]:
+        latest = {metric.name: metric.points for metric in collector.metrics}
+        points = latest.get("partisan.membership.peer.unreachable", ())
+        return {point.attributes["partisan.peer.name"] for point in points}
+
+    for peer in ("a", "b"):
+        member.evaluate(f"persistent_term:put(peers, #{{{peer} => []}})")
+        exporter = Exporter(config)
+        running = asyncio.create_task(exporter.run())
+        await async_wait_until(lambda peer=peer: peer in exported_peers())
+        peers = exported_peers()
+        exporter.stop()
+        await running
+        assert peers == {peer}
