@@ -329,6 +329,13 @@ class Delivery(Generic[_T]):
         self._pending_acks.clear()
         return [(stream.source, stream.channel, stream.acknowledgement) for stream in streams]
 
+    def defer_eviction(self, stream: IncomingStream[_T]) -> None:
+        """Treat a stream as the newest, because its sender still needs it if a refusal is lost."""
+        key = stream_key(stream.base)
+        keys = self._incoming_keys[stream.source]
+        keys.remove(key)
+        keys.append(key)
+
     def _admit_stream(self, source: Atom, key: int) -> bool:
         keys = self._incoming_keys.get(source)
         if keys is None:
