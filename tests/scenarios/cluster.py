@@ -16,22 +16,20 @@ import itertools
 import math
 import time
 from contextlib import suppress
+from random import Random
 
 from heliograph import partisan
-from tests.scenarios.cluster_delivery import DeliveryOracle, Message
+from tests.scenarios.cluster_delivery import Message
+from tests.scenarios.cluster_faults import FaultyCluster
 from tests.scenarios.cluster_generator import generate
 from tests.scenarios.cluster_nodes import (
     INBOXES,
-    MAX_BACKOFF_S,
     MAX_CAUSAL_WAIT_S,
-    MAX_DETECTION_S,
     TOPIC,
-    Incarnation,
     full_name,
     short_name,
 )
 from tests.scenarios.cluster_probes import find_numbers, make_body, probes
-from tests.scenarios.simulation import Simulation
 from tests.support.faulty_network import faulty_network
 
 __all__ = ["generate", "run"]
@@ -42,9 +40,13 @@ DOCUMENTED_ERRORS = (
     partisan.UnknownNodeError,
     partisan.NodeClosedError,
 )
+LANES = [
+    {"channel": "undefined"},
+    {"channel": "data", "partition_key": 1},
+    {"channel": "data", "partition_key": 2},
+]
+BURST_INTERVAL_S = 0.1
 CALL_TIMEOUT_S = 5
-RECOVERY_S = 3 * MAX_BACKOFF_S
-"""The time to reconnect in both directions, and to retransmit."""
 MAX_IDLE_S = 0.8
 """How long a consumer may wait for a queued message; less than a retransmission timeout."""
 SETTLING_DELAYS_S = (0.2, 1, 2, 4, 8, 16, 32)
@@ -66,24 +68,16 @@ def run(scenario):
     return ClusterSimulation(scenario).run()
 
 
-class ClusterSimulation(Simulation):
+class ClusterSimulation(FaultyCluster):
     def __init__(self, scenario):
         super().__init__(scenario)
-        self.oracle = DeliveryOracle(self.check, self.settings)
-        self.nodes = {}
-        """The latest incarnation of each node."""
-        self.ports = itertools.count(5000)
         self.tokens = itertools.count()
         self.monitors = []
-        self.busy = {}
-        """The tasks of the nodes that are restarting, rejoining or reopening an inbox."""
-        self.disturbed_until = dict.fromkeys(["network", "nodes", "consumers"], 0)
-        self.may_block_channels = False
-        """Whether there is traffic that blocks its channel at a full inbox."""
 
     async def main(self):
+        rng = Random(self.settings.get("seed", 0))
         with (
-            faulty_network(self.settings.get("latency", 0)) as self.network,
+            faulty_network(lambda: rng.uniform(0, self.latency)) as self.network,
             probes(
                 on_causal_receipt=self.probe(self.oracle.on_causal_receipt),
                 on_arrival=self.probe(self.oracle.on_arrival),
@@ -101,14 +95,6 @@ class ClusterSimulation(Simulation):
                 await asyncio.gather(*(node.stop() for node in self.nodes.values()))
         for log in self.oracle.logs.values():
             log.check_stopped()
-
-    async def run_step(self, action, options):
-        names = options.get("node", "") + options.get("peer", "") + options.get("path", "")
-        if set(names) <= set(self.nodes):  # minimizing may have removed a node
-            await super().run_step(action, options)
-
-    def start_on(self, name, call):
-        return self.nodes[name].host.run(self.start_call, call)
 
     # -- Traffic ----------------------------------------------------------------------------------
 
@@ -146,21 +132,24 @@ class ClusterSimulation(Simulation):
         *,
         count=1,
         size=0,
-        interval=0,
+        bursts=1,
+        scatter=False,
         timeout=None,
         cancel_after=None,
         **mode,
     ):
+        """Send bursts of `count` messages. With `scatter`, they rotate through the connections."""
         sender = self.nodes[node]
+        lanes = itertools.cycle(LANES if scatter else [{}])
         mode = {"inbox": "jobs", "ack": True, "partition_key": 1, **mode}
 
         async def send():
             with suppress(TimeoutError):
                 async with asyncio.timeout(cancel_after):
-                    for _ in range(count):
-                        await self.submit(Message(sender, peer, **mode), size, timeout)
-                        if interval:
-                            await asyncio.sleep(interval)
+                    for _ in range(bursts):
+                        for lane in itertools.islice(lanes, count):
+                            await self.submit(Message(sender, peer, **mode | lane), size, timeout)
+                        await asyncio.sleep(BURST_INTERVAL_S)
 
         if node != peer:
             self.start_on(node, send())
@@ -243,128 +232,6 @@ class ClusterSimulation(Simulation):
                 monitor = watcher.host.run(watcher.node.monitor, full_name(peer), inbox)
             self.monitors.append((monitor, target, time.monotonic()))
 
-    # -- Faults -----------------------------------------------------------------------------------
-
-    def disturb(self, part, seconds):
-        self.disturbed_until[part] = max(self.disturbed_until[part], time.monotonic() + seconds)
-
-    def calm_since(self, *, ignore_nodes=False):
-        """Return the time from which no fault excuses a delay or an error."""
-        times = [self.disturbed_until["network"], *self.oracle.departed_until.values()]
-        if not ignore_nodes:
-            times.append(math.inf if self.busy else self.disturbed_until["nodes"])
-        if self.may_block_channels:
-            times.append(self.disturbed_until["consumers"])
-        return max(times)
-
-    def disturb_network(self, seconds):
-        # HyParView replaces a lost neighbor at its own pace, so only a join is sure to restore it.
-        is_permanent = self.settings.get("manager") == "HyParView"
-        self.disturb("network", math.inf if is_permanent else seconds + RECOVERY_S)
-
-    async def do_pause(self, node="b", inbox="jobs", seconds=3, after=0):
-        self.disturb("consumers", seconds + RECOVERY_S)
-        self.nodes[node].pause(inbox, seconds, after)
-
-    async def do_stall(self, seconds=0.5):
-        self.disturb_network(seconds)
-        await super().do_stall(seconds)
-
-    async def do_delay(self, node="a", peer="b", seconds=1):
-        self.disturb_network(seconds)
-        self.network.stall(node, peer, seconds)
-
-    async def do_partition(self, node="b", seconds=1):
-        for peer in self.nodes:
-            await self.do_delay(node, peer, seconds)
-            await self.do_delay(peer, node, seconds)
-
-    async def do_reset(self, node="b", peer="a", dialed_by=None, only=None, end=None):
-        """Reset connections between two nodes. If `end` is given, the other end isn't notified."""
-        self.disturb_network(MAX_DETECTION_S if end else 0)
-        clients = []
-        if dialed_by != "peer":
-            clients += self.network.connections(node, peer)
-        if dialed_by != "node":
-            clients += self.network.connections(peer, node)
-        for client in clients if only is None else clients[only::4]:
-            if end != "server":
-                client.reset()
-            if end != "client":
-                client.peer.reset()
-
-    async def do_reopen(self, node="b", inbox="jobs", seconds=1):
-        async def reopen(receiver):
-            await receiver.close_inbox(inbox)
-            await asyncio.sleep(seconds)
-            receiver.open_inbox(inbox)
-
-        await self.disrupt(node, reopen)
-
-    async def do_restart(self, node="b", *, how="exit", seconds=1, move=False, blocking=False):
-        async def restart(previous):
-            if how != "exit":
-                self.network.crash(previous.host, silently=how == "power")
-            if how == "power":
-                self.disturb_network(MAX_DETECTION_S)
-            await previous.stop()
-            await asyncio.sleep(seconds)
-            await self.start_node(node, next(self.ports) if move else previous.port)
-            await self.join_all(node)
-
-        await self.disrupt(node, restart, blocking=blocking)
-
-    async def do_leave(self, node="b", *, seconds=1, timeout=5, blocking=False):
-        await self.do_remove(node, node, seconds=seconds, timeout=timeout, blocking=blocking)
-
-    async def do_remove(self, node="a", peer="b", *, seconds=1, timeout=5, blocking=False):
-        async def remove(remover):
-            self.oracle.departed_until[peer] = math.inf
-            await remover.poller.poll_async()
-            with suppress(partisan.UnknownNodeError):
-                await remover.node.leave(full_name(peer), timeout=timeout)
-            await asyncio.sleep(seconds)
-            await self.join_all(peer)
-
-        await self.disrupt(node, remove, blocking=blocking)
-
-    async def disrupt(self, name, disruption, *, blocking=False):
-        """Run one disruption at a time on each node. The next step waits for a blocking one."""
-
-        async def run_disruption():
-            await disruption(self.nodes[name])
-            del self.busy[name]
-            self.disturb("nodes", RECOVERY_S)
-
-        if name not in self.busy:
-            self.busy[name] = self.start_on(name, run_disruption())
-            if blocking:
-                await self.busy[name]
-
-    # -- Membership -------------------------------------------------------------------------------
-
-    async def start_node(self, name, port):
-        self.nodes[name] = Incarnation(name, port, self.settings, self.on_read)
-        await self.nodes[name].start()
-
-    async def join_all(self, name):
-        pairs = [(name, peer) for peer in self.nodes if peer != name]
-        if self.settings.get("manager") == "Static":
-            pairs += [(peer, name) for _, peer in pairs]
-        await asyncio.gather(*(self.start_on(node, self.join(node, peer)) for node, peer in pairs))
-
-    async def join(self, name, peer):
-        contact = self.nodes[peer]
-        if contact.stopped:
-            return
-        try:
-            await self.nodes[name].node.join(
-                full_name(peer), f"127.0.0.1:{contact.port}", timeout=20
-            )
-        except (partisan.JoinError, partisan.NodeClosedError) as error:
-            self.trace("join failed:", error)
-            self.oracle.on_failed_join(self.nodes[name], peer)
-
     # -- Checks -----------------------------------------------------------------------------------
 
     def probe(self, callback):
@@ -383,9 +250,7 @@ class ClusterSimulation(Simulation):
         if message.ack and not self.may_block_channels:
             idle_s = time.monotonic() - max(idle_since, message.sent_at, self.calm_since())
             # On a link with latency, a message may be queued behind a long transfer.
-            is_prompt = (
-                idle_s < MAX_IDLE_S or self.network.latency > 0.01 or "tick" in self.settings
-            )
+            is_prompt = idle_s < MAX_IDLE_S or self.latency > 0.01 or "tick" in self.settings
             self.check(is_prompt, "consumer-starves", f"{message} after {idle_s:.1f} s")
 
     def on_event(self, event, measurements, metadata):

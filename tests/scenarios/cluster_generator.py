@@ -12,10 +12,12 @@ from tests.scenarios.scenario import Scenario, Step, draw_options, draw_subset
 DELAYS_S = [0, 0.01, 0.02, 0.05, 0.1, 0.5, 1, 1, 3]
 WORKLOADS = {
     "backpressure": ["send", "send", "send", "pause", "flush"],
+    "bulk": ["send", "pause"],
     "redelivery": ["send", "send", "send", "pause", "restart"],
-    "causal": ["send", "chain", "chain", "delay"],
-    "unacknowledged": ["send", "send", "broadcast"],
-    "calls": ["call", "monitor"],
+    "causal": ["send", "send", "chain", "chain", "delay", "restart"],
+    "unacknowledged": ["send", "send", "broadcast", "reset"],
+    "calls": ["call", "call", "monitor", "restart"],
+    "monitors": ["monitor", "monitor", "reset"],
     "mixed": ["send", "send", "chain", "broadcast", "call", "monitor", "pause", "flush"],
 }
 FAULTS = [*["restart", "reset"] * 3, "delay", "partition", "reopen", "leave", "remove", "stall"]
@@ -26,7 +28,8 @@ OPTIONS = {
         "inbox": ["logs"],
         "channel": ["data"],
         "partition_key": [None, 2],
-        "interval": [0.05],
+        "bursts": [3, 15],
+        "scatter": [True],
     },
     "chain": {"channel": ["data"], "partition_key": [2], "inbox": ["logs"]},
     "broadcast": {"count": [3, 20], "size": [20_000]},
@@ -63,10 +66,14 @@ def generate(rng):
     }
     spread = 0.8 if workload == "causal" else rng.choice([0, 0.2, 0.8])
     steps = []
-    for action in rng.choices(actions, k=rng.randint(4, 24)):
+    for action in rng.choices(actions, k=rng.randint(3, 6 if workload == "bulk" else 16)):
         options = draw_options(rng, 0.5, wait=DELAYS_S) | draw_options(rng, 0.2, turns=range(1, 6))
         options |= habits[action] if rng.random() < 0.7 else {}
         options |= draw_options(rng, 0.25, **OPTIONS[action])
+        if action == "reset":  # a complete reset cleans up more than a partial one
+            options |= draw_options(rng, 0.5, dialed_by=["node", "peer"])
+        if action == "pause":  # in the middle of a transfer
+            options |= draw_options(rng, 0.4, after=OPTIONS["pause"]["after"])
         if action == "chain":
             options["path"] = "".join(rng.sample(names, len(names)))
         elif action != "stall" and rng.random() < spread:
@@ -75,7 +82,11 @@ def generate(rng):
                 options["peer"] = peer
         if action == "send":
             options |= generate_send_mode(rng, workload, rare_options)
+            if options.get("bursts") == 15:  # keeps the scenario cheap
+                options["count"] = min(options.get("count", 1), 3)
         steps.append(Step(action, **options))
+    if rng.random() < 0.3:  # what the first round leaves behind often breaks the next one
+        steps = steps[:6] * 3
     return Scenario(*steps, **settings)
 
 
@@ -83,8 +94,10 @@ def generate_send_mode(rng, workload, rare_options):
     match workload:
         case "causal":
             return {"causal": "chat"} | draw_options(rng, 0.2, **rare_options)
+        case "bulk":
+            return {"count": 30, "size": 20_000, "bursts": 1}
         case "unacknowledged":
-            return {"ack": False}
+            return {"ack": False} | draw_options(rng, 0.6, bursts=[15], scatter=[True])
         case "mixed":
             return draw_options(rng, 0.4, **rare_options)
         case _:
@@ -93,24 +106,24 @@ def generate_send_mode(rng, workload, rare_options):
 
 def generate_settings(rng, workload):
     # The cost of a scenario grows with its connections, and most defects only need two nodes.
-    sizes = {"causal": [3, 3, 3, 4], "mixed": [2, 3]}.get(workload, [2, 2, 2, 2, 2, 3])
+    sizes = {"causal": [2, 2, 3, 3, 3, 4], "mixed": [2, 3]}.get(workload, [2, 2, 2, 2, 2, 3])
     settings = {"nodes": rng.choice(sizes), "seed": rng.randrange(100)}
     settings |= draw_options(rng, 0.7, capacity=[1, 2, 4, 20])
     settings |= draw_options(
         rng,
         0.35,
         manager=["HyParView", "Static"],
-        latency=[0.002, 0.02],
+        latency=[0.002, 0.03],
         work=[0.01],
         unsent=[2048],
         retransmit_burst=[2],
-        incoming_streams=[16],
+        incoming_streams=[10],
+        held=[2, 4],
     )
     return settings | draw_options(
         rng,
         0.1,
         window_messages=[8, 64],
-        held=[4],
         overflow=["drop_old", "drop_new"],
         tick=[0.01],
         detection=[True],

@@ -16,6 +16,38 @@ SCENARIOS = {
     "monitor's notification is lost with one connection": Scenario(
         Step("monitor"), Step("reset", wait=1, dialed_by="node", only=0), Step("reopen")
     ),
+    "flush after an inbox has filled twice": Scenario(
+        Step("send", count=10), Step("send", wait=1, count=10), Step("flush"), capacity=1
+    ),
+    "consumer pauses during a transfer": Scenario(
+        Step("pause", after=15), Step("send", count=40, size=20_000), capacity=2, unsent=2048
+    ),
+    "refusal is lost while the stream table is full": Scenario(
+        Step("send", bursts=15, scatter=True, count=3),
+        Step("reset", wait=1, dialed_by="node"),
+        Step("send", count=10),
+        capacity=1,
+        incoming_streams=10,
+    ),
+    "static peer loses power and moves": Scenario(
+        Step("restart", how="power", move=True), manager="Static"
+    ),
+    "bystander restarts while a causal message is held": Scenario(
+        Step("delay", peer="c", seconds=3),
+        Step("chain", path="abc"),
+        Step("send", node="b", peer="d", causal="chat"),
+        Step("restart", node="d", seconds=0, wait=0.1),
+        Step("send", node="d", peer="c", causal="chat", wait=0.5),
+        nodes=4,
+    ),
+    "both ends of a causal predecessor stop": Scenario(
+        Step("send", peer="c", causal="chat"),
+        Step("restart", node="c", wait=0.1),
+        Step("send", causal="chat", wait=0.1),
+        Step("restart", node="a", seconds=12, wait=0.1),
+        Step("send", node="b", peer="c", causal="chat", wait=1),
+        nodes=3,
+    ),
     "queue totals after a peer has rejoined": Scenario(Step("chain"), Step("leave", node="a")),
 }
 

@@ -10,8 +10,10 @@ import pytest
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("harness", "first_seed", "count"),
-    # The Modbus scenarios are split so that the test workers can share them.
-    [("modbus", first_seed, 250) for first_seed in range(0, 1000, 250)] + [("gateway", 0, 90)],
+    # The larger sets are split so that the test workers can share them.
+    [("modbus", first_seed, 250) for first_seed in range(0, 1000, 250)]
+    + [("cluster", first_seed, 125) for first_seed in range(0, 500, 125)]
+    + [("gateway", 0, 90)],
 )
 def test_generated_scenarios_violate_no_invariant(harness, first_seed, count, pytestconfig):
     command = [sys.executable, "-m", "tests.scenarios", harness]

@@ -7,7 +7,9 @@ import random
 
 import pytest
 
-from tests.scenarios import modbus
+from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
+from heliograph.partisan.protocol.causal import CausalOrder
+from tests.scenarios import cluster, modbus
 from tests.scenarios.scenario import Scenario, Step, minimize
 from tests.scenarios.simulation import Simulation
 
@@ -68,3 +70,30 @@ def test_minimize_keeps_only_what_the_failure_needs():
 def test_seed_determines_the_scenario():
     first, repeated, other = (repr(modbus.generate(random.Random(seed))) for seed in (1, 1, 2))
     assert first == repeated != other
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("seed", range(3))
+def test_cluster_scenario_has_the_same_trace_in_every_run(seed, capsys):
+    scenario = cluster.generate(random.Random(seed))
+    cluster.run(scenario)
+    first_trace = capsys.readouterr().out
+    cluster.run(scenario)
+    assert "read message" in first_trace
+    assert capsys.readouterr().out == first_trace
+
+
+@pytest.mark.medium
+def test_cluster_harness_detects_an_unreported_loss(monkeypatch):
+    scenario = Scenario(Step("pause"), Step("send", count=3), Step("restart", wait=1, how="kill"))
+    assert not cluster.run(scenario)
+    monkeypatch.setattr(OutgoingStream, "requeue_unread", lambda *_: None)
+    assert "lost-without-report" in cluster.run(scenario)
+
+
+@pytest.mark.medium
+def test_cluster_harness_detects_an_overtaken_causal_predecessor(monkeypatch):
+    scenario = Scenario(Step("delay", peer="c"), Step("chain", path="abc"), nodes=3)
+    assert not cluster.run(scenario)
+    monkeypatch.setattr(CausalOrder, "received", lambda _order, message, *_: [message])
+    assert "causal-order" in cluster.run(scenario)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Latency, stalls, resets and crashes for the TCP connections of the in-memory network.
 
-    with faulty_network(latency=0.01) as network:
+    with faulty_network(lambda: 0.01) as network:
         host = Host("a")
         task = host.run(asyncio.create_task, serve())
         network.stall("a", "b", seconds=3)
@@ -61,6 +61,8 @@ class Endpoint:
     host: Host
     is_client: bool
     peer: Endpoint = field(init=False, repr=False)
+    latency: float = field(init=False)
+    """The seconds that its data takes to reach the peer."""
     closed: bool = False
     """Whether it was closed or reset. It then responds to data with a reset."""
     window: int = WINDOW_BYTES
@@ -68,6 +70,9 @@ class Endpoint:
     _in_flight: deque[tuple[float, bytes | None]] = field(default_factory=deque)
     _unread: bytearray = field(default_factory=bytearray)
     _at_eof: bool = False
+
+    def __post_init__(self) -> None:
+        self.latency = self.network.draw_latency()
 
     def write(self, data: bytes) -> int:
         self._raise_if_reset()
@@ -111,7 +116,7 @@ class Endpoint:
             raise ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
 
     def _transmit(self, segment: bytes | None) -> None:
-        self._in_flight.append((self.network.loop.time() + self.network.latency, segment))
+        self._in_flight.append((self.network.loop.time() + self.latency, segment))
         if len(self._in_flight) == 1:
             self._deliver_due_segments()
 
@@ -142,9 +147,9 @@ class Endpoint:
 class FaultyNetwork:
     """The connections between hosts, and the faults that a test can inject."""
 
-    def __init__(self, latency: float) -> None:
+    def __init__(self, draw_latency: Callable[[], float]) -> None:
         self.loop = asyncio.get_running_loop()
-        self.latency = latency
+        self.draw_latency = draw_latency
         self.stalled_until: defaultdict[tuple[str, str], float] = defaultdict(float)
         self.listeners: dict[int, _Socket] = {}
         """By port."""
@@ -263,9 +268,12 @@ class _Socket(MemorySocket):
 
 
 @contextmanager
-def faulty_network(latency: float = 0) -> Iterator[FaultyNetwork]:
-    """Control the TCP sockets created inside the block. `latency` is one way, in seconds."""
-    controlled = FaultyNetwork(latency)
+def faulty_network(draw_latency: Callable[[], float] = lambda: 0) -> Iterator[FaultyNetwork]:
+    """Control the TCP sockets created inside the block.
+
+    `draw_latency` is called for each direction of each connection, and returns seconds.
+    """
+    controlled = FaultyNetwork(draw_latency)
     poll = selectors.PollSelector.select
 
     class Socket(_Socket):

@@ -1,0 +1,179 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The faults of a cluster scenario, and how long each of them may disturb the cluster."""
+
+# ruff: noqa: ASYNC109 - steps pass their timeout on to the node
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+import time
+from contextlib import suppress
+
+from heliograph import partisan
+from tests.scenarios.cluster_delivery import DeliveryOracle
+from tests.scenarios.cluster_nodes import (
+    MAX_BACKOFF_S,
+    MAX_DETECTION_S,
+    Incarnation,
+    full_name,
+)
+from tests.scenarios.simulation import Simulation
+from tests.support.faulty_network import FaultyNetwork
+
+RECOVERY_S = 3 * MAX_BACKOFF_S
+"""The time to reconnect in both directions, and to retransmit."""
+
+
+class FaultyCluster(Simulation):
+    """Runs the nodes and injects faults. The subclass adds the traffic and its checks."""
+
+    network: FaultyNetwork
+
+    def __init__(self, scenario):
+        super().__init__(scenario)
+        self.oracle = DeliveryOracle(self.check, self.settings)
+        self.latency = self.settings.get("latency", 0)
+        """The maximum. Connections differ, so that they overtake each other."""
+        self.nodes = {}
+        """The latest incarnation of each node."""
+        self.ports = itertools.count(5000)
+        self.busy = {}
+        """The tasks of the nodes that are restarting, rejoining or reopening an inbox."""
+        self.disturbed_until = dict.fromkeys(["network", "nodes", "consumers"], 0)
+        self.may_block_channels = False
+        """Whether there is traffic that blocks its channel at a full inbox."""
+
+    def on_read(self, receiver, inbox, body, idle_since):
+        raise NotImplementedError
+
+    async def run_step(self, action, options):
+        names = options.get("node", "") + options.get("peer", "") + options.get("path", "")
+        if set(names) <= set(self.nodes):  # minimizing may have removed a node
+            await super().run_step(action, options)
+
+    def start_on(self, name, call):
+        return self.nodes[name].host.run(self.start_call, call)
+
+    # -- Faults -----------------------------------------------------------------------------------
+
+    def disturb(self, part, seconds):
+        self.disturbed_until[part] = max(self.disturbed_until[part], time.monotonic() + seconds)
+
+    def calm_since(self, *, ignore_nodes=False):
+        """Return the time from which no fault excuses a delay or an error."""
+        times = [self.disturbed_until["network"], *self.oracle.departed_until.values()]
+        if not ignore_nodes:
+            times.append(math.inf if self.busy else self.disturbed_until["nodes"])
+        if self.may_block_channels:
+            times.append(self.disturbed_until["consumers"])
+        return max(times)
+
+    def disturb_network(self, seconds):
+        # HyParView replaces a lost neighbor at its own pace, so only a join is sure to restore it.
+        is_permanent = self.settings.get("manager") == "HyParView"
+        self.disturb("network", math.inf if is_permanent else seconds + RECOVERY_S)
+
+    async def do_pause(self, node="b", inbox="jobs", seconds=3, after=0):
+        self.disturb("consumers", seconds + RECOVERY_S)
+        self.nodes[node].pause(inbox, seconds, after)
+
+    async def do_stall(self, seconds=0.5):
+        self.disturb_network(seconds)
+        await super().do_stall(seconds)
+
+    async def do_delay(self, node="a", peer="b", seconds=1):
+        self.disturb_network(seconds)
+        self.network.stall(node, peer, seconds)
+
+    async def do_partition(self, node="b", seconds=1):
+        for peer in self.nodes:
+            await self.do_delay(node, peer, seconds)
+            await self.do_delay(peer, node, seconds)
+
+    async def do_reset(self, node="b", peer="a", dialed_by=None, only=None, end=None):
+        """Reset connections between two nodes. If `end` is given, the other end isn't notified."""
+        self.disturb_network(MAX_DETECTION_S if end else 0)
+        clients = []
+        if dialed_by != "peer":
+            clients += self.network.connections(node, peer)
+        if dialed_by != "node":
+            clients += self.network.connections(peer, node)
+        for client in clients if only is None else clients[only::4]:
+            if end != "server":
+                client.reset()
+            if end != "client":
+                client.peer.reset()
+
+    async def do_reopen(self, node="b", inbox="jobs", seconds=1):
+        async def reopen(receiver):
+            await receiver.close_inbox(inbox)
+            await asyncio.sleep(seconds)
+            receiver.open_inbox(inbox)
+
+        await self.disrupt(node, reopen)
+
+    async def do_restart(self, node="b", *, how="exit", seconds=1, move=False, blocking=False):
+        async def restart(previous):
+            if how != "exit":
+                self.network.crash(previous.host, silently=how == "power")
+            if how == "power":
+                self.disturb_network(MAX_DETECTION_S)
+            await previous.stop()
+            await asyncio.sleep(seconds)
+            await self.start_node(node, next(self.ports) if move else previous.port)
+            await self.join_all(node)
+
+        await self.disrupt(node, restart, blocking=blocking)
+
+    async def do_leave(self, node="b", *, seconds=1, timeout=5, blocking=False):
+        await self.do_remove(node, node, seconds=seconds, timeout=timeout, blocking=blocking)
+
+    async def do_remove(self, node="a", peer="b", *, seconds=1, timeout=5, blocking=False):
+        async def remove(remover):
+            self.oracle.departed_until[peer] = math.inf
+            await remover.poller.poll_async()
+            with suppress(partisan.UnknownNodeError):
+                await remover.node.leave(full_name(peer), timeout=timeout)
+            await asyncio.sleep(seconds)
+            await self.join_all(peer)
+
+        await self.disrupt(node, remove, blocking=blocking)
+
+    async def disrupt(self, name, disruption, *, blocking=False):
+        """Run one disruption at a time on each node. The next step waits for a blocking one."""
+
+        async def run_disruption():
+            await disruption(self.nodes[name])
+            del self.busy[name]
+            self.disturb("nodes", RECOVERY_S)
+
+        if name not in self.busy:
+            self.busy[name] = self.start_on(name, run_disruption())
+            if blocking:
+                await self.busy[name]
+
+    # -- Membership -------------------------------------------------------------------------------
+
+    async def start_node(self, name, port):
+        self.nodes[name] = Incarnation(name, port, self.settings, self.on_read)
+        await self.nodes[name].start()
+
+    async def join_all(self, name):
+        pairs = [(name, peer) for peer in self.nodes if peer != name]
+        if self.settings.get("manager") == "Static":
+            pairs += [(peer, name) for _, peer in pairs]
+        await asyncio.gather(*(self.start_on(node, self.join(node, peer)) for node, peer in pairs))
+
+    async def join(self, name, peer):
+        contact = self.nodes[peer]
+        if contact.stopped:
+            return
+        try:
+            await self.nodes[name].node.join(
+                full_name(peer), f"127.0.0.1:{contact.port}", timeout=20
+            )
+        except (partisan.JoinError, partisan.NodeClosedError) as error:
+            self.trace("join failed:", error)
+            self.oracle.on_failed_join(self.nodes[name], peer)
