@@ -203,6 +203,92 @@ async def test_unread_messages_of_a_running_node_are_not_dropped(drops, topology
     assert not drops
 
 
+@pytest.mark.parametrize("action", ["remove", "leave"])
+@virtual_time
+async def test_leave_counts_the_messages_of_a_peer_that_departs_while_it_waits(drops, action):
+    async with cluster("a", "b") as (a, b):
+        for _ in range(2):  # the second result must not include the first
+            await b.sync_join(a.name, a.listen_addrs)
+            await send_all(a, b, range(5))
+            leaving = asyncio.create_task(a.leave(b.name if action == "remove" else None))
+            await asyncio.sleep(1)
+
+            await b.leave()
+
+            assert await leaving == 5
+    assert drops == {"departed": 10}
+
+
+@pytest.mark.parametrize("failure", ["crash", "hang"])
+@pytest.mark.parametrize("topology", MANAGERS)
+@virtual_time
+async def test_node_that_fails_during_its_removal_is_still_removed(drops, topology, failure):
+    async with Cluster(protocol=ProtocolConfig()) as nodes:
+        a, b = await start_with_unread_messages(nodes, topology)
+        await send_all(a, b, range(2), name="unregistered")
+        removal = asyncio.create_task(a.leave(b.name, timeout=600))
+        await asyncio.sleep(1)
+
+        if failure == "crash":
+            await nodes.crash(b)
+        else:
+            b._driver.receiver.take_frames = lambda _link, data: len(data)
+            b._driver._timers.cancel_all()
+
+        assert await removal == 9
+        await asyncio.sleep(20)
+        assert drops == {"departed": 9}
+
+
+async def read_from_full_inbox(sender, receiver):
+    """Read 20 of 50 messages, while the receiver withholds most of their acknowledgments."""
+    inbox = receiver.register("jobs", capacity=2)
+    await send_all(sender, receiver, range(50))
+    await receive(inbox, 20, delay=0.02)
+    assert await sender.flush(timeout=1) > 30
+
+
+@virtual_time
+async def test_messages_read_from_a_full_inbox_are_not_reported_as_dropped(drops):
+    async with cluster("a", "b") as (a, b):
+        await read_from_full_inbox(a, b)
+
+        assert await a.leave(timeout=0) == 30
+
+    assert drops == {"departed": 30}
+
+
+@virtual_time
+async def test_messages_read_from_a_full_inbox_are_not_redelivered_after_a_crash():
+    async with cluster("a", "b") as nodes:
+        a, b = nodes
+        await read_from_full_inbox(a, b)
+
+        await nodes.crash(b)
+        restarted = await nodes.start("b", join=a)
+
+        assert await receive(restarted.register("jobs"), 30) == list(range(20, 50))
+
+
+@virtual_time
+async def test_messages_read_while_the_receiver_exits_are_not_reported_as_dropped(drops):
+    async with cluster("a", "b") as nodes:
+        a, b = nodes
+        jobs = b.register("jobs")
+        results = a.register("results", capacity=1)
+        await send_all(a, b, range(5))
+        await send_all(b, a, range(2), name="results")
+        await a.flush()
+        exiting = asyncio.create_task(nodes.stop(b))
+        await asyncio.sleep(0.1)
+
+        await receive(jobs, 5)
+        await receive(results, 2)
+        await exiting
+
+    assert not drops
+
+
 @virtual_time
 async def test_totals_continue_after_a_peer_has_left_and_rejoined():
     async with cluster("a", "b") as (a, b):

@@ -6,7 +6,7 @@ A message stays in its ledger until it is read or dropped, whichever stream carr
 | state     | next state                                                 | if it is discarded  |
 | --------- | ---------------------------------------------------------- | ------------------- |
 | unsent    | in flight, when there is a connection and its batch is due | dropped             |
-| in flight | unread, when it is acknowledged; unsent, if it is refused  | dropped             |
+| in flight | unread, when it is acknowledged; unsent, if it is refused  | dropped unless read |
 | unread    | none, after a read receipt; in flight, after a restart     | dropped if the peer |
 |           |                                                            | is down             |
 
@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from heliograph.partisan.protocol.acknowledged_messages import Entry, OutgoingStream, Totals
@@ -105,7 +106,7 @@ class Ledger(Generic[_T]):
         """
         entries: list[Entry[_T]] = []
         for stream in self.streams:
-            entries += stream.entries()
+            entries += islice(stream.entries(), stream.read_count, None)
             if is_down and stream.unread:
                 # A reply goes to no inbox, so it is consumed without a read receipt.
                 entries += [entry for entry in stream.unread if name_of(entry.payload) is not None]

@@ -36,7 +36,7 @@ A peer's state follows from its `Partner` record in `peers`:
 | closing             | the dial completes, or no address works                | released  |
 | closing             | `Send`                                                 | temporary |
 | retained            | the `forget` timer, if the overlay keeps dialing it    | temporary |
-| retained            | any other `forget` timer                               | absent    |
+| retained            | any other `forget` timer, or its removal               | absent    |
 
 A *released* peer is retained if it has unacknowledged or unread messages, or if the overlay keeps
 dialing it. Otherwise, or if it is disconnected because of a leave, it becomes absent.
@@ -343,11 +343,12 @@ class OverlayCore(BaseCore):
         if self._is_reconnecting_to(name):
             spec = self._joined.pop(name)
             return [*self._notify_overlay(on.Leave(spec), now), out.PeerLeft(spec)]
-        if pending_join is None:
+        partner = self.peers.get(name)
+        is_retained = partner is not None and partner.retain_until
+        if pending_join is None and not is_retained:
             raise UnknownNodeError(
                 f"{name} is not a neighbor of this node; remove it at one of its neighbors"
             )
-        partner = self.peers.get(name)
         return [] if partner is None else self._disconnect_peer(partner, "leave", now)
 
     def _is_reconnecting_to(self, name: Atom) -> bool:
@@ -489,7 +490,7 @@ class OverlayCore(BaseCore):
         if not was_connected:
             # The handshake takes two round trips: one for the hello and one for the state.
             self._record_latency(name, (now - connection.began) // 2)
-        effects += [connected, *partner.opened(connection.number, channel), *announcement]
+        effects += [connected, *announcement, *partner.opened(connection.number, channel)]
         if not self.acknowledges(name):
             effects += self._drop_undelivered(partner)  # it would crash on them
         is_first_of_channel = self._reroute(name, channel) == 1
@@ -551,6 +552,8 @@ class OverlayCore(BaseCore):
             return effects
         if partner.connected or partner.dialling:
             return effects  # the overlay is already reconnecting
+        if partner.pending_close_reason == "leave":
+            return [*effects, *self._remove_peer(partner)]
         return [*effects, *self._retain_or_remove(partner, now)]
 
     # --- overlay effects ---

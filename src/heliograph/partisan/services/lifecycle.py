@@ -314,6 +314,14 @@ async def flush(driver: Driver, seconds: float) -> int:
     return sum(ledger.count_unacknowledged_before(serial) for ledger in delivery.ledgers())
 
 
+def _count_dropped(core: BaseCore) -> Counter[Atom]:
+    """Count the messages that each peer's departures have dropped since this node started."""
+    counts: Counter[Atom] = Counter()
+    for (peer, _), count in core.delivery.undelivered.items():
+        counts[peer] += count
+    return counts
+
+
 async def remove_peer(driver: Driver, name: Atom, seconds: float) -> int:
     """Flush a peer while it is connected, and remove it. Return the number of dropped messages."""
     core = driver.core
@@ -321,12 +329,13 @@ async def remove_peer(driver: Driver, name: Atom, seconds: float) -> int:
     if peer is None:
         raise UnknownNodeError(f"{name} is not a member of the cluster; members() lists them")
     serial = core.delivery.next_serial()
+    dropped_before = _count_dropped(core)[name]
     with anyio.move_on_after(seconds):
         while peer.connected and not all(
             ledger.is_acknowledged_before(serial) for ledger in core.delivery.ledgers(name)
         ):
             await driver.scheduler.wait_for_progress()
-    lost = core.count_undelivered(name)
+    lost = core.count_undelivered(name) + _count_dropped(core)[name] - dropped_before
     if name in core.peers:
         driver.dispatch(inputs.Leave(name))
     return lost
@@ -347,6 +356,7 @@ async def _wait_until_read(driver: Driver) -> None:
 
 async def leave(driver: Driver, messaging: Messaging, seconds: float) -> int:
     """Leave the cluster, and return the number of messages that were dropped."""
+    dropped_before = _count_dropped(driver.core)
     try:
         with anyio.move_on_after(seconds):
             await flush(driver, seconds)
@@ -358,6 +368,7 @@ async def leave(driver: Driver, messaging: Messaging, seconds: float) -> int:
         driver.receiver.report_read()
         await _wait_until_read(driver)
         lost = Counter({name: driver.core.count_undelivered(name) for name in driver.core.peers})
+        lost += _count_dropped(driver.core) - dropped_before  # peers may have left in the meantime
         driver.dispatch(inputs.Leave(None))
     finally:
         messaging.leaving = False
@@ -366,7 +377,7 @@ async def leave(driver: Driver, messaging: Messaging, seconds: float) -> int:
             "%s left the cluster and dropped messages that were not acknowledged within %g s: %s",
             driver.setup.name,
             seconds,
-            ", ".join(f"{count} by {peer}" for peer, count in lost.items() if count),
+            ", ".join(f"{count} by {peer}" for peer, count in lost.items()),
         )
     with anyio.move_on_after(driver.setup.limits.closing):
         await driver.connection_manager.all_closed()
@@ -380,6 +391,7 @@ async def stop(driver: Driver) -> None:
         with anyio.CancelScope(shield=True):
             driver.receiver.report_read()
             await flush(driver, driver.setup.limits.closing)
+            driver.receiver.report_read()  # consumers may have drained their inboxes meanwhile
     except asyncio.CancelledError:
         # The shield doesn't stop `Task.cancel` or `asyncio.timeout`, and the sockets must not leak.
         await driver.stop(anyio.current_time())
