@@ -73,9 +73,12 @@ spans:
     brief: A matched route is handled
     metadata: [method, "route?", "plug?", "action?"]
     stop: {metadata: ["response_state?"]}
-    # Phoenix emits no end event if a pipeline's plug raises.
+    # Phoenix emits no end event if a pipeline's plug raises. An exception with its own status, such as a CSRF
+    # rejection, is how a pipeline declines a request, so it must not fire the alert of phoenix.route.exceptions.
     erlang:
-      ended_by: [{event: phoenix.error_rendered, emits: exception}]
+      ended_by:
+        - {event: phoenix.error_rendered, when: {error_status: 500}, emits: exception}
+        - {event: phoenix.error_rendered}
   phoenix.controller.render:
     brief: A template is rendered
     metadata: ["template?", "format?"]
@@ -165,7 +168,8 @@ metrics:
     unit: "{response}"
     tags: [route, status]
     keep: {status: [500, 501, 502, 503, 504, 505, 506, 507, 508, 510, 511]}
-    alert: {above: 0, over: 5m, severity: warning, summary: Requests get 5xx responses}
+    # Phoenix also renders a 500 if a client aborts an upload, so a single response must not fire the alert.
+    alert: {above: 5, over: 5m, severity: warning, summary: Requests get 5xx responses}
   phoenix.route.exceptions:
     brief: Exceptions raised while handling a route, including those that Phoenix renders as a 4xx response
     instrument: counter

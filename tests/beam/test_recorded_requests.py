@@ -178,12 +178,14 @@ async def test_action_is_only_exported_if_it_is_an_atom(shop) -> None:
     assert attributes_of(spans, "phoenix.action") == [("show",), (None,), (None,)]
 
 
-async def test_pipeline_exception_fails_the_route(shop) -> None:
+async def test_pipeline_exception_fails_the_route_unless_it_is_a_rejection(shop) -> None:
     collector = await export(shop, "phoenix", "GET /pipe", "POST /csrf")
 
-    errors = [("RuntimeError",), ("Plug.CSRFProtection.InvalidCSRFTokenError",)]
-    assert attributes_of(find_spans(collector, "phoenix.router_dispatch"), ERROR) == errors
-    assert count_by(collector, "phoenix.route.exceptions", ERROR) == Counter(errors)
+    routes = find_spans(collector, "phoenix.router_dispatch")
+    assert attributes_of(routes, ERROR) == [("RuntimeError",), (None,)]
+    assert count_by(collector, "phoenix.route.exceptions", ERROR) == {("RuntimeError",): 1}
+    [rejection] = [log for log in collector.logs if log.trace_id == routes[1].trace_id]
+    assert rejection.attributes["exception.type"] == "Plug.CSRFProtection.InvalidCSRFTokenError"
     assert "shutdown" not in repr(collector.batches)
 
 

@@ -45,6 +45,13 @@ async def test_timeout_ends_a_request_whose_process_exits_normally(shop) -> None
     assert stop.measurements["duration"] >= 5_000_000
 
 
+async def test_pipeline_exception_with_its_own_5xx_status_is_the_cause(shop) -> None:
+    [stop] = await observe_stops(shop, START, DISPATCH, STOP, TIMEOUT.replace("500", "503"))
+
+    assert stop.metadata["conn__status"] == 503
+    assert stop.metadata["error"] == Error("timeout")
+
+
 async def test_renamed_span_is_balanced(shop) -> None:
     names = {f"shop.endpoint.{stage}": f"phoenix.endpoint.{stage}" for stage in ("start", "stop")}
 
@@ -98,6 +105,16 @@ async def test_request_that_is_killed_while_responding_is_counted_and_has_its_ro
     assert (attributes["http.route"], attributes["error.type"]) == ("/a", "killed")
     [point] = collector.metric("http.server.request.duration").points
     assert point.count == 1
+
+
+@pytest.mark.medium
+async def test_request_whose_route_returns_without_a_response_has_its_route(shop) -> None:
+    returned = "telemetry:execute([phoenix, router_dispatch, stop], #{duration => 1}, #{})"
+    async with exporting(shop, "phoenix") as collector:
+        steps = f"{START}, {DISPATCH}, {returned}, await:monitored(), exit(shutdown)"
+        shop.evaluate(f"await:exit_reported(spawn(fun() -> {steps} end))")
+
+    assert collector.span("phoenix.endpoint").attributes["http.route"] == "/a"
 
 
 async def test_stream_accumulator_is_not_taken_for_a_status(shop) -> None:

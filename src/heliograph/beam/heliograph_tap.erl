@@ -483,7 +483,7 @@ apply_rule({close, Name, FailureRule}, Event, Spans, _) ->
             {[Event || not lists:keymember(Name, #span.name, Spans)], Spans}
     end;
 
-%% `inherit` and `blame`: the inner span starts or fails, which supplies fields or a cause.
+%% `inherit`: the inner span's start supplies fields. `blame`: its exception, or an ending event, supplies a cause.
 apply_rule({inherit, Name, Copies}, {_, _, Metadata}, Spans, _) ->
     {[], update_span(Name, #span.fields, copy_fields(Copies, Metadata), Spans)};
 apply_rule({blame, Name}, {_, _, #{reason := Reason}}, Spans, _) ->
@@ -496,14 +496,13 @@ apply_rule({blame, _}, _, Spans, _) ->
     {[], Spans};
 
 %% `finish`: if the span is still open, create its end event from this event.
-apply_rule({finish, Name, Conditions, EndName, Copies, Constants}, {_, _, Metadata} = Event, Spans, Instructions) ->
+apply_rule({finish, Name, Conditions, EndName, Copies, Constants}, {_, _, Metadata}, Spans, Instructions) ->
     IsMet = fun({Path, Values}) -> lists:member(find(Path, Metadata), Values) end,
     case lists:all(IsMet, Conditions) andalso find_span(Name, Spans, []) of
         {_, #span{state = open, started_at = StartedAt}, _} ->
             Measurements = #{duration => erlang:monotonic_time() - StartedAt},
             End = {EndName, Measurements, maps:remove(telemetry_span_context, Metadata)},
-            {[], Blamed} = apply_rule({blame, Name}, Event, Spans, Instructions),
-            balance(put_fields(copy_fields(Copies, Metadata) ++ Constants, End), Blamed, Instructions);
+            balance(put_fields(copy_fields(Copies, Metadata) ++ Constants, End), Spans, Instructions);
         _ ->
             {[], Spans}
     end.

@@ -66,6 +66,7 @@ class Process:
     Attributes:
         context: The context in which the process's events are emitted. It holds the current span.
         open: The open spans, oldest first.
+        latest: The most recently started span of each name, even if it has ended.
         root_context: A snapshot of the context from before the first span started.
         span_contexts: A snapshot of the context from just after each start, by span name and
             `telemetry_span_context`. Only includes spans that may become parents.
@@ -73,10 +74,19 @@ class Process:
         drop_epoch: The number of drop reports that had been received when the context was created.
     """
 
-    __slots__ = ("context", "drop_epoch", "ended_parents", "open", "root_context", "span_contexts")
+    __slots__ = (
+        "context",
+        "drop_epoch",
+        "ended_parents",
+        "latest",
+        "open",
+        "root_context",
+        "span_contexts",
+    )
 
     def __init__(self, drop_epoch: int, context: Context) -> None:
         self.open: list[OpenSpan] = []
+        self.latest: dict[str, OpenSpan] = {}
         self.reset_context(drop_epoch, context)
 
     def reset_context(self, drop_epoch: int, context: Context) -> None:
@@ -218,7 +228,9 @@ class EventReceiver:
 
         started_ns = _read_time(measurements, "system_time")
         monotonic_ns = _read_time(measurements, "monotonic_time")
-        process.open.append(OpenSpan(span, span_context, metadata, started_ns, monotonic_ns))
+        open_span = OpenSpan(span, span_context, metadata, started_ns, monotonic_ns)
+        process.open.append(open_span)
+        process.latest[span] = open_span
         is_leaf = span in self._leaves
         context = process.context.copy() if is_leaf else process.context
         context.run(self._emit_start, carrier, route.names[0], measurements, metadata)
@@ -300,7 +312,7 @@ class EventReceiver:
         crash = self._crashed[pid]
         lost_spans = [open_span for open_span in process.open if is_lost(open_span)]
         for open_span in reversed(lost_spans):
-            metadata = self._known_metadata(open_span, lost_spans)
+            metadata = self._known_metadata(open_span, process)
             metadata[SPAN_CONTEXT] = open_span.context
             metadata.update(kind="exit", reason=crash.reason, stacktrace=StackSummary())
             duration = max(crash.time_ns - open_span.started_ns, 0)
@@ -314,16 +326,15 @@ class EventReceiver:
             )
             self._close(pid, open_span)
 
-    def _known_metadata(self, span: OpenSpan, others: Iterable[OpenSpan]) -> dict[str, Any]:
+    def _known_metadata(self, span: OpenSpan, process: Process) -> dict[str, Any]:
         """Return the fields of a lost span's exception event that it or its inner span has."""
         spec = self._spans.get(span.span)
         if spec is None:  # it was adopted from an observation with other catalogs
             return {}
-        values: dict[str, Any] = {}
-        for other in others:
-            if other.span == spec.erlang.inner:
-                values.update(other.metadata)
-        values.update(span.metadata)
+        values = span.metadata
+        inner = process.latest.get(spec.erlang.inner or "")
+        if inner is not None and inner.started_ns >= span.started_ns:
+            values = {**inner.metadata, **values}
         return {use.key: values[use.key] for use in spec.exception.metadata if use.key in values}
 
     def _close(self, pid: bytes, open_span: OpenSpan) -> None:

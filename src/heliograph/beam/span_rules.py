@@ -82,7 +82,10 @@ class SpanRules:
                     (Atom("release"), span_id),
                 ]
             for ending in span.erlang.ended_by:
-                rules.setdefault(ending.event, [Atom("pass")]).append(self._end_rule(span, ending))
+                event_rules = rules.setdefault(ending.event, [Atom("pass")])
+                # The cause comes first, because ending the inner span releases a held stop event.
+                event_rules.insert(1, (Atom("blame"), span_id))
+                event_rules.append(self._end_rule(span, ending))
         return rules
 
     def _end_rule(self, span: SpanSpec, ending: ErlangEnding) -> Term:
