@@ -98,6 +98,20 @@ def test_worker_that_exited_is_not_reported_as_unreachable(run, tmp_path, teleme
     assert not telemetry_events.named("partisan.membership.peer.reachability")
 
 
+@virtual_time
+async def test_exited_worker_is_removed_long_before_the_unreachable_alert(tmp_path):
+    async with Cluster(protocol=ProtocolConfig()) as nodes:
+        seed = await nodes.start("seed")
+        options = {"workers": tmp_path, "discovery": [ListSource(seed.listen_addrs)]}
+        first, second = [await nodes.start("web", **options) for _ in range(2)]
+        await wait_until_connected(nodes)
+
+        await nodes.stop(second)
+        await anyio.sleep(25)
+
+        assert [member.name for member in seed.members()] == [seed.name, first.name]
+
+
 @pytest.mark.parametrize("crash", [False, True])
 @virtual_time
 async def test_replacement_receives_the_unread_messages_of_a_worker(tmp_path, crash):
