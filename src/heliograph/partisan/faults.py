@@ -11,7 +11,7 @@ equivalent objects in Python:
     begin = 0.5              # seconds after the script starts
     end = 2.0
     share = 0.1              # fraction of the matching frames
-    frames = "messages"      # application messages only; the default is "all"
+    frames = "messages"      # exempts heartbeats and receipts; the default is "all"
     between = [["py1@127.0.0.1"], ["py2@127.0.0.1"]]    # senders, receivers; the default is all
 
     [[fault]]
@@ -87,7 +87,8 @@ class Fault:
         end: End time, on the same scale.
         share: Fraction of the matching frames that are affected, from 0 to 1.
         time: Maximum delay in seconds, for `"delay"` and `"reorder"`.
-        frames: `"all"`, or `"messages"` to match only application messages.
+        frames: `"all"`, or `"messages"` to exempt membership, heartbeats, acknowledgments and
+            read receipts.
         between: The names of the senders and of the receivers to match, or None to match all.
         groups: The sides of a partition, each a group of names. Unlisted nodes form one more side.
 
