@@ -5,9 +5,10 @@ from __future__ import annotations
 
 from typing import Any
 
+import anyio
 import pytest
 
-from heliograph.partisan import Atom, EncodeError, Node, UnknownNodeError
+from heliograph.partisan import Atom, EncodeError, HyParView, Node, UnknownNodeError
 from heliograph.partisan.faults import Fault, Faults
 from heliograph.partisan.wire.messages import Causal
 from heliograph.telemetry import set_propagator
@@ -20,6 +21,7 @@ from tests.partisan.node.support import (
     make_orphan_message,
 )
 from tests.support.cluster import cluster, make_node, wait_until_connected
+from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
 
 
@@ -229,3 +231,69 @@ def test_restarted_receiver_does_not_wait_for_a_stopped_sender(
             assert await inbox.receive(timeout=20) == 2
 
     run(main)
+
+
+def test_baseline_is_resent_if_its_connection_is_reset(run: Run, monkeypatch) -> None:
+    async def main() -> None:
+        async with cluster("a", "b", causal_labels=["talk"]) as nodes:
+            a, b = nodes
+            inbox = b.register("sink")
+            await a.send(b.name, "sink", 1, causal="talk")
+            await inbox.receive()
+            send_baselines = a._messaging.ordering.send_baselines
+
+            def send_and_reset(name, connection, runtime) -> None:
+                monkeypatch.setattr(a._messaging.ordering, "send_baselines", send_baselines)
+                link = runtime.connections.links[connection]
+                monkeypatch.setattr(link, "write", lambda _: link.abort("closed"))
+                send_baselines(name, connection, runtime)
+
+            monkeypatch.setattr(a._messaging.ordering, "send_baselines", send_and_reset)
+            inbox = (await nodes.restart(b, join=a)).register("sink")
+            await a.send(b.name, "sink", 2, ack=True, causal="talk")
+
+            assert await inbox.receive(timeout=20) == 2
+
+    run(main)
+
+
+@virtual_time
+async def test_restarted_receiver_does_not_wait_for_a_former_neighbor() -> None:
+    a_to_c = (("a@127.0.0.1",), ("c@127.0.0.1",))
+    faults = Faults([Fault("drop", begin=5.0, between=a_to_c)])
+    options = {"manager": HyParView(), "causal_labels": ["talk"], "faults": faults}
+    async with cluster("a", "b", "c", **options) as nodes:
+        a, b, c = nodes
+        for peer in (c, b):
+            inbox = peer.register("sink")
+            await a.send(peer.name, "sink", 1, causal="talk")
+            await inbox.receive()
+        await nodes.stop(c)
+        await anyio.sleep(5)
+
+        inbox = (await nodes.restart(c, join=b)).register("sink")
+        await wait_for_state(b, c.name, "up")
+        await b.send(c.name, "sink", 2, ack=True, causal="talk")
+
+        assert await inbox.receive(timeout=20) == 2
+
+
+@virtual_time
+async def test_answer_queued_for_an_erlang_node_waits_for_its_question() -> None:
+    a_to_c = (("a@127.0.0.1",), ("c@127.0.0.1",))
+    faults = Faults([Fault("drop", end=5.0, frames="messages", between=a_to_c)])
+    async with cluster("a", "b", causal_labels=["talk"], faults=faults) as nodes:
+        a, b = nodes
+        c = await nodes.start("c", join=a, emulate_erlang=True)
+        await wait_until_connected(nodes)
+        await nodes.stop(c)
+        await wait_for_state(b, c.name, "down")
+        inbox = b.register("sink")
+        for peer in (c, b):
+            await a.send(peer.name, "sink", 1, ack=True, causal="talk")
+        await inbox.receive()
+        await b.send(c.name, "sink", 2, ack=True, causal="talk")
+
+        inbox = (await nodes.restart(c)).register("sink")
+
+        assert await inbox.receive(timeout=20) == 1

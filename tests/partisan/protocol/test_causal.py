@@ -129,6 +129,21 @@ def test_baseline_does_not_cover_a_sender_that_has_sent_its_own() -> None:
     assert contents(c.received(question, 0)) == ["question", "answer"]
 
 
+@pytest.mark.parametrize("sender_is_older", [False, True])
+def test_baseline_covers_a_reconnecting_sender_only_if_it_is_older(sender_is_older: bool) -> None:
+    a, b, restarted = make_order(A), make_order(B), make_order(C)
+    if not sender_is_older:
+        b.received_baseline(a.baseline(B, SINK, [], timestamp=1))
+    a.emit(C, SINK, "question")
+    b.received(a.emit(B, SINK, "question"), 0)
+    b.receiver_down(C)
+
+    restarted.received_baseline(b.baseline(C, SINK, [], {A}, timestamp=1, reconnecting={A}))
+
+    delivered = contents(restarted.received(b.emit(C, SINK, "answer"), 0))
+    assert delivered == (["answer"] if sender_is_older else [])
+
+
 def test_baseline_of_an_older_node_applies_only_to_its_receiver() -> None:
     a, b, c = make_order(A), make_order(B), make_order(C)
     _, to_c, _, to_b = (a.emit(node, SINK, node) for node in (C, C, B, B))

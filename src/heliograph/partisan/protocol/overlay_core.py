@@ -490,7 +490,7 @@ class OverlayCore(BaseCore):
         if not was_connected:
             # The handshake takes two round trips: one for the hello and one for the state.
             self._record_latency(name, (now - connection.began) // 2)
-        effects += [connected, *announcement, *partner.opened(connection.number, channel)]
+        effects += [*announcement, connected, *partner.opened(connection.number, channel)]
         if not self.acknowledges(name):
             effects += self._drop_undelivered(partner)  # it would crash on them
         is_first_of_channel = self._reroute(name, channel) == 1
