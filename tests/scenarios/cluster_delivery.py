@@ -88,7 +88,7 @@ class DeliveryOracle:
             return (
                 was_forced
                 or predecessor.read_by  # by an earlier incarnation, so it is a duplicate
-                or (spans_restart and predecessor.sender is not message.sender)
+                or (spans_restart and self._may_vouch_for(predecessor.sender, receiver))
                 or self._spans_departure(predecessor)
             )
 
@@ -118,7 +118,7 @@ class DeliveryOracle:
         message.reported = True
         self._matched_drops[node] += 1
         if node is message.sender and not node.stopped and not self._spans_departure(message):
-            outage = time.monotonic() - self.logs[node].lost_at.get(message.to, math.inf)
+            outage = time.monotonic() - self.logs[node].lost_at[message.to]
             has_expired = "manager" in self._settings and outage > RETAIN_S - 0.5
             if not has_expired:
                 self._unexplained_drops[node, message.to].append(message)
@@ -161,6 +161,14 @@ class DeliveryOracle:
             if missed and not node.inboxes[TOPIC].dropped:
                 yield "broadcast-lost-without-gap", f"{missed[0]} at {node}"
 
+    def _may_vouch_for(self, sender, receiver):
+        """Return whether a peer that lost a sender may tell a new node not to wait for it."""
+        return "manager" in self._settings or any(
+            log.closed_at[sender.name]
+            for node, log in self.logs.items()
+            if node.name != receiver.name
+        )
+
     def _spans_departure(self, message):
         ends = (message.sender.name, message.to)
         return any(self.departed_until[name] > message.sent_at for name in ends)
@@ -178,7 +186,7 @@ class DeliveryOracle:
             for other in self.messages
         )
         may_be_evicted = lane_total > self._settings.get("window_messages", math.inf)
-        was_up_at_exit = self.logs[sender].lost_at.get(message.to, math.inf) > sender.stopped_at
+        was_up_at_exit = self.logs[sender].lost_at[message.to] > sender.stopped_at
         return may_be_evicted or was_up_at_exit or self._spans_departure(message)
 
     def _may_lose_unacknowledged(self, message):

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Records what one incarnation of a node reports, and checks that its telemetry is consistent."""
 
+import math
 import time
 from collections import Counter, defaultdict
 
@@ -12,10 +13,11 @@ BACKLOGS = ("queue.", "inbox.", "connection.paused")
 
 class EventLog:
     def __init__(self, check):
+        started_at = time.monotonic()
         self.closed_at = defaultdict(float)
         """When a connection last closed, by peer, and by peer, side and channel."""
-        self.lost_at = {}
-        """When each peer that is now down, or no longer a neighbor, was lost."""
+        self.lost_at = defaultdict(lambda: started_at)
+        """Since when each peer has been down or not a neighbor, or infinity while it is up."""
         self.forced_at = 0
         self.dropped = Counter()
         """The number of dropped messages, by reason."""
@@ -35,9 +37,10 @@ class EventLog:
                 self.closed_at[peer] = time.monotonic()
                 self.closed_at[peer, metadata["side"], metadata.get("channel")] = time.monotonic()
             case "membership.peer.down" | "membership.neighbor.down":
-                self.lost_at.setdefault(short_name(metadata["name"]), time.monotonic())
+                peer = short_name(metadata["name"])
+                self.lost_at[peer] = min(self.lost_at[peer], time.monotonic())
             case "membership.peer.up" | "membership.peer.channel.up" | "membership.neighbor.up":
-                self.lost_at.pop(short_name(metadata.get("name") or metadata["peer"]), None)
+                self.lost_at[short_name(metadata.get("name") or metadata["peer"])] = math.inf
             case "message.forced":
                 self.forced_at = time.monotonic()
             case "message.dropped":
