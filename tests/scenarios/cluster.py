@@ -73,6 +73,7 @@ class ClusterSimulation(FaultyCluster):
         super().__init__(scenario)
         self.tokens = itertools.count()
         self.monitors = []
+        self.flowing_lanes = set()
 
     async def main(self):
         rng = Random(self.settings.get("seed", 0))
@@ -248,7 +249,12 @@ class ClusterSimulation(FaultyCluster):
         self.trace(receiver, "read", message)
         self.oracle.on_read(receiver, inbox, message)
         if message.ack and not self.may_block_channels:
-            idle_s = time.monotonic() - max(idle_since, message.sent_at, self.calm_since())
+            # A restart only excuses the wait for the first message of a lane.
+            lane = (message.sender, receiver.inboxes[inbox], message.channel, message.partition_key)
+            calm_since = self.calm_since(ignore_nodes=lane in self.flowing_lanes)
+            if message.partition_key:
+                self.flowing_lanes.add(lane)
+            idle_s = time.monotonic() - max(idle_since, message.sent_at, calm_since)
             # On a link with latency, a message may be queued behind a long transfer.
             is_prompt = idle_s < MAX_IDLE_S or self.latency > 0.01 or "tick" in self.settings
             self.check(is_prompt, "consumer-starves", f"{message} after {idle_s:.1f} s")

@@ -19,7 +19,7 @@ from tests.scenarios.cluster_nodes import (
     Incarnation,
     full_name,
 )
-from tests.scenarios.simulation import Simulation
+from tests.scenarios.simulation import Simulation, pause
 from tests.support.faulty_network import FaultyNetwork
 
 RECOVERY_S = 3 * MAX_BACKOFF_S
@@ -115,6 +115,9 @@ class FaultyCluster(Simulation):
         await self.disrupt(node, reopen)
 
     async def do_restart(self, node="b", *, how="exit", seconds=1, move=False, blocking=False):
+        """Restart a node. With `blocking="start"`, the next step runs while it is joining."""
+        started = asyncio.Event()
+
         async def restart(previous):
             if how != "exit":
                 self.network.crash(previous.host, silently=how == "power")
@@ -123,9 +126,14 @@ class FaultyCluster(Simulation):
             await previous.stop()
             await asyncio.sleep(seconds)
             await self.start_node(node, next(self.ports) if move else previous.port)
+            started.set()
             await self.join_all(node)
 
-        await self.disrupt(node, restart, blocking=blocking)
+        if node not in self.busy:
+            await self.disrupt(node, restart, blocking=blocking is True)
+            if blocking == "start":
+                await started.wait()
+                await pause(0, turns=4)
 
     async def do_leave(self, node="b", *, seconds=1, timeout=5, blocking=False):
         await self.do_remove(node, node, seconds=seconds, timeout=timeout, blocking=blocking)

@@ -6,20 +6,23 @@ scenario therefore mixes one workload with few kinds of fault (swarm testing), r
 choice of options, and mostly involves the same two nodes. Small limits replace long runs.
 """
 
-from tests.scenarios.scenario import Scenario, Step, draw_options, draw_subset
+from tests.scenarios.scenario import Scenario, Step, draw_options
 
 # There are only a few delays, so that steps often coincide with timers and with each other.
 DELAYS_S = [0, 0.01, 0.02, 0.05, 0.1, 0.5, 1, 1, 3]
 WORKLOADS = {
-    "backpressure": ["send", "send", "send", "pause", "flush"],
-    "bulk": ["send", "pause"],
-    "redelivery": ["send", "send", "send", "pause", "restart"],
-    "causal": ["send", "send", "chain", "chain", "delay", "restart"],
-    "unacknowledged": ["send", "send", "broadcast", "reset"],
-    "calls": ["call", "call", "monitor", "restart"],
-    "monitors": ["monitor", "monitor", "reset"],
-    "mixed": ["send", "send", "chain", "broadcast", "call", "monitor", "pause", "flush"],
+    "backpressure": ["send", "pause", "send", "send", "flush"],
+    "bulk": ["pause", "send"],
+    "bulk redelivery": ["pause", "send", "restart"],
+    "redelivery": ["pause", "send", "send", "restart"],
+    "overlay outages": ["pause", "send", "restart"],
+    "causal": ["delay", "chain", "send", "restart", "chain", "send"],
+    "unacknowledged": ["send", "reset", "send", "broadcast"],
+    "calls": ["call", "restart", "call", "monitor"],
+    "monitors": ["monitor", "reset", "monitor"],
+    "mixed": ["pause", "send", "chain", "broadcast", "call", "monitor", "send", "flush"],
 }
+OVERLAYS = ["HyParView", "Static"]
 FAULTS = [*["restart", "reset"] * 3, "delay", "partition", "reopen", "leave", "remove", "stall"]
 OPTIONS = {
     "send": {
@@ -42,7 +45,7 @@ OPTIONS = {
         "how": ["kill", "kill", "power"],
         "seconds": [0, 4, 12],
         "move": [True],
-        "blocking": [True],
+        "blocking": [True, "start"],
     },
     "leave": {"seconds": [0, 5], "timeout": [0.5], "blocking": [True]},
     "remove": {"seconds": [0, 5], "timeout": [0.5]},
@@ -52,6 +55,15 @@ OPTIONS = {
     "stall": {"seconds": [2]},
 }
 """The values of each action's options, other than their defaults."""
+FAVORED_OPTIONS = {
+    "call": {"count": [12]},
+    "monitor": {"wait": [0.05]},
+    "pause": {"inbox": ["jobs"]},
+    "reset": {"wait": [0.1]},
+    "restart": {"wait": [0.1], "blocking": [True, "start"]},
+}
+"""Options that make steps interact, and are therefore drawn more often."""
+ACTIONS_WITH_PEER = {"send", "call", "monitor", "remove", "reset", "delay"}
 RARE_SEND_OPTIONS = {"timeout": [0.5], "cancel_after": DELAYS_S, "ack": [False], "causal": ["chat"]}
 
 
@@ -59,47 +71,73 @@ def generate(rng):
     workload = rng.choice(list(WORKLOADS))
     settings = generate_settings(rng, workload)
     names = "abcd"[: settings["nodes"]]
-    actions = WORKLOADS[workload] + rng.sample(FAULTS, rng.choice([0, 1, 1, 2, 2, 3]))
-    habits = {action: draw_options(rng, 0.4, **OPTIONS[action]) for action in actions}
-    rare_options = {
-        name: RARE_SEND_OPTIONS[name] for name in draw_subset(rng, [*RARE_SEND_OPTIONS])
-    }
-    spread = 0.8 if workload == "causal" else rng.choice([0, 0.2, 0.8])
+    actions = generate_actions(rng, workload)
+    variety = rng.choice([0.05, 0.15, 0.4])  # an option can also mask a defect
+    habits = {action: draw_options(rng, variety, **OPTIONS[action]) for action in actions}
+    spread = 0.8 if workload == "causal" else rng.choice([0, 0, 0.2, 0.8])
     steps = []
-    for action in rng.choices(actions, k=rng.randint(3, 6 if workload == "bulk" else 16)):
-        options = draw_options(rng, 0.5, wait=DELAYS_S) | draw_options(rng, 0.2, turns=range(1, 6))
-        options |= habits[action] if rng.random() < 0.7 else {}
-        options |= draw_options(rng, 0.25, **OPTIONS[action])
-        if action == "reset":  # a complete reset cleans up more than a partial one
-            options |= draw_options(rng, 0.5, dialed_by=["node", "peer"])
-        if action == "pause":  # in the middle of a transfer
-            options |= draw_options(rng, 0.4, after=OPTIONS["pause"]["after"])
+    for action in actions:
+        options = generate_options(rng, workload, action, habits[action], variety)
         if action == "chain":
             options["path"] = "".join(rng.sample(names, len(names)))
         elif action != "stall" and rng.random() < spread:
             options["node"], peer = rng.sample(names, 2)
-            if action in {"send", "call", "monitor", "remove", "reset", "delay"}:
+            if action in ACTIONS_WITH_PEER:
                 options["peer"] = peer
-        if action == "send":
-            options |= generate_send_mode(rng, workload, rare_options)
-            if options.get("bursts") == 15:  # keeps the scenario cheap
-                options["count"] = min(options.get("count", 1), 3)
+        follows_rejoin = steps and "blocking" in steps[-1].options
+        if follows_rejoin and action in ACTIONS_WITH_PEER and rng.random() < 0.7:
+            # The node acts immediately, while its connections are still opening.
+            node = steps[-1].options.get("node", "b")
+            options |= {"node": node, "peer": rng.choice(names.replace(node, "")), "wait": 0}
         steps.append(Step(action, **options))
-    if rng.random() < 0.3:  # what the first round leaves behind often breaks the next one
-        steps = steps[:6] * 3
+    if rng.random() < 0.25:  # what the first round leaves behind often breaks the next one
+        steps = steps[:4] * 3
     return Scenario(*steps, **settings)
 
 
-def generate_send_mode(rng, workload, rare_options):
+def generate_actions(rng, workload):
+    """Return the workload's actions with some faults, either in their own order or in any."""
+    faults = rng.sample(FAULTS, rng.choice([0, 0, 1, 1, 2, 3]))
+    if rng.random() < 0.4:
+        return rng.choices(WORKLOADS[workload] + faults, k=rng.randint(3, 14))
+    actions = WORKLOADS[workload] * rng.randint(1, 2)
+    for fault in faults:
+        actions.insert(rng.randint(0, len(actions)), fault)
+    return actions
+
+
+def generate_options(rng, workload, action, habits, variety):
+    options = draw_options(rng, 0.5, wait=DELAYS_S) | draw_options(rng, 0.2, turns=range(1, 6))
+    if rng.random() < 0.7:
+        options |= habits
+    options |= draw_options(rng, variety, **OPTIONS[action])
+    options |= draw_options(rng, 0.5, **FAVORED_OPTIONS.get(action, {}))
+    if action == "reset":  # a complete reset cleans up more than a partial one
+        options |= draw_options(rng, 0.8, dialed_by=["node", "peer"])
+        options |= draw_options(rng, 0.3, only=OPTIONS["reset"]["only"])
+    if action == "send":
+        options |= generate_send_mode(rng, workload)
+        if options.get("bursts") == 15:  # keeps the scenario cheap
+            options["count"] = min(options.get("count", 1), 3)
+    return options
+
+
+def generate_send_mode(rng, workload):
     match workload:
         case "causal":
-            return {"causal": "chat"} | draw_options(rng, 0.2, **rare_options)
-        case "bulk":
+            return (
+                {"causal": "chat"}
+                | draw_options(rng, 0.4, count=[3, 10], scatter=[True])
+                | draw_options(rng, 0.1, **RARE_SEND_OPTIONS)
+            )
+        case "bulk" | "bulk redelivery":
             return {"count": 30, "size": 20_000, "bursts": 1}
         case "unacknowledged":
             return {"ack": False} | draw_options(rng, 0.6, bursts=[15], scatter=[True])
         case "mixed":
-            return draw_options(rng, 0.4, **rare_options)
+            return draw_options(rng, 0.2, **RARE_SEND_OPTIONS)
+        case "backpressure":
+            return draw_options(rng, 0.6, count=[3, 10, 40], bursts=[3, 15])
         case _:
             return draw_options(rng, 0.6, count=OPTIONS["send"]["count"])
 
@@ -112,7 +150,7 @@ def generate_settings(rng, workload):
     settings |= draw_options(
         rng,
         0.35,
-        manager=["HyParView", "Static"],
+        manager=OVERLAYS,
         latency=[0.002, 0.03],
         work=[0.01],
         unsent=[2048],
@@ -120,6 +158,8 @@ def generate_settings(rng, workload):
         incoming_streams=[10],
         held=[2, 4],
     )
+    if workload == "overlay outages":
+        settings["manager"] = rng.choice(OVERLAYS)
     return settings | draw_options(
         rng,
         0.1,

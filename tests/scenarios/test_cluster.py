@@ -16,6 +16,27 @@ SCENARIOS = {
     "monitor's notification is lost with one connection": Scenario(
         Step("monitor"), Step("reset", wait=1, dialed_by="node", only=0), Step("reopen")
     ),
+    "monitor of a neighbor that has dropped this node": Scenario(
+        Step("reset", only=0, dialed_by="peer"),
+        Step("reset", turns=5),
+        Step("stall"),
+        Step("stall", wait=0.05),
+        Step("monitor"),
+        manager="HyParView",
+    ),
+    "monitor is confirmed on a dead connection": Scenario(
+        Step("reset", end="server"), Step("reset", dialed_by="peer"), Step("monitor", wait=1)
+    ),
+    "refusal overtakes the first read report": Scenario(
+        Step("restart", blocking=True),
+        Step("send", size=20000, count=40, node="b", peer="a"),
+        Step("send", turns=4, count=10),
+        Step("restart"),
+        manager="HyParView",
+    ),
+    "inbox fills before its node has connected back": Scenario(
+        Step("restart", blocking=True, node="a"), Step("send", count=30), capacity=2
+    ),
     "flush after an inbox has filled twice": Scenario(
         Step("send", count=10), Step("send", wait=1, count=10), Step("flush"), capacity=1
     ),
