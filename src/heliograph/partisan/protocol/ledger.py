@@ -17,11 +17,11 @@ its stream has a full window of newer unread messages.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from heliograph.partisan.protocol.acknowledged_messages import Entry, OutgoingStream, Totals
+from heliograph.partisan.protocol.acknowledged_messages import Entry, OutgoingStream
 from heliograph.partisan.wire import Atom
 
 _T = TypeVar("_T")
@@ -32,6 +32,16 @@ class Volume(NamedTuple):
 
     messages: int
     bytes: int
+
+
+@dataclass(slots=True)
+class Totals:
+    """How many messages have been acknowledged and retransmitted so far, and their sizes."""
+
+    delivered: int = 0
+    delivered_bytes: int = 0
+    retransmitted: int = 0
+    retransmitted_bytes: int = 0
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -77,7 +87,13 @@ class Ledger(Generic[_T]):
     @property
     def totals(self) -> Totals:
         """The totals since the ledger was created."""
-        return Totals.combine([self._earlier_totals, *self.streams])
+        totals = replace(self._earlier_totals)
+        for stream in self.streams:
+            totals.delivered += stream.delivered
+            totals.delivered_bytes += stream.delivered_bytes
+            totals.retransmitted += stream.retransmitted
+            totals.retransmitted_bytes += stream.retransmitted_bytes
+        return totals
 
     def is_acknowledged_before(self, serial: int) -> bool:
         """Return whether `count_unacknowledged_before` is 0, without visiting every message."""

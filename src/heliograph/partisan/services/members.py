@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
@@ -67,10 +67,10 @@ class MembershipView:
         self._core = core
         self.overlay: Overlay | None = core.overlay if isinstance(core, OverlayCore) else None
         # These are bound instead of wrapped, because remote calls use them on their hot path.
-        self.is_heliograph = core.is_heliograph
-        self.is_expected = core.is_expected
-        self.is_lost_by = core.is_lost_by
-        self.is_member = core.is_member
+        self.is_heliograph: Callable[[Atom], bool] = core.is_heliograph
+        self.is_expected: Callable[[Atom], bool] = core.is_expected
+        self.is_lost_by: Callable[[Atom], bool] = core.is_lost_by
+        self.is_member: Callable[[Atom], bool] = core.is_member
 
     @property
     def own_spec(self) -> NodeSpec:
