@@ -364,11 +364,11 @@ def test_health_check_only_drops_the_requests_that_it_caused(caused_by_check):
 
 
 def test_quiet_root_span_is_only_exported_with_a_failure():
-    sampling = TailSampling(quiet_spans=["bakery.bake"])
+    sampling = TailSampling(quiet_spans=["bake bread"])
     with exporting_spans(tail_sampling=sampling) as (telemetry, received):
         bake(telemetry)
         bake(telemetry, fails=True)
-    assert [span.name for span in received] == ["bakery.knead", "bakery.bake"]
+    assert [span.name for span in received] == ["bakery.knead", "bake bread"]
 
 
 def test_quiet_spans_rejects_a_string():
