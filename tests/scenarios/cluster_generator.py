@@ -92,6 +92,9 @@ def generate(rng):
         steps.append(Step(action, **options))
     if rng.random() < 0.25:  # what the first round leaves behind often breaks the next one
         steps = steps[:4] * 3
+    if not set(actions).isdisjoint(FAULTS):
+        # A stream must stay in the table until its refusal arrives, which a fault can delay.
+        settings.pop("incoming_streams", None)
     return Scenario(*steps, **settings)
 
 
