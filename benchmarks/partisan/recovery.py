@@ -60,7 +60,7 @@ async def _compare(size: int, count: int, effort: Effort) -> Row:
         finally:
             producer.kill()
             await producer.wait()
-    case = f"Acknowledged message after a consumer's pause, {size // 1_000} kB"
+    case = f"time per acknowledged message after a consumer's pause, {size // 1_000} kB"
     return compared(case, paused, "without a pause", steady, 1 / _MIN_THROUGHPUT_RATIO)
 
 

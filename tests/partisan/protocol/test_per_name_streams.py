@@ -166,3 +166,14 @@ def test_receiver_rejects_messages_behind_a_refused_one() -> None:
     assert stream.accept(base + 2, 2) is Verdict.DELIVER
     assert stream.next_buffered == 3
     assert stream.release() == 3
+
+
+def test_small_messages_to_a_full_inbox_are_limited_by_count() -> None:
+    node, connection, first = start_sender(*[JOBS] * 2_000)
+    refuse(node, connection, first)
+    _, per_name_stream = node.core.delivery.streams()
+
+    node.core.delivery.advance_per_name_stream(per_name_stream, 0)
+
+    assert node.core.delivery.advance_per_name_stream(per_name_stream, 0) == []
+    assert len(per_name_stream) - per_name_stream.unsent == 512

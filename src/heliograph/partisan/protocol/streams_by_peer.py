@@ -15,7 +15,7 @@ A per-name stream has these states:
 | state   | behavior                         | next state                                    |
 | ------- | -------------------------------- | --------------------------------------------- |
 | refused | only sends its first message     | sending or idle, when that is acknowledged    |
-| sending | keeps 256 KiB in flight          | refused on a refusal; idle once it is empty   |
+| sending | keeps up to 256 KiB in flight    | refused on a refusal; idle once it is empty   |
 | idle    | is empty and has no name         | refused, when it is reused for a refused name |
 
 Invariants:
