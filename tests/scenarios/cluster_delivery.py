@@ -104,9 +104,11 @@ class DeliveryOracle:
         is_addressee = message.to in {None, receiver.name} and message.inbox == inbox
         self._check(is_addressee, "misdelivered", message)
         message.read_by.append(receiver)
-        # Without acknowledgments, the order only holds for as long as the connections do.
-        has_reconnected = self.logs[message.sender].closed_at[message.to]
-        if message.partition_key and not message.reported and (message.ack or not has_reconnected):
+        # Without acknowledgments, the order only holds while all connections are open.
+        log = self.logs[message.sender]
+        was_channel_up = log.channel_up_at[message.to, message.channel] < message.sent_at
+        is_ordered = message.ack or (was_channel_up and not log.closed_at[message.to])
+        if message.partition_key and not message.reported and is_ordered:
             mode = (message.ack, message.channel, message.partition_key, message.causal)
             lane = (message.sender, receiver, inbox, mode)
             # Concurrent sends have no order.

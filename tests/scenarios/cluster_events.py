@@ -16,6 +16,8 @@ class EventLog:
         started_at = time.monotonic()
         self.closed_at = defaultdict(float)
         """When a connection last closed, by peer, and by peer, side and channel."""
+        self.channel_up_at = defaultdict(lambda: math.inf)
+        """When a channel last got all of its connections, by peer and channel."""
         self.lost_at = defaultdict(lambda: started_at)
         """Since when each peer has been down or not a neighbor, or infinity while it is up."""
         self.forced_at = 0
@@ -39,8 +41,12 @@ class EventLog:
             case "membership.peer.down" | "membership.neighbor.down":
                 peer = short_name(metadata["name"])
                 self.lost_at[peer] = min(self.lost_at[peer], time.monotonic())
-            case "membership.peer.up" | "membership.peer.channel.up" | "membership.neighbor.up":
-                self.lost_at[short_name(metadata.get("name") or metadata["peer"])] = math.inf
+            case "membership.peer.up" | "membership.neighbor.up":
+                self.lost_at[short_name(metadata["name"])] = math.inf
+            case "membership.peer.channel.up":
+                peer = short_name(metadata["peer"])
+                self.lost_at[peer] = math.inf
+                self.channel_up_at[peer, metadata["channel"]] = time.monotonic()
             case "message.forced":
                 self.forced_at = time.monotonic()
             case "message.dropped":

@@ -69,6 +69,11 @@ SCENARIOS = {
         Step("send", node="b", peer="c", causal="chat", wait=1),
         nodes=3,
     ),
+    "acknowledged burst while the connections open": Scenario(
+        Step("restart", node="c", blocking=True),
+        Step("send", node="c", scatter=True, count=40, size=20_000),
+        nodes=3,
+    ),
     "queue totals after a peer has rejoined": Scenario(Step("chain"), Step("leave", node="a")),
 }
 
