@@ -249,10 +249,11 @@ class ClusterSimulation(FaultyCluster):
         self.trace(receiver, "read", message)
         self.oracle.on_read(receiver, inbox, message)
         if message.ack and not self.may_block_channels:
-            # A restart only excuses the wait for the first message of a lane.
+            # A restart only excuses waits until a lane delivers and can be acknowledged.
             lane = (message.sender, receiver.inboxes[inbox], message.channel, message.partition_key)
             calm_since = self.calm_since(ignore_nodes=lane in self.flowing_lanes)
-            if message.partition_key:
+            has_connected_back = self.oracle.logs[receiver].lost_at[message.sender.name] == math.inf
+            if message.partition_key and has_connected_back:
                 self.flowing_lanes.add(lane)
             idle_s = time.monotonic() - max(idle_since, message.sent_at, calm_since)
             # On a link with latency, a message may be queued behind a long transfer.
