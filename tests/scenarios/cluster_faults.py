@@ -9,6 +9,7 @@ import asyncio
 import itertools
 import math
 import time
+from abc import ABC, abstractmethod
 from contextlib import suppress
 
 from heliograph import partisan
@@ -26,7 +27,7 @@ RECOVERY_S = 3 * MAX_BACKOFF_S
 """The time to reconnect in both directions, and to retransmit."""
 
 
-class FaultyCluster(Simulation):
+class FaultyCluster(Simulation, ABC):
     """Runs the nodes and injects faults. The subclass adds the traffic and its checks."""
 
     network: FaultyNetwork
@@ -45,8 +46,9 @@ class FaultyCluster(Simulation):
         self.may_block_channels = False
         """Whether there is traffic that blocks its channel at a full inbox."""
 
+    @abstractmethod
     def on_read(self, receiver, inbox, body, idle_since):
-        raise NotImplementedError
+        """Check a message that a consumer has read."""
 
     async def run_step(self, action, options):
         names = options.get("node", "") + options.get("peer", "") + options.get("path", "")
