@@ -11,6 +11,7 @@ import pytest
 
 from heliograph.modboss.virtual import Refuse, Silence
 from heliograph.testing import capture
+from tests.apps.gateway.clock_steps import DAY_S, wall_clock_step
 from tests.support.gateway import gateway_with_device
 from tests.support.virtual_time import virtual_time
 
@@ -79,3 +80,36 @@ async def test_fast_group_corrects_what_only_the_slow_group_saw(
 
     assert [event.metadata["present"] for event in changes] == ["run", "fault", "run"]
     assert not list(alarms)
+
+
+@virtual_time
+async def test_slow_group_does_not_replace_a_newer_reading_of_a_counter(tmp_path: Path) -> None:
+    schema = """
+    holding_registers:
+      energy: {address: 0, codec: uint16, counter: true}
+      hours: {address: 200, codec: uint16}
+    """
+    groups = {"fast": {"every": 1, "names": ["energy"]}, "slow": {"every": 10}}
+    with capture("gateway.device.value") as events:
+        async with gateway_with_device(
+            tmp_path, schema, {"energy": 100}, groups=groups, spacing=0.7
+        ) as (_, device):
+            for energy in range(101, 200):
+                device["energy"] = energy
+                await asyncio.sleep(0.5)
+
+    totals = [
+        event.measurements["value"] for event in events if event.metadata["mapping"] == "energy"
+    ]
+    assert len(totals) > 30
+    assert totals == sorted(totals)
+
+
+@virtual_time
+async def test_shared_value_is_updated_after_the_clock_is_set_back(tmp_path: Path) -> None:
+    groups = {"fast": FAST, "slow": {"every": 3600}}
+    async with gateway_with_device(tmp_path, SCHEMA, VALUES, groups=groups) as (gateway, device):
+        await gateway.wait_for_metric(VALUE, {"power": 20, "hours": 7})
+        with wall_clock_step(-DAY_S):
+            device["power"] = 30
+            await gateway.wait_for_metric(VALUE, {"power": 30, "hours": 7})
