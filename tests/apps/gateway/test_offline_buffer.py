@@ -331,6 +331,21 @@ async def test_legacy_readings_are_adopted_once_and_under_a_lock(tmp_path: Path)
     assert sorted(map(drain, buffers)) == [[], [0]]
 
 
+@pytest.mark.parametrize(("size", "expected"), [(-5, [0]), (5, []), (0, [])])
+@virtual_time
+async def test_truncated_line_is_not_reported_as_another_gateways_reading(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, size: int, expected: list[int]
+) -> None:
+    path = write_legacy_file(tmp_path, "meter", "meter")
+    path.write_bytes(path.read_bytes()[:size])  # as after a power failure
+    buffer = open_buffer(tmp_path)
+    await buffer.prepare_replay(["meter"])
+
+    assert drain(buffer) == expected
+    assert not path.exists()
+    assert "another gateway" not in caplog.text
+
+
 @virtual_time
 async def test_unreadable_legacy_file_is_reported_and_skipped(
     tmp_path: Path, caplog: pytest.LogCaptureFixture

@@ -112,10 +112,11 @@ def _clean_up(source: Path, directory: Path) -> None:
 
 def _move_lines(source: Path, target: Path, prefixes: tuple[bytes, ...]) -> None:
     """Move the lines that have one of the prefixes. A crash may duplicate them, but loses none."""
-    lines = [line + b"\n" for line in source.read_bytes().splitlines()]
+    # A line that a power failure has truncated belongs to no gateway, so it would remain forever.
+    lines = [line + b"\n" for line in source.read_bytes().splitlines() if line.endswith(b"}")]
     moved = b"".join(line for line in lines if line.startswith(prefixes))
     remaining = b"".join(line for line in lines if not line.startswith(prefixes))
-    if not moved:
+    if remaining and not moved:
         return
     target.parent.mkdir(exist_ok=True)
     if not remaining and not target.exists():
