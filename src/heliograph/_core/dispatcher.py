@@ -3,7 +3,7 @@
 
 The three classes share a module because they refer to each other: a dispatcher creates handles,
 and `Event(name)` and `Span(prefix)` look theirs up in the default dispatcher. They validate
-arguments and delegate the work to `events.Router` and `spans.ActiveSpan`.
+arguments and delegate the work to `router.Router` and `spans.ActiveSpan`.
 """
 
 from __future__ import annotations
