@@ -42,6 +42,22 @@ address    address    (words)     and unit       format
     ]
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Address   Name    Multiplier   Default\n100       Inlet   0.1\n101       Outlet  0.1\n",
+        "Address   Name    Divisor  Multiplier\n100       Inlet            0.1\n",
+        "Address   Name    Multiplier\n100       Inlet              0.1\n",
+    ],
+    ids=["after", "before", "misaligned"],
+)
+def test_only_an_empty_column_is_kept_apart_from_its_neighbor(tmp_path: Path, text: str) -> None:
+    proposal = proposed(tmp_path, text)
+
+    assert proposal.mappings[0]["scale"] == 0.1
+    assert not proposal.unused
+
+
 def test_wrapped_line_continues_the_previous_row(tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,

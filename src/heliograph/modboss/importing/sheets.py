@@ -12,6 +12,7 @@ import unicodedata
 import zipfile
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -109,23 +110,21 @@ def _read_workbook(path: Path) -> list[Sheet]:
             size = sum(member.file_size for member in archive.infolist())
         if size > MAX_UNPACKED:
             raise TableError(f"{path} has more than {MAX_UNPACKED >> 20} MiB when it is unpacked")
-        workbook = load_workbook(path, read_only=True, data_only=True)
+        # In read-only mode, a sheet is only parsed when its rows are read.
+        with closing(load_workbook(path, read_only=True, data_only=True)) as workbook:
+            visible = [sheet for sheet in workbook.worksheets if sheet.sheet_state == "visible"]
+            expand_merged = all(hasattr(sheet, "_get_source") for sheet in visible)
+            if not expand_merged:
+                _log.warning(
+                    "%s: merged cells are not expanded, because this version of openpyxl is "
+                    "unsupported; unmerge and fill them, or install openpyxl 3.1",
+                    path,
+                )
+            return [_read_worksheet(sheet, expand_merged=expand_merged) for sheet in visible]
     except TableError:
         raise
     except Exception as error:  # noqa: BLE001 - openpyxl raises anything for a damaged workbook
         raise TableError(f"{path} is not a readable workbook: {error}") from None
-    try:
-        visible = [sheet for sheet in workbook.worksheets if sheet.sheet_state == "visible"]
-        expand_merged = all(hasattr(sheet, "_get_source") for sheet in visible)
-        if not expand_merged:
-            _log.warning(
-                "%s: merged cells are not expanded, because this version of openpyxl is "
-                "unsupported; unmerge and fill them, or install openpyxl 3.1",
-                path,
-            )
-        return [_read_worksheet(sheet, expand_merged=expand_merged) for sheet in visible]
-    finally:
-        workbook.close()
 
 
 def _read_worksheet(sheet: Any, *, expand_merged: bool) -> Sheet:

@@ -72,9 +72,11 @@ def find_aligned_columns(lines: Sequence[str], overrides: Overrides) -> Aligned:
             continue
         page_columns = _find_columns([line_cells[index] for index in values])
         first = next(index for index in range(begin, end) if _is_row(line_cells[index]))
-        header_lines, titles = _find_headings(
-            line_cells[max(after, first - _MAX_HEADER_LINES) : first], page_columns, overrides
-        )
+        above = line_cells[max(after, first - _MAX_HEADER_LINES) : first]
+        header_lines, titles = _find_headings(above, page_columns, overrides)
+        if header_lines:
+            page_columns = _with_empty_columns(page_columns, max(above[-header_lines:], key=len))
+            header_lines, titles = _find_headings(above, page_columns, overrides)
         after = values[-1] + 1
         if header_lines:
             columns = page_columns
@@ -152,6 +154,17 @@ def _find_columns(rows: list[list[_Cell]]) -> list[_Cell]:
             columns.append(_Cell(begin, position + length))
         position += length
     return columns
+
+
+def _with_empty_columns(columns: list[_Cell], headings: list[_Cell]) -> list[_Cell]:
+    """Add a column for each heading that has no cells below it, so that it joins no neighbor."""
+    empty = []
+    for heading in headings:
+        nearest = max(columns, key=heading.shared)
+        # A heading may also miss its own column, if only one of them is right-aligned.
+        if heading.shared(nearest) <= 0 and any(other.shared(nearest) > 0 for other in headings):
+            empty.append(_Cell(heading.begin, heading.end))
+    return sorted([*columns, *empty])
 
 
 def _find_headings(
