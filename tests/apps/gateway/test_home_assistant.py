@@ -325,6 +325,7 @@ CASES = {
     "x: {codec: uint32, unit: Cel, kind: total}": (None, "total", "°C"),
     "x: {codec: uint32, unit: W, quantity: power, kind: total}": ("power", "total", "W"),
     "x: {codec: uint32, unit: mS}": (None, "measurement", "mS"),
+    "x: {codec: uint32, unit: S}": (None, "measurement", "S"),
 }
 
 

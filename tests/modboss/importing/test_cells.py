@@ -17,7 +17,8 @@ from heliograph.modboss.importing.cells import (
     states_of,
     unit_of,
 )
-from heliograph.modboss.importing.register_types import encoding_of, is_type, parse_object_type
+from heliograph.modboss.importing.function_codes import parse_object_type
+from heliograph.modboss.importing.register_types import encoding_of, is_type
 
 
 @pytest.mark.parametrize(
@@ -79,6 +80,59 @@ def test_type_cell_may_include_the_word_order() -> None:
     assert encoding_of("floatsw", None)[:2] == ("float32", "little")
     assert encoding_of("uint32be", None)[:2] == ("uint32", "big")
     assert encoding_of("int16sb", None)[:3] == ("int16", "big", "little")
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("Float CD AB", ("float32", "little", "big")),
+        ("Long CD AB", ("int32", "little", "big")),
+        ("float32_le", ("float32", "little", "little")),
+        ("FP32_R", ("float32", "little", "big")),
+        ("Float big-endian byte swap", ("float32", "big", "little")),
+        ("Float little-endian byte swap", ("float32", "little", "big")),
+        ("Float32 no word swap", ("float32", "big", None)),
+        ("INT32U BE", ("uint32", "big", "big")),
+        ("unsigned char", ("uint8", None, None)),
+        ("UCHAR", ("uint8", None, None)),
+        ("Word (signed)", ("int16", None, None)),
+        ("UDINT", ("uint32", None, None)),
+        ("uint16_t", ("uint16", None, None)),
+        ("32-bit IEEE-754 floating point", ("float32", None, None)),
+    ],
+)
+def test_type_is_understood_if_every_token_is_used(text, expected):
+    encoding = encoding_of(text, None)
+
+    assert encoding[:3] == expected
+    assert encoding.is_understood
+
+
+@pytest.mark.parametrize(
+    ("text", "codec"),
+    [
+        ("UINT (0-24)", "uint16"),
+        ("Double Register", "uint32"),
+        ("16 bit", "uint16"),
+        ("U16 signed", "uint16"),
+        ("DWORD 16", "uint16"),
+        ("int16 int32", "int16"),
+        ("int12", "int16"),
+        ("int16[16]", "int16"),
+        ("Float24", "float32"),
+        ("Float int", "float32"),
+        ("U32 ABCD CDAB", "uint32"),
+        ("U32 inverse", "uint32"),
+        ("String array", "text"),
+        ("u8 (LSB)", "uint8"),
+        ("u8 (MSB)", None),
+    ],
+)
+def test_type_with_a_leftover_or_conflicting_token_is_not_understood(text, codec):
+    encoding = encoding_of(text, None)
+
+    assert encoding.codec == codec
+    assert not encoding.is_understood
 
 
 def test_types_are_distinguished_from_other_words() -> None:

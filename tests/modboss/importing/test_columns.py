@@ -87,7 +87,8 @@ def test_row_with_a_hexadecimal_address_is_not_a_header(imported, address):
         ("Gain", ["1", "10", "x100"], "divisor"),
         ("Scale", ["1", "10", "0.1", "0.01"], "multiplier"),
         ("Scale", ["1", "-1"], "multiplier"),
-        ("Resolution", ["10", "100"], "multiplier"),
+        ("Resolution", ["10", "100"], "divisor"),
+        ("Divisor", ["0.1", "0.01"], "multiplier"),
         ("Multiplier", ["1", "2"], "multiplier"),
         ("Divisor", ["10"], "divisor"),
         ("Scale factor", ["-1", "-2", "0"], "exponent"),
@@ -117,6 +118,7 @@ def test_scale_role_depends_on_the_heading_and_the_numbers(heading, cells, role)
         ("Scale", ["2", "0", "1"]),
         ("Accuracy", ["0.5", "0.5", "0.2"]),
         ("Counter", ["yes", "no", "2"]),
+        ("Kerroin", ["0.1", "1", "0.01"]),
     ],
 )
 def test_doubtful_column_is_unused_and_reported(imported, heading, cells):
@@ -154,10 +156,128 @@ def test_conflicting_scales_are_reported(imported):
     assert "disagree" in proposal.review_notes["supply"]
 
 
-def test_coarse_scale_is_reported_only_for_fine_grained_units(imported):
-    proposal = imported("Address,Name,Type,Unit,Multiplier", "0,Supply,U16,V,10", "1,Heat,U16,W,10")
+def test_multiplier_that_the_units_contradict_gets_one_warning(imported):
+    header = "Address,Name,Type,Unit,Multiplier"
+    rows = [header, "0,Supply,U16,V,100", "1,Heat,U16,W,100", header, "2,Harvest,U16,kWh,100"]
+    proposal = imported(*rows)
 
-    assert list(proposal.review_notes) == ["supply"]
+    assert values_of(proposal, "scale") == [0.01] * 3
+    assert not proposal.review_notes
+    (warning,) = proposal.warnings
+    assert "--column Multiplier=multiplier" in warning
+    assert warning in proposal.dumps()
+
+    overridden = imported(*rows, multiplier="multiplier")
+    assert values_of(overridden, "scale") == [100] * 3
+    assert list(overridden.review_notes) == ["supply"]
+    assert not overridden.warnings
+
+
+@pytest.mark.parametrize(("unit", "is_warned"), [("V", False), ("kWh", True)])
+def test_divisor_is_reported_unless_the_units_confirm_it(imported, unit, is_warned):
+    proposal = imported("Address,Name,Type,Unit,Scale", f"0,Level,U16,{unit},10")
+
+    assert values_of(proposal, "scale") == [0.1]
+    assert any("--column Scale=multiplier" in text for text in proposal.warnings) == is_warned
+
+
+def test_address_columns_that_disagree_get_one_warning(imported):
+    rows = ["Register ID,Address,Name", "3,2002,Chamber", "9,2008,Damper"]
+    proposal = imported(*rows)
+
+    assert values_of(proposal, "address") == [2002, 2008]
+    assert proposal.unused == ["Register ID"]
+    (warning,) = proposal.warnings
+    assert "--column 'Register ID=address'" in warning
+
+    overridden = imported(*rows, **{"Register ID": "address"})
+    assert values_of(overridden, "address") == [3, 9]
+    assert not overridden.warnings
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        ["Address (hex),Address (dec),Name", "0A,10,Heat", "10,16,Cold"],
+        ["Register,Address,Name", "11,10,Heat", "17,16,Cold"],
+        ["Old address,New address,Name", "10,,Heat", ",16,Cold"],
+    ],
+)
+def test_address_columns_that_agree_get_no_warning(imported, rows):
+    proposal = imported(*rows)
+
+    assert values_of(proposal, "address") == [10, 16]
+    assert not proposal.warnings
+
+
+def test_modicon_numbers_next_to_addresses_supply_the_object_types(imported):
+    proposal = imported("Register,Address,Name", "30011,10,Heat", "40017,16,Cold")
+
+    assert values_of(proposal, "address") == [10, 16]
+    assert values_of(proposal, "type") == ["input_register", "holding_register"]
+
+
+def test_headings_may_all_start_with_register(imported):
+    proposal = imported(
+        "Register Address,Register Name,Register Scale,Register Unit", "0,Cell,0.1,V"
+    )
+
+    assert (values_of(proposal, "scale"), values_of(proposal, "unit")) == ([0.1], ["V"])
+
+
+def test_second_type_column_without_factors_is_not_a_scale(imported):
+    proposal = imported("Address,Name,Format,Value type,Unit", "0,Mode,u16,range (0-5),—")
+
+    assert not proposal.review_notes
+    assert values_of(proposal, "unit") == [None]
+
+
+def test_report_starts_with_the_columns_and_sample_rows(run_import):
+    _, captured = run_import(
+        "Address,Name,Type,Unit,Access,Color,Notes\n"
+        "30001,Mode,U16,,R,red,1: off; 2: on\n"
+        "30002,Supply,U16,0.1V,R,red,\n"
+        "30003,Return,U16,0.1V,R,red,\n"
+        "40001,Limit,S32 CDAB,0.01 kW,RW,blue,\n"
+        "10001,Door,Bool,,R,red,\n"
+    )
+
+    columns, unused, *samples = captured.err.splitlines()[:6]
+    assert columns.startswith("Columns: ")
+    assert unused == "Not used: the columns 'Color'"
+    assert [sample.removeprefix("Sample: ") for sample in samples] == [
+        "mode is the input register at address 0 (listed as 30001), uint16: raw 1 means 'off'",
+        (
+            "supply is the input register at address 1 (listed as 30002), uint16: "
+            "raw 2305 means 230.5 V"
+        ),
+        (
+            "limit is the writable holding register at address 0 (listed as 40001), int32: "
+            "raw 2305 means 23.05 kW"
+        ),
+        "door is the discrete input at address 0 (listed as 10001), boolean",
+    ]
+
+
+@pytest.mark.parametrize(
+    "kind",
+    ["U8", "S8", "U24", "U48", "S64", "Float16", "Float DCBA", "Double", "int16le", "BCD", "ASCII"],
+)
+@pytest.mark.parametrize("scale", ["", "0.1", "SF"])
+def test_sample_describes_any_type(run_import, kind, scale):
+    status, captured = run_import(f"Address,Name,Type,Multiplier\n0,Heat,{kind},{scale}\n9,SF,S16,")
+
+    assert status == 0
+    assert "Sample: " in captured.err
+
+
+@pytest.mark.parametrize("access", ["R", "RW"])
+def test_report_and_file_are_called_a_draft_and_warn_about_writes(run_import, access):
+    _, captured = run_import(f"Address,Name,Access\n0,Level,R\n1,Limit,{access}\n")
+
+    for text in (captured.out, captured.err):
+        assert "draft" in text
+        assert ("each writable address" in text) == (access == "RW")
 
 
 @pytest.mark.parametrize(
@@ -226,7 +346,12 @@ def test_json_lists_the_overridden_roles(run_import):
 
     report = json.loads(captured.out)
     (table,) = report["tables"]
-    assert table["columns"][1] == {"heading": "Offset", "roles": ["offset"], "reason": ""}
+    assert table["columns"][1] == {
+        "heading": "Offset",
+        "roles": ["offset"],
+        "reason": "",
+        "alternatives": [],
+    }
     assert "offset: 10" in report["file"]
     assert report["warnings"] == []
 

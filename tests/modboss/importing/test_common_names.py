@@ -9,6 +9,7 @@ import pytest
 
 from heliograph.modboss import Schema
 from heliograph.modboss.importing.common_names import common_names, common_units, qualified_name_of
+from heliograph.modboss.importing.proposed_device_file import propose
 
 
 @pytest.mark.parametrize(
@@ -69,6 +70,11 @@ def test_energy_total_of_zero_is_missing(name, sign):
         ("Import energy (today)", "import_energy_today"),
         ("Energy import [today] (kWh)", "energy_import_today"),
         ("Voltage (max)", "voltage_max"),
+        ("Voltage (min)", "voltage_min"),
+        ("Voltage (A)", "voltage_a"),
+        ("Voltage (mV)", "voltage"),
+        ("Temperature (°F)", "temperature"),
+        ("Export energy (day)", "export_energy_day"),
         ("Import energy (0.1 kWh)", "import_energy"),
         ("Import energy (1)", "import_energy"),
         ("Pump speed (signed)", "pump_speed"),
@@ -77,6 +83,12 @@ def test_energy_total_of_zero_is_missing(name, sign):
 )
 def test_qualifier_is_kept_if_the_name_would_pass_for_a_standard_one(title, name):
     assert qualified_name_of(title) == name
+
+
+def test_period_after_a_quantity_is_not_its_unit(tmp_path):
+    (tmp_path / "table.csv").write_text("Address,Name\n0,Voltage (min)\n1,Delay (min)\n")
+
+    assert [row.get("unit") for row in propose(tmp_path / "table.csv").mappings] == [None, "min"]
 
 
 @pytest.mark.parametrize(("codec", "scale"), [("uint16", 0.001), ("uint32", 0.00001)])

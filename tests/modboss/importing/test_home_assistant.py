@@ -218,8 +218,10 @@ def test_sentinel_outside_the_range_of_its_type_is_reported():
     assert "4294967295, which is not a number of float16" in left
 
 
-@pytest.mark.parametrize(("said", "unit"), [("mWh", "mW.h"), ("MWh", "MW.h"), ("mS", "mS")])
-def test_milli_and_mega_are_distinguished(said, unit):
+@pytest.mark.parametrize(
+    ("said", "unit"), [("mWh", "mW.h"), ("MWh", "MW.h"), ("mS", "mS"), ("S", "S"), ("H", "H")]
+)
+def test_units_are_case_sensitive(said, unit):
     assert import_entity(f"unit_of_measurement: {said}").mappings[0]["unit"] == unit
 
 

@@ -98,7 +98,7 @@ DEVICES: dict[str, tuple[dict[str, dict[int, list[int]]], dict[str, Any]]] = {
     ),
     # The low word comes first, which the table doesn't mention.
     "analyser": (
-        {"holding_register": {0: [2301, 0], 12: [5250, 0], 51: [500]}},
+        {"input_register": {0: [2301, 0], 12: [5250, 0], 51: [500]}},
         {"v_l1_n": 230.1, "a_l1": 5.25, "hz": 50.0},
     ),
     "station": (
@@ -234,6 +234,19 @@ def test_file_without_a_table_is_rejected(
 
     assert main(["modbus", "import", str(path)]) != 0
     assert text in " ".join(capsys.readouterr().err.split())
+
+
+def test_workbook_with_a_truncated_sheet_is_rejected(tmp_path: Path) -> None:
+    path = tmp_path / "truncated.xlsx"
+    with (
+        zipfile.ZipFile(write_workbook(tmp_path, "meter")) as whole,
+        zipfile.ZipFile(path, "w") as truncated,
+    ):
+        for name in whole.namelist():
+            truncated.writestr(name, whole.read(name)[: -500 if "sheet1" in name else None])
+
+    with pytest.raises(TableError, match="not a readable workbook"):
+        propose(path)
 
 
 def test_unknown_sheet_is_rejected(tmp_path: Path) -> None:
@@ -441,14 +454,24 @@ All holding registers:
     ]
 
 
+def test_next_markdown_table_does_not_change_the_column_roles(tmp_path: Path) -> None:
+    registers = "| Address | Name |\n|---|---|\n| 0 | Speed |\n"
+    legend = "| Setting | Default |\n|---|---|\n| Parity | even |\n| Stop bits | one |\n"
+    more_registers = registers.replace("0 | Speed", "1 | Level")
+
+    proposal = propose(write_file(tmp_path, "mixer.md", f"{registers}\n{legend}\n{more_registers}"))
+
+    assert [mapping["name"] for mapping in proposal.mappings] == ["speed", "level"]
+
+
 def test_function_codes_determine_the_mode(tmp_path: Path) -> None:
     table = (
         "Address;Name;Type;Read function;Write function\n"
-        "1;Level;U16;3;\n2;Restart;U16;;16\n3;Limit;U16;3;6\n"
+        "1;Level;U16;3;\n2;Restart;U16;;16\n3;Limit;U16;3;6\n4;Delay;U16;03H/10H;\n"
     )
     proposal = propose(write_file(tmp_path, "tank.csv", table))
 
-    assert [mapping.get("mode") for mapping in proposal.mappings] == [None, "w", "rw"]
+    assert [mapping.get("mode") for mapping in proposal.mappings] == [None, "w", "rw", "rw"]
 
 
 def test_relays_are_writable(tmp_path: Path) -> None:

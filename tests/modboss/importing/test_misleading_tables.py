@@ -6,8 +6,9 @@ from __future__ import annotations
 import pytest
 
 from heliograph.modboss.importing.cells import states_of
+from heliograph.modboss.importing.function_codes import parse_object_type
 from heliograph.modboss.importing.proposed_device_file import propose
-from heliograph.modboss.importing.register_types import encoding_of, parse_object_type
+from heliograph.modboss.importing.register_types import encoding_of
 from heliograph.modboss.importing.tool_detection import read_configuration
 
 

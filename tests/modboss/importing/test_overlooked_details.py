@@ -126,9 +126,10 @@ def test_float_with_a_size_of_four_is_not_silently_a_double(imported):
     assert "bytes" in proposal.review_notes["cold"]
 
 
-def test_type_columns_that_disagree_on_the_sign_are_reported(imported):
-    proposal = imported("Address,Name,Type,Sign", "0,Heat,WORD,signed", "1,Cold,WORD,unsigned")
-    assert list(proposal.review_notes) == ["heat"]
+def test_second_type_column_supplies_the_sign_or_is_reported(imported):
+    proposal = imported("Address,Name,Type,Sign", "0,Heat,WORD,signed", "1,Cold,U16,signed")
+    assert proposal.mappings[0]["codec"] == "int16"
+    assert list(proposal.review_notes) == ["cold"]
 
 
 def test_byte_order_of_the_checksum_is_not_the_word_order(imported):
@@ -355,6 +356,117 @@ def test_negated_access_is_not_writable(imported, access):
         "Address,Name,Type,Access", f"0,Level,U16,{access}", "1,A,U16,R", "2,B,U16,R"
     )
     assert "mode" not in proposal.mappings[0]
+
+
+@pytest.mark.parametrize(
+    "note",
+    [
+        "BCD coded",
+        "High byte is the opening",
+        "MSB: hardware revision",
+        "binary flags",
+        "D15-8 = minutes",
+        "start time [GGMM]",
+        "hh:mm",
+        "Bit 0-3: zone",
+        "part of a 32-bit counter",
+    ],
+)
+@pytest.mark.parametrize("unit", ["", "%"])
+def test_encoding_in_a_note_is_reported_but_not_decoded(imported, note, unit):
+    proposal = imported("Address,Name,Unit,Notes", f"0,Valve,{unit},{note}", "1,Level,%,")
+    assert proposal.mappings[0]["codec"] == "uint16"
+    assert list(proposal.review_notes) == ["valve"]
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        "0,Float voltage,U16,",
+        "0,Binary input 1,U16,",
+        "0,Clock,BCD,BCD coded",
+        "0,Heat,U32,high word first",
+    ],
+)
+def test_word_that_describes_no_other_encoding_is_not_reported(imported, row):
+    assert not imported("Address,Name,Type,Notes", row).review_notes
+
+
+@pytest.mark.parametrize("kind", ["U16", "Float"])
+@pytest.mark.parametrize(
+    ("note", "unit"),
+    [
+        ("First phase in %", "%"),
+        ("Sum in kW of all phases", "kW"),
+        ("Measured in volts.", "V"),
+        ("Supply (in A)", "A"),
+        ("Unit: m/s", "m/s"),
+        ("Pulses in a second", None),
+        ("0: time in s; 1: off", None),
+    ],
+)
+def test_unit_in_a_description_is_applied(imported, kind, note, unit):
+    [mapping] = imported("Address,Name,Type,Description", f"0,Level,{kind},{note}").mappings
+    assert mapping.get("unit") == unit
+
+
+@pytest.mark.parametrize(
+    ("note", "is_enum"),
+    [("Range 0-200; 0: dark; 200: bright", False), ("0-2; 0: off; 2: on", True)],
+)
+def test_labeled_ends_of_a_wide_range_are_not_states(imported, note, is_enum):
+    [mapping] = imported("Address,Name,Type,Notes", f"0,Dimmer,U16,{note}").mappings
+    assert ("enum" in mapping) == is_enum
+
+
+@pytest.mark.parametrize(
+    ("title", "object_type"),
+    [
+        ("Read Input Status (FC02)", "discrete_input"),
+        ("Discrete Outputs", "coil"),
+        ("Discrete output coils", "coil"),
+        ("Read Input Registers", "input_register"),
+        ("Unlike input registers these holding registers are writable", "holding_register"),
+    ],
+)
+def test_section_title_sets_the_object_type(imported, title, object_type):
+    header = "Address,Name"
+    proposal = imported("Holding registers", header, "0,Speed", title, header, "1,Door")
+    assert proposal.mappings[1]["type"] == object_type
+    assert not proposal.warnings
+
+
+def test_title_with_several_object_types_is_reported(imported):
+    header = "Address,Name"
+    proposal = imported(
+        "Input registers", header, "0,Speed", "Coils and discrete inputs", header, "1,Door"
+    )
+    (warning,) = proposal.warnings
+    assert "'Coils and discrete inputs'" in warning
+
+
+def test_every_function_column_may_specify_the_object_type(imported):
+    proposal = imported(
+        "Address,Name,Function code,Register type",
+        "0,Heat,04 (read),Input Register",
+        "1,Cold,read,Input Register",
+        "2,Wet,03,Input Register",
+    )
+    assert [row["type"] for row in proposal.mappings[:2]] == ["input_register"] * 2
+    assert list(proposal.review_notes) == ["wet"]
+
+
+@pytest.mark.parametrize("line", ["MSB first", "msb: hardware revision", "big values"])
+def test_unrelated_line_leaves_the_word_order_open(imported, line):
+    assert "word_order" in imported(line, "Address,Name,Type", "0,Heat,U32").open_options
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("character", ["1", "a"])
+def test_very_long_note_is_imported(imported, character):
+    """Patterns that backtrack would take minutes, and `int` rejects that many digits."""
+    proposal = imported("Address,Name,Type,Notes", f"0,Heat,U16,{character * 100_000} = 1 V")
+    assert [mapping["name"] for mapping in proposal.mappings] == ["heat"]
 
 
 def test_word_order_column_applies_without_a_type_column(imported):

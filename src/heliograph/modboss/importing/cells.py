@@ -8,6 +8,9 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Final, Literal, TypeAlias
 
+PLACEHOLDERS: Final = frozenset({"", "-", "--", "–", "—", "/", "n/a", "na", "none"})
+"""Cells that stand for no content."""
+
 # -- Addresses ------------------------------------------------------------------------------------
 
 _NUMBER: Final = r"(?:0x[0-9a-f]{1,5}|[0-9][0-9a-f]{0,5}h|[0-9]{1,6})"
@@ -106,10 +109,10 @@ _UNITS: Final = {
     "l/min": "l/min", "m/s": "m/s", "kg": "kg", "w/m2": "W/m2", "w/m²": "W/m2", "w/m^2": "W/m2",
     "ppm": "[ppm]", "lux": "lx", "lx": "lx",
 }  # fmt: skip
-NO_UNIT: Final = frozenset(
-    {"", "-", "–", "/", "n/a", "na", "none", "1", "bit", "enum", "ascii", "count", "hex", "bool"}
-)
-NUMERAL: Final = r"[0-9]+(?:[.,][0-9]+)?"
+NO_UNIT: Final = frozenset({*PLACEHOLDERS, "1", "bit", "enum", "ascii", "count", "hex", "bool"})
+# Units that `ucum` would take for others, such as siemens for seconds, because it ignores case.
+CASE_SENSITIVE_UNITS: Final = frozenset({"S", "mS", "H", "pA"})
+NUMERAL: Final = r"[0-9]{1,30}(?:[.,][0-9]{1,30})?"
 _STEP: Final = r"(?:0[.,]0*[15]|10*(?:[.,]0+)?)"
 _UNIT: Final = re.compile(
     rf"(?:[*×x]? ?({NUMERAL}) *\*? *)?([^\W\d]?[^\d*×/()]*?)(?: *[*×x÷/] *({NUMERAL}))?",
@@ -226,8 +229,12 @@ _STEPS: Final = re.compile(
     rf"(?:{_UNIT_LABEL}|(?:\bin |(?:[\[(*×]|{_TIMES_LETTER}) ?)(?=0[.,]0*[125](?![0-9])))"
     rf"({_DECIMAL_FRACTION}) ?{_COMPOUND_WORD}"
 )
-_EXAMPLES: Final = re.compile(rf"([0-9]+) ?(?:=|-+>) ?\+?({NUMERAL}) ?{_COMPOUND_WORD}")
-_WEIGHT: Final = re.compile(rf"((?:[^\W\d]+/)?[^\W\d]+)( ?(?:[*×]|{_TIMES_LETTER})) ?(10+)\b(?!\^)")
+_EXAMPLES: Final = re.compile(
+    rf"(?<![0-9])([0-9]{{1,20}}) ?(?:=|-+>) ?\+?({NUMERAL}) ?{_COMPOUND_WORD}"
+)
+_WEIGHT: Final = re.compile(
+    rf"(?<![^\W\d])((?:[^\W\d]+/)?[^\W\d]+)( ?(?:[*×]|{_TIMES_LETTER})) ?(10+)\b(?!\^)"
+)
 
 
 def _names_unit(word: str) -> bool:
@@ -235,7 +242,7 @@ def _names_unit(word: str) -> bool:
     return bool(ucum(word) or ucum(word.partition("/")[0]))
 
 
-def _unit_in_prose(word: str) -> str | None:
+def _unit_of_word(word: str) -> str | None:
     """Return the UCUM code for a word, which may specify a resolution as in `V/bit`."""
     return ucum(_PER_STEP.sub("", word))
 
@@ -253,7 +260,7 @@ def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
     """
     for match in _STEPS.finditer(text):
         if _names_unit(match[2]):
-            return match[0].strip("( "), parse_fraction(match[1]), _unit_in_prose(match[2])
+            return match[0].strip("( "), parse_fraction(match[1]), _unit_of_word(match[2])
     if bare_scale := re.search(r"[\[(](0\.0*1|0,0+1)[\])]", text):  # `[0,1]` is a range
         return bare_scale[0], parse_fraction(bare_scale[1]), None
     if step := re.search(rf"{_UNIT_LABEL}({_DECIMAL_FRACTION})", text):
@@ -273,7 +280,7 @@ def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
     ]
     ratios = {parse_fraction(match[2]) / int(match[1]) for match in examples} - {Fraction(0)}
     if len(ratios) == 1 and max(ratios) < 1:  # otherwise they are enum entries, such as `1 = 16 A`
-        return examples[0][0], ratios.pop(), _unit_in_prose(examples[0][3])
+        return examples[0][0], ratios.pop(), _unit_of_word(examples[0][3])
     if weight := re.search(r"\b[Ff]a[ck]tor:? ?(10+)\b", text):
         return weight[0], Fraction(1, int(weight[1])), None
     return None
@@ -296,19 +303,38 @@ _UNIT_IN_PROSE: Final = re.compile(
 def scale_hint_in(text: str, unit: str | None) -> str | None:
     """Return an excerpt that suggests that a register doesn't hold whole multiples of `unit`."""
     if hint := _SCALE_HINT.search(text):
-        return text[max(0, hint.start() - 30) : hint.end() + 30].strip(" ;")
+        return excerpt(hint)
     for match in _UNIT_IN_PROSE.finditer(text):
         if not is_unit(match[1]):
             continue
         mentioned, step = unit_of(match[1])
-        if unit is not None and _base_unit(mentioned) != _base_unit(unit):
+        if unit is not None and base_unit(mentioned) != base_unit(unit):
             continue
         if unit not in {None, mentioned} or step not in {None, 1}:
             return match[0].strip("[(; ")
     return None
 
 
-def _base_unit(unit: str | None) -> str | None:
+# A single letter must end the phrase, because `in a second` has no amperes.
+_LABELED_UNIT: Final = re.compile(
+    rf"(?:\bin |{_UNIT_LABEL}){_COMPOUND_WORD}(?:(?<=\S\S)|(?=$| ?[;,.()\]]))"
+)
+
+
+def unit_in_prose(text: str) -> tuple[str | None, Fraction | None]:
+    """Return the unit and scale in a phrase such as `power in kW`, or in a note that is a unit."""
+    _title, *notes = text.split(" ; ")
+    labeled = [match[1] for match in _LABELED_UNIT.finditer(text)]
+    return next((unit_of(words) for words in [*notes, *labeled] if is_unit(words)), (None, None))
+
+
+def excerpt(match: re.Match[str]) -> str:
+    """Return a match with some of the text around it."""
+    return match.string[max(0, match.start() - 30) : match.end() + 30].strip(" ;")
+
+
+def base_unit(unit: str | None) -> str | None:
+    """Remove the prefix from a UCUM code: `kW.h` becomes `W.h`."""
     return unit and re.sub("^[mkM](?=[A-Zv])", "", unit)
 
 
@@ -339,6 +365,7 @@ _STATE: Final = re.compile(
     rf"(?<![\w.])(?<![0-9][-~–])(?<!^-)(?<![\s;,(]-){_STATE_PREFIX}([^\W\d][^;=|]*?)"
     rf"(?=\s*(?:[;|]|$)|\s*[,\s]\s*{_STATE_PREFIX}[^\W\d])"
 )
+_RANGE: Final = re.compile(r"\b([0-9]{1,5}) ?(?:[-–~…]|\.\.+|to) ?([0-9]{1,5})\b")
 _FLAG: Final = re.compile(
     r"\bbit ?([0-9]{1,2})\s*([:=\-–]?)\s*(?!bit)([^\W\d][^;,=|]*?)(?=\s*(?:[;,|]|$|bit ?[0-9]))",
     re.IGNORECASE,
@@ -352,12 +379,17 @@ def states_of(text: str) -> dict[int, str]:
         for number, name, _ in _STATE.findall(text)
     }
     labels = dict(sorted(states))
-    return labels if 1 < len(labels) == len(states) and not mentions_bits(text) else {}
+    if not 1 < len(labels) == len(states) or mentions_bits(text):
+        return {}
+    # In `0-200; 0: dark; 200: bright`, the labels only describe the ends of a number's range.
+    ranges = {(int(low), int(high)) for low, high in _RANGE.findall(text)}
+    is_sparse = 2 * len(labels) < max(labels) - min(labels)
+    return {} if is_sparse and (min(labels), max(labels)) in ranges else labels
 
 
 def _strip_label(label: str) -> str:
     """Strip separators from a label, and the bracket that closes a list such as `(0: a, 1: b)`."""
-    label = label.strip(" /")
+    label = label.strip(" /.")
     is_unbalanced = label.count(")") + label.count("]") > label.count("(") + label.count("[")
     return label[:-1].rstrip() if is_unbalanced and label.endswith((")", "]")) else label
 

@@ -2,13 +2,14 @@
 """Assigns a role to each column of a register table, from its heading and its cells.
 
 A heading only suggests a role. A column that would change numbers keeps its role only if its cells
-fit it. Otherwise, it stays unused and the reason is reported. The user's overrides aren't checked.
+fit it. If the evidence conflicts or is missing, the column records the reason and the roles that
+the user may want instead. The user's overrides aren't checked.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import Final
@@ -16,6 +17,7 @@ from typing import Final
 from heliograph.modboss.importing.cells import (
     FINE_RESOLUTION_UNITS,
     NUMERAL,
+    PLACEHOLDERS,
     addresses_of,
     is_numeric,
     is_unit,
@@ -23,25 +25,26 @@ from heliograph.modboss.importing.cells import (
     scale_of,
     unit_of,
 )
+from heliograph.modboss.importing.function_codes import (
+    is_access,
+    is_object_type,
+    parse_object_type,
+)
 from heliograph.modboss.importing.headings import (
+    IRRELEVANT_HEADING,
     SCALE_ROLES,
     Overrides,
     Role,
     heading_key,
     roles_of,
 )
-from heliograph.modboss.importing.register_types import (
-    is_access,
-    is_object_type,
-    is_type,
-    parse_object_type,
-)
+from heliograph.modboss.importing.register_types import is_type
 
-_PLACEHOLDERS: Final = frozenset({"", "-", "/", "n/a", "na", "none"})
 _YES_OR_NO: Final = frozenset({"yes", "no", "y", "n", "x", "true", "false", "ja", "nein"})
 _PROSE_ROLES: Final = frozenset({"description", "notes"})
 _MAX_EXPONENT: Final = 9
 """Maximum magnitude of a power of ten, and maximum number of decimal places."""
+_DIRECTIONS: Final[tuple[Role, Role]] = ("multiplier", "divisor")
 _MIN_ROWS_TO_COMPARE: Final = 3
 """With fewer rows, a column may increase along with the addresses by coincidence."""
 _TOLERANCE_HEADING: Final = re.compile("accuracy|pr[eé]cisi|präzis|genauigk|精度", re.IGNORECASE)
@@ -84,17 +87,24 @@ class Column:
     is_fallback: bool = False
     """Whether it is a name column only because its cells don't fit its heading."""
     reason: str = ""
-    """Why the column is unused although its heading suggests a role."""
+    """Why the column's role is in doubt."""
+    alternatives: tuple[Role, ...] = ()
+    """The other roles that a column in doubt may have."""
 
     @property
     def contents(self) -> list[str]:
         """The non-empty cells."""
         return [cell for cell in self.cells if cell]
 
-    def reject(self, reason: str) -> None:
-        """Leave the column unused, and record the reason."""
-        self.role = "unused"
+    def assign_in_doubt(self, role: Role, reason: str, *alternatives: Role) -> None:
+        """Assign a role, and record why the user should check it."""
+        self.role = role
         self.reason = reason
+        self.alternatives = alternatives
+
+    def reject(self, reason: str, *alternatives: Role) -> None:
+        """Leave the column unused, and record why the user may want to use it."""
+        self.assign_in_doubt("unused", reason, *alternatives)
 
 
 def classify_columns(
@@ -107,7 +117,7 @@ def classify_columns(
     columns = []
     for index, heading in enumerate(headings):
         cells = [row[index] if index < len(row) else "" for row in rows]
-        cells = ["" if cell.lower() in _PLACEHOLDERS else cell for cell in cells]
+        cells = ["" if cell.lower() in PLACEHOLDERS else cell for cell in cells]
         role = suggested.get(index, "unused")
         columns.append(Column(index, heading, cells, role, heading_key(heading) in overrides))
 
@@ -129,16 +139,21 @@ def classify_columns(
         elif (detected_role := detected[column.index]) is not None:
             column.role = detected_role
         elif column.role == "type" and has_type_column:
-            column.role = "scale"  # a format such as FIX2, alongside the real type column
+            # Alongside the real type column, this one may have formats such as FIX2.
+            column.role = "scale" if any(map(scale_of, column.contents)) else "notes"
         elif column.role in _CONTENT_CHECKS:
             _check_content(column)
     for column in guessed:
         if column.role == "offset":
             _check_offset(column)
         elif column.role == "word_order" and _BYTE_SWAP_HEADING.search(column.heading):
-            column.reject("it may swap the bytes of each register instead of the words")
+            column.reject(
+                "it may swap the bytes of each register instead of the words", "word_order"
+            )
         elif column.role == "scale" or column.role in SCALE_ROLES:
             _check_scale(column, columns)
+        elif (column.role == "unused" or column.is_fallback) and _looks_like_factors(column):
+            column.reject("its heading is unknown, although it may hold scales", *_DIRECTIONS)
     return columns
 
 
@@ -174,7 +189,7 @@ def _check_content(column: Column) -> None:
     if most_match(column.contents, _CONTENT_CHECKS[column.role]):
         return
     if column.role in {"count", "end_address"} and "quantity" not in column.heading.lower():
-        column.reject(f"its cells don't fit the role {column.role}")
+        column.reject(f"its cells don't fit the role {column.role}", column.role)
     else:
         column.role = "name"
         column.is_fallback = True
@@ -184,17 +199,39 @@ def _check_offset(column: Column) -> None:
     """Reject offsets that could all be positions, such as of a register, a byte or a bit."""
     numbers = [number for cell in column.contents if (number := scale_of(cell)) is not None]
     if numbers and all(number > 0 and number.denominator == 1 for number in numbers):
-        column.reject("it may hold address offsets instead of numbers to add to the values")
+        column.reject(
+            "it may hold address offsets instead of numbers to add to the values",
+            "offset",
+            "address",
+        )
+
+
+def _looks_like_factors(column: Column) -> bool:
+    """Return whether a column that has no role mostly holds powers of ten."""
+    factors = [scale_of(cell) for cell in column.contents]
+    powers = [factor for factor in factors if factor and _is_power_of_ten(factor)]
+    is_irrelevant = IRRELEVANT_HEADING.search(column.heading.replace("_", " "))
+    return 2 * len(powers) > len(factors) and set(powers) != {1} and not is_irrelevant
 
 
 def _check_scale(column: Column, columns: list[Column]) -> None:
-    """Determine how a scale column applies, or reject it if its cells leave that in doubt."""
+    """Determine how a scale column applies, and record any doubt about that."""
+    if any(other.role == "address" and _repeats_addresses(column, other) for other in columns):
+        column.reject("its numbers follow the addresses", "address")
+        return
     units = next((other.cells for other in columns if other.role == "unit"), None)
     factors = list(zip(column.cells, units or [""] * len(column.cells), strict=True))
-    if any(other.role == "address" and _repeats_addresses(column, other) for other in columns):
-        column.reject("its numbers follow the addresses")
-    elif (role := infer_scale_role(column.heading, column.role, factors)) is None:
-        column.reject("its numbers could be factors, exponents, decimal places or something else")
+    suggested = column.role
+    role = infer_scale_role(column.heading, suggested, factors)
+    if role is None:
+        reason = "its numbers could be factors, exponents, decimal places or something else"
+        column.reject(reason, *SCALE_ROLES)
+    elif role != suggested and role in _DIRECTIONS and suggested in _DIRECTIONS:
+        reason = f"as a {suggested}, it would give implausible steps, such as 10 V or more"
+        column.assign_in_doubt(role, reason, suggested)
+    elif role == "divisor" and suggested == "scale" and _direction_by_units(factors) is None:
+        reason = "that is more usual, although neither its heading nor the units confirm it"
+        column.assign_in_doubt(role, reason, "multiplier")
     else:
         column.role = role
 
@@ -214,7 +251,7 @@ def _repeats_addresses(column: Column, address_column: Column) -> bool:
 
 
 def infer_scale_role(
-    heading: str, suggested: Role, factors: Iterable[tuple[str, str]]
+    heading: str, suggested: Role, factors: Sequence[tuple[str, str]]
 ) -> Role | None:
     """Return which of `SCALE_ROLES` a column has, or None if that is in doubt.
 
@@ -223,12 +260,7 @@ def infer_scale_role(
         suggested: The role that the heading suggests.
         factors: Each row's cell in this column, and its unit.
     """
-    numbers_and_units = [
-        (parse_fraction(text), unit)
-        for cell, unit in factors
-        if re.fullmatch(f"-?{NUMERAL}", text := cell.lower().strip(" x*×"))
-    ]
-    numbers = {number for number, _ in numbers_and_units}
+    numbers = {number for number, _ in _parse_factors(factors)}
     could_be_exponents = all(
         number.denominator == 1 and abs(number) <= _MAX_EXPONENT for number in numbers
     )
@@ -243,20 +275,39 @@ def infer_scale_role(
         if numbers == {-1} or (suggested == "scale" and numbers != {-1, 1}):
             return None
     if suggested != "scale":
-        return suggested
+        return _direction_by_units(factors) or suggested
     if numbers == {0, 1}:
         return None
     if _TOLERANCE_HEADING.search(heading) and not all(map(_is_power_of_ten, numbers - {0})):
         return None  # an accuracy of 0.5 is a tolerance
     # In nearly all manuals, a gain of 10 means that the register holds ten times the value. A
     # factor of 0.1 in the same column then means that it holds a tenth.
-    decisive = [
-        number
-        for number, unit in numbers_and_units
-        if unit_of(unit)[0] in FINE_RESOLUTION_UNITS and number != 1
+    are_large = [abs(number) > 1 for number in numbers if number not in {0, 1, -1}]
+    usual: Role = "divisor" if 2 * sum(are_large) > len(are_large) else "multiplier"
+    return _direction_by_units(factors) or usual
+
+
+def _direction_by_units(factors: Sequence[tuple[str, str]]) -> Role | None:
+    """Return the role that gives most volts, degrees and the like a plausible resolution."""
+    numbers = [
+        abs(number)
+        for number, unit in _parse_factors(factors)
+        if unit_of(unit)[0] in FINE_RESOLUTION_UNITS
     ]
-    are_large = [abs(number) > 1 for number in decisive or numbers if number not in {0, 1, -1}]
-    return "divisor" if 2 * sum(are_large) > len(are_large) else "multiplier"
+    divisors = sum(number >= 10 for number in numbers)
+    multipliers = sum(0 < number < 1 for number in numbers)
+    if divisors == multipliers:
+        return None
+    return "divisor" if divisors > multipliers else "multiplier"
+
+
+def _parse_factors(factors: Sequence[tuple[str, str]]) -> list[tuple[Fraction, str]]:
+    """Return the bare numbers of a scale column, each with its row's unit."""
+    return [
+        (parse_fraction(text), unit)
+        for cell, unit in factors
+        if re.fullmatch(f"-?{NUMERAL}", text := cell.lower().strip(" x*×"))
+    ]
 
 
 def _is_power_of_ten(number: Fraction) -> bool:

@@ -9,7 +9,7 @@ from fractions import Fraction
 from types import MappingProxyType
 from typing import Any, Final
 
-from heliograph.modboss.importing.cells import is_unit, name_of, to_number
+from heliograph.modboss.importing.cells import base_unit, is_unit, name_of, to_number, unit_of
 from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning, usual_words
 
 _PREFIXED: Final[Mapping[str, tuple[str, Fraction]]] = MappingProxyType(
@@ -37,6 +37,9 @@ _OPTIONS_IN_UNITS: Final = (
 """Options that are expressed in the value's unit. `missing` is a raw number, so it is not one."""
 _MAX_RATIO_SCALE: Final = Fraction(1, 1000)
 """With a scale this small, one register cannot reach 100%, so it must hold a ratio from 0 to 1."""
+_SAME_QUANTITY: Final[Mapping[str | None, str]] = MappingProxyType(
+    {"%": "1", "K": "Cel", "[degF]": "Cel"}
+)
 _BRACKETED: Final = re.compile(r"[(\[]([^)\]]*)[)\]]")
 
 
@@ -45,16 +48,23 @@ def qualified_name_of(title: str) -> str:
 
     Otherwise, `Import energy (today)` would be mistaken for the lifetime total.
     """
+    qualifiers = [text for text in _BRACKETED.findall(title) if is_qualifier(text, title)]
+    return name_of(" ".join([name_of(title), *qualifiers])) if qualifiers else name_of(title)
+
+
+def is_qualifier(bracketed: str, title: str) -> bool:
+    """Return whether words in brackets set a title apart from the standard quantity in it.
+
+    Only a unit of that quantity doesn't, so `min` qualifies a voltage although it is a unit too.
+    """
     name = name_of(title)
     standard = meaning(name) or usual_words(name)
     if standard is None or standard.part is not None or not QUANTITIES[standard.quantity].unit:
-        return name
-    qualifiers = [
-        text
-        for text in _BRACKETED.findall(title)
-        if re.search(r"[^\W\d]", text) and not is_unit(text)
-    ]
-    return name_of(" ".join([name, *qualifiers]))
+        return False
+    if not is_unit(bracketed):
+        return re.search(r"[^\W\d]", bracketed) is not None
+    units = (base_unit(unit_of(bracketed)[0]), QUANTITIES[standard.quantity].unit)
+    return len({_SAME_QUANTITY.get(unit, unit) for unit in units}) > 1
 
 
 def common_names(names: Sequence[str], units: Sequence[str | None]) -> list[str]:

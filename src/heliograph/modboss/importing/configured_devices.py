@@ -22,7 +22,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.errors import SchemaError
-from heliograph.modboss.importing.cells import ucum
+from heliograph.modboss.importing.cells import CASE_SENSITIVE_UNITS, ucum
 from heliograph.modboss.importing.proposed_device_file import device_file
 from heliograph.modboss.profiles.classification import default_display_name
 from heliograph.modboss.schemas.schema import Schema
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from heliograph.modboss.importing.foreign_yaml import YamlMapping
 
 _MAX_DELAY_S: Final = 3600
-_CASE_SENSITIVE_UNITS: Final = {"mS": "mS", "pA": "pA"}
-"""Case-sensitive units that `ucum` would misread, because it ignores case."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,8 +104,8 @@ class Collected:
         and the unit is converted to UCUM. `every` is the polling interval in seconds.
         """
         mapping_name = mapping["name"]
-        if unit := mapping.get("unit"):
-            mapping = {**mapping, "unit": _CASE_SENSITIVE_UNITS.get(unit) or ucum(unit) or unit}
+        if (unit := mapping.get("unit")) and unit not in CASE_SENSITIVE_UNITS:
+            mapping = {**mapping, "unit": ucum(unit) or unit}
         numbered = (
             mapping_name if number == 1 else f"{mapping_name} {number}" for number in count(1)
         )

@@ -76,7 +76,13 @@ _PATTERNS_BY_ROLE: Final[dict[Role, list[str | tuple[str, str]]]] = {
     "address": [
         ("addr", "Initial address"), (r"\badr\b", "Adr."), "adress", ("direcci", "Dirección"),
         (r"^start( offset|[ -]?reg.*)?$", "Startregister"), "indirizzo", "endereço", "地址",
-        (r"^reg(ister)?s?\b(?! ?(name|desc|mean|cont|list|map|defin|class|type))", "Register"),
+        (
+            (
+                r"^reg(ister)?s?\b(?! ?(name|desc|mean|cont|list|map|defin|class|type|data|format"
+                r"|scal|factor|gain|mult|div|resol|unit|access))"
+            ),
+            "Register",
+        ),
         (r"^modbus( ?reg)?$", "Modbus"),
     ],
     "decimals": ["decimal", "nachkomma", "kommast"],
@@ -135,9 +141,9 @@ HEADING_PATTERNS: Final = tuple(
     for entry in entries
 )
 # Headings of columns that are irrelevant to reading a register.
-_IRRELEVANT: Final = re.compile(
+IRRELEVANT_HEADING: Final = re.compile(
     r"hi(gh)? ?byte|lo(w)? ?byte|^is |path$|\bunit[ -]?id\b|\b(min|max|default|original)\b|"
-    r"\binitial\b(?! addr)",
+    r"\binitial\b(?! addr)|\bstep size",
     re.IGNORECASE,
 )
 ROW_NUMBER: Final = re.compile(r"n[or]\.?|#|index", re.IGNORECASE)
@@ -225,7 +231,7 @@ def match_heading(heading: str) -> HeadingPattern | None:
     if (
         not text
         or len(text) > _MAX_HEADING_LENGTH
-        or _IRRELEVANT.search(text)
+        or IRRELEVANT_HEADING.search(text)
         or ROW_NUMBER.fullmatch(text)
     ):
         return None

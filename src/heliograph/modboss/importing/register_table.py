@@ -21,6 +21,7 @@ from heliograph.modboss.importing.table_entries import ColumnUse, ParsedTable
 
 # Numbers that vendors assign to the first object of a type.
 _FIRST_ADDRESSES: Final = frozenset({1, 10_001, 30_001, 40_001, 100_001, 300_001, 400_001})
+_MIN_MODICON_NUMBER: Final = 10_001
 _MINIMUM_HEADING: Final = re.compile(
     r"\bm[ií]n(?:im\w+|wert|val\w*|_\w+)?\b|lower limit|range|bereich|范围|最小", re.IGNORECASE
 )
@@ -118,7 +119,7 @@ def _rank_address_columns(columns: list[Column]) -> list[Column]:
     """Order several address columns by preference.
 
     The protocol address is unambiguous, whereas a column with many duplicates may hold only one
-    byte of the address.
+    byte of the address, and an ID may be a mere label.
     """
     if overridden := [column for column in columns if column.is_overridden]:
         return overridden
@@ -127,6 +128,7 @@ def _rank_address_columns(columns: list[Column]) -> list[Column]:
         columns,
         key=lambda column: (
             2 * len(set(column.contents)) < max_distinct,
+            re.search(r"\bid\b", column.heading, re.IGNORECASE) is not None,
             "modbus" not in column.heading.lower(),
             _PROTOCOL_HEADING.search(column.heading) is None,
         ),
@@ -158,19 +160,15 @@ def _describe_uses(columns: list[Column], indexes_by_role: Columns) -> tuple[Col
         roles = [role for role, indexes in indexes_by_role.items() if column.index in indexes]
         if column.is_overridden or (column.contents and (column.heading or roles)):
             heading = column.heading.replace(" ; ", " ")
-            uses.append(ColumnUse(heading, tuple(roles or ["unused"]), column.reason))
+            uses.append(
+                ColumnUse(heading, tuple(roles or ["unused"]), column.reason, column.alternatives)
+            )
     return tuple(uses)
 
 
 def _infer_address_format(table: RegisterTable, columns: list[Column], parsed: ParsedTable) -> None:
     """Select the address column, and infer its base and whether it holds protocol addresses."""
-    candidates = [columns[index] for index in table.columns["address"]]
-    column = _find_protocol_column(candidates)
-    if column is None:
-        column = candidates[0]
-    else:
-        table.columns["address"] = [column.index]
-        parsed.uses_protocol_addresses = True
+    column = _select_address_column(table, columns, parsed)
     if re.search(r"physical|protocol|wire|pdu", column.heading, re.IGNORECASE):
         parsed.uses_protocol_addresses = True
 
@@ -193,16 +191,42 @@ def _is_hexadecimal(column: Column) -> bool:
     )
 
 
-def _find_protocol_column(candidates: list[Column]) -> Column | None:
-    """Given address columns such as `0` and `40001`, return the one with protocol addresses."""
-    for column, other in itertools.permutations(candidates, 2):
-        pairs = zip(_parse_addresses(column), _parse_addresses(other), strict=True)
-        offsets = {
-            numbered[0] - protocol[0] for protocol, numbered in pairs if protocol and numbered
-        }
-        if len(offsets) == 1 and offsets <= _FIRST_ADDRESSES:
+def _select_address_column(
+    table: RegisterTable, columns: list[Column], parsed: ParsedTable
+) -> Column:
+    """Return the column to take the addresses from, and reject those that contradict it."""
+    candidates = [columns[index] for index in table.columns["address"]]
+    # Of two columns such as `0` and `40001`, the first has the protocol addresses.
+    for column, numbered in itertools.permutations(candidates, 2):
+        offsets = set(_address_offsets(column, numbered).values())
+        if offsets and offsets <= _FIRST_ADDRESSES:
+            table.columns["address"] = [column.index]
+            parsed.uses_protocol_addresses = True
+            if min(offsets) >= _MIN_MODICON_NUMBER:  # its first digit is the object type
+                table.columns.setdefault("function", []).append(numbered.index)
             return column
-    return None
+
+    column, *others = candidates
+    for other in others:
+        differences = {
+            row: offset for row, offset in _address_offsets(column, other).items() if offset
+        }
+        if differences and not other.is_overridden:
+            row = min(differences)
+            other.reject(
+                f"it has {other.cells[row]} where {column.heading!r} has {column.cells[row]}",
+                "address",
+            )
+            table.columns["address"].remove(other.index)
+    return column
+
+
+def _address_offsets(column: Column, other: Column) -> dict[int, int]:
+    """Return by how much the other column's address is higher, for each row that has both."""
+    pairs = zip(_parse_addresses(column), _parse_addresses(other), strict=True)
+    return {
+        row: second[0] - first[0] for row, (first, second) in enumerate(pairs) if first and second
+    }
 
 
 def _parse_addresses(column: Column) -> list[tuple[int, int | None] | None]:

@@ -6,25 +6,23 @@ from __future__ import annotations
 import itertools
 import math
 import re
+from dataclasses import replace
 from fractions import Fraction
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph import EMPTY
 from heliograph.modboss.importing.cells import (
-    FINE_RESOLUTION_UNITS,
     NO_UNIT,
+    PLACEHOLDERS,
     PRINTF_FORMAT,
     Scaling,
     addresses_of,
-    example_in,
     flags_of,
     has_negative_minimum,
     is_numeric,
     is_unit,
     lists_several_addresses,
     mentions_bits,
-    missing_sentinel_of,
-    names_other_compound_unit,
     protocol_addresses_in,
     scale_hint_in,
     scale_in_prose,
@@ -34,6 +32,13 @@ from heliograph.modboss.importing.cells import (
     unit_of,
     without_thousands_separators,
 )
+from heliograph.modboss.importing.common_names import is_qualifier
+from heliograph.modboss.importing.function_codes import (
+    is_object_type,
+    mode_of_functions,
+    object_types_in_title,
+    parse_object_type,
+)
 from heliograph.modboss.importing.headings import (
     Overrides,
     Role,
@@ -41,13 +46,8 @@ from heliograph.modboss.importing.headings import (
     merge_header_rows,
 )
 from heliograph.modboss.importing.register_table import QUOTIENT, RegisterTable, table_of
-from heliograph.modboss.importing.register_types import (
-    encoding_of,
-    is_object_type,
-    object_type_in_title,
-    order_of,
-    parse_object_type,
-)
+from heliograph.modboss.importing.register_types import encoding_of, word_order_in_prose
+from heliograph.modboss.importing.row_notes import apply_notes
 from heliograph.modboss.importing.sheets import MAX_ROWS, Sheet
 from heliograph.modboss.importing.table_entries import (
     Header,
@@ -57,9 +57,7 @@ from heliograph.modboss.importing.table_entries import (
     find_factors,
 )
 from heliograph.modboss.importing.text_tables import Aligned
-
-if TYPE_CHECKING:
-    from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss.object_types import BITS, ObjectType
 
 _WRITABLE: Final = re.compile(
     r"r ?/? ?w"
@@ -78,9 +76,9 @@ _AMBIGUOUS_THOUSAND: Final = re.compile(r"(?<![0-9.,])[1-9][0-9]{0,2}[.,]000(?![
 _ACCESS_AND_TYPE: Final = re.compile(r"(r|w|r ?/? ?w) ?/ ?(\w{3}.*)", re.IGNORECASE)
 # Letters in brackets that look like the units hours, amperes and degrees Celsius.
 _HALF_OR_PHASE: Final = re.compile(r"(?:[\[(]H|(?i:phase) ?[\[(][AC])[\])]\s*$")
+# Words in brackets that are units of time, unless they follow a quantity as in `Voltage (min)`.
+_PERIODS: Final = frozenset({"min", "hour", "day"})
 _BIT: Final = re.compile(r"bit ?([0-9]{1,2})", re.IGNORECASE)
-# In a type column, `Bit16` is a width, whereas `Bit 3` is a position.
-_BIT_POSITION: Final = re.compile(r"bit ?(?!(?:8|16|32|64)$)[0-9]{1,2}", re.IGNORECASE)
 _IDENTIFYING_ROLES: Final[tuple[Role, ...]] = ("name", "address", "type")
 # How the cells of each role scale a value. Later roles take precedence, except for `decimals`.
 _SCALINGS: Final[dict[Role, Scaling]] = {
@@ -94,20 +92,8 @@ _SCALINGS: Final[dict[Role, Scaling]] = {
 _ADDRESS_AND_NAME: Final = re.compile(r"([0-9]{3,}\.?|0x[0-9a-f]{2,}) ([^\W\d].*)", re.IGNORECASE)
 # Contents of a scale or format column that don't affect the value.
 _NEUTRAL_FORMATS: Final = NO_UNIT | {"raw", "duration", "utf8", "utf-8", "text"}
-# Write function codes. A value that supports only these is write-only.
-_WRITE_FUNCTION_CODES: Final = frozenset(
-    {"5", "6", "15", "16", "05", "06", "0x05", "0x06", "0x0f", "0x10"}
-)
-# Parts of a type cell that change the value but are not applied, such as a scale or a swap.
-_TYPE_MODIFIER: Final = re.compile(
-    r"[*x×/÷] ?10+\b|\b0[.,]0*[125]|\bq[0-9]|fixed|mod ?10|magnitude|[0-9] ?[x×] ?[^\W\d]",
-    re.IGNORECASE,
-)
-_ORDER_MODIFIER: Final = re.compile(r"swap|inver[st]|revers|lsw|lsb", re.IGNORECASE)
 # A cell that holds nothing but one of these specifies the order, whichever column it is in.
 _ORDER_LETTERS: Final = frozenset({"ABCD", "CDAB", "BADC", "DCBA"})
-# Phrases in prose that hint at an offset.
-_OFFSET_HINT: Final = re.compile(r"represent|= ?\[|\boffset:? ?-?[0-9]", re.IGNORECASE)
 
 
 def parse_rows(sheet: Sheet, overrides: Overrides = EMPTY) -> ParsedTable:
@@ -115,14 +101,11 @@ def parse_rows(sheet: Sheet, overrides: Overrides = EMPTY) -> ParsedTable:
     return _RowParser(sheet, overrides).read()
 
 
-def _is_array(entry: TableEntry, type_cell: str) -> bool:
-    """Return whether an entry's type or count covers several of its codec's numbers."""
+def _is_array(entry: TableEntry) -> bool:
+    """Return whether an entry's count covers several of its codec's numbers."""
     width = re.fullmatch("(?:u?int|float)(16|32|64)", entry.codec or "")
-    if width is None:
-        return False
     # A count of twice the width is more likely to be in bytes.
-    has_more_registers = (entry.count or 1) > 2 * int(width[1]) // 16
-    return has_more_registers or re.search(r"(16|32|64) ?\[(?!1\])[0-9]+\]", type_cell) is not None
+    return width is not None and (entry.count or 1) > 2 * int(width[1]) // 16
 
 
 def _check_bit_type(entry: TableEntry) -> None:
@@ -134,17 +117,6 @@ def _check_bit_type(entry: TableEntry) -> None:
         entry.add_review_note(f"the register type, since a title suggests {entry.object_type}")
     if is_measurement:
         entry.object_type = None
-
-
-def _review_hints(entry: TableEntry) -> None:
-    """Note the scales and offsets that an entry's text hints at, but that were not applied."""
-    unit = entry.options.get("unit")
-    hint = scale_hint_in(entry.notes, unit) or scale_hint_in(entry.title, unit)
-    if hint and "scale" not in entry.options:
-        entry.add_review_note(f"the scale, which the table lists as {hint!r}")
-    if (match := _OFFSET_HINT.search(entry.notes)) and "offset" not in entry.options:
-        excerpt = entry.notes[max(0, match.start() - 30) : match.end() + 30].strip(" ;")
-        entry.add_review_note(f"the offset, which the table lists as {excerpt!r}")
 
 
 class _RowParser:
@@ -167,8 +139,8 @@ class _RowParser:
         )
         self._codec: str | None = None
         self._signed = False
-        self._example = ""
-        """The first scale that was found in prose."""
+        self._ambiguous_title = ""
+        """The last title about object types, if it names several."""
         self._title = ""
         """The last line of text, which may specify a scale for the rows below it."""
 
@@ -187,7 +159,8 @@ class _RowParser:
                 index += header_rows
                 continue
             if index in self._sheet.begins:
-                self._table.columns = {}  # a new table starts that doesn't list registers
+                # A new table starts that doesn't list registers.
+                self._table = replace(self._table, columns={})
             index += 1
             texts = dict.fromkeys(filter(None, row))
             if index - 1 in self._text.between:
@@ -211,12 +184,7 @@ class _RowParser:
         if len(rows) == MAX_ROWS and (last := " ".join(filter(None, rows[-1]))):
             self._skip_row(MAX_ROWS, last, "is the last row that is read")
         fill_sizes(self._parsed, has_short_type=self._table.has_short_type, signed=self._signed)
-        for entry in self._parsed.entries:
-            self._parse_notes(entry)
-            if entry.adjacent_lines:
-                entry.add_review_note(
-                    f"whether {', '.join(map(repr, entry.adjacent_lines))} belongs to it"
-                )
+        apply_notes(self._parsed, scales_are_merged=self._scales_are_merged)
         find_factors(self._parsed)
         return self._parsed
 
@@ -227,24 +195,26 @@ class _RowParser:
             count_header_rows(row, next_row, self._overrides)
             for row, next_row in itertools.pairwise([*rows, []])
         ]
-        tables = {}
+        # Tables that repeat a header share their conventions, because one page may lack the
+        # evidence for them, such as a hexadecimal address with a letter.
+        headers: dict[int, tuple[str, ...]] = {}
+        rows_by_header: dict[tuple[str, ...], list[list[str]]] = {}
         start = 0
-        pages: dict[tuple[str | int, ...], list[RegisterTable]] = {}
         for index, size in enumerate(header_sizes):
             if not size or index < start:
                 continue
             start = index + size
-            end = next((later for later in range(start, len(rows)) if header_sizes[later]), None)
+            end = start
+            while end < len(rows) and not header_sizes[end] and end not in self._sheet.begins:
+                end += 1
             titles = merge_header_rows(rows[index], rows[index + 1]) if size == 2 else rows[index]
-            table = table_of(titles, rows[start:end], self._parsed, self._overrides)
-            tables[index] = size, table
-            pages.setdefault((*titles, *table.columns.get("address", [])), []).append(table)
-        # Under a repeated header, the hexadecimal addresses of one page may have no letters.
-        for same_header in pages.values():
-            is_hexadecimal = any(table.hexadecimal for table in same_header)
-            for table in same_header:
-                table.hexadecimal = is_hexadecimal
-        return tables
+            headers[index] = tuple(titles)
+            rows_by_header.setdefault(headers[index], []).extend(rows[start:end])
+        tables = {
+            header: table_of(list(header), table_rows, self._parsed, self._overrides)
+            for header, table_rows in rows_by_header.items()
+        }
+        return {index: (header_sizes[index], tables[header]) for index, header in headers.items()}
 
     def _attach_stray_line(self, text: str) -> None:
         """Attach a stray line of plain text to both the previous and the next entry."""
@@ -258,10 +228,16 @@ class _RowParser:
         """Extract defaults from a line of text above the table or between its rows."""
         self._title = text or self._title
         for line in text.split(" ; "):
-            self._type = object_type_in_title(line) or self._type
+            named = object_types_in_title(line)
+            if len(named) == 1:
+                self._type = named[0]
+                self._ambiguous_title = ""
+            elif named and self._type not in named:
+                self._type = None
+                self._ambiguous_title = line[:60]
         self._signed |= re.search(r"\ball\b.{0,30}\bsigned\b", text, re.IGNORECASE) is not None
         is_about_checksum = re.search("crc|checksum", text, re.IGNORECASE)
-        if not is_about_checksum and (word_order := order_of(text)) is not None:
+        if not is_about_checksum and (word_order := word_order_in_prose(text)) is not None:
             self._parsed.word_orders.add(word_order)
         if re.search(r"ieee.?754|floating.point|float ?32", text.lower()):
             self._codec = "float32"
@@ -282,7 +258,9 @@ class _RowParser:
         addresses = addresses_of(address, hexadecimal=self._table.hexadecimal)
         bit = _BIT.fullmatch(self._table.cell(row, "count"))
         function = self._table.cell(row, "function")
-        object_type = parse_object_type(function)
+        functions = self._table.cells(row, "function")
+        object_types = [named for cell in functions if (named := parse_object_type(cell))]
+        object_type = next(iter(object_types), None)
         default_type = parse_object_type(kind) if is_object_type(kind) else self._type
         row_type = object_type or default_type
         if bit is None and self._is_continuation(name, kind, address, addresses, row_type):
@@ -305,6 +283,10 @@ class _RowParser:
         entry = TableEntry(number, name, row_type, addresses[0], None, None, notes=notes)
         if entry.object_type is None and re.search("[0-9]", function):
             entry.add_review_note(f"the function {function!r}")
+        if len(set(object_types)) > 1:
+            entry.add_review_note("the register type, on which two columns disagree")
+        if entry.object_type is None and self._ambiguous_title:
+            self._parsed.ambiguous_titles[self._ambiguous_title] = None
         self._parsed.entries.append(entry)
         entry.adjacent_lines = self._pending
         self._pending = []
@@ -334,9 +316,8 @@ class _RowParser:
         access = self._table.cell(row, "access") or (allowed[1] if allowed else "")
         if _WRITABLE.search(access) or (self._table.yes_is_writable and _YES.fullmatch(access)):
             entry.options["mode"] = "w" if _WRITE_ONLY.fullmatch(access) else "rw"
-        codes = {code.lower() for code in self._table.cells(row, "function") if code[0].isdecimal()}
-        if not access and codes & _WRITE_FUNCTION_CODES:
-            entry.options["mode"] = "w" if codes <= _WRITE_FUNCTION_CODES else "rw"
+        if not access and (mode := mode_of_functions(functions)):
+            entry.options["mode"] = mode
         if "mode" in entry.options and not function and entry.object_type == "input_register":
             entry.add_review_note("the register type, since input registers are not writable")
 
@@ -399,11 +380,16 @@ class _RowParser:
 
     def _parse_type(self, entry: TableEntry, text: str, row: list[str]) -> None:
         if not text or (text.isdecimal() and self._table.types_are_numbered):
-            if "type" in self._table.columns:
+            if "type" in self._table.columns and entry.object_type not in BITS:
                 entry.add_review_note(
                     f"the type {text!r}" if text else "the type, which is missing"
                 )
             return
+        # A second type column may have the sign or the width.
+        cells = [text, *self._table.cells(row, "type")[1:]]
+        text = " ".join(
+            cell for cell in cells if cell.lower() not in PLACEHOLDERS and not is_object_type(cell)
+        )
         encoding = encoding_of(text, entry.count)
         entry.codec = encoding.codec
         entry.has_width = encoding.has_known_width
@@ -411,16 +397,12 @@ class _RowParser:
         for option in ("word_order", "byte_order"):
             if (order := getattr(encoding, option)) is not None:
                 entry.options[option] = order
-        if (
-            encoding.codec is None
-            and text.lower() not in _NEUTRAL_FORMATS
-            and not is_object_type(text)
-        ):
-            entry.add_review_note(f"the type {text!r}")
-        elif " " in text and is_unit(text.split(maxsplit=1)[0]) and self._sheet.text is not None:
+        if " " in text and is_unit(text.split(maxsplit=1)[0]) and self._sheet.text is not None:
             entry.add_review_note(f"the type and the unit, which share the cell {text!r}")
-        else:
-            self._review_type(entry, text, row)
+        elif not encoding.is_understood and text.lower() not in _NEUTRAL_FORMATS:
+            entry.add_review_note(f"the type {text!r}")
+        if entry.codec == "float64" and encoding_of(text, None).codec == "float32":
+            entry.add_review_note("the size, which may be 4 bytes instead of 4 registers")
         if entry.codec == "bcd":
             entry.count = entry.count or max(1, (entry.length or 16) // 16)
         if entry.codec == "boolean" and entry.object_type not in {"coil", "discrete_input"}:
@@ -430,7 +412,7 @@ class _RowParser:
         elif (entry.codec or "").endswith("int16") and (entry.count or 1) > 1:
             entry.add_review_note(f"the {entry.count} registers, of which the type has one")
             entry.codec = f"{entry.codec}[]"
-        elif _is_array(entry, text):
+        elif _is_array(entry):
             entry.add_review_note("its other elements, since only the first one is imported")
 
     def _parse_order(self, entry: TableEntry, row: list[str]) -> None:
@@ -446,21 +428,6 @@ class _RowParser:
                     entry.options["byte_order"] = declared.byte_order
             elif entry.registers > 1 and order.lower() not in {"no", "false"}:
                 entry.add_review_note(f"the order {order!r}")
-
-    def _review_type(self, entry: TableEntry, text: str, row: list[str]) -> None:
-        """Note what a row's type cells specify that its numeric codec doesn't reflect."""
-        if entry.codec is None or not entry.codec.startswith(("int", "uint", "float")):
-            return
-        has_unknown_order = "word_order" not in entry.options and _ORDER_MODIFIER.search(text)
-        if has_unknown_order or _TYPE_MODIFIER.search(text):
-            entry.add_review_note(f"the type {text!r}")
-        if entry.codec == "float64" and encoding_of(text, None).codec == "float32":
-            entry.add_review_note("the size, which may be 4 bytes instead of 4 registers")
-        for cell in filter(_BIT_POSITION.fullmatch, self._table.cells(row, "type")):
-            entry.add_review_note(f"whether it is only {cell!r} of its register")
-        opposite_sign = "signed" if entry.codec.startswith("uint") else "unsigned"
-        if opposite_sign in map(str.lower, self._table.cells(row, "type")):
-            entry.add_review_note("the sign, on which two columns disagree")
 
     def _parse_unit_cells(
         self, entry: TableEntry, row: list[str]
@@ -537,6 +504,7 @@ class _RowParser:
                 and in_brackets
                 and is_unit(in_brackets[1])
                 and not _HALF_OR_PHASE.search(text)
+                and not (in_brackets[1].lower() in _PERIODS and is_qualifier(in_brackets[1], text))
             ):
                 unit, unit_scale = unit_of(in_brackets[1])
                 step = step or unit_scale
@@ -552,81 +520,6 @@ class _RowParser:
                     self._parsed.guess("offsets are added after scaling, not to the raw value")
             elif offset.strip("0., -/"):
                 entry.add_review_note(f"the offset {offset!r}")
-
-    # -- Notes ------------------------------------------------------------------------------------
-
-    def _parse_notes(self, entry: TableEntry) -> None:
-        """Extract enums, flags, scales and missing-value sentinels from an entry's notes."""
-        codec = entry.codec or ""
-        options = entry.options
-        is_wide = re.search("24|32|48|64", codec)
-        if is_wide and (order := order_of(entry.notes)) is not None:
-            options["word_order"] = order
-        if codec.startswith("float") and scale_in_prose(f"{entry.title} ; {entry.notes}"):
-            self._parse_prose_scale(entry)
-            entry.add_review_note("the scale, which floats seldom have")
-        elif codec.startswith("float"):
-            _review_hints(entry)
-        if not codec.startswith(("int", "uint")):
-            return
-        if (
-            missing := missing_sentinel_of(entry.notes)
-        ) is not None and missing.bit_length() <= int(codec.strip("uint[]")):
-            options["missing"] = missing
-        self._parse_prose_scale(entry)
-        if options.keys() & {"unit", "scale"}:
-            return
-        if flags := flags_of(entry.notes):
-            options["flags"] = flags
-        elif mentions_bits(entry.notes):
-            entry.add_review_note("what its bits mean")
-        elif states := states_of(f"{entry.notes} ; {entry.title}"):
-            options |= {"enum": states, "unlisted": "number"}
-
-    def _parse_prose_scale(self, entry: TableEntry) -> None:
-        """Extract a scale from prose, and check the vendor's examples against the columns."""
-        options = entry.options
-        text = f"{entry.title} ; {entry.notes}"
-        if (prose_scale := scale_in_prose(text)) is not None:
-            words, scale, unit = prose_scale
-            column_unit = options.setdefault("unit", unit)
-            if unit is None and column_unit is not None:
-                unit_matches = not names_other_compound_unit(words, column_unit)
-            else:
-                unit_matches = column_unit in {unit, None}
-            if unit_matches:
-                if options.setdefault("scale", to_number(scale)) != to_number(scale):
-                    entry.add_review_note(f"the scale, which contradicts the text: {words!r}")
-                self._example = self._example or words
-                self._parsed.guess(f"scales mentioned in the text, such as {self._example!r}")
-            elif "scale" not in options:
-                entry.add_review_note(f"the scale, which the table lists as {words!r}")
-        elif not ("unit" in options or states_of(text)) and (
-            bare_units := [note for note in entry.notes.split(" ; ") if is_unit(note)]
-        ):
-            options["unit"], step = unit_of(bare_units[0])  # the note consists only of the unit
-            if step is not None:
-                options.setdefault("scale", to_number(step))
-        if (example := example_in(text)) is not None:
-            words, scale, unit = example
-            unit_matches = unit is None or options.setdefault("unit", unit) == unit
-            effective_scale = (
-                options.setdefault("scale", to_number(scale)) if unit_matches else None
-            )
-            if scale != 1 or effective_scale != 1:
-                relation = "comes from" if effective_scale == to_number(scale) else "contradicts"
-                entry.add_review_note(f"the scale, which {relation} the text: {words!r}")
-        else:
-            _review_hints(entry)
-        if self._scales_are_merged and "scale" not in options and not entry.review_notes:
-            entry.add_review_note("the scale, since a remark may belong to several rows")
-        if options.get("unit") in FINE_RESOLUTION_UNITS and options.get("scale", 1) >= 10:
-            entry.add_review_note(
-                f"the scale, as steps of {options['scale']} {options['unit']} are unusual"
-            )
-        for option, default in (("unit", None), ("scale", 1)):
-            if options.get(option) == default:
-                options.pop(option, None)
 
     def _skip_row(self, number: int, name: str, reason: str) -> None:
         self._parsed.left_out.append(f"{self._sheet.name}, row {number}: {name[:60]!r} {reason}")

@@ -6,6 +6,7 @@ from __future__ import annotations
 import bisect
 import itertools
 import re
+import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -52,6 +53,11 @@ class TableEntry:
     """Non-numeric content of the scale cell, such as the name of a scale factor register."""
 
     @property
+    def text(self) -> str:
+        """The title and the notes."""
+        return f"{self.title} ; {self.notes}"
+
+    @property
     def registers(self) -> int:
         """The number of registers: the count if known, or else the size of the codec."""
         size = re.search("[0-9]+", self.codec or "")
@@ -70,7 +76,22 @@ class ColumnUse(NamedTuple):
     roles: tuple[Role, ...]
     """What the column supplied. This is `("unused",)` if it supplied nothing."""
     reason: str = ""
-    """Why the column is unused although its heading suggests a role."""
+    """Why the column's role is in doubt."""
+    alternatives: tuple[Role, ...] = ()
+    """The other roles that a column in doubt may have."""
+
+    @property
+    def warning(self) -> str:
+        """A message with the decision, the reason for doubt, and the option that corrects it."""
+        first, *others = self.alternatives
+        option = f"--column {shlex.quote(f'{self.heading}={first}')}"
+        if others:
+            option += f" (or {', '.join(f'={role}' for role in others)})"
+        decision = "not used" if self.roles == ("unused",) else f"used as a {self.roles[0]}"
+        return (
+            f"the column {self.heading!r} is {decision}, because {self.reason}; "
+            f"to change that, pass {option}"
+        )
 
 
 class Header(NamedTuple):
@@ -89,6 +110,10 @@ class ParsedTable:
     entries: list[TableEntry] = field(default_factory=list)
     guesses: dict[str, None] = field(default_factory=dict)
     """The assumptions made, as an ordered set."""
+    ambiguous_titles: dict[str, None] = field(default_factory=dict)
+    """The titles that name several object types, above rows that specify none."""
+    first_prose_scale: str = ""
+    """The first scale that was found in prose, as an example for the report."""
     left_out: list[str] = field(default_factory=list)
     reserved_rows: int = 0
     """The number of rows in `left_out` that the table marks as reserved."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from heliograph.apps.gateway.config.alarm_limits import labels
 from heliograph.apps.gateway.config.gateway_config import DeviceConfig, WriteRule
 from heliograph.apps.gateway.mqtt.device_classes import device_class
-from heliograph.modboss.importing.cells import ucum
+from heliograph.modboss.importing.cells import CASE_SENSITIVE_UNITS, ucum
 from heliograph.modboss.profiles.classification import METERED_QUANTITIES, classify
 from heliograph.modboss.profiles.vocabulary import meaning
 from heliograph.modboss.schemas.value_types import BOOLEAN_QUANTITIES
@@ -201,7 +201,7 @@ def _string_entity(mapping: Mapping | None, series: str, rule: WriteRule | None)
 
 def _ucum_code(unit: str | None) -> str | None:
     """Return the UCUM code of a unit in any known spelling, or else the unit itself."""
-    if unit is None or unit in {"mS", "pA", *_UNITS}:  # `ucum` ignores case, and would find ms, Pa
+    if unit is None or unit in CASE_SENSITIVE_UNITS or unit in _UNITS:
         return unit
     code = ucum(unit)
     return code if code in _UNITS else unit
