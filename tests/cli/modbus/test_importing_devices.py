@@ -220,7 +220,8 @@ def test_unchecked_devices_are_reported(tmp_path, capsys):
         command = ["modbus", "import", str(tmp_path / "telegraf.conf"), "--read"]
         assert main([*command, "-o", str(tmp_path / "plant")]) == 0
 
-    first, second, third = capsys.readouterr().err.splitlines()[-3:]
+    first, second, third, last = capsys.readouterr().err.splitlines()[-4:]
+    assert "drafts" in last
     assert first.endswith("compared with others: 0 of 1. All values are plausible")
     assert "The values were not checked" in second
     assert third.endswith("not checked: the configuration has no address for it; pass URL")
@@ -237,6 +238,22 @@ def test_unreadable_value_is_not_called_plausible(tmp_path, capsys):
     messages = capsys.readouterr().err
     assert "voltage could not be read" in messages
     assert "All values are plausible" not in messages
+
+
+def test_read_option_reads_unknown_quantities_but_no_write_only_register(tmp_path, capsys):
+    table = tmp_path / "press.csv"
+    table.write_text("Address,Name,Access\n0,Strokes,R\n1,Reset,WO\n2,Jams,R\n9,Absent,R\n")
+    with VirtualServer(VirtualDevice(raw={"holding_register": {0: [1, 2, 3]}})) as server:
+        assert main(["modbus", "import", str(table), server.url, "--read"]) == 0
+
+    assert {(request.address, request.count) for request in server.device.requests} == {
+        (0, 1),
+        (2, 1),
+        (9, 1),
+    }
+    messages = capsys.readouterr().err
+    assert "absent could not be read" in messages
+    assert "draft" in messages
 
 
 def test_read_option_requires_a_url_for_a_table(tmp_path, capsys):

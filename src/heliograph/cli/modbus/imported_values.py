@@ -33,16 +33,14 @@ class CheckResult(NamedTuple):
 def check(
     ctx: click.Context, schema: type[Schema], url: str, unit: int | None, link: dict[str, Any]
 ) -> CheckResult:
-    """Read and check all values of a device. A failed read is reported instead of raised.
+    """Read and check the readable values of a device. A failed read is reported instead of raised.
 
     `link` holds keyword arguments for `AsyncDevice`, including `timeout`.
     """
     from heliograph.modboss import AsyncDevice, ModbossError
     from heliograph.modboss.plausibility import Plausibility, summaries
 
-    if not (rules := Plausibility(schema.mappings)):
-        return CheckResult([], NO_RULES_REASON)
-    compared = f"Values that can be compared with others: {len(rules.compared)}"
+    rules = Plausibility(schema.mappings)
     try:
         device = AsyncDevice(
             schema, *resolve_device(ctx, url, schema, unit, link["timeout"]), **link
@@ -50,10 +48,15 @@ def check(
         warnings, unread = asyncio.run(_inspect_device(device))
     except (click.ClickException, ModbossError, OSError) as error:
         return CheckResult([], str(error))
+    reasons = [f"{', '.join(unread)} could not be read"] if unread else []
+    if not rules:
+        reasons.append(NO_RULES_REASON)
+    elif unread:
+        reasons.append("only the others were checked")
     return CheckResult(
         [text for _, text in summaries(warnings)],
-        f"{', '.join(unread)} could not be read; only the others were checked" if unread else "",
-        f"{compared} of {len(schema.mappings)}",
+        "; ".join(reasons),
+        f"Values that can be compared with others: {len(rules.compared)} of {len(schema.mappings)}",
     )
 
 

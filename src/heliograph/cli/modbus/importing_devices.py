@@ -115,6 +115,7 @@ def import_devices(
             output.note(f"{name}: {UNCHECKED_PREFIX}: {unchecked}")
         elif not implausible:
             output.note(f"{name}: {compared}. All values are plausible")
+    output.note("Imported files are drafts: compare their readings with the other tool's.")
     if link is None:
         _print_check_hint(
             None if directory is None else directory / _GATEWAY_FILE, described, output
