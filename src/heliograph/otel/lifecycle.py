@@ -17,11 +17,11 @@ from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from heliograph import default
-from heliograph._util.garbage_collection import gc_paused
 from heliograph._util.launcher import launcher_providers
 from heliograph.catalog import Catalog
 from heliograph.otel.assembly import assemble_pipeline, assemble_providers
 from heliograph.otel.auto_instrumentation.log_fields import set_format
+from heliograph.otel.auto_instrumentation.missing_instrumentations import warn_missing_packages
 from heliograph.otel.bridge import Bridge, bridges_of, check_timeout
 from heliograph.otel.bridge_parts import BridgeParts
 from heliograph.otel.buffer_directories import separate_disk_buffer, with_separated_disk_buffer
@@ -83,9 +83,7 @@ def _run_exclusively(start: Callable[[_Options], Bridge], options: _Options) -> 
     try:
         with registry.setup_lock:
             options = resolve_common_options(options)
-            # Setup only allocates long-lived objects, so disabling the GC saves about 15%.
-            with gc_paused(enabled="gc" in hooks.enabled_hooks(options.disabled_hooks or ())):
-                return start(options)
+            return start(options)
     except RuntimeError as failure:
         if type(failure) is not RuntimeError:
             raise  # subclasses such as RecursionError are unrelated to starting threads
@@ -287,9 +285,8 @@ def _start(
 
 
 def _instrument_libraries(settings: Settings) -> None:
-    # Imported lazily, because only auto-instrumentation needs these modules.
+    # Imported lazily, because only auto-instrumentation needs this module.
     from heliograph.otel.auto_instrumentation.instrumentations import instrument_installed
-    from heliograph.otel.auto_instrumentation.missing_instrumentations import warn_missing_packages
 
     if hooks.is_enabled("instrumentations"):
         instrument_installed(transport_spans=settings.transport_spans)

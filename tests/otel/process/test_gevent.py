@@ -96,6 +96,39 @@ def test_preloaded_gevent_worker_exports_over_https_and_exits_cleanly(
     assert "dropped" not in output
 
 
+HTTPS_CLIENT_SHOP = """
+import os
+from heliograph import otel
+
+otel.configure(delay=600, metric_interval=600)
+
+def app(environ, start_response):
+    import requests
+
+    response = requests.post(os.environ["PAYMENTS_URL"], b"order")
+    start_response("200 OK", [])
+    return [b"paid" if response.ok else b"declined"]
+"""
+
+
+@pytest.mark.thorough
+def test_preloaded_gevent_worker_can_make_its_own_https_requests(
+    https_collector: HttpsCollector, tmp_path: Path
+) -> None:
+    """This fails if `configure` imports urllib3."""
+    (tmp_path / "shop.py").write_text(HTTPS_CLIENT_SHOP, encoding="utf-8")
+
+    with running_app(
+        "gunicorn shop:app -b 127.0.0.1:{port} -k gevent --preload",
+        cwd=tmp_path,
+        export_to=https_collector.url,
+        PAYMENTS_URL=https_collector.url,
+        REQUESTS_CA_BUNDLE=str(https_collector.ca_file),
+    ) as app:
+        assert "paid" in str(app.request("/"))
+        assert "MonkeyPatchWarning" not in app.output()
+
+
 PROMETHEUS_SHOP = """
 import threading
 import prometheus_client

@@ -150,7 +150,7 @@ assert bridge.flush(20)
 
 
 @pytest.mark.parametrize(
-    "module", ["urllib3", "google.protobuf", "google.rpc", "opentelemetry.proto"]
+    "module", ["urllib3", "certifi", "google.protobuf", "google.rpc", "opentelemetry.proto"]
 )
 def test_configure_reports_a_missing_package(collector: FakeCollector, module: str) -> None:
     hide = "import sys; sys.modules[sys.argv[1]] = None"

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from difflib import get_close_matches
 from itertools import islice
 from typing import Final, NoReturn
 
@@ -51,8 +52,6 @@ def listing(names: Iterable[str], limit: int = 8) -> str:
 
 def nearest(word: str, candidates: Iterable[str]) -> list[str]:
     """Return up to three candidates that resemble `word`, ignoring case, best match first."""
-    from difflib import get_close_matches  # only needed for errors, and slow to import
-
     # The caller has rejected `word` itself, so never suggest it.
     others = {name.lower(): name for name in islice(candidates, _MAX_CANDIDATES) if name != word}
     return [others[name] for name in get_close_matches(word[:_MAX_COMPARED_LENGTH].lower(), others)]

@@ -16,7 +16,6 @@ from importlib.util import find_spec
 from inspect import signature
 from typing import Any, Final
 
-from heliograph._util.garbage_collection import gc_paused
 from heliograph.otel.auto_instrumentation.async_engines import wrap_async_engines_on_import
 from heliograph.otel.auto_instrumentation.cancelled_calls import end_spans_of_cancelled_calls
 from heliograph.otel.auto_instrumentation.missing_instrumentations import (
@@ -108,8 +107,7 @@ def _defer(entry: EntryPoint, transport_spans: bool) -> bool:
         module = sys.modules.get(entry.module)
         is_loadable = module is None or hasattr(module, entry.attr)
         if is_loadable and _deferred.pop(entry.name, None) is not None:
-            with gc_paused(enabled=is_enabled("gc")):
-                _enable(entry, [], transport_spans)
+            _enable(entry, [], transport_spans)
 
     if entry.name not in _deferred:
         _deferred[entry.name] = entry

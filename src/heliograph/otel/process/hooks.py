@@ -20,7 +20,7 @@ HookName: TypeAlias = Literal[
     "atexit",
     "os_exit",
     "spawn",
-    "gc",
+    "gc",  # has no effect, but released versions accept the name
     "log_fields",
     "log_export",
     "instrumentations",

@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Support for imports that are deferred to a background thread, such as those of the first export.
 
-The HTTP client and protobuf are slow to import, so `configure` only checks that they are installed.
-This also lets a server such as gunicorn apply gevent's patches before urllib3 is imported.
+`configure` only checks that the HTTP client is installed, because `gunicorn -k gevent --preload`
+applies gevent's patches afterward. If urllib3 were already imported, every worker would print a
+warning, and the application's own HTTPS requests would raise `RecursionError`. The encoders are
+imported in the same way, so that `otel.instrument` works without protobuf.
 """
 
 from __future__ import annotations
