@@ -8,6 +8,8 @@ from enum import Enum
 import pytest
 
 from heliograph.partisan import Channel
+from heliograph.testing import capture
+from tests.partisan.node.support import poll_gauges
 from tests.support.cluster import cluster
 from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
@@ -44,3 +46,14 @@ async def test_enum_names_a_monitored_inbox(ours, theirs):
             await async_wait_until(lambda: monitor.reference is not None)
 
         assert await monitor.down() == "normal"
+
+
+@virtual_time
+async def test_enum_names_an_inbox_in_the_depth_gauge(ours, theirs):
+    async with cluster("a", "b") as (a, b), poll_gauges(b):
+        b.register(theirs)
+        with capture("partisan.inbox.depth") as events:
+            await a.send(b.name, ours, 1)
+            depth = await events.until("partisan.inbox.depth")
+
+        assert depth.metadata["inbox"] == "news"

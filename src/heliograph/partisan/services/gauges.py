@@ -12,6 +12,7 @@ from heliograph import Event
 from heliograph.partisan import events
 from heliograph.partisan.errors import NodeClosedError
 from heliograph.partisan.protocol.overlay_core import OverlayCore
+from heliograph.partisan.wire.names import name_to_atom
 
 if TYPE_CHECKING:
     from heliograph.partisan.local.inbox import Inbox
@@ -67,7 +68,7 @@ def _inbox_depths(inboxes: Iterable[Inbox]) -> dict[str, int]:
     """
     depths: dict[str, int] = {}
     for inbox in inboxes:
-        name = str(inbox.name)
+        name = str(name_to_atom(inbox.name))
         depth = len(inbox)
         if depth > depths.get(name, 0):
             depths[name] = depth
