@@ -36,6 +36,8 @@ spans:
 metrics:
   shop.sales: {instrument: counter, event: shop.sold, brief: Sales}
   shop.basket: {instrument: last_value, event: shop.sold, measurement: count, brief: Items}
+  shop.shelved:
+    {instrument: last_value, event: shop.sold, measurement: count, workers: sum, brief: Items}
 """
 
 
@@ -185,6 +187,18 @@ def test_multiprocess_metrics_continue_as_one_worker(start, receiver, telemetry,
     assert values(receiver, "shop.sales")[-1] == 2
     *_, basket = (metric for metric in receiver.accepted("metrics") if metric.name == "shop.basket")
     assert [point.as_int for point in basket.gauge.data_points] == [2]
+
+
+@needs_posix
+def test_stopped_bridge_does_not_count_as_a_worker(start, receiver, telemetry, tmp_path):
+    bridges = []  # the references keep the garbage collector from releasing their slots
+    for count in (1, 2):
+        bridges.append(start(multiprocess_dir=tmp_path))
+        telemetry.execute("shop.sold", {"count": count})
+        assert bridges[-1].shutdown(WAIT_TIMEOUT_S)
+
+    assert values(receiver, "shop.sales") == [1, 2]
+    assert values(receiver, "shop.shelved") == [1, 2]
 
 
 def test_rejected_call_changes_nothing(start):
