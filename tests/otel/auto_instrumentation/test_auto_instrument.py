@@ -628,3 +628,27 @@ with tracer.start_as_current_span("GET", kind=trace.SpanKind.SERVER, attributes=
 def test_bound_field_does_not_replace_an_attribute_of_an_sdk_span(collector) -> None:
     run_script(BOUND_DURING_SDK_SPAN, export_to=collector)
     assert collector.span("GET").attributes == {"tenant": "a", "plan": "paid", "user": "ada"}
+
+
+TRUNCATED_BY_THE_SDK = """
+from opentelemetry import _logs, trace
+from opentelemetry.sdk.trace import SpanProcessor
+from heliograph import otel
+
+otel.configure(auto_instrument=True)
+trace.get_tracer_provider().add_span_processor(SpanProcessor())
+attributes = {"url.full": "https://ada:hunter2@shop.example/"}
+with trace.get_tracer("library").start_as_current_span("GET", attributes=attributes) as span:
+    span.add_event("redirect", attributes)
+_logs.get_logger("library").emit(event_name="retried", attributes=attributes)
+"""
+
+
+@pytest.mark.thorough
+def test_password_is_redacted_after_the_sdk_has_truncated_its_url(collector) -> None:
+    limit = str(len("https://ada:hunter2"))
+    run_script(TRUNCATED_BY_THE_SDK, export_to=collector, OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT=limit)
+
+    span = collector.span("GET")
+    for item in (span, *span.events, collector.log("retried")):
+        assert item.attributes == {"url.full": "https://***"}

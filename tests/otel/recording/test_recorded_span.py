@@ -118,3 +118,27 @@ def test_password_is_redacted_even_if_its_url_is_truncated(part, max_length):
 
     assert b"https://***@" in request
     assert b"hunter2" not in request
+
+
+@pytest.mark.parametrize(
+    ("url", "exported"),
+    [
+        ("https://ada:hunter2", "https://***"),
+        ("git+ssh://ada:hun#ter", "git+ssh://***"),
+        ("redis://:2hunter", "redis://***"),
+        ("https://ada:hunter2@shop.exa", "https://***@shop.exa"),
+        ("https://shop.example:8443", "https://shop.example:8443"),
+        ("https://shop.example:8443?page=2", "https://shop.example:8443?page=2"),
+        ("https://shop.example/a:b", "https://shop.example/a:b"),
+        ("http://[fe80::a]", "http://[fe80::a]"),
+        ("mongodb://one:27017,two:27017", "mongodb://one:27017,two:27017"),
+    ],
+)
+def test_url_of_an_sdk_span_is_redacted_if_it_ends_in_a_password(url, exported):
+    tracer = TracerProvider(shutdown_on_exit=False).get_tracer("shop")
+    span = tracer.start_span("GET", attributes={"url.full": url})
+    span.end()
+
+    (redacted,) = recorded_span.readable([span])
+
+    assert redacted.attributes["url.full"] == exported

@@ -45,7 +45,6 @@ from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
 from heliograph._core.context import ever_bound
 from heliograph.catalog import Catalog
-from heliograph.catalog.redaction import redacted_urls
 from heliograph.metrics import Aggregate
 from heliograph.metrics.exponential_buckets import MAX_SCALE
 from heliograph.metrics.series.past_totals import are_totals_shown
@@ -71,6 +70,7 @@ from heliograph.otel.recording.attributes import coerce_name
 from heliograph.otel.recording.bound_fields import BoundFields, fields_of_request, is_request
 from heliograph.otel.recording.current_span import SAMPLED
 from heliograph.otel.recording.handled_request import HandledRequest
+from heliograph.otel.recording.recorded_span import redacted_sdk_urls
 from heliograph.otel.recording.sdk_names import (
     LogRecordProcessor,
     ReadableLogRecord,
@@ -336,7 +336,7 @@ class _QueueingLogProcessor(LogRecordProcessor):
                 span.record_exception(record.exception)
                 return
         _coerce_fields(record)
-        if urls := redacted_urls(record.attributes or {}):
+        if urls := redacted_sdk_urls(record.attributes or {}):
             record.attributes = {**(record.attributes or {}), **urls}
         if ever_bound:
             record.attributes = self.bound.add(dict(record.attributes or {}))
