@@ -24,8 +24,10 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from statistics import median, quantiles
 from time import perf_counter_ns
+from typing import Any, Self
 
 __all__ = [
+    "REPOSITORY",
     "Baseline",
     "Case",
     "Effort",
@@ -39,6 +41,8 @@ __all__ = [
     "rounded",
     "table",
 ]
+
+REPOSITORY = Path(__file__).parents[1]
 
 Side = Callable[[int], object]
 """A function that runs the measured operation the given number of times."""
@@ -88,19 +92,21 @@ class Row:
     """One result in a table.
 
     Attributes:
-        ours: heliograph's result, in nanoseconds unless `unit` is set.
+        ours: heliograph's result, in nanoseconds unless `unit` is set, or `None` if a tool that
+            the measurement needs is missing.
         theirs: The baseline's result, or `None` if it is not installed or there is no baseline.
-        threshold: The maximum ratio, or the maximum of `ours` if there is no baseline.
+        threshold: The maximum ratio, or the maximum of `ours` if there is no baseline. It is
+            `None` for a row that is only informative.
         unit: The unit of results that are not times. It is empty for counts.
         middle: The first and third quartile of the rounds' ratios.
     """
 
     case: str
-    ours: float
+    ours: float | None
     baseline: str | None
     theirs: float | None
     ratio: float | None
-    threshold: float
+    threshold: float | None
     unit: str | None = None
     middle: Sequence[float] | None = field(default=None, compare=False)
 
@@ -108,7 +114,9 @@ class Row:
     def met(self) -> bool:
         """Whether the threshold is met. A row that was not measured doesn't count as a miss."""
         value = self.ours if self.ratio is None else self.ratio
-        return not self.is_measured or value <= self.threshold
+        if not self.is_measured or value is None or self.threshold is None:
+            return True
+        return value <= self.threshold
 
     @property
     def is_measured(self) -> bool:
@@ -118,6 +126,11 @@ class Row:
     def to_json(self) -> dict[str, object]:
         """Return the fields, and whether the threshold is met."""
         return {**asdict(self), "met": self.met}
+
+    @classmethod
+    def from_json(cls, fields: Mapping[str, Any]) -> Self:
+        """Create a row from the result of `to_json`."""
+        return cls(**{name: value for name, value in fields.items() if name != "met"})
 
 
 def run(side: Side, times: int) -> int:
@@ -152,7 +165,11 @@ def measure(case: Case, effort: Effort) -> Iterator[Row]:
 
 
 def compared(
-    case: str, ours: Sequence[float], baseline: str, theirs: Sequence[float], threshold: float
+    case: str,
+    ours: Sequence[float],
+    baseline: str,
+    theirs: Sequence[float],
+    threshold: float | None,
 ) -> Row:
     """Build a row from both sides' results in each round."""
     ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
@@ -200,9 +217,7 @@ def _commit() -> str:
     """Return the commit, marked as dirty if there are uncommitted changes."""
     git = ["git", "describe", "--always", "--dirty"]
     try:
-        done = subprocess.run(
-            git, cwd=Path(__file__).parent, capture_output=True, text=True, check=True
-        )
+        done = subprocess.run(git, cwd=REPOSITORY, capture_output=True, text=True, check=True)
     except (OSError, subprocess.CalledProcessError):
         return "unknown"
     return done.stdout.strip()
@@ -227,10 +242,12 @@ def table(title: str, rows: Iterable[Row], facts: Mapping[str, str]) -> str:
 def amounts(row: Row) -> tuple[str, ...]:
     """Format the cells of a row, in the order of the table's columns."""
     result = "met" if row.met else "MISSED"
+    if row.threshold is None:
+        result = "-"
     ours = _amount(row.ours, row.unit)
     if row.baseline is None:
         return (row.case, ours, "-", "-", "-", _amount(row.threshold, row.unit), result)
-    threshold = rounded(row.threshold)
+    threshold = _amount(row.threshold, "")
     if row.theirs is None or row.ratio is None:
         return (row.case, ours, row.baseline, "-", "-", threshold, "not measured")
     theirs = _amount(row.theirs, row.unit)
@@ -242,7 +259,9 @@ def rounded(value: float) -> str:
     return f"{Decimal(f'{value:.3g}'):f}"
 
 
-def _amount(value: float, unit: str | None) -> str:
+def _amount(value: float | None, unit: str | None) -> str:
+    if value is None:
+        return "-"
     if unit is None:
         return _time(value)
     return f"{rounded(value)} {unit}".rstrip()

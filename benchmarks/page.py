@@ -12,7 +12,7 @@ from typing import Any
 from benchmarks.harness import Row, amounts, rounded
 from benchmarks.others import QUIET, percent
 
-__all__ = ["markdown"]
+__all__ = ["markdown", "not_measured"]
 
 ALIGN = ("---", "---:", "---", "---:", "---:", "---:", "---:", "---")
 HEAD = ("case", "heliograph", "baseline", "its result", "ratio", "IQR", "threshold", "result")
@@ -23,7 +23,7 @@ ABOUT = """\
 
 This page shows the overhead, latency, throughput and CPU use of heliograph, compared with other
 libraries or with hand-written code. `make bench` repeats the measurements, and the code in
-`benchmarks/` describes each case.
+`benchmarks/` describes each case. Each section runs in its own process.
 
 - The **ratio** is heliograph's result divided by the baseline's, so 0.5 means half the time. Both
   run in alternating rounds. The ratio is the median of those rounds, and **IQR** is their
@@ -32,6 +32,8 @@ libraries or with hand-written code. `make bench` repeats the measurements, and 
 - On a virtual machine, absolute times vary much more between runs than ratios do. A result close
   to its threshold may meet it in one run and miss it in the next.
 - A baseline called "floor" is the minimal hand-written code with the same effect.
+- Startup is measured with an installed wheel. Its thresholds apply to instructions, which valgrind
+  counts in all threads, because CPU times vary too much between runs.
 """
 BUSY_WARNING = """\
 > **Warning:** other processes used the CPUs during this run: {parts}. The results of these
@@ -86,15 +88,24 @@ def _others(parts: Results) -> str:
     return f"{percent(mean)}, peak {percent(max(part['others'] for part in known))}"
 
 
+def not_measured(parts: Results) -> list[str]:
+    """Return the titles of the failed parts, and the baselines that could not be measured."""
+    failed = [part["title"] for part in parts.values() if "failure" in part]
+    rows = [Row.from_json(row) for part in parts.values() for row in part["rows"]]
+    return list(dict.fromkeys(failed + [row.baseline for row in rows if not row.is_measured]))
+
+
 def _summary(parts: Results) -> Iterator[str]:
-    rows = [(part["title"], row) for part in parts.values() for row in part["rows"]]
-    skipped = [row["baseline"] for _, row in rows if not _row(row).is_measured]
-    rows = [(title, row) for title, row in rows if _row(row).is_measured]
+    rows = [
+        (part["title"], row)
+        for part in parts.values()
+        for row in part["rows"]
+        if row["threshold"] is not None and Row.from_json(row).is_measured
+    ]
     missed = [(title, *_cells(row)[:-1]) for title, row in rows if not row["met"]]
     summary = f"Thresholds met: {len(rows) - len(missed)} of {len(rows)}."
-    failed = [part["title"] for part in parts.values() if "failure" in part]
-    if failed or skipped:
-        summary += f" Not measured: {', '.join(dict.fromkeys(failed + skipped))}."
+    if skipped := not_measured(parts):
+        summary += f" Not measured: {'; '.join(skipped)}."
     yield f"{summary} Missed:\n" if missed else f"{summary}\n"
     if missed:
         yield _table(("section", *HEAD[:-1]), ("---", *ALIGN[:-1]), missed)
@@ -113,12 +124,8 @@ def _part(part: Results) -> str:
     return title + about + _table(HEAD, ALIGN, map(_cells, part["rows"]))
 
 
-def _row(row: Results) -> Row:
-    return Row(**{name: value for name, value in row.items() if name != "met"})
-
-
 def _cells(row: Results) -> tuple[str, ...]:
-    made = _row(row)
+    made = Row.from_json(row)
     *before, threshold, result = amounts(made)
     middle = "-" if made.middle is None else " to ".join(map(rounded, made.middle))
     return (*before, middle, threshold, result if row["met"] else "**missed**")

@@ -6,7 +6,7 @@ simulated device in a separate process. pymodbus returns raw registers, whereas 
 decoded values by name. By default, the device is the minimal server in `server` and the event loop
 is asyncio's. The rows marked "VirtualDevice" or "uvloop" use those instead.
 
-The rows marked "with telemetry" also record spans and metrics, with exporters that discard the
+The rows marked "with configure()" also record spans and metrics, with exporters that discard the
 data. Their second baseline wraps the raw call in the hand-written OpenTelemetry instrumentation of
 `benchmarks.otel`: two nested spans and nine metric measurements, plus the queue wait and the
 response time that a link reports.
@@ -267,7 +267,7 @@ def block_rows(
                 ),
             ]
             case = Case(
-                f"read {size} with telemetry{name}",
+                f"read {size} with configure(){name}",
                 clients.repeated(ours[size]),
                 baselines,
                 times=200,

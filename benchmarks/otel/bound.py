@@ -53,5 +53,5 @@ def cases() -> Iterator[Case]:
         with heliograph.bind(tenant="acme", user=7):
             checkout(times)
 
-    name = "span and log record with two fields bound by bind()"
+    name = "span and log record with two fields bound by bind(), configure()"
     yield Case(name, bound, [Baseline("no bound fields", unbound, 1.5)], times=2000)

@@ -213,7 +213,7 @@ def cases() -> Iterator[Case]:
                 times=200,
             )
     yield Case(
-        "histogram with 100,000 tag values (over the cardinality limit)",
+        "histogram with 100,000 tag values (over the cardinality limit), configure()",
         repeated(high_cardinality(100_000)),
         [Baseline("1,900 tag values (under the limit)", repeated(high_cardinality(1_900)), 1.60)],
         times=10_000,

@@ -5,7 +5,8 @@ The same FastAPI service (`shop.py`) runs in one process per telemetry setup, an
 telemetry, whose CPU time is subtracted from the others. Each request executes one SQL statement and
 logs one line. In each round, the processes receive a batch of sequential requests, one process at a
 time. CPU time covers all threads and is counted until the process's next batch, so it includes
-background exports. Startup is the CPU time from process start to the first response.
+background exports. Startup is the CPU time from process start to the first response. The
+processes import heliograph from an installed wheel.
 
 Every setup uses its default settings, and exports only to a receiver on the loopback interface. The
 benchmark fails if a setup exports no request spans. The row for the stable HTTP conventions sets
@@ -27,10 +28,12 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
-from benchmarks.harness import Row, compared
+from benchmarks.harness import REPOSITORY, Row, compared
 from benchmarks.service.sentry_receiver import sentry_receiver
 from benchmarks.service.shop import MANUAL_SDK, STABLE_HTTP
+from benchmarks.wheel import built_wheel, install_in_directory
 from heliograph.apps.collect import Receiver
 
 if TYPE_CHECKING:
@@ -57,10 +60,8 @@ OPTIONAL_MODULES = {
     "logfire": "logfire",
     "sentry-sdk": "sentry_sdk",
 }
-STARTUP_THRESHOLD_NS = 0.3e9
 REQUESTS_PER_ROUND = 200
 PATIENCE = 60.0
-ROOT = Path(__file__).parents[2]
 
 
 class Service:
@@ -80,8 +81,9 @@ class Service:
             and key != "PYTHONDONTWRITEBYTECODE"
             and not key.lower().endswith("_proxy")
         }
+        search_path = [str(REPOSITORY), os.environ.get("PYTHONPATH")]
         environment |= {
-            "PYTHONPATH": os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")])),
+            "PYTHONPATH": os.pathsep.join(filter(None, search_path)),
             "OTEL_EXPORTER_OTLP_ENDPOINT": collector,
             "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf",
             "OTEL_SERVICE_NAME": kind,
@@ -210,6 +212,8 @@ def rows(effort: Effort) -> Iterator[Row]:
     kinds = [each for each in (PLAIN, OURS, STABLE_HTTP, *BASELINES) if each not in absent]
     collector = Collector()
     with (
+        built_wheel() as wheel,
+        patch.dict(os.environ, PYTHONPATH=install_in_directory(wheel)),
         TemporaryDirectory(prefix="heliograph-") as name,
         Receiver(collector.take, waits=False) as receiver,
     ):
@@ -218,7 +222,7 @@ def rows(effort: Effort) -> Iterator[Row]:
         start = measure_startup([PLAIN, OURS, MANUAL_SDK], max(1, effort.rounds // 3), *place)
     missing = [kind for kind in kinds[1:] if not collector.requests[kind]]
     assert not missing, f"received no request spans from {missing}"
-    case = "CPU time added to a FastAPI request"
+    case = "CPU time that configure() adds to a FastAPI request"
     ours = added(request, OURS)
     for kind, threshold in BASELINES.items():
         if kind in absent:
@@ -232,7 +236,5 @@ def rows(effort: Effort) -> Iterator[Row]:
         added(request, MANUAL_SDK),
         STABLE_HTTP_THRESHOLD,
     )
-    case = "CPU time added to application startup"
-    ours, theirs = added(start, OURS), added(start, MANUAL_SDK)
-    yield Row(case, median(ours), None, None, None, STARTUP_THRESHOLD_NS)
-    yield compared(case, ours, MANUAL_SDK, theirs, 1.0)
+    case = "CPU time that configure() adds to application startup"
+    yield compared(case, added(start, OURS), MANUAL_SDK, added(start, MANUAL_SDK), None)

@@ -121,7 +121,7 @@ def rows(effort: Effort) -> Iterator[Row]:
     yield Row(
         "CPU time that the live page adds to a request", page_overhead, None, None, None, 0.5e6
     )
-    case = "CPU time that export and the live page add to a request"
+    case = "CPU time that configure() and the live page add to a request"
     yield compared(case, ours, MANUAL_SDK, added(taken, MANUAL_SDK), 1.0)
     # 40 ms every 2 s is 2% of one CPU.
     yield Row(

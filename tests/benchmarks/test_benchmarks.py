@@ -6,11 +6,12 @@ from __future__ import annotations
 import gc
 import importlib
 import json
-from types import SimpleNamespace
+import sys
+from pathlib import Path
 
 import pytest
 
-from benchmarks import harness
+from benchmarks import harness, startup
 from tests.benchmarks.support import run_module
 
 pytestmark = pytest.mark.slow
@@ -110,11 +111,29 @@ def test_missed_threshold_fails_the_run_only_on_request(
 ) -> None:
     main = importlib.import_module("benchmarks.__main__")
     row = harness.Row("case", ours, None, None, None, 10)
-    part = SimpleNamespace(TITLE="A part", DISTRIBUTIONS=(), rows=lambda _: iter([row]))
+    part = {"title": "A part", "facts": {}, "rows": [row.to_json()]}
     monkeypatch.setattr(main, "parts", lambda: ["part"])
-    monkeypatch.setattr(main, "load", lambda _: part)
+    monkeypatch.setattr(main, "measure_part", lambda *_: part)
 
     assert main.main(arguments) == status
+
+
+def test_missing_tool_is_reported_and_fails_the_check(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    main = importlib.import_module("benchmarks.__main__")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    runner = startup.Runner("http://127.0.0.1:1", tmp_path)
+    rows = startup.instruction_rows(runner, sys.executable, tmp_path / "unused.whl")
+    part = {"title": "Startup", "facts": {}, "rows": [row.to_json() for row in rows]}
+    monkeypatch.setattr(main, "measure_part", lambda *_: part)
+
+    assert main.main(["--only", "startup", "--check"]) == 1
+
+    printed = capsys.readouterr()
+    assert printed.out.count("not measured") == 3
+    assert "needs valgrind" in printed.err
+    assert [row["threshold"] for row in part["rows"]] == [1.35, 1.4, 1.6]
 
 
 class TestHarness:

@@ -15,10 +15,14 @@ pytestmark = pytest.mark.slow
 THRESHOLDS = {
     ("read 1 mapping", "raw pymodbus", 1.30),
     ("read 50 mappings", "raw pymodbus", 1.30),
-    ("read 1 mapping with telemetry", "raw pymodbus", 2.40),
-    ("read 50 mappings with telemetry", "raw pymodbus", 2.40),
-    ("CPU time added to a read at 1% sampling", "the same without sampling", 0.65),
-    ("CPU time added to a read at 1% sampling, exported", "the same without sampling", 0.65),
+    ("read 1 mapping with configure()", "raw pymodbus", 2.40),
+    ("read 50 mappings with configure()", "raw pymodbus", 2.40),
+    ("CPU time that configure() adds to a read at 1% sampling", "the same without sampling", 0.65),
+    (
+        "CPU time that configure() adds to a read at 1% sampling, exported",
+        "the same without sampling",
+        0.65,
+    ),
     ("read 1 mapping, VirtualDevice server", "raw pymodbus", 1.30),
     ("read 1 mapping, uvloop", "raw pymodbus", 1.30),
     ("read 50 mappings, uvloop", "raw pymodbus", 1.30),

@@ -14,13 +14,13 @@ pytestmark = pytest.mark.slow
 THRESHOLDS = {
     "metrics of a Modbus read, configure()": 0.10,
     "metrics of a Modbus read, instrument()": 0.47,
-    "spans of a Modbus read, configure()": 0.6,
+    "spans of a Modbus read, configure()": 0.55,
     "spans of a Modbus read, instrument()": 1.6,
     "spans and metrics of a Modbus read, configure()": 0.35,
     "spans and metrics of a Modbus read, instrument()": 1.1,
     "spans and metrics of a Modbus read, configure(), exported": 0.35,
     "event exported as a log record, configure()": 0.5,
-    "histogram with 100,000 tag values (over the cardinality limit)": 1.60,
+    "histogram with 100,000 tag values (over the cardinality limit), configure()": 1.60,
 }
 
 

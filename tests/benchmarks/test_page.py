@@ -6,7 +6,6 @@ from __future__ import annotations
 import importlib
 import json
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -165,39 +164,37 @@ def test_failed_part_is_listed() -> None:
     assert "Thresholds met: 1 of 1. Not measured: The core.\n" in text
 
 
+def test_row_without_a_threshold_is_neither_met_nor_missed() -> None:
+    informative = {**row(case="startup"), "threshold": None, "met": True}
+    text = page.markdown(results(part("The core", row(ratio=1.0), informative)))
+
+    assert "Thresholds met: 1 of 1.\n" in text
+    assert "startup | 120 ns | floor | 100 ns | 1.2 | 1.1 to 1.23 | - | -" in lines(text)
+
+
 def test_failing_part_does_not_stop_the_others(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     main = importlib.import_module("benchmarks.__main__")
-    harness = importlib.import_module("benchmarks.harness")
-    good = harness.Row("case", 9.0, None, None, None, 10)
-
-    def load(name: str) -> SimpleNamespace:
-        if name == "bad":
-            raise LookupError("there is none")
-        return SimpleNamespace(TITLE="Good", DISTRIBUTIONS=(), rows=lambda _: iter([good]))
-
-    monkeypatch.setattr(main, "parts", lambda: ["bad", "good"])
-    monkeypatch.setattr(main, "load", load)
+    monkeypatch.setattr(main, "parts", lambda: ["absent", "growth"])
     file = tmp_path / "new" / "results.json"
 
-    assert main.main(["--results", str(file)]) == 1
+    assert main.main(["--results", str(file), "--rounds", "1", "--share", "0.0001"]) == 1
 
     written = json.loads(file.read_text("utf-8"))
-    assert written["parts"]["bad"]["failure"] == "LookupError: there is none"
-    assert [row["case"] for row in written["parts"]["good"]["rows"]] == ["case"]
+    assert written["parts"]["absent"]["failure"].startswith("ModuleNotFoundError")
+    assert written["parts"]["growth"]["rows"]
     text = file.with_suffix(".md").read_text("utf-8")
     assert text == page.markdown(written)
-    assert "Not measured: `LookupError: there is none`" in text
+    assert "Not measured: `ModuleNotFoundError" in text
 
 
 def test_partial_run_does_not_update_the_page(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     main = importlib.import_module("benchmarks.__main__")
-    part = SimpleNamespace(TITLE="Part", DISTRIBUTIONS=(), rows=lambda _: iter(()))
     monkeypatch.setattr(main, "parts", lambda: ["part", "other"])
-    monkeypatch.setattr(main, "load", lambda _: part)
+    monkeypatch.setattr(main, "measure_part", lambda *_: part("Part"))
     file = tmp_path / "results.json"
 
     assert main.main(["--only", "part", "--results", str(file)]) == 0

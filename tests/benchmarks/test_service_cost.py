@@ -20,14 +20,15 @@ def test_request_and_startup_overhead_are_measured() -> None:
 
     assert done.returncode == 0, done.stderr
     rows = json.loads(done.stdout)["service"]["rows"]
+    case = "CPU time that configure() adds to a FastAPI request"
     found = [(row["case"], row["baseline"]) for row in rows]
-    assert ("CPU time added to a FastAPI request", "OpenTelemetry SDK, manual setup") in found
-    assert ("CPU time added to a FastAPI request", "opentelemetry-instrument") in found
+    assert (case, "OpenTelemetry SDK, manual setup") in found
+    assert (case, "opentelemetry-instrument") in found
     against_sdk = [row for row in rows if row["baseline"] == "OpenTelemetry SDK, manual setup"]
     assert [row["threshold"] for row in against_sdk if "request" in row["case"]] == [0.45, 0.35]
     for baseline, module in (("logfire", "logfire"), ("sentry-sdk", "sentry_sdk")):
         (row,) = [each for each in rows if each["baseline"] == baseline]
-        result = amounts(Row(**{key: row[key] for key in row.keys() - {"met"}}))[-1]
+        result = amounts(Row.from_json(row))[-1]
         assert (result == "not measured") == (find_spec(module) is None)
-    assert ("CPU time added to application startup", None) in found
-    assert ("CPU time added to application startup", "OpenTelemetry SDK, manual setup") in found
+    [startup] = [row for row in rows if "startup" in row["case"]]
+    assert (startup["baseline"], startup["threshold"]) == ("OpenTelemetry SDK, manual setup", None)
