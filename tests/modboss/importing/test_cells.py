@@ -116,7 +116,7 @@ def test_type_is_understood_if_every_token_is_used(text, expected):
         ("16 bit", "uint16"),
         ("U16 signed", "uint16"),
         ("DWORD 16", "uint16"),
-        ("int16 int32", "int16"),
+        ("int16 int32", "int32"),
         ("int12", "int16"),
         ("int16[16]", "int16"),
         ("Float24", "float32"),

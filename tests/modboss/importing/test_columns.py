@@ -181,6 +181,14 @@ def test_divisor_is_reported_unless_the_units_confirm_it(imported, unit, is_warn
     assert any("--column Scale=multiplier" in text for text in proposal.warnings) == is_warned
 
 
+@pytest.mark.parametrize(("other_factor", "is_warned"), [("1", True), ("0.1", False)])
+def test_multiplier_without_a_fraction_may_be_a_divisor(imported, other_factor, is_warned):
+    proposal = imported("Address,Name,Multiplier", "0,Fresh air,10", f"1,Level,{other_factor}")
+
+    assert values_of(proposal, "scale")[0] == 10
+    assert any("--column Multiplier=divisor" in text for text in proposal.warnings) == is_warned
+
+
 def test_address_columns_that_disagree_get_one_warning(imported):
     rows = ["Register ID,Address,Name", "3,2002,Chamber", "9,2008,Damper"]
     proposal = imported(*rows)

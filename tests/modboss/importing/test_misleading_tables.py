@@ -66,6 +66,14 @@ def test_modicon_numbers_below_10000_are_coils(import_rows):
     assert option_values(proposal, "type") == ["coil", "coil", "holding_register"]
 
 
+@pytest.mark.parametrize(
+    ("low", "high"),
+    [("Input low,", "Input high,"), ("Hours L,", "Hours H,multiply by 1000 and add")],
+)
+def test_doubtful_halves_are_reported(import_rows, low, high):
+    assert import_rows("Address,Name,Notes", f"0,{low}", f"1,{high}").review_notes
+
+
 def test_high_word_determines_the_sign(import_rows):
     proposal = import_rows("Address,Name,Type", "0,Heat low word,U16", "1,Heat high word,S16")
     assert option_values(proposal, "codec") == ["int32"]

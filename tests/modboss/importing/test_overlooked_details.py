@@ -96,6 +96,12 @@ def test_factor_among_quotients_is_reported(imported, tenth, tenfold):
     assert list(proposal.review_notes) == ["heat"]
 
 
+def test_unit_with_a_divisor_is_not_reported(imported):
+    proposal = imported("Address,Name,Unit", "0,Cell,V / 100")
+    assert proposal.mappings[0]["scale"] == 0.01
+    assert not proposal.review_notes
+
+
 def test_fraction_after_a_unit_is_a_multiplier(imported):
     assert imported("Address,Name,Unit", "0,Heat,kWh x 0.01").mappings[0]["scale"] == 0.01
 

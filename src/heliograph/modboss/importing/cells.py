@@ -109,7 +109,9 @@ _UNITS: Final = {
     "l/min": "l/min", "m/s": "m/s", "kg": "kg", "w/m2": "W/m2", "w/m²": "W/m2", "w/m^2": "W/m2",
     "ppm": "[ppm]", "lux": "lx", "lx": "lx",
 }  # fmt: skip
-NO_UNIT: Final = frozenset({*PLACEHOLDERS, "1", "bit", "enum", "ascii", "count", "hex", "bool"})
+NO_UNIT: Final = frozenset(
+    {*PLACEHOLDERS, "1", "bit", "bitmask", "enum", "enumeration", "ascii", "count", "hex", "bool"}
+)
 # Units that `ucum` would take for others, such as siemens for seconds, because it ignores case.
 CASE_SENSITIVE_UNITS: Final = frozenset({"S", "mS", "H", "pA"})
 NUMERAL: Final = r"[0-9]{1,30}(?:[.,][0-9]{1,30})?"

@@ -229,9 +229,9 @@ def _check_scale(column: Column, columns: list[Column]) -> None:
     elif role != suggested and role in _DIRECTIONS and suggested in _DIRECTIONS:
         reason = f"as a {suggested}, it would give implausible steps, such as 10 V or more"
         column.assign_in_doubt(role, reason, suggested)
-    elif role == "divisor" and suggested == "scale" and _direction_by_units(factors) is None:
-        reason = "that is more usual, although neither its heading nor the units confirm it"
-        column.assign_in_doubt(role, reason, "multiplier")
+    elif role in _DIRECTIONS and suggested != "divisor" and _has_no_direction(factors):
+        reason = "that is the more likely meaning, although no unit confirms it"
+        column.assign_in_doubt(role, reason, "divisor" if role == "multiplier" else "multiplier")
     else:
         column.role = role
 
@@ -299,6 +299,13 @@ def _direction_by_units(factors: Sequence[tuple[str, str]]) -> Role | None:
     if divisors == multipliers:
         return None
     return "divisor" if divisors > multipliers else "multiplier"
+
+
+def _has_no_direction(factors: Sequence[tuple[str, str]]) -> bool:
+    """Return whether a column has factors such as 10, and nothing that shows which way they go."""
+    numbers = [abs(number) for number, _ in _parse_factors(factors) if number]
+    has_only_large_numbers = bool(numbers) and min(numbers) >= 1 and max(numbers) >= 10
+    return has_only_large_numbers and _direction_by_units(factors) is None
 
 
 def _parse_factors(factors: Sequence[tuple[str, str]]) -> list[tuple[Fraction, str]]:

@@ -51,7 +51,7 @@ Overrides: TypeAlias = Mapping[str, Role]
 _PATTERNS_BY_ROLE: Final[dict[Role, list[str | tuple[str, str]]]] = {
     "end_address": [
         (r"^end(e|ing)?\b", "End address"), (r"^end(ad|reg)", "Endadresse"),
-        (r"last (reg|addr)", "Last register"), "addr end",
+        (r"last (reg|addr)", "Last register"), (r"addr(ess)? end", "Address end"),
     ],
     "function": [
         (r"function ?(code)?s?$", "Read function"), (r"^function", "Function (hex)"),

@@ -124,7 +124,7 @@ def encoding_of(text: str, count: int | None) -> Encoding:
     stated = [bits for bits in stated if bits in _WIDTHS[family]]
     widths = [*stated, *(int(bits) for _, bits in names if bits)]
     is_understood &= len(stated) == len(sizes) and len(set(widths)) < 2
-    bits = next(iter(widths), None)
+    bits = max(stated or widths, default=None)
     if family == "bcd":
         return Encoding("bcd", word_order, byte_order, bits, is_understood=is_understood)
     if family == "float":

@@ -395,7 +395,7 @@ class _RowParser:
         entry.has_width = encoding.has_known_width
         entry.length = encoding.characters
         for option in ("word_order", "byte_order"):
-            if (order := getattr(encoding, option)) is not None:
+            if encoding.codec and (order := getattr(encoding, option)):
                 entry.options[option] = order
         if " " in text and is_unit(text.split(maxsplit=1)[0]) and self._sheet.text is not None:
             entry.add_review_note(f"the type and the unit, which share the cell {text!r}")
@@ -455,7 +455,7 @@ class _RowParser:
                     or self._sheet.text
                     or re.search("[0-9]{2}|0", text)
                 )
-                if unit_and_step[0] and is_suspect and not is_unit(text):
+                if unit_and_step[0] and is_suspect and not is_unit(re.sub(" ?/ ?10+$", "", text)):
                     entry.add_review_note(f"the unit {text!r}")
                 unit = unit or unit_and_step[0]
                 step = step or unit_and_step[1]

@@ -166,12 +166,15 @@ def _merge_if_halves(last: TableEntry, entry: TableEntry) -> bool:
         if first_half[2].lower() in {"low", "high"}:
             if last.options.get("unit") in FINE_RESOLUTION_UNITS:
                 continue
-            if _THRESHOLD.match(last.title):
+            is_threshold = _THRESHOLD.match(last.title)
+            if is_threshold or ("unit" not in last.options and last.title.endswith(first_half[2])):
                 last.add_review_note("whether it and the next row are the halves of one number")
+            if is_threshold:
                 continue
         high, low = (last, entry) if order == "big" else (entry, last)
         is_signed = (high.codec or low.codec or "uint16").startswith("int")
         last.title = first_half[1].strip(" [(")
+        last.notes += f" ; {entry.notes}"
         last.count = 2
         last.has_width = True
         last.can_be_negative |= entry.can_be_negative
