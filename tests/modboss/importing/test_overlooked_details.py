@@ -38,6 +38,8 @@ def test_abbreviated_range_is_reported_unless_the_type_has_a_size(imported, addr
         "tenths of a volt",
         "in mV",
         "in 0.1 mV",
+        "0.5 to 1.5",
+        "50~350 (5.0~35.0 V)",
     ],
 )
 def test_unapplied_scale_in_a_note_is_reported(imported, note):
@@ -46,7 +48,7 @@ def test_unapplied_scale_in_a_note_is_reported(imported, note):
 
 
 @pytest.mark.parametrize(
-    "note", ["0x10 = off", "default 230V", "in V", "0.5 to 1.5", "scale 1", "(100%)", "a/10/b"]
+    "note", ["0x10 = off", "default 230V", "in V", "5 to 15", "scale 1", "(100%)", "a/10/b"]
 )
 def test_note_without_a_scale_is_not_reported(imported, note):
     assert not imported("Address,Name,Type,Unit,Notes", f"0,Cell,U16,V,{note}").review_notes
@@ -233,6 +235,18 @@ def test_unconverted_modicon_numbers_next_to_address_0_are_reported(imported):
     assert any("first_address" in guess for guess in proposal.guesses)
 
 
+def test_modicon_table_next_to_one_with_protocol_addresses_is_converted(imported):
+    proposal = imported(
+        "Register,Name", "30001,Level", "30005,Flow", "Register,Address,Name", "40003,2,Limit"
+    )
+    assert [(row["type"], row["address"]) for row in proposal.mappings] == [
+        ("input_register", 0),
+        ("input_register", 4),
+        ("holding_register", 2),
+    ]
+    assert any("30001" in guess for guess in proposal.guesses)
+
+
 def test_six_digit_modicon_numbers_may_be_multiples_of_10000(imported):
     proposal = imported("Address,Name,Type", "409999,Level,U16", "410000,Limit,U16")
     assert proposal.schema().mappings["limit"].starting_address == 9999
@@ -375,6 +389,7 @@ def test_negated_access_is_not_writable(imported, access):
         "start time [GGMM]",
         "hh:mm",
         "Bit 0-3: zone",
+        "Valid bits: 0=optics; 1=pressure",
         "part of a 32-bit counter",
     ],
 )

@@ -288,10 +288,11 @@ def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
     return None
 
 
-# Phrases that hint at a scale factor, although they are too vague to apply one.
+# Phrases that hint at a scale factor, including a range with decimal places, but are too vague to
+# apply one.
 _SCALE_HINT: Final = re.compile(
     r"d[ei]vided? by|multipl\w+ by|\b10+ times|10\^"
-    rf"|\bin {_DECIMAL_FRACTION}"
+    rf"|\bin {_DECIMAL_FRACTION}|[0-9](?: ?~ ?| to |\.\.+)[0-9]+[.,][0-9]{{1,2}}\b"
     rf"|(?:[*×/÷]|(?<!\b0){_TIMES_LETTER}) ?10+\b(?!/)|(?:[*×]|{_TIMES_LETTER}) ?0[.,]0*[125]"
     r"|\bfa[ck]tor:? ?-?[0-9]|\b(?:tenths|hundredths|thousandths)\b"
     r"|\b(?:scal(?:e|ing)|gain|resolution)[:=]? ?(?:0[.,]0*[125]|10+)\b",
@@ -411,7 +412,7 @@ def has_negative_minimum(minimum: str, notes: str) -> bool:
 
 def mentions_bits(text: str) -> bool:
     """Return whether `text` mentions individual bits."""
-    return re.search(r"\bbits? ?[0-9]", text, re.IGNORECASE) is not None
+    return re.search(r"\bbit(?:s:?)? ?[0-9]", text, re.IGNORECASE) is not None
 
 
 def flags_of(text: str) -> dict[int, str]:

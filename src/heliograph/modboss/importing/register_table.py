@@ -36,6 +36,8 @@ class RegisterTable:
     columns: Columns = field(default_factory=dict)
     hexadecimal: bool = False
     """Whether the addresses are hexadecimal."""
+    has_protocol_addresses: bool = False
+    """Whether the addresses are known to be those that requests use."""
     has_thousands_separators: bool = False
     """Whether some addresses are written like `1,002`."""
     uses: tuple[ColumnUse, ...] = ()
@@ -168,9 +170,9 @@ def _describe_uses(columns: list[Column], indexes_by_role: Columns) -> tuple[Col
 
 def _infer_address_format(table: RegisterTable, columns: list[Column], parsed: ParsedTable) -> None:
     """Select the address column, and infer its base and whether it holds protocol addresses."""
-    column = _select_address_column(table, columns, parsed)
+    column = _select_address_column(table, columns)
     if re.search(r"physical|protocol|wire|pdu", column.heading, re.IGNORECASE):
-        parsed.uses_protocol_addresses = True
+        table.has_protocol_addresses = True
 
     table.hexadecimal = _is_hexadecimal(column)
     grouped = [cell for cell in column.contents if without_thousands_separators(cell) != cell]
@@ -191,9 +193,7 @@ def _is_hexadecimal(column: Column) -> bool:
     )
 
 
-def _select_address_column(
-    table: RegisterTable, columns: list[Column], parsed: ParsedTable
-) -> Column:
+def _select_address_column(table: RegisterTable, columns: list[Column]) -> Column:
     """Return the column to take the addresses from, and reject those that contradict it."""
     candidates = [columns[index] for index in table.columns["address"]]
     # Of two columns such as `0` and `40001`, the first has the protocol addresses.
@@ -201,7 +201,7 @@ def _select_address_column(
         offsets = set(_address_offsets(column, numbered).values())
         if offsets and offsets <= _FIRST_ADDRESSES:
             table.columns["address"] = [column.index]
-            parsed.uses_protocol_addresses = True
+            table.has_protocol_addresses = True
             if min(offsets) >= _MIN_MODICON_NUMBER:  # its first digit is the object type
                 table.columns.setdefault("function", []).append(numbered.index)
             return column

@@ -254,7 +254,6 @@ class _RowParser:
             address = without_thousands_separators(address, always=True)
         if (requested := protocol_addresses_in(address)) is not None:
             address = requested
-            self._parsed.uses_protocol_addresses = True
         addresses = addresses_of(address, hexadecimal=self._table.hexadecimal)
         bit = _BIT.fullmatch(self._table.cell(row, "count"))
         function = self._table.cell(row, "function")
@@ -275,12 +274,13 @@ class _RowParser:
             return
         if not re.search(r"\w", name) or _RESERVED.match(name) or _RESERVED.match(kind):
             self._parsed.skipped_addresses.append(addresses[0])
-            self._parsed.uses_protocol_addresses |= addresses[0] == 0 and self._sheet.text is None
+            self._parsed.skips_address_zero |= addresses[0] == 0 and self._sheet.text is None
             if name:
                 self._parsed.reserved_rows += 1
             self._skip_row(number, name or text, "is reserved" if name else "has no name")
             return
         entry = TableEntry(number, name, row_type, addresses[0], None, None, notes=notes)
+        entry.has_protocol_address = self._table.has_protocol_addresses or requested is not None
         if entry.object_type is None and re.search("[0-9]", function):
             entry.add_review_note(f"the function {function!r}")
         if len(set(object_types)) > 1:

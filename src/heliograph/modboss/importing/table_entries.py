@@ -45,6 +45,8 @@ class TableEntry:
     """The length in a string type, such as 16 in `STRING16`, in characters or in registers."""
     has_width: bool = True
     """Whether the type specifies a bit width, which `INT` does not."""
+    has_protocol_address: bool = False
+    """Whether the address is known to be the one that requests use."""
     can_be_negative: bool = False
     """Whether the table lists a negative minimum for the register's contents."""
     default_codec: str | None = None
@@ -124,8 +126,8 @@ class ParsedTable:
     """The headings of unrecognized columns."""
     word_orders: set[str] = field(default_factory=set)
     """The word orders that the surrounding text specifies."""
-    uses_protocol_addresses: bool = False
-    """Whether the table is known to use protocol addresses."""
+    skips_address_zero: bool = False
+    """Whether a row that produced no entry has the address 0, so numbering can't start at 1."""
 
     def guess(self, text: str) -> None:
         """Record an assumption, unless it is a duplicate."""
