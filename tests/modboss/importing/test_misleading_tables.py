@@ -160,6 +160,12 @@ def test_unusable_scale_factor_is_reported_and_the_file_loads(import_rows, facto
     assert "the scale" in proposal.review_notes["heat"]
 
 
+def test_write_only_scale_factor_is_reported_and_the_file_loads(import_rows):
+    proposal = import_rows("Address,Name,Type,Scale,Access", "0,Heat,U16,Exp,R", "1,Exp,S16,,WO")
+    assert list(proposal.schema().mappings) == ["heat", "exp"]
+    assert "the scale" in proposal.review_notes["heat"]
+
+
 def test_many_overlapping_rows_cause_a_warning(import_rows):
     rows = [f"{address},Heat {address},{address % 3 + 4}" for address in range(12)]
     proposal = import_rows("Address,Name,Size of variable", *rows)
