@@ -3,16 +3,17 @@
 
 from __future__ import annotations
 
-import re
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
+
+from heliograph._util.lazy_patterns import lazy_pattern
 
 if TYPE_CHECKING:
     import ssl
 
 _LABEL: Final = r"\w(?:[\w-]*\w)?"
 # An all-digit last label indicates a mistyped IP address, such as 192.168.1.
-_HOST_NAME: Final = re.compile(rf"(?:{_LABEL}\.)*(?![0-9]+\.?$){_LABEL}\.?")
+_HOST_NAME: Final = lazy_pattern(rf"(?:{_LABEL}\.)*(?![0-9]+\.?$){_LABEL}\.?")
 # OpenSSL verification errors (x509_vfy.h) that only occur with VERIFY_X509_STRICT, which Python
 # enables by default since 3.13.
 _STRICT_VERIFY_CODES: Final = range(80, 95)

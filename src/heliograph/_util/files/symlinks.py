@@ -4,11 +4,12 @@
 from __future__ import annotations
 
 import os
-import re
 from typing import Final
 
+from heliograph._util.lazy_patterns import lazy_pattern
+
 _MAX_SYMLINK_DEPTH: Final = 40  # the same limit as Linux
-_PROC_FD_DIRECTORY: Final = re.compile(r"/proc/(\d+)(?:/task/\d+)?/fd")
+_PROC_FD_DIRECTORY: Final = lazy_pattern(r"/proc/(\d+)(?:/task/\d+)?/fd")
 
 
 def resolve_path(path: str) -> tuple[str, int | None]:

@@ -11,10 +11,11 @@ from pathlib import Path
 from string import Template
 from typing import Final
 
+from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog import semconv
 from heliograph.catalog.find import installed
 
-_NAME: Final = re.compile(r"[a-z][a-z0-9]*(?:_[a-z0-9]+)*")
+_NAME: Final = lazy_pattern(r"[a-z][a-z0-9]*(?:_[a-z0-9]+)*")
 
 _TEMPLATE: Final = Template("""\
 # The $name catalog: its events, their fields, and the metrics derived from them.

@@ -18,6 +18,8 @@ from importlib.util import find_spec
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
+from heliograph._util.lazy_patterns import lazy_pattern
+
 _log: Final = logging.getLogger("heliograph.otel")
 
 # Library module -> the suffix of its instrumentation's package name.
@@ -82,7 +84,7 @@ _COVERED_BY: Final = {
 _DRIVER_LOADER: Final = "django"
 _TELEMETRY_PACKAGES: Final = frozenset({"heliograph", "opentelemetry"})
 # Matches in other installation paths, such as the user's or those of the system's packages.
-_PACKAGES_DIR: Final = re.compile(r"[/\\](site|dist)-packages[/\\]")
+_PACKAGES_DIR: Final = lazy_pattern(r"[/\\](site|dist)-packages[/\\]")
 # Web application classes, as (module, name).
 _APPLICATION_CLASSES: Final = (
     ("django.core.handlers.base", "BaseHandler"),

@@ -34,6 +34,7 @@ from opentelemetry.propagators.textmap import (
 )
 
 from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bound
+from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog import Catalog
 from heliograph.catalog.exported import sensitive_keys
 from heliograph.catalog.sensitive_names import sensitive_bindings
@@ -44,7 +45,7 @@ from heliograph.spans import EMPTY
 
 _log: Final = logging.getLogger("heliograph.otel")
 _NAME_SYMBOLS: Final = "!#$%&'*+.^_`|~-"  # allowed in an HTTP token, besides letters and digits
-_VALID_NAME: Final = re.compile(rf"[0-9A-Za-z{re.escape(_NAME_SYMBOLS)}]+")
+_VALID_NAME: Final = lazy_pattern(rf"[0-9A-Za-z{re.escape(_NAME_SYMBOLS)}]+")
 _HEADER: Final = "baggage"
 # The same limits as in OpenTelemetry's propagator.
 _MAX_ENTRY_BYTES: Final = 4096
