@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the script runs on Debian"),
 ]
 
-LATER_STAGES = ["forky", "forky-processes", "without-gil", "windows-tests"]
+LATER_STAGES = ["forky", "forky-processes", "wheel-cache", "without-gil", "windows-tests"]
 
 
 def run_ci(root: Path, scripts: dict[str, str], schema: str) -> tuple[int, list[str]]:
@@ -30,7 +30,7 @@ def run_ci(root: Path, scripts: dict[str, str], schema: str) -> tuple[int, list[
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
     commands = ["apt-get", "dpkg-query", "make", "victoria-metrics", "vmalert"]
-    commands += ["test-on", "windows-tests", "without-gil"]
+    commands += ["test-on", "wheel-cache", "windows-tests", "without-gil"]
     for name, script in (dict.fromkeys(commands, "") | {"sudo": 'exec "$@"'} | scripts).items():
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")
         (directory / name).chmod(0o755)
