@@ -43,6 +43,7 @@ from heliograph.modboss.virtual import (
     VirtualDevice,
     VirtualServer,
 )
+from heliograph.testing import capture
 from tests.modboss.support import FakeClient, stream_server
 from tests.support.virtual_time import virtual_time
 
@@ -273,6 +274,42 @@ async def test_verification_only_waits_for_transient_read_errors(
             await device.write({"speed": 7}, verify=True, settling_time=5)
         assert time.monotonic() - started_at == pytest.approx(duration_s, abs=0.05)
         assert raised.value.written == ("speed",)
+
+
+@virtual_time
+async def test_failed_verification_emits_one_event_per_differing_value() -> None:
+    async with motor() as (virtual, device):
+        virtual.inject(ApplyAfter(6), names=["speed", "far"])
+        with capture("modboss.verification.failed") as events, pytest.raises(VerifyError):
+            await device.write({"speed": 7, "ramp": 1, "far": 2}, verify=True, settling_time=5)
+    assert [event.metadata["mapping"] for event in events] == ["speed", "far"]
+
+
+@virtual_time
+async def test_late_value_and_failed_read_back_emit_no_verification_event() -> None:
+    async with motor() as (virtual, device):
+        with capture("modboss.verification.failed") as events:
+            virtual.inject(ApplyAfter(2))
+            await device.write({"speed": 7}, verify=True, settling_time=5)
+            virtual.inject(Refuse(6), only="read")
+            with pytest.raises(DeviceBusyError):
+                await device.write({"speed": 8}, verify=True)
+    assert list(events) == []
+
+
+def test_synchronous_verification_event_identifies_the_device() -> None:
+    virtual = VirtualDevice(Motor)
+    virtual.inject(ApplyAfter(600))
+    with (
+        VirtualServer(virtual) as server,
+        Device(Motor, server.transport) as device,
+        capture("modboss.verification.failed") as events,
+        pytest.raises(VerifyError),
+    ):
+        device.write({"speed": 7}, verify=True)
+    [event] = events
+    expected = {"schema": "Motor", "mapping": "speed", "server_address": "127.0.0.1", "unit_id": 1}
+    assert event.metadata.items() >= expected.items()
 
 
 def test_synchronous_verification_outlasts_a_busy_device() -> None:
