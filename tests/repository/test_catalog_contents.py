@@ -57,8 +57,7 @@ def test_every_event_field_and_metric_has_a_brief(name: str) -> None:
 def test_lint_reports_no_warnings_or_errors(name: str) -> None:
     [document] = load(name).documents
 
-    intended = ["alert-burst:modbus.client.failures"]
-    findings = [finding for finding in lint(document, intended) if finding.level != "info"]
+    findings = [finding for finding in lint(document) if finding.level != "info"]
 
     assert findings == []
 

@@ -17,6 +17,7 @@ from heliograph.catalog.loading.loader import load_text
 from heliograph.catalog.model import Document
 from heliograph.catalog.outputs import markdown
 from heliograph.catalog.outputs.markdown import escaped
+from heliograph.catalog.prometheus_names import alert_name
 from tests.support.processes import run_process
 
 CONF = """
@@ -60,6 +61,11 @@ def test_every_event_span_and_metric_has_a_target(any_catalog: Document) -> None
         f"span-{span.name}"
         for span in any_catalog.spans.values()
         if span.deprecated is None or span.deprecated.renamed_to is None
+    }
+    expected |= {
+        f"alert-{alert_name(metric, alert).lower()}"
+        for metric in any_catalog.metrics.values()
+        for alert in metric.alerts
     }
     assert targets == expected
 
@@ -126,12 +132,13 @@ def test_shop_page_contains_the_expected_line(shop_catalog: Document, line: str)
         "| Series removed by | [`all.everything`](#event-all.everything) |",
         "| Exported | every value, with its own timestamp |",
         "| Attributes | `server.address`, `error.type` |",
-        "| Alert | warning: increase over 5m above 0.5 |",
-        "| Alert | info: increase over 1h30m below 1 |",
-        "| Alert | warning: value above 268435456 for 5m |",
-        "| Alert | warning: 0.99 quantile over 5m above 2.5 for 5m |",
-        "| Alert | warning: mean over 5m above 1 for 5m |",
-        "| Alert | warning: 0.5 quantile over 5m above 1 for 5m. Too much rest |",
+        "| Condition | increase over 5m above 0.5 |",
+        "| Condition | increase over 1h30m below 1 |",
+        "| Condition | value above 268435456 for 5m |",
+        "| Condition | 0.99 quantile over 5m above 2.5 for 5m |",
+        "| Condition | mean over 5m above 1 for 5m |",
+        "| Condition | 0.5 quantile over 5m above 1 for 5m |",
+        "Too much rest.",
     ],
 )
 def test_page_with_every_feature_contains_the_expected_line(
@@ -148,7 +155,7 @@ def test_foreign_event_is_not_linked(full_catalog: Document) -> None:
     lines = markdown.render(document).splitlines()
 
     assert "| Event | `other.happened` |" in lines
-    assert "| Alert | warning: mean over 5m above 2.5 for 5m |" in lines
+    assert "| Condition | mean over 5m above 2.5 for 5m |" in lines
 
 
 def test_empty_catalog_renders_a_page() -> None:

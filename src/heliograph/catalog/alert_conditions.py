@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Descriptions of alerts' conditions, for the reference page and the live page."""
+
+from __future__ import annotations
+
+from heliograph.catalog.exported import otel_instrument
+from heliograph.catalog.model import Alert, MetricSpec
+from heliograph.catalog.units import seconds
+
+
+def describe_condition(metric: MetricSpec, alert: Alert) -> str:
+    """Return when an alert fires, such as `mean over 5m above 1 for 10m`."""
+    if alert.when == "failing":
+        condition = f"failure ratio over {alert.over} above {alert.threshold:.12g}"
+    elif alert.when == "down":
+        condition = f"no data within {alert.over} or repeated restarts"
+    elif alert.when == "stalled" and metric.instrument == "last_value":
+        condition = f"value above 0 and no decrease within {alert.over}"
+    elif alert.when == "stalled":
+        condition = f"no activity within {alert.over}"
+    else:
+        side = "above" if alert.above else "below"
+        condition = f"{_describe_statistic(metric, alert)} {side} {alert.threshold:.12g}"
+    return f"{condition} for {alert.hold}" if seconds(alert.hold) else condition
+
+
+def _describe_statistic(metric: MetricSpec, alert: Alert) -> str:
+    instrument = otel_instrument(metric)
+    if instrument == "counter":
+        return f"increase over {alert.over}"
+    if instrument != "histogram":
+        return "value"
+    statistic = "mean" if alert.quantile is None else f"{alert.quantile:g} quantile"
+    return f"{statistic} over {alert.over}"
