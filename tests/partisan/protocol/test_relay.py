@@ -103,6 +103,14 @@ def test_relayed_message_expires() -> None:
     assert middle.statistics.expired == 1
 
 
+@pytest.mark.parametrize("ttl", [0, 3])
+def test_copy_that_reaches_a_leaf_is_not_counted_as_dropped(ttl: int) -> None:
+    leaf = make_relays()
+
+    assert leaf.received(B, D, FRAME, ttl, {B}, [B], 0) is None
+    assert leaf.statistics.expired == 0
+
+
 def test_relayed_message_is_forwarded_once() -> None:
     middle = make_relays()
     middle.received(B, D, FRAME, 3, (), [C], 0)

@@ -59,7 +59,7 @@ class RelayStatistics:
     duplicates: int = 0
     """Messages that had been forwarded already."""
     expired: int = 0
-    """Messages dropped because their TTL expired or there was no next hop."""
+    """Messages dropped because their TTL expired or their sender had no neighbor."""
     malformed: int = 0
     """Messages dropped because of an invalid TTL."""
 
@@ -186,8 +186,10 @@ class Relays:
         if node in connected:
             self.statistics.passed += 1
             return Sent(node, message)
-        next_hops = [neighbor for neighbor in eager if neighbor != peer] if ttl else []
-        return self._forward(node, message, ttl - 1, next_hops)
+        next_hops = [neighbor for neighbor in eager if neighbor != peer]
+        if not next_hops:
+            return None  # flooding reaches every leaf, even if another copy is delivered
+        return self._forward(node, message, ttl - 1, next_hops if ttl else [])
 
     def _forward(self, node: Atom, message: Term, ttl: int, to: Sequence[Atom]) -> Step | None:
         if not to:
