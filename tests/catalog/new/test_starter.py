@@ -39,6 +39,8 @@ def test_starter_has_every_kind_of_entry() -> None:
         "histogram",
     }
     assert any(metric.alert is not None for metric in document.metrics.values())
+    alerts = [alert for metric in document.metrics.values() for alert in metric.alerts]
+    assert any(alert.when == "failing" for alert in alerts)
     assert any(metric.error_type for metric in document.metrics.values())
     assert any(field.sensitive for field in document.fields.values())
     assert any(field.high_cardinality for field in document.fields.values())

@@ -18,6 +18,7 @@ from heliograph.catalog.model import Document
 from heliograph.catalog.outputs import markdown
 from heliograph.catalog.outputs.markdown import escaped
 from heliograph.catalog.prometheus_names import alert_name
+from tests.support.alert_catalogs import COUNTER, GAUGE, UPTIME, alert_catalog
 from tests.support.processes import run_process
 
 CONF = """
@@ -145,6 +146,25 @@ def test_page_with_every_feature_contains_the_expected_line(
     full_catalog: Document, line: str
 ) -> None:
     assert line in markdown.render(full_catalog).splitlines()
+
+
+@pytest.mark.parametrize(
+    ("metric", "alert", "expected"),
+    [
+        (COUNTER, "when: failing, above: 0.1", '<a id="alert-shoppayfailing"></a>'),
+        (COUNTER, "when: failing, above: 0.1", "failure ratio over 5m above 0.1"),
+        (COUNTER, "when: stalled, over: 1h", "no activity within 1h"),
+        (GAUGE, "when: stalled", "no decrease within 5m"),
+        (UPTIME, "when: down", "no data within 5m"),
+        (COUNTER, "above: 1, drop: {lane: [1, 2]}", "| Exclude if | `lane` is `1`, `2` |"),
+        (COUNTER, "above: 1, labels: {team: a|b}", r"| Labels | `team=a\|b` |"),
+        (COUNTER, "above: 1, note: Check <b> in `top`", r"Check \<b\> in `top`."),
+    ],
+)
+def test_alert_section_shows_each_key(metric: str, alert: str, expected: str) -> None:
+    page = markdown.render(load_text(alert_catalog(metric, alert)))
+
+    assert expected in page.partition("## Alerts")[2]
 
 
 def test_foreign_event_is_not_linked(full_catalog: Document) -> None:

@@ -93,6 +93,17 @@ def test_catalog_can_be_searched_and_links_a_metric_to_its_event(page: Page) -> 
     assert listed_names(page, "entry") == ["gateway.alarm.raised", "gateway.alarm.cleared"]
 
 
+def test_catalog_finds_a_metric_by_an_alert_and_shows_all_of_them(page: Page) -> None:
+    open_view(page, "catalog")
+    page.write("#catalog-search", "ModbossWriteFailing")
+    page.choose("#catalog-kind", "metric")
+    page.do("document.querySelector('#entry-list button').click()")
+    page.wait("document.querySelector('#entry h3').textContent === 'modboss.write.duration'")
+
+    assert "ModbossWriteDurationHigh" in page.text("#entry")
+    assert "failure ratio" in page.text("#entry")
+
+
 def test_new_record_is_shown_after_all_earlier_ones_have_expired(chromium):
     worker = Worker("1", "shop:1", 0)
     with ReceivedPage(Address("127.0.0.1", 0)) as received:

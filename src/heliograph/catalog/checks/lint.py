@@ -72,7 +72,11 @@ def _collect_rules(*rules: Rule) -> Mapping[str, Rule]:
 
 RULES: Final = _collect_rules(
     Rule("alert-never", "error", "An alert can never fire"),
-    Rule("alert-burst", "warning", "An alert misses a single burst"),
+    Rule(
+        "alert-burst",
+        "warning",
+        "An alert misses a single burst, although its `for` doesn't exceed its window",
+    ),
     Rule("alert-fraction", "warning", "An alert compares a count with a fraction"),
     Rule(
         "alert-window",
@@ -82,7 +86,7 @@ RULES: Final = _collect_rules(
     Rule(
         "alert-success",
         "warning",
-        "An alert on a metric tagged with error.type also counts successes",
+        "An alert on a count of failures includes successes, or a failure ratio omits them",
     ),
     Rule("attribute-name", "error", "An attribute name violates OpenTelemetry's naming rules"),
     Rule("attribute-none", "warning", "A result with `attribute: none` still exports its reason"),

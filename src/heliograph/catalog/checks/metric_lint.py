@@ -219,8 +219,8 @@ def _lint_metric_parts(document: Document, metric: MetricSpec) -> Iterator[RawFi
             f"use 'instrument: sum'{unit} to sum it, or remove 'measurement'"
         )
         yield "metric-counter", name, message, where
-    if metric.alert is not None:
-        for rule, message in lint_alert(metric, metric.alert):
+    for alert in metric.alerts:
+        for rule, message in lint_alert(metric, alert):
             yield rule, name, message, where
     for tag in metric.tags:
         if tag.attribute is None:

@@ -103,13 +103,16 @@ metrics:
     unit: s                                        # measured in nanoseconds, exported in seconds
     tags: [method, error.type]
     buckets: [0.01, 0.05, 0.1, 0.5, 1, 5]
-    # Becomes a Prometheus alert rule: heliograph catalog alerts $name.yaml
+    # These become Prometheus alert rules: heliograph catalog alerts $name.yaml
     alert:
-      above: 1                                     # in the metric's unit
-      quantile: 0.95
-      over: 5m
-      for: 10m
-      summary: The p95 checkout latency is above one second
+      - above: 1                                   # in the metric's unit
+        quantile: 0.95
+        over: 5m
+        for: 10m
+        summary: The p95 checkout latency is above one second
+      - when: failing                              # an exception or an Error result
+        above: 0.05                                # more than 5% of the checkouts
+        summary: Checkouts keep failing
 """)
 
 

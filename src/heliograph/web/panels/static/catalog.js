@@ -9,7 +9,8 @@ const MAX_LISTED_ENTRIES = 400;
 function searchableText(entry) {
   const fields = [...(entry.measurements ?? []), ...(entry.metadata ?? []), ...(entry.tags ?? [])];
   const fieldWords = fields.flatMap((field) => [field.key, field.attribute, field.unit, field.brief]);
-  return [entry.name, entry.brief, entry.note, entry.unit, entry.instrument, ...fieldWords].join(" ").toLowerCase();
+  const alertNames = (entry.alerts ?? []).map((alert) => alert.name);
+  return [entry.name, entry.brief, entry.note, entry.unit, entry.instrument, ...fieldWords, ...alertNames].join(" ").toLowerCase();
 }
 
 function fieldRow(field) {
@@ -34,9 +35,14 @@ function fieldTable(title, fields) {
   return [h("h4", {}, title), h("table", {}, h("thead", {}, h("tr", {}, headings)), h("tbody", {}, fields.map(fieldRow)))];
 }
 
-function alertSummary({ quantile, above, threshold, over, summary }) {
-  const percentile = quantile ? `p${number(100 * quantile, 6)} ` : "";
-  return h("p", {}, h("b", {}, "Alert "), `${percentile}${above ? "above" : "below"} ${number(threshold)} over ${over}: ${summary}`);
+function alertSummary({ name, condition, drop, summary, note }) {
+  const exclusions = Object.entries(drop).map(([tag, values]) => `unless ${tag} is ${values.map((value) => JSON.stringify(value)).join(" or ")}`);
+  return [
+    h("h4", {}, "Alert"),
+    h("p", {}, h("code", {}, name), ": ", prose(summary)),
+    h("p", {}, `Condition: ${[condition, ...exclusions].join(", ")}.`),
+    note ? h("p", {}, prose(note)) : null,
+  ];
 }
 
 function deprecationNotice({ renamed_to: newName, note }) {
@@ -69,7 +75,7 @@ const DESCRIBE_BY_TYPE = {
       metric.buckets.length ? `buckets up to ${metric.buckets.map((bound) => number(bound)).join(", ")}` : null,
     ],
     sections: [
-      metric.alert ? alertSummary(metric.alert) : null,
+      ...metric.alerts.map(alertSummary),
       fieldTable("Tags", metric.tags),
       metric.error_type ? h("p", {}, "Also tagged with ", h("code", {}, "error.type"), ".") : null,
       links("Source events", "event", (event) => metric.events.includes(event.name)),
