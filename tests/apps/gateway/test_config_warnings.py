@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
@@ -31,8 +30,6 @@ MQTT = "mqtt: {broker: 'mqtts://127.0.0.1'%s}"
 
 @pytest.fixture(autouse=True)
 def _referenced_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in [name for name in os.environ if name.startswith("OTEL_")]:
-        monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
     Path("pump.yaml").write_text(PUMP_FILE)
     Path("secret").write_text("secret")
