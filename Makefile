@@ -35,7 +35,7 @@ PYTEST_WITH_COVERAGE := COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml" $(PYTE
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: help demo test test-all unit scenarios matrix format generated docs bench clean lint types types-all layers \
-    generated-check slow coverage suites oldest newest test-on simulate load soak outage sharing release
+    types-newest generated-check slow coverage suites oldest newest test-on simulate load soak outage sharing release
 
 ##@ Everyday targets
 
@@ -74,7 +74,7 @@ test-all: export WITH_COVERAGE := yes
 # The slower tests wait for servers that may take a while to start.
 test-all slow coverage: export HELIOGRAPH_TEST_TIMEOUT ?= 120
 test-all: $(DEV) ## run `make test` and every slower check
-	@MAKE="$(MAKE)" scripts/run-steps $@ test types-all slow suites coverage oldest newest docs
+	@MAKE="$(MAKE)" scripts/run-steps $@ test types-newest types-all slow suites coverage oldest newest docs
 
 ##@ Steps of `make test`
 
@@ -94,6 +94,9 @@ generated-check: $(DEV) ## validate the catalogs and check that their outputs ar
 
 ##@ Further steps of `make test-all`
 
+types-newest: $(DEV) ## run mypy for the newest supported Python
+	$(BIN)/mypy --python-version 3.14
+
 # Each platform has a separate cache; otherwise, each run would invalidate the previous one's.
 mypy_for = $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --no-warn-unreachable
 POSIX_ONLY := heliograph/(apps/gateway|apps/doctor/export_checks|metrics/shared|store)
@@ -105,7 +108,7 @@ types-all: $(DEV) ## run mypy for macOS and Windows, and check the public types 
 	PATH="$(abspath $(BIN)):$$PATH" PYRIGHT_PYTHON_IGNORE_WARNINGS=1 pyright --verifytypes heliograph --ignoreexternal
 
 slow: $(DEV) ## run the tests marked `slow`
-	@$(PYTEST) -m slow
+	@$(PYTEST) --durations 20 -m slow
 
 suites: $(SUITES)/.made ## run OpenTelemetry's instrumentation tests with our providers; ARGS="flask"
 	$(SUITES)/bin/python -m tests.otel.suites $(ARGS)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`.ci/run` ends with the stages that it skipped, however it ends."""
+"""`.ci/run` reports the stages that it ran and skipped, however it ends."""
 
 from __future__ import annotations
 
@@ -18,11 +18,13 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the script runs on Debian"),
 ]
 
-LATER_STAGES = ["forky", "forky-processes", "wheel-cache", "without-gil", "windows-tests"]
+DEFAULT_STAGES = ["test", "types-newest", "docs", "coverage", "slow"]
+RELEASE_STAGES = ["types-all", "suites", "oldest", "newest", "forky", "forky-processes"]
+RELEASE_STAGES += ["wheel-cache", "without-gil", "windows-tests"]
 
 
-def run_ci(root: Path, scripts: dict[str, str], schema: str) -> tuple[int, list[str]]:
-    """Return the exit code and the skipped stages of a copy of `.ci/run`.
+def run_ci(root, scripts, *arguments, schema="schema.json"):
+    """Run a copy of `.ci/run`.
 
     Its installers and stages do nothing, unless `scripts` has a shell command for them.
     """
@@ -30,7 +32,7 @@ def run_ci(root: Path, scripts: dict[str, str], schema: str) -> tuple[int, list[
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
     commands = ["apt-get", "dpkg-query", "make", "victoria-metrics", "vmalert"]
-    commands += ["test-on", "wheel-cache", "windows-tests", "without-gil"]
+    commands += ["test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
     for name, script in (dict.fromkeys(commands, "") | {"sudo": 'exec "$@"'} | scripts).items():
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")
         (directory / name).chmod(0o755)
@@ -40,10 +42,22 @@ def run_ci(root: Path, scripts: dict[str, str], schema: str) -> tuple[int, list[
         "HELIOGRAPH_WEAVER_SCHEMA": schema,
     }
 
-    result = subprocess.run([run], env=env, capture_output=True, text=True, check=False)
+    return subprocess.run([run, *arguments], env=env, capture_output=True, text=True, check=False)
 
+
+def skipped_stages(result):
     _, summary = result.stdout.split("Skipped stages:\n")
-    return result.returncode, re.findall(r"(?m)^ *([\w-]+)", summary)
+    return re.findall(r"(?m)^ *([\w-]+)", summary)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "stages"), [([], DEFAULT_STAGES), (["--full"], DEFAULT_STAGES + RELEASE_STAGES)]
+)
+def test_summary_has_the_duration_of_each_stage(tmp_path, arguments, stages):
+    result = run_ci(tmp_path, {}, *arguments)
+
+    assert result.returncode == 0
+    assert re.findall(r"(?m)^  ([\w-]+): \d+ s$", result.stdout) == [*stages, "total"]
 
 
 @pytest.mark.parametrize(
@@ -53,16 +67,32 @@ def run_ci(root: Path, scripts: dict[str, str], schema: str) -> tuple[int, list[
         ({"windows-tests": "exit 69"}, 0, ["windows-tests"]),
         ({"windows-tests": "exit 1"}, 1, ["none"]),
         ({"test-on": "exit 1", "without-gil": "exit 69"}, 1, ["without-gil"]),
-        ({"make": "echo FAILED test; exit 2"}, 1, LATER_STAGES),
-        ({"apt-get": "exit 100"}, 100, ["test-all", "weaver-schema", *LATER_STAGES]),
+        ({"apt-get": "exit 100"}, 100, ["weaver-schema", *DEFAULT_STAGES, *RELEASE_STAGES]),
     ],
     ids=str,
 )
-def test_run_ends_with_the_skipped_stages(
-    tmp_path: Path, scripts: dict[str, str], exit_code: int, skipped: list[str]
-) -> None:
-    assert run_ci(tmp_path, scripts, schema="schema.json") == (exit_code, skipped)
+def test_run_ends_with_the_skipped_stages(tmp_path, scripts, exit_code, skipped):
+    result = run_ci(tmp_path, scripts, "--full")
+
+    assert result.returncode == exit_code
+    assert sorted(skipped_stages(result)) == sorted(skipped)
 
 
-def test_missing_weaver_schema_is_listed_as_skipped(tmp_path: Path) -> None:
-    assert run_ci(tmp_path, {}, schema="") == (0, ["weaver-schema"])
+def test_failure_of_make_test_is_repeated_in_the_summary(tmp_path):
+    result = run_ci(tmp_path, {"test-as-user": 'echo "FAILED $*"; exit 2'})
+
+    assert result.returncode == 1
+    assert "Failures in test:\nFAILED make test\n" in result.stdout
+
+
+def test_missing_weaver_schema_is_listed_as_skipped(tmp_path):
+    result = run_ci(tmp_path, {}, schema="")
+
+    assert (result.returncode, skipped_stages(result)) == (0, ["weaver-schema"])
+
+
+def test_unknown_argument_is_a_usage_error(tmp_path):
+    result = run_ci(tmp_path, {}, "--ful")
+
+    assert result.returncode == 2
+    assert "--full" in result.stderr
