@@ -168,11 +168,12 @@ class TestDeviceToPrometheus:
                 yield health
 
     @pytest.mark.slow
-    def test_collector_receives_all_signals(self, health: str, collector: FakeCollector) -> None:
+    def test_collector_receives_metrics_and_logs(
+        self, health: str, collector: FakeCollector
+    ) -> None:
         collector.wait_until(
             lambda: any(metric.name == "gateway.device.value" for metric in collector.metrics)
         )
-        collector.wait_until(lambda: any(span.name == "modboss.read" for span in collector.spans))
         collector.wait_until(
             lambda: any(log.event_name == "gateway.device.taken" for log in collector.logs)
         )

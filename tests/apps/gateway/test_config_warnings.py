@@ -89,6 +89,7 @@ def two_pumps(first: str, second: str) -> str:
         (pump() + "keep: {again: 30}", "`disk_buffer.resend_window`"),
         (pump() + "otlp: {signals: [logs], metric_interval: 5}", "`otlp.metric_interval`"),
         (pump() + "otlp: {signals: [metrics], delay: 5}", "`otlp.delay`"),
+        (pump() + "otlp: {signals: [logs], quiet_spans: [modboss.read]}", "`otlp.quiet_spans`"),
         (pump() + MQTT % ", password_file: secret", "`mqtt.password_file`"),
         (pump() + MQTT % ", key: secret", "`mqtt.key`"),
         (pump() + "catalogs: [gateway]", "`catalogs`"),
