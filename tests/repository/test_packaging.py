@@ -186,6 +186,13 @@ def test_container_extras_support_a_gateway_with_mqtt(wheel: Path, tmp_path: Pat
     assert (completed.returncode, "no errors" in completed.stderr) == (0, True), completed.stderr
 
 
+def test_container_image_copies_nothing_from_the_checkout() -> None:
+    text = (PROJECT / "examples/gateway/Containerfile").read_text("utf-8")
+    final_stage = text.rpartition("\nFROM ")[2]
+    copies = re.findall(r"(?m)^(?:COPY|ADD) (.*)", final_stage)
+    assert copies == ["--from=build /staged/usr/local /usr/local"]
+
+
 def test_systemd_unit_may_bind_privileged_ports() -> None:
     text = (PROJECT / "examples/gateway/heliograph-gateway.service").read_text("utf-8")
     settings = dict(line.split("=", 1) for line in text.splitlines() if "=" in line)
