@@ -209,7 +209,8 @@ class TestDeviceToPrometheus:
         assert values["pressure"] == "1.5"
         assert 50 <= float(values["flow_temp"]) <= 70
         assert {item["metric"]["instance"] for item in series} == {health}
-        assert rules
+        # The modboss rules would fire during a device's silent hours.
+        assert {Path(group["file"]).stem for group in rules} == {"gateway", "heliograph"}
 
 
 def query_prometheus(url: str) -> list[Any]:
