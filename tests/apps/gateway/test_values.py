@@ -518,3 +518,20 @@ async def test_equal_limits_raise_an_alarm_for_every_other_value(tmp_path: Path)
                 await asyncio.sleep(2)
 
     assert [event.measurements["value"] for event in events] == [0, 1, 2, 1]
+
+
+@virtual_time
+async def test_missing_gauge_follows_a_value_until_a_reload_stops_polling_it(
+    tmp_path: Path,
+) -> None:
+    schema = "holding_registers: {flow: {address: 0-1, codec: float32}, speed: {address: 2}}"
+    not_a_number = [0x7FC0, 0]
+    async with gateway_with_device(tmp_path, schema) as (gateway, device):
+        assert await gateway.metric("gateway_value_missing") == {}
+        for registers, expected in ((not_a_number, 1), ([0, 0], 0), (not_a_number, 1)):
+            device.set_raw("holding_register", 0, registers)
+            await gateway.wait_for_metric("gateway_value_missing", {"flow": expected})
+
+        gateway.config["devices"]["pump"]["groups"]["all"]["names"] = ["speed"]
+        gateway.reload()
+        await gateway.wait_for_metric("gateway_value_missing", {})
