@@ -754,6 +754,19 @@ def test_deleted_file_does_not_block_the_backlog(open_store: Open, directory: Pa
     assert store.waiting("metrics").items == 0
 
 
+@pytest.mark.parametrize("signal", ["traces", "logs"])
+def test_outage_of_another_signal_does_not_delay_readings(open_store: Open, signal: Any) -> None:
+    store = open_store(batch=0.01, sync=3600)
+    store.interrupt(signal, broken=False)
+    series = store.journal.series(Frame(((1, b""),), 1), b"")
+
+    for _ in range(3):  # the first wait may have started before the outage
+        store.journal.add(series, b"")
+        wait_until(lambda: store.journal.waiting() == 0)
+
+    assert store.waiting("metrics").items == 3
+
+
 def test_deleted_directory_is_recreated_between_syncs(
     open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
