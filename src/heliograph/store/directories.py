@@ -8,7 +8,7 @@ import fcntl
 import logging
 import os
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
@@ -63,7 +63,7 @@ class Claim:
         self._locks |= other._locks
 
     def drop(self, directory: Path) -> None:
-        """Give up a directory that has been deleted."""
+        """Give up a directory that has been deleted or is no longer accessible."""
         self.directories = tuple(path for path in self.directories if path != directory)
         with suppress(KeyError, OSError):
             os.close(self._locks.pop(directory))
@@ -132,16 +132,45 @@ def _claim(number: int, shared: Sequence[Path], *, create: bool) -> Claim | None
     return Claim(number, directories, locks, errors)
 
 
-def claim(shared: Sequence[Path], first_number: int = 1) -> Claim:
+def _is_restricted(lock: Path) -> bool:
+    """Return whether a denied lock file is an exception, so that another number may work.
+
+    If a security policy forbids creating files, each attempt would only leave a directory behind.
+    """
+    return os.path.lexists(lock) or not os.access(lock.parent, os.W_OK | os.X_OK)
+
+
+def _find_foreign_directory(attempt: Claim) -> Path | None:
+    """Return a subdirectory that exists, but that this user isn't permitted to lock."""
+    for error in attempt.errors:
+        if isinstance(error, PermissionError) and error.filename is not None:
+            path = Path(error.filename)
+            if path.name == _LOCK_FILE and _is_restricted(path):
+                return path.parent
+    return None
+
+
+def claim(
+    shared: Sequence[Path],
+    first_number: int = 1,
+    should_skip: Callable[[Path], bool] = lambda _: False,
+) -> Claim:
     """Claim the lowest-numbered subdirectories that no running process has locked.
 
     After a restart, these are the previous process's, including its pending data. Shared
-    directories that can't be used are skipped.
+    directories that can't be used are skipped, as are the subdirectories of other users and those
+    for which `should_skip` returns true.
     """
     for number in range(first_number, _MAX_PROCESSES):
         new_claim = _claim(number, shared, create=True)
-        if new_claim is not None:
+        if new_claim is None:
+            continue
+        foreign = _find_foreign_directory(new_claim)
+        if foreign is not None:
+            _log.warning("%s is skipped: permission denied. Only its owner can send it.", foreign)
+        elif not any(map(should_skip, new_claim.directories)):
             return new_claim
+        new_claim.end()
     raise OSError(
         f"{_MAX_PROCESSES - 1} processes use {shared[0]}; give this one its own directory"
     )
@@ -167,14 +196,13 @@ def is_locked(shared: Sequence[Path], number: int) -> bool:
     return False
 
 
-def claim_orphaned(shared: Sequence[Path], own_number: int) -> Iterator[Claim]:
+def claim_orphaned(shared: Sequence[Path], numbers: Sequence[int]) -> Iterator[Claim]:
     """Claim and yield the directories of exited processes. The caller must release each claim."""
-    for number in subdirectory_numbers(shared):
-        if number != own_number:
-            with suppress(OSError):
-                orphan = _claim(number, shared, create=False)
-                if orphan is not None:
-                    yield orphan
+    for number in numbers:
+        with suppress(OSError):
+            orphan = _claim(number, shared, create=False)
+            if orphan is not None:
+                yield orphan
 
 
 def staging_directory(directory: Path, chosen: str | os.PathLike[str] | None) -> Path:

@@ -7,7 +7,7 @@ import errno
 import logging
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -21,7 +21,8 @@ from heliograph.store.directories import (
     existing_staging_directories,
     staging_directory,
 )
-from heliograph.store.segment import MAX_SEGMENT_BYTES, SUFFIX, Segment
+from heliograph.store.journal import journal_files
+from heliograph.store.segment import MAX_SEGMENT_BYTES, SUFFIX, Segment, parse_name
 from heliograph.store.segment_files import DiskFile, MemoryBuffer, PageCacheFile, is_gone
 from heliograph.store.settings import SIGNALS, DiskBuffer, Signal
 
@@ -52,7 +53,9 @@ class StoreLocations:
     container has no such directory, so there they are staged in page cache files on the disk.
     """
 
-    def __init__(self, settings: DiskBuffer) -> None:
+    def __init__(self, settings: DiskBuffer, signals: Collection[Signal] = SIGNALS) -> None:
+        self._unsent_signals = frozenset(SIGNALS).difference(signals)
+        self._user = os.getuid()
         self.directory: Path = Path(os.path.realpath(settings.directory))
         memory = staging_directory(self.directory, settings.journal)
         # An earlier process may have chosen another directory because its environment differed.
@@ -96,7 +99,7 @@ class StoreLocations:
         if not missing or time.monotonic() < self.retry_at:
             return ()
         try:
-            new_claim = claim(missing, self.claim.number)
+            new_claim = claim(missing, self.claim.number, self._holds_unsent_signals)
         except OSError as failure:
             self.report(failure)
             return ()
@@ -104,6 +107,13 @@ class StoreLocations:
         if self.disk is None:  # the in-memory directory is optional
             self.report(new_claim.errors[0])
         return new_claim.directories
+
+    def _holds_unsent_signals(self, directory: Path) -> bool:
+        """Return whether locking a directory would strand data that this process doesn't send."""
+        signals = {parse_name(path)[0] for path in directory.glob(f"*{SUFFIX}")}
+        if journal_files(directory):
+            signals.add("metrics")
+        return not signals.isdisjoint(self._unsent_signals)
 
     @property
     def disk(self) -> Path | None:
@@ -243,6 +253,21 @@ class StoreLocations:
             else:
                 _log.warning("The journal directory %s was deleted and will be recreated", path)
         return bool(deleted)
+
+    def drop_after_user_change(self) -> bool:
+        """Give up the directories of this process's former user. Return whether there were any.
+
+        Servers such as gunicorn fork a worker as root, and only then switch to another user.
+        """
+        if self._user == os.getuid():
+            return False
+        self._user = os.getuid()
+        foreign = [path for path in self.claim.directories if not os.access(path, os.W_OK)]
+        for path in foreign:
+            self.claim.drop(path)
+            self._delete_unused()
+            self.retry_at = 0.0
+        return bool(foreign)
 
     def check(self) -> None:
         """Probe the disk, which otherwise sees no writes while everything is being delivered."""

@@ -7,13 +7,13 @@ import gzip
 import logging
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from heliograph.store import clock_correction as clock
-from heliograph.store.journal import read_journals
+from heliograph.store.journal import journal_files, read_journals
 from heliograph.store.locations import MAX_IN_MEMORY_BYTES, StoreLocations
 from heliograph.store.segment import (
     MAX_SEGMENT_BYTES,
@@ -44,9 +44,10 @@ class Retention:
     dropped items by reason.
     """
 
-    def __init__(self, settings: DiskBuffer) -> None:
+    def __init__(self, settings: DiskBuffer, signals: Collection[Signal] = SIGNALS) -> None:
         self._settings = settings
-        self.places: StoreLocations = StoreLocations(settings)
+        self._signals = signals
+        self.places: StoreLocations = StoreLocations(settings, signals)
         self.queues: dict[Signal, SignalQueue] = {
             signal: SignalQueue(
                 in_order=settings.order == "time", resend_window_s=settings.resend_window
@@ -340,7 +341,7 @@ class Retention:
     def can_hold(self, directories: Sequence[Path]) -> bool:
         """Return whether the segments in other directories would fit without an eviction."""
         used_bytes = sum(segment.size for _, segment in self.segments())
-        paths = [path for directory in directories for path in directory.glob(f"*{SUFFIX}")]
+        paths = [path for directory in directories for path in self._inheritable(directory)]
         return used_bytes + sum(path.stat().st_size for path in paths) <= self._settings.size
 
     def take_over(self, directory: Path) -> None:
@@ -354,11 +355,23 @@ class Retention:
         numbers = [parse_name(path)[1] for path in destination.glob(f"*{SUFFIX}")]
         self._lowest_number = min([self._lowest_number, *filter(None, numbers)])
         # Process the newest first, because the numbers are assigned in descending order.
-        for path in sorted(directory.glob(f"*{SUFFIX}"), key=position)[::-1]:
+        for path in sorted(self._inheritable(directory), key=position)[::-1]:
             signal, _ = parse_name(path)
             if signal is not None:
                 self._lowest_number -= 1
                 target = destination / f"{signal}-{self._lowest_number:012}{SUFFIX}"
                 path.rename(target)
                 self._load_segment(signal, target, self._lowest_number, renumber=True)
-        self.load_journals(directory)
+        if all(self._may_inherit("metrics", path) for path in journal_files(directory)):
+            self.load_journals(directory)
+
+    def _inheritable(self, directory: Path) -> list[Path]:
+        paths = directory.glob(f"*{SUFFIX}")
+        return [path for path in paths if self._may_inherit(parse_name(path)[0], path)]
+
+    def _may_inherit(self, signal: Signal | None, path: Path) -> bool:
+        """Return whether this process would send a file's data, or remove it as expired.
+
+        The latter cleans up after a signal that no process exports anymore.
+        """
+        return signal in self._signals or time.time() - path.stat().st_mtime > self._settings.age

@@ -495,6 +495,21 @@ def test_restarting_all_workers_in_an_outage_evicts_nothing(start: Start, tmp_pa
     assert pending == 14
 
 
+@pytest.mark.medium
+def test_flush_leaves_the_backlog_of_signals_that_are_not_exported(
+    start: Start, tmp_path: Path
+) -> None:
+    with serve_otlp_http() as receiver:
+        bridge = start(receiver.port, signals=["metrics"])
+        leave_backlog(start, tmp_path)
+        assert bridge.flush(WAIT_TIMEOUT_S)
+
+    assert sorted(accepted_numbers(receiver, "metrics")) == [1, 2]
+    assert bridge.store is not None
+    assert bridge.store.waiting("logs").items == 0
+    assert list(tmp_path.glob("kept/2/logs-*"))
+
+
 def leave_backlog(start: Start, tmp_path: Path) -> None:
     """Add the subdirectory of an exited process to the buffer, with the numbers 1 and 2."""
     other = Telemetry()
