@@ -434,7 +434,7 @@ def test_module_that_conflicts_is_not_exported_as_undeclared(site, sink, caplog)
     with otel.configure(sink.http, catalogs="till.yaml", undeclared="export"):
         query()
 
-    assert "Ignoring the catalog of a standalone module" in caplog.text
+    assert "Ignoring the catalog of a generated module" in caplog.text
     assert SECRET not in repr(sink.spans)
 
 

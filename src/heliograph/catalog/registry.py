@@ -2,7 +2,7 @@
 """Locate catalogs without loading them, which is left to `find`.
 
 A catalog is built in, registered by an installed package, listed by the application, or embedded
-in a standalone module. Nothing here parses YAML, so the loader can use the registry to resolve
+in a generated module. Nothing here parses YAML, so the loader can use the registry to resolve
 references between catalogs.
 """
 
@@ -137,7 +137,7 @@ def own_files(start: Path | None = None) -> list[Path]:
 
 
 def locate(name: str, start: Path | None = None) -> Installed | Path | Embedded:
-    """Find a catalog by name: an installed one, the application's own, or a standalone module's.
+    """Find a catalog by name: an installed one, the application's own, or a generated module's.
 
     Args:
         name: The name of a catalog, or of a package that contains a standalone module.

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Discovery of the catalogs that are embedded in standalone modules.
+"""Discovery of the catalogs that are embedded in generated modules.
 
-A standalone module only declares its catalog when it is first used. Before that, the catalog is
-found among the imported modules, or read from the source of a package without importing it.
+A typed module declares its catalog on import, and a standalone one when it is first used. Before
+that, the catalog is found among the imported modules, or read from the source of a package without
+importing it.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ from heliograph._core.declared_catalogs import CATALOG_VARIABLE, imported_catalo
 from heliograph.catalog.installed_catalogs import package_directories
 
 Embedded: TypeAlias = dict[str, Any]
-"""The catalog data of a standalone module."""
+"""The catalog data of a generated module."""
 
 MAX_SEARCHED_FILES: Final = 5000
-"""The maximum number of Python files of one package that are searched for a standalone module."""
+"""The maximum number of Python files of one package that are searched for a generated module."""
 
-_MARKER: Final = b"--standalone"
+_STANDALONE_MARKER: Final = b"--standalone"
 _HEADER_SIZE_BYTES: Final = 4096
 
 
@@ -44,19 +45,26 @@ def _search_package(package: str) -> Iterator[Embedded]:
     for directory in package_directories(package, modules=False) or ():
         for file in sorted(islice(Path(directory).rglob("*.py"), MAX_SEARCHED_FILES)):
             with suppress(OSError, SyntaxError, ValueError):  # not a module that heliograph wrote
-                yield from _read_embedded(file)
+                yield from _read_embedded(file, package)
 
 
-def _read_embedded(file: Path) -> Iterator[Embedded]:
+def _read_embedded(file: Path, package: str) -> Iterator[Embedded]:
     import ast  # slow to import
 
+    # An application may have many typed modules, so its name only stands for its namesake.
+    typed_marker = f"`heliograph catalog python` from the catalog {package} ".encode()
     with file.open("rb") as source:
         header = source.read(_HEADER_SIZE_BYTES)
-        statements = ast.parse(header + source.read()).body if _MARKER in header else []
+        is_candidate = _STANDALONE_MARKER in header or typed_marker in header
+        statements = ast.parse(header + source.read()).body if is_candidate else []
     for statement in statements:
         match statement:
             case (
                 ast.AnnAssign(target=ast.Name(name), value=ast.Dict() as value)
                 | ast.Assign(targets=[ast.Name(name)], value=ast.Dict() as value)
             ) if name == CATALOG_VARIABLE and is_catalog(data := ast.literal_eval(value)):
+                yield data
+            case ast.Expr(ast.Call(ast.Name("declare"), [ast.Dict() as value])) if is_catalog(
+                data := ast.literal_eval(value)
+            ):
                 yield data

@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterator, Mapping
+from dataclasses import replace
+from typing import Any
 
 from heliograph.catalog import Catalog
-from heliograph.catalog.catalog import find_conflicts, is_copy
+from heliograph.catalog.catalog import find_conflicts, find_original, is_copy
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.exported import attribute_type
 from heliograph.catalog.model import Document
@@ -37,6 +39,10 @@ class ExportedCatalogs:
         """Return whether one of the catalogs is a version of `document`."""
         return document.name in self and is_copy(document, self._documents)
 
+    def has_original(self, data: Mapping[str, Any]) -> bool:
+        """Return whether one of the catalogs is a version of a module's embedded catalog."""
+        return data["catalog"] in self and find_original(data, self._documents) is not None
+
     @property
     def merged(self) -> Catalog:
         """All catalogs as one. It is the same object until another catalog is added."""
@@ -58,6 +64,16 @@ class ExportedCatalogs:
         self._documents.append(document)
         self._names.add(document.name)
         return document
+
+    def add_metrics(self, document: Document) -> Document:
+        """Replace a catalog with a copy that has more metrics, and return one with just those."""
+        position = [known.name for known in self._documents].index(document.name)
+        existing = self._documents[position].metrics
+        self._documents[position] = unless_disabled(document)
+        self._merged = Catalog(self._documents)
+        document = self._merged.documents[position]
+        added = {name: metric for name, metric in document.metrics.items() if name not in existing}
+        return replace(document, metrics=added)
 
     def _find_related(self, document: Document) -> list[Document]:
         """Return the catalogs that `document` could conflict with, in order."""

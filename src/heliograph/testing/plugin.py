@@ -306,7 +306,7 @@ class _SessionPlugin:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def _measure_coverage(self) -> Coverage:
-        from heliograph.catalog.find import with_standalone
+        from heliograph.catalog.find import with_embedded
         from heliograph.testing.coverage import Coverage
 
         if self._catalog_names:  # the events of other libraries don't count
@@ -314,7 +314,7 @@ class _SessionPlugin:
         embedded = self._worker_catalogs | imported_catalogs()
         documents = [
             document
-            for document in with_standalone(self._catalog.documents, embedded.values())
+            for document in with_embedded(self._catalog.documents, embedded.values())
             if document.name != "heliograph"
         ]
         return Coverage(documents, self._observer.emitted, count_untouched=False)

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from heliograph import default
 from heliograph._core import declared_catalogs
 from heliograph.catalog import Catalog
-from heliograph.catalog.find import with_standalone
+from heliograph.catalog.find import with_embedded
 
 # Bounds memory when code generates event names, and keeps the report readable.
 MAX_FINDINGS: Final = 1000
@@ -148,10 +148,10 @@ class RunObserver:
         findings.add(event, problems, self._format_location(origin or _find_origin()))
 
     def _current_catalog(self) -> Catalog:
-        """Return the run's catalogs, plus those of the standalone modules used so far."""
+        """Return the run's catalogs, plus those of the generated modules used so far."""
         count, catalog = self._with_modules
         if count != len(embedded := [*declared_catalogs.declared.values()]):
-            catalog = Catalog(with_standalone(self._catalog.documents, embedded))
+            catalog = Catalog(with_embedded(self._catalog.documents, embedded))
             self._with_modules = (len(embedded), catalog)
         return catalog
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A standalone module's embedded catalog equals the one that the module was generated from."""
+"""A generated module's embedded catalog equals the one that the module was generated from."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from heliograph._util.files.shapes import MapOf, Record
+from heliograph._util.files.shapes import Either, ListOf, MapOf, Record
 from heliograph.catalog.errors import CatalogError
+from heliograph.catalog.installed_catalogs import built_in_catalogs
 from heliograph.catalog.loading.grammar import CATALOG
 from heliograph.catalog.loading.loader import (
     load_document,
@@ -20,8 +21,8 @@ from heliograph.catalog.loading.loader import (
     load_text,
     load_values,
 )
-from heliograph.catalog.outputs import standalone
-from tests.catalog.outputs.random_catalogs import generate_catalog
+from heliograph.catalog.outputs import python, standalone
+from tests.catalog.outputs.random_catalogs import QUICK_SEEDS, generate_catalog
 from tests.support.processes import REPOSITORY
 
 if TYPE_CHECKING:
@@ -30,8 +31,6 @@ if TYPE_CHECKING:
 
     from heliograph._util.files.scalar_shapes import Shape
     from heliograph.catalog.model import Document
-
-QUICK_SEEDS = range(30)
 
 
 def read_embedded(source: str) -> Document:
@@ -44,11 +43,18 @@ def read_embedded(source: str) -> Document:
     return load_module_data(ast.literal_eval(assignment.value))
 
 
-def assert_round_trip(document: Document) -> None:
-    embedded = read_embedded(standalone.render(document))
+def read_typed(source: str) -> Document:
+    return load_module_data(eval(source[source.index("\ndeclare(") :], {"declare": dict}))
 
-    assert replace(embedded, file=document.file) == document
-    assert list(embedded.events) == list(document.events)
+
+def assert_round_trip(document: Document) -> None:
+    copies = [read_embedded(standalone.render(document))]
+    if document.name not in built_in_catalogs():
+        copies.append(read_typed(python.render(document)))
+
+    for embedded in copies:
+        assert replace(embedded, file=document.file) == document
+        assert list(embedded.events) == list(document.events)
 
 
 @pytest.mark.parametrize("seed", QUICK_SEEDS)
@@ -67,7 +73,13 @@ def find_keys(shape: Shape, value: Any = None) -> Iterator[tuple[str, str]]:
     if isinstance(shape, MapOf):
         for item in [None] if value is None else value.values():
             yield from find_keys(shape.value, item)
-    elif isinstance(shape, Record):
+    elif isinstance(shape, Either):
+        yield from find_keys(shape.first, value)
+        yield from find_keys(shape.second, value)
+    elif isinstance(shape, ListOf) and isinstance(value, list | None):
+        for item in [None] if value is None else value:
+            yield from find_keys(shape.item, item)
+    elif isinstance(shape, Record) and isinstance(value, dict | None):
         for key in shape.keys:
             if value is None or key.name in value:
                 yield shape.name, key.name

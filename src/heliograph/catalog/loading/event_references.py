@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from heliograph._core.declared_catalogs import is_typed
 from heliograph._util.files.problems import (
     FileProblem,
     Where,
@@ -82,6 +83,12 @@ class ForeignEvents:
             return
         self._searched_namespaces.add(namespace)
         for source in sources_of_namespace(namespace, self._directory):
+            if (
+                isinstance(source, dict)
+                and is_typed(source)
+                and source["catalog"] in self._documents
+            ):
+                continue  # the module may still have events that its file has removed
             with suppress(CatalogError):  # reported when that catalog itself is loaded
                 self._add(self._load(source))
 

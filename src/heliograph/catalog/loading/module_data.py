@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Load the catalog that `outputs.standalone` embeds as data in a standalone module."""
+"""Load the catalog that a generated module embeds as data."""
 
 from __future__ import annotations
 

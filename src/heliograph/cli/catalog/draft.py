@@ -61,7 +61,7 @@ def draft(
 def _observe(directory: Path, output: Output) -> None:
     """Record events, and write the drafts as the last step of process shutdown."""
     from heliograph import observe
-    from heliograph._core.declared_catalogs import is_standalone_event
+    from heliograph._core.declared_catalogs import is_embedded_event
     from heliograph._util.at_exit import final_callbacks
     from heliograph.catalog.catalog import Catalog
     from heliograph.catalog.errors import CatalogError
@@ -85,7 +85,7 @@ def _observe(directory: Path, output: Output) -> None:
 
     def record(event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
         # A draft would replace the library's own catalog, and export its sensitive fields.
-        if not is_standalone_event(event):
+        if not is_embedded_event(event):
             recorder.record(event, measurements, metadata)
 
     observation = observe(record)

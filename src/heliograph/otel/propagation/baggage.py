@@ -37,6 +37,7 @@ from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bou
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog import Catalog
 from heliograph.catalog.exported import sensitive_keys
+from heliograph.catalog.model import Document
 from heliograph.catalog.sensitive_names import sensitive_bindings
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap
@@ -63,27 +64,34 @@ class Baggage:
     """
 
     def __init__(self, catalog: Catalog, extra_accepted: Iterable[str] = ()) -> None:
-        self.sensitive: frozenset[str] = sensitive_keys(catalog.documents)
-        self.declared: dict[str, str] = {
-            field.key: field.type
-            for document in catalog.documents
-            for field in document.fields.values()
-            if field.context == "baggage"
-        }
-        context_types = {
-            field.key: field.type
-            for document in catalog.documents
-            for field in document.fields.values()
-            if field.context
-        }
+        self.sensitive: frozenset[str] = frozenset()
+        self.declared: dict[str, str] = {}
         names = [extra_accepted] if isinstance(extra_accepted, str) else extra_accepted
-        self._accepted = {name: context_types.get(name, "string") for name in names} | self.declared
+        self._accepted = dict.fromkeys(names, "string")
+        self.declare(*catalog.documents)
+
+    def declare(self, *documents: Document) -> None:
+        """Apply the context fields of more catalogs."""
+        fields = [
+            field for document in documents for field in document.fields.values() if field.context
+        ]
+        baggage_types = {field.key: field.type for field in fields if field.context == "baggage"}
+        accepted_types = {field.key: field.type for field in fields if field.key in self._accepted}
+        # The collections are replaced, because other threads may be iterating over them.
+        self.sensitive |= sensitive_keys(documents)
+        self.declared = {**self.declared, **baggage_types}
+        self._accepted = {**self._accepted, **accepted_types, **self.declared}
+        if self in _attached:
+            self._start_receiving()
+
+    def _start_receiving(self) -> None:
+        if self._accepted and self._receive not in baggage_sources:
+            ever_bound.set()
+            baggage_sources.append(self._receive)
 
     def attach(self) -> None:
         _attached.append(self)
-        if self._accepted:
-            ever_bound.set()
-            baggage_sources.append(self._receive)
+        self._start_receiving()
         current = get_global_textmap()
         if not isinstance(current, _BoundFieldsPropagator):
             set_global_textmap(_BoundFieldsPropagator(current))

@@ -1,0 +1,102 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Build the catalog that a generated module embeds. `loading.module_format` reads it.
+
+A library's module may be newer than the application's heliograph, which rejects a whole catalog
+for one unknown key, except under `policy`. The embedded grammar is therefore frozen at 0.4.0, and
+any other key moves to the same path under `policy.extensions`.
+
+A reader may ignore the extensions, so the rest must be valid and safe without them. In particular,
+a new privacy setting must also be written as the nearest stricter setting that 0.4.0 has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import Final
+
+from heliograph.catalog.loading.module_format import EXTENSIONS
+from heliograph.catalog.model import Document
+from heliograph.catalog.outputs.catalog_values import Values, serialize_catalog
+from heliograph.catalog.policy import declarations_of, unexported_fields_of
+
+# The keys of heliograph 0.4.0. Never add to them.
+_DOCUMENTATION_KEYS: Final = {"brief", "note", "stability", "deprecated"}
+_ENTRY_KEYS: Final = {
+    "fields": {
+        "type",
+        "key",
+        "unit",
+        "attribute",
+        "cardinality",
+        "sensitivity",
+        "context",
+        "values",
+        "examples",
+        "erlang",
+    },
+    "events": {"measurements", "metadata", "severity", "log", "exceptions"},
+    "spans": {
+        "kind",
+        "span_name",
+        "metadata",
+        "expected",
+        "start",
+        "stop",
+        "exception",
+        "erlang",
+        "exceptions",
+    },
+    "metrics": {
+        "instrument",
+        "event",
+        "measurement",
+        "unit",
+        "tags",
+        "buckets",
+        "monotonic",
+        "keep",
+        "drop",
+        "cardinality_limit",
+        "ended_by",
+        "readings",
+        "workers",
+        "alert",
+    },
+}
+_CATALOG_KEYS: Final = {"catalog", "version", "brief", "schema_url", "stability", *_ENTRY_KEYS}
+_ALERT_KEYS: Final = {"above", "below", "quantile", "over", "for", "severity", "summary"}
+
+
+def serialize_embedded(document: Document, *, typed: bool = False) -> Values:
+    """Return the argument that a typed or standalone module passes to `heliograph.declare`."""
+    values = serialize_catalog(document)
+    policy = declarations_of(document, compact=True)
+    if typed:
+        policy |= {**unexported_fields_of(document), "typed": True}
+    if extensions := pop_extensions(values):
+        policy[EXTENSIONS] = extensions
+    return {**values, "policy": policy}
+
+
+def pop_extensions(values: Values) -> Values:
+    """Remove the keys that heliograph 0.4.0 would reject from a catalog, and return them."""
+    extensions = _pop_newer_keys(values, _CATALOG_KEYS)
+    for section, keys in _ENTRY_KEYS.items():
+        for name, entry in values[section].items():
+            newer = _pop_newer_keys(entry, keys | _DOCUMENTATION_KEYS)
+            # An alert moves as a whole, because a key such as `when` changes what the others mean.
+            if "alert" in entry and _has_newer_alert(entry):
+                newer["alert"] = entry.pop("alert")
+            if newer:
+                extensions.setdefault(section, {})[name] = newer
+    return extensions
+
+
+def _pop_newer_keys(values: Values, frozen_keys: Container[str]) -> Values:
+    return {key: values.pop(key) for key in list(values) if key not in frozen_keys}
+
+
+def _has_newer_alert(metric: Values) -> bool:
+    alert = metric["alert"]
+    keys = _ALERT_KEYS - {"over"} if metric["instrument"] == "last_value" else _ALERT_KEYS
+    return isinstance(alert, list) or not alert.keys() <= keys
