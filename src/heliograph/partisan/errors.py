@@ -103,10 +103,11 @@ class NotConnectedError(RemoteError, ConnectionError):
 
 
 class CallError(RemoteError, RuntimeError):
-    """A remotely called function failed or does not exist.
+    """A remotely called function failed, does not exist, or was not started.
 
     Attributes:
-        reason: The failure reason as a term, such as `Atom("undef")` for a missing function.
+        reason: The failure reason as a term, such as `Atom("undef")` for a missing function, or
+            `Atom("shutdown")` if the node rejected the call because it is shutting down.
     """
 
     def __init__(self, text: str, reason: object) -> None:

@@ -96,10 +96,10 @@ class Limits:
         inbox: Default capacity of an inbox, in messages.
         events: Capacity of each `Node.changes` stream. On overflow, the oldest changes are dropped
             and counted.
-        closing: Graceful shutdown timeout: seconds for peers to read and acknowledge pending
-            messages when the node's block exits.
-        leaving: Default number of seconds that `Node.leave` and `Node.flush` wait for
-            acknowledgments.
+        closing: Graceful shutdown timeout of `Node.leave` and of the node's exit: seconds for
+            running calls to finish, and for peers to read and acknowledge pending messages.
+        leaving: Default number of seconds that `Node.flush` and `Node.leave` wait for
+            acknowledgments. A node that is leaving only waits that long while peers make progress.
         calls: Maximum number of remote calls served concurrently. Further calls are rejected with
             `{badrpc, system_limit}`.
     """

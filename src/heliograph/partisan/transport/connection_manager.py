@@ -297,6 +297,14 @@ class ConnectionManager:
         while not self._dialer.idle or self._table.has_closing_links():
             await self._scheduler.wait_for_progress()
 
+    async def close_within(self, seconds: float) -> None:
+        """Wait for the connections that this node is closing, and abort them after `seconds`."""
+        with anyio.move_on_after(seconds):
+            await self.all_closed()
+        for link in list(self._table.links.values()):
+            if link.close_reason is not None and not self._dialer.is_closing(link):
+                link.abort(link.close_reason)
+
     # -- Shutdown ----------------------------------------------------------------------------------
 
     def start_closing(self) -> None:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from asyncio import Transport
 from collections.abc import Callable
@@ -25,6 +26,7 @@ from heliograph.partisan.wire import Atom, encode
 from heliograph.partisan.wire.messages import Ping
 
 _PINGS_PER_IDLE_TIMEOUT: Final = 3
+_log: Final = logging.getLogger("heliograph.partisan")
 
 
 class LinkContext:
@@ -99,6 +101,9 @@ class LinkContext:
     def link_lost(self, link: Link, count: int) -> None:
         """Report messages that were still unsent when the connection closed."""
         self._reporter.dropped("disconnected", count, peer=link.peer, channel=link.channel)
+        if link.close_reason in {"leave", "shutdown"}:
+            text = "%s closed a connection to %s and dropped unsent messages: %d"
+            _log.warning(text, self._core.name, link.peer, count)
 
     def link_writes(self, link: Link, data: bytes) -> None:
         """Report sent frames. Only called if their events have handlers."""
