@@ -12,6 +12,7 @@ import pytest
 from heliograph import metrics
 from heliograph.catalog import load
 from heliograph.partisan import ClientServer, FullMesh, HyParView, NoReplyError, Static
+from heliograph.poller import Poller
 from heliograph.testing import capture
 from tests.partisan.node.support import poll_gauges, receive_exactly
 from tests.support.cluster import Cluster, cluster, make_node, wait_until_connected
@@ -197,3 +198,23 @@ async def test_monitor_count_includes_node_monitors(aggregate):
         with a.monitor_node(b.name), a.monitor_node(b.name), a.monitor(b.name, "jobs"):
             await async_wait_until(lambda: series(aggregate, name) == {(a.name,): 3})
         await async_wait_until(lambda: series(aggregate, name) == {(a.name,): 0})
+
+
+@virtual_time
+async def test_idle_time_tells_a_stuck_consumer_from_a_busy_one(aggregate):
+    poller = Poller()
+    async with make_node("a") as a:
+        a.poll_with(poller)
+        busy = a.register("busy")
+        a.register("stuck")
+        for name in ["busy", "stuck"] * 5:
+            await a.send(a.name, name, 1)
+        for _ in range(3):
+            await poller.poll_async()
+            await busy.receive()
+            await anyio.sleep(1)
+
+        idle_times = nonzero(aggregate, "partisan.inbox.idle_time")
+        assert idle_times == {(a.name, "stuck"): pytest.approx(2, abs=0.01)}
+
+    assert not nonzero(aggregate, "partisan.inbox.idle_time")
