@@ -43,6 +43,7 @@ class FaultyCluster(Simulation, ABC):
         self.busy = {}
         """The tasks of the nodes that are restarting, rejoining or reopening an inbox."""
         self.disturbed_until = dict.fromkeys(["network", "nodes", "consumers"], 0)
+        self.has_removed_node = False
         self.may_block_channels = False
         """Whether there is traffic that blocks its channel at a full inbox."""
 
@@ -121,7 +122,10 @@ class FaultyCluster(Simulation, ABC):
         started = asyncio.Event()
 
         async def restart(previous):
-            if how != "exit":
+            if how == "leave":
+                self.oracle.departed_until[node] = math.inf
+                await previous.leave(None)
+            elif how != "exit":
                 self.network.crash(previous.host, silently=how == "power")
             if how == "power":
                 self.disturb_network(MAX_DETECTION_S)
@@ -144,8 +148,12 @@ class FaultyCluster(Simulation, ABC):
         async def remove(remover):
             self.oracle.departed_until[peer] = math.inf
             await remover.poller.poll_async()
-            with suppress(partisan.UnknownNodeError):
-                await remover.node.leave(full_name(peer), timeout=timeout)
+            if node == peer:
+                await remover.leave(timeout)
+            else:
+                self.has_removed_node = True
+                with suppress(partisan.UnknownNodeError):
+                    await remover.node.leave(full_name(peer), timeout=timeout)
             await asyncio.sleep(seconds)
             await self.join_all(peer)
 

@@ -19,6 +19,7 @@ WORKLOADS = {
     "causal": ["delay", "chain", "send", "restart", "chain", "send"],
     "unacknowledged": ["send", "reset", "send", "broadcast"],
     "calls": ["call", "restart", "call", "monitor"],
+    "shutdowns": ["call", "restart", "call", "send", "call", "leave", "call"],
     "monitors": ["monitor", "reset", "monitor"],
     "mixed": ["pause", "send", "chain", "broadcast", "call", "monitor", "send", "flush"],
 }
@@ -42,12 +43,12 @@ OPTIONS = {
     "pause": {"inbox": ["logs", "news"], "seconds": [0.5, 8], "after": [1, 5, 15]},
     "reopen": {"inbox": ["logs"], "seconds": [0, 5]},
     "restart": {
-        "how": ["kill", "kill", "power"],
+        "how": ["kill", "kill", "power", "leave"],
         "seconds": [0, 4, 12],
         "move": [True],
         "blocking": [True, "start"],
     },
-    "leave": {"seconds": [0, 5], "timeout": [0.5], "blocking": [True]},
+    "leave": {"seconds": [0, 5], "timeout": [0.5, None], "blocking": [True]},
     "remove": {"seconds": [0, 5], "timeout": [0.5]},
     "reset": {"only": range(4), "dialed_by": ["node", "peer"], "end": ["client", "server"]},
     "delay": {"seconds": [0.3, 3, 12]},
@@ -118,6 +119,8 @@ def generate_options(rng, workload, action, habits, variety):
     if action == "reset":  # a complete reset cleans up more than a partial one
         options |= draw_options(rng, 0.8, dialed_by=["node", "peer"])
         options |= draw_options(rng, 0.3, only=OPTIONS["reset"]["only"])
+    if workload == "shutdowns" and action == "call":
+        options |= draw_options(rng, 0.8, takes=[0.5, 2, 4])
     if action == "send":
         options |= generate_send_mode(rng, workload)
         if options.get("bursts") == 15:  # keeps the scenario cheap

@@ -5,6 +5,8 @@ import asyncio
 import math
 import time
 from collections import defaultdict
+from contextlib import contextmanager
+from dataclasses import dataclass
 from random import Random
 
 from heliograph import partisan
@@ -66,6 +68,14 @@ def create_node(name, port, settings, rng):
     )
 
 
+@dataclass
+class Shutdown:
+    started_at: float
+    drains_until: float
+    """Calls that finish before this time must get their result."""
+    ended_at: float = math.inf
+
+
 class Incarnation:
     """One run of a node.
 
@@ -81,7 +91,11 @@ class Incarnation:
         """When it crashed or started to shut down."""
         rng = Random(f"{settings.get('seed')}:{name}:{self.started_at}")
         self.node = create_node(name, port, settings, rng)
-        self.node.serve("test", "echo", asyncio.sleep)
+        self.node.serve("test", "echo", self._echo)
+        self.calls_started_at = {}
+        """When each served call started, by its token."""
+        self.shutdowns = []
+        """Its calls of `leave()`, and its exit."""
         self.poller = Poller()
         self.node.poll_with(self.poller)
         self.inboxes = {}
@@ -110,9 +124,26 @@ class Incarnation:
             consumer.cancel()
         if self.host.crashed:  # interrupt the graceful shutdown
             asyncio.get_running_loop().call_soon(self._task.cancel)
-        await asyncio.wait([self._task])
+        with self._recording_shutdown():
+            await asyncio.wait([self._task])
         if not self._task.cancelled():
             self._task.result()
+
+    async def leave(self, seconds):
+        with self._recording_shutdown(seconds):
+            await self.node.leave(timeout=seconds)
+
+    @contextmanager
+    def _recording_shutdown(self, seconds=None):
+        now = time.monotonic()
+        shutdown = Shutdown(now, now + min(self.node.limits.closing, seconds or math.inf))
+        self.shutdowns.append(shutdown)
+        yield
+        shutdown.ended_at = time.monotonic()
+
+    async def _echo(self, seconds, token):
+        self.calls_started_at[token] = time.monotonic()
+        return await asyncio.sleep(seconds, token)
 
     async def _run(self, started):
         for name in (*INBOXES, TOPIC):
