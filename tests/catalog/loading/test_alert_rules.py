@@ -79,6 +79,7 @@ def test_dropped_values_keep_their_type():
         (COUNTER, "when: stalled, above: 1", "'above'"),
         (COUNTER, "when: stalled, over: 0s", "window"),
         (f"{GAUGE}, readings: true", "above: 1, over: 2m", "'readings'"),
+        (f"{GAUGE}, readings: true", "when: stalled", "'readings'"),
         (HISTOGRAM, "when: down", "uptime"),
         (GAUGE, "when: down", "uptime"),
         (f"{UPTIME}, tags: [method]", "when: down", "uptime"),

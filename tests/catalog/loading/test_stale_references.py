@@ -82,6 +82,10 @@ RENAMED = [
     (f"{COUNTER}, tags: [host]", f"{COUNTER}, tags: [server]"),
     (f"{COUNTER}, tags: [relay]", f"{COUNTER}, tags: [server]"),
     (f"{COUNTER}, keep: {{host: smtp}}", f"{COUNTER}, keep: {{server: smtp}}"),
+    (
+        f"{COUNTER}, tags: [host], alert: {{above: 0, drop: {{host: smtp}}}}",
+        f"{COUNTER}, tags: [server], alert: {{above: 0, drop: {{server: smtp}}}}",
+    ),
 ]
 
 UNRESOLVED = [
