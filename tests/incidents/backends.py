@@ -36,15 +36,21 @@ def shorten(duration, limit_s):
     return f"{min(int(seconds(duration) / SPEEDUP), limit_s)}s"
 
 
+def shorten_alerts(metric):
+    """Return a metric whose alerts have a shorter `over` and `for`."""
+    shortened = []
+    for alert in metric.alerts:
+        # For a gauge's threshold, `over` selects the kind of query and doesn't delay the alert.
+        keeps_window = metric.instrument == "last_value" and alert.when is None
+        over = alert.over if keeps_window else shorten(alert.over, MAX_WINDOW_S)
+        shortened.append(replace(alert, over=over, hold=shorten(alert.hold, MAX_HOLD_S)))
+    return replace(metric, alert=None, other_alerts=tuple(shortened))
+
+
 def write_rules(directory):
-    """Generate each catalog's alert rules with shorter `over` and `for`, and return their glob."""
+    """Generate each catalog's shortened alert rules, and return their glob."""
     for document in load_catalogs():
-        metrics = {}
-        for name, metric in document.metrics.items():
-            if metric.alert:
-                over = shorten(metric.alert.over, MAX_WINDOW_S)
-                hold = shorten(metric.alert.hold, MAX_HOLD_S)
-                metrics[name] = replace(metric, alert=replace(metric.alert, over=over, hold=hold))
+        metrics = {name: shorten_alerts(metric) for name, metric in document.metrics.items()}
         rules = alerts.render(replace(document, metrics=metrics))
         (directory / f"{document.name}.rules").write_text(rules)
     return str(directory / "*.rules")
@@ -113,6 +119,7 @@ def run_prometheus(program, directory, rules, metrics_ports):
     config = yaml.safe_load((EXAMPLE / "prometheus.yaml").read_text())
     config["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
     config["rule_files"] = [rules]
+    del config["alerting"]  # tests/alerting covers Alertmanager
     for job, metrics_port in zip(config["scrape_configs"], metrics_ports, strict=True):
         job["static_configs"] = [{"targets": [f"127.0.0.1:{metrics_port}"]}]
     (directory / "prometheus.yaml").write_text(yaml.safe_dump(config))

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The telemetry of plant.py names the cause of each incident that run_plant.py triggers."""
+"""Incidents of the example plant, with real processes, transports and backends.
+
+These tests take real time, so they only cover each kind of query once. Add new faults to
+tests/alerting, which runs on virtual time.
+"""
 
 import re
 import time
@@ -73,32 +77,28 @@ def test_healthy_plant_fires_no_alert(plant):
         assert backend.ever_fired("alertname") == set()
 
 
-@pytest.mark.parametrize(
-    ("incident", "unit_id", "error_type"),
-    [("dead-unit", "2", "timeout"), ("failing-unit", "3", "device_failure")],
-)
-def test_alert_names_the_broken_unit_and_no_other(plant, incident, unit_id, error_type):
-    with plant.incident(incident):
-        plant.wait_for_alert(**link_labels(plant), modbus_unit_id=unit_id, error_type=error_type)
+def test_alert_names_the_dead_unit_and_no_other(plant):
+    with plant.incident("dead-unit"):
+        plant.wait_for_alert(**link_labels(plant), modbus_unit_id="2", error_type="timeout")
+        plant.wait_for_alert(alertname="ModbossReadFailing")
         # The tank's last level must not pass for a current one.
         plant.wait_in_both(
             lambda backend: len(backend.panel("plant.tank.level", "plant_tank")) == 2
         )
 
-    plant.wait_in_both(lambda backend: backend.ever_fired("modbus_unit_id") == {(unit_id,)})
+    plant.wait_in_both(lambda backend: backend.ever_fired("modbus_unit_id") == {("2",)})
 
 
 def test_slow_unit_is_told_apart_from_those_queued_behind_it(plant):
-    with plant.incident("slow-unit"):
-        plant.wait_for_alert(**link_labels(plant), modbus_unit_id="1")
-        for backend in plant.backends:
-            latency_s = backend.panel("modbus.client.response.duration", "modbus_unit_id")
-            assert latency_s["1",] > 1
-            assert latency_s["2",] < 0.1
-            assert latency_s["3",] < 0.1
-            assert backend.panel("modbus.client.queue.duration")[()] > 0.1
+    plant.enter("slow-unit")
+    plant.wait_for_alert(**link_labels(plant), modbus_unit_id="1")
 
-    plant.wait_in_both(lambda backend: backend.ever_fired("modbus_unit_id") == {("1",)})
+    for backend in plant.backends:
+        latency_s = backend.panel("modbus.client.response.duration", "modbus_unit_id")
+        assert latency_s["1",] > 1
+        assert latency_s["2",] < 0.1
+        assert latency_s["3",] < 0.1
+        assert backend.panel("modbus.client.queue.duration")[()] > 0.1
     slow_unit_shares = []
     other_shares = []
     for span in plant.spans("modboss.read_callback"):
@@ -107,14 +107,6 @@ def test_slow_unit_is_told_apart_from_those_queued_behind_it(plant):
             shares.append(span.attributes["modboss.link.queue_wait"] / span.duration)
     assert median(slow_unit_shares) < 0.2
     assert median(other_shares) > 0.8
-
-
-def test_alert_names_the_lost_link_and_no_unit(plant):
-    with plant.incident("lost-link"):
-        plant.wait_for_alert(**link_labels(plant))
-
-    for backend in plant.backends:
-        assert backend.ever_fired("modbus_unit_id") == set()
 
 
 def test_panel_shows_a_single_failure_in_a_new_series(plant):
@@ -129,38 +121,23 @@ def test_panel_shows_a_single_failure_in_a_new_series(plant):
         plant.wait_in_both(lambda backend: count_failures(backend) == pytest.approx(1))
 
 
-@pytest.mark.parametrize("incident", ["killed-node", "frozen-node"])
-def test_alert_and_log_line_name_the_lost_peer(plant, incident):
-    with plant.incident(incident):
+def test_alert_log_line_and_trace_name_the_killed_peer(plant):
+    def peers_that_failed_a_report():
+        reports = {span.span_id for span in plant.spans("plant.report", "error")}
+        requests = plant.spans("partisan.request", "error")
+        return {
+            span.attributes["partisan.peer.name"] for span in requests if span.parent_id in reports
+        }
+
+    with plant.incident("killed-node"):
         # The station only sends messages, so no failing request can stand in for this alert.
         plant.wait_for_alert(partisan_node_name=STATION, partisan_peer_name=ARCHIVE)
         logs = plant.wait_until(lambda: plant.logs("peer.down", ARCHIVE))
         assert {log.severity_text for log in logs} == {"WARN"}
+        assert plant.wait_until(peers_that_failed_a_report) == {ARCHIVE}
 
 
-@pytest.mark.parametrize(
-    ("incident", "span_name", "peer", "error"),
-    [
-        ("failing-call", "partisan.rpc.call", STATION, "CallError"),
-        ("ignored-request", "partisan.request", ARCHIVE, "NoReplyError"),
-    ],
-)
-def test_alert_and_spans_name_the_peer_that_fails(plant, incident, span_name, peer, error):
-    error_type = f"heliograph.partisan.errors.{error}"
-    with plant.incident(incident):
-        plant.wait_for_alert(partisan_peer_name=peer, error_type=error_type)
-
-    plant.wait_in_both(lambda backend: backend.ever_fired("partisan_peer_name") == {(peer,)})
-    failed_reports = {span.span_id for span in plant.spans("plant.report", "error")}
-    causes = {
-        (span.attributes["partisan.peer.name"], span.attributes["error.type"])
-        for span in plant.spans(span_name, "error")
-        if span.parent_id in failed_reports
-    }
-    assert (peer, error_type) in causes
-
-
-def test_panel_shows_the_backlog_of_a_stalled_consumer(plant):
+def test_alert_and_panel_show_the_backlog_of_a_stalled_consumer(plant):
     def backlog(backend):
         labels = ("partisan_node_name", "partisan_peer_name", "partisan_channel_name")
         counts = backend.panel("partisan.queue.undelivered.count", *labels)
@@ -168,5 +145,6 @@ def test_panel_shows_the_backlog_of_a_stalled_consumer(plant):
 
     with plant.incident("stalled-consumer"):
         plant.wait_in_both(lambda backend: backlog(backend) >= 5)
+        plant.wait_for_alert(alertname="PartisanInboxDepthStalled", partisan_node_name=ARCHIVE)
 
     plant.wait_in_both(lambda backend: backlog(backend) == 0)
