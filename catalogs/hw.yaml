@@ -2,9 +2,9 @@
 # Device values, named after OpenTelemetry's hardware semantic conventions. The handler
 # heliograph.modboss.profiles.hardware:report emits these events if a gateway configuration attaches it.
 catalog: hw
-version: 0.1.1
+version: 0.1.2
 brief: Energy device values as OpenTelemetry hardware metrics.
-schema_url: https://heliograph.example/schemas/hw/0.1.1
+schema_url: https://heliograph.example/schemas/hw/0.1.2
 stability: development
 
 fields:
@@ -49,7 +49,9 @@ metrics:
     measurement: temperature
     tags: [id, type, name, parent]
     ended_by: hw.ended
-    alert: {above: 80, for: 10m, severity: warning, summary: A device is hot}
+    alert:
+      {above: 80, for: 10m, severity: warning, summary: A device is hot,
+       note: "Check the device's fans, ventilation and load. If the value is implausible, check its scale in the device file."}
   hw.battery.charge:
     brief: Remaining fraction of the battery's charge
     instrument: last_value
@@ -57,7 +59,9 @@ metrics:
     measurement: charge
     tags: [id, type, name, parent]
     ended_by: hw.ended
-    alert: {below: 0.1, for: 10m, severity: warning, summary: A battery is nearly empty}
+    alert:
+      {below: 0.1, for: 10m, severity: warning, summary: A battery is nearly empty,
+       note: "Check whether the battery is being charged, and whether its configured reserve allows such a low charge."}
   hw.energy:
     brief: Energy counted by the component
     instrument: sum

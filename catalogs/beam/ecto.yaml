@@ -2,9 +2,9 @@
 # The events of Ecto 3.14, as its documentation lists them: https://ecto.hexdocs.pm/Ecto.Repo.html#module-telemetry-events
 # A repository names its query event after its module: Shop.Repo emits `shop.repo.query`. heliograph detects these names on the node.
 catalog: ecto
-version: 1.1.0
+version: 1.1.1
 brief: Ecto repository queries.
-schema_url: https://heliograph.example/schemas/ecto/1.1.0
+schema_url: https://heliograph.example/schemas/ecto/1.1.1
 stability: development
 # Database error messages quote the rejected values.
 exceptions: class
@@ -49,7 +49,9 @@ metrics:
     unit: s
     tags: [repo, source, error.type]
     buckets: [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10]
-    alert: {above: 1, quantile: 0.99, over: 5m, for: 10m, severity: warning, summary: Queries have become slow}
+    alert:
+      {above: 1, quantile: 0.99, over: 5m, for: 10m, severity: warning, summary: Queries have become slow,
+       note: "Check `ecto.queue_time` to rule out the connection pool, and then the database's locks and query plans for this source."}
   ecto.queue_time:
     brief: Time queries spent waiting for a connection
     instrument: histogram
@@ -58,4 +60,7 @@ metrics:
     unit: s
     tags: [repo]
     buckets: [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10]
-    alert: {above: 0.1, quantile: 0.95, over: 5m, for: 10m, severity: warning, summary: "Queries are waiting for connections; increase the pool size, or check for long transactions"}
+    alert:
+      {above: 0.1, quantile: 0.95, over: 5m, for: 10m, severity: warning,
+       summary: "Queries are waiting for connections; increase the pool size, or check for long transactions",
+       note: "All of the repo's connections are busy. Look for slow queries and long transactions before you raise `pool_size`."}

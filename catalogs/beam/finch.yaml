@@ -2,9 +2,9 @@
 # The events of Finch 0.23, the HTTP client that Req uses, as its documentation lists them: https://finch.hexdocs.pm/Finch.Telemetry.html
 # A key `request__host` is the field `host` of the struct `request`; its headers and its body stay on the node.
 catalog: finch
-version: 1.1.0
+version: 1.1.1
 brief: HTTP requests that an application makes with Finch or Req.
-schema_url: https://heliograph.example/schemas/finch/1.1.0
+schema_url: https://heliograph.example/schemas/finch/1.1.1
 stability: development
 # Exception messages may quote the URL, including any token in it.
 exceptions: frames
@@ -80,7 +80,9 @@ metrics:
     unit: s
     tags: [method, request_host, request_port, error.type]
     buckets: [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10]
-    alert: {above: 5, quantile: 0.99, over: 5m, for: 10m, severity: warning, summary: Requests to another service have become slow}
+    alert:
+      {above: 5, quantile: 0.99, over: 5m, for: 10m, severity: warning, summary: Requests to another service have become slow,
+       note: "Check `finch.queue.duration` to rule out the connection pool, and then the remote service and the network."}
   finch.queue.duration:
     brief: Time requests spent waiting for a connection
     instrument: histogram
@@ -89,14 +91,18 @@ metrics:
     unit: s
     tags: [request_host, request_port]
     buckets: [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10]
-    alert: {above: 0.5, quantile: 0.95, over: 5m, for: 10m, severity: warning, summary: "Requests are waiting for connections; increase the pool size"}
+    alert:
+      {above: 0.5, quantile: 0.95, over: 5m, for: 10m, severity: warning, summary: Requests are waiting for connections; increase the pool size,
+       note: "All connections to this host are busy. Check whether the host has become slow before you enlarge the pool."}
   finch.queue.exceptions:
     brief: "Requests that timed out waiting for a connection"
     instrument: counter
     event: finch.queue.exception
     unit: "{request}"
     tags: [request_host, request_port]
-    alert: {above: 0, over: 5m, severity: warning, summary: Requests time out waiting for a pooled connection}
+    alert:
+      {above: 0, over: 5m, severity: warning, summary: Requests time out waiting for a pooled connection,
+       note: "These requests were never sent, because the pool had no free connection. Check the host's latency and the pool's size."}
   finch.responses:
     {brief: Responses by status; one that fails before its status arrives has none, instrument: counter, event: finch.recv.stop,
      unit: "{response}", tags: [request_host, request_port, status]}

@@ -2,9 +2,9 @@
 # The events of Oban 2.23, as its documentation lists them: https://oban.hexdocs.pm/Oban.Telemetry.html
 # A key `job__queue` is the field `queue` of the struct `job`; its arguments stay on the node.
 catalog: oban
-version: 1.1.0
+version: 1.1.1
 brief: Oban jobs and queues.
-schema_url: https://heliograph.example/schemas/oban/1.1.0
+schema_url: https://heliograph.example/schemas/oban/1.1.1
 stability: development
 # Exception messages often quote the job's arguments.
 exceptions: frames
@@ -90,7 +90,9 @@ metrics:
     unit: s
     tags: [queue, worker, state]
     buckets: [0.01, 0.05, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800]
-    alert: {above: 300, quantile: 0.99, over: 15m, for: 15m, severity: warning, summary: Jobs have become slow}
+    alert:
+      {above: 300, quantile: 0.99, over: 15m, for: 15m, severity: warning, summary: Jobs have become slow,
+       note: "This worker's jobs occupy their queue for a long time. Check the queries and services that they depend on."}
   oban.job.queue_time:
     brief: Time between jobs becoming due and starting
     instrument: histogram
@@ -99,11 +101,15 @@ metrics:
     unit: s
     tags: [queue]
     buckets: [0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800, 3600]
-    alert: {above: 60, quantile: 0.95, over: 15m, for: 15m, severity: warning, summary: "Jobs are starting late; raise the queue's limit or add nodes"}
+    alert:
+      {above: 60, quantile: 0.95, over: 15m, for: 15m, severity: warning, summary: Jobs are starting late; raise the queue's limit or add nodes,
+       note: "The queue has a backlog. Check whether it was paused, and whether slow jobs occupy all of its slots."}
   oban.job.failures:
     brief: Failed job attempts
     instrument: counter
     event: oban.job.exception
     unit: "{attempt}"
     tags: [queue, worker, error.type]
-    alert: {above: 10, over: 15m, severity: warning, summary: Jobs are failing}
+    alert:
+      {above: 10, over: 15m, severity: warning, summary: Jobs are failing,
+       note: "This worker's attempts fail. Read the `errors` of its jobs, and check whether any were discarded after their last attempt."}

@@ -1,9 +1,9 @@
 # yaml-language-server: $schema=../catalog.schema.json
 # Events that heliograph.beam emits about itself, on the observed node's dispatcher.
 catalog: beam
-version: 0.1.2
+version: 0.1.3
 brief: Health of the connection to an observed Erlang or Elixir node.
-schema_url: https://heliograph.example/schemas/beam/0.1.2
+schema_url: https://heliograph.example/schemas/beam/0.1.3
 stability: development
 
 fields:
@@ -49,16 +49,24 @@ metrics:
     unit: "{loss}"
     tags: [error.type]
     # A node that stays unreachable counts only once, so a single loss has to fire the alert.
-    alert: {above: 0, over: 15m, severity: warning, summary: A node became unreachable; check that it is running and that its cookie matches}
+    alert:
+      {above: 0, over: 15m, severity: warning, summary: A node became unreachable; check that it is running and that its cookie matches,
+       note: "The observer lost its connection to the node. Check the node, epmd and the cookie. The alert resolves after 15 minutes even if the
+         node is still unreachable."}
   beam.events.lost:
     brief: "Events that the node dropped under load, or that a killed observer had not exported"
     instrument: sum
     event: [beam.events.dropped, beam.events.missed]
     measurement: events
-    alert: {above: 0, over: 15m, severity: warning, summary: "A node's events are being lost; observe fewer events, or check whether the observer was killed"}
+    alert:
+      {above: 0, over: 15m, severity: warning,
+       summary: "A node's events are being lost; observe fewer events, or check whether the observer was killed",
+       note: "The node's metrics and traces are incomplete. Check whether the observer was restarted or is short of CPU time."}
   beam.events.undecoded:
     brief: Events that could not be decoded
     instrument: sum
     event: beam.events.unreadable
     measurement: events
-    alert: {above: 0, over: 15m, severity: warning, summary: A node sends events that this version cannot decode}
+    alert:
+      {above: 0, over: 15m, severity: warning, summary: A node sends events that this version cannot decode,
+       note: "These events are missing from the node's telemetry. Check the observer's log, and whether the node was upgraded."}

@@ -2,9 +2,9 @@
 # VM statistics, with the event names of telemetry_poller 1.3: https://telemetry-poller.hexdocs.pm/
 # heliograph.beam polls them itself, so they are reported exactly once, with or without telemetry_poller.
 catalog: vm
-version: 1.1.0
+version: 1.1.1
 brief: Memory, run queue lengths and system counts of an Erlang VM.
-schema_url: https://heliograph.example/schemas/vm/1.1.0
+schema_url: https://heliograph.example/schemas/vm/1.1.1
 stability: development
 
 fields:
@@ -62,18 +62,25 @@ metrics:
     instrument: last_value
     event: vm.total_run_queue_lengths
     measurement: queued
-    alert: {above: 100, for: 5m, severity: warning, summary: The node's schedulers are overloaded}
+    alert:
+      {above: 100, for: 5m, severity: warning, summary: The node's schedulers are overloaded,
+       note: "Processes are waiting for a scheduler. Check the node's CPU limit, and which processes use the most reductions."}
   vm.processes:
     brief: Number of processes
     instrument: last_value
     event: vm.system_counts
     measurement: process_count
-    alert: {above: 200000, for: 5m, severity: warning, summary: "The process count is high; the default limit is 262144, or 1048576 since OTP 27"}
+    alert:
+      {above: 200000, for: 5m, severity: warning, summary: "The process count is high; the default limit is 262144, or 1048576 since OTP 27",
+       note: "At the limit, the node can't spawn processes. Look for a leak by grouping the processes by their initial call, or raise the limit with
+         `+P`."}
   vm.atoms:
     brief: Number of atoms
     instrument: last_value
     event: vm.system_counts
     measurement: atom_count
-    alert: {above: 800000, for: 5m, severity: critical, summary: "The atom table is nearly full; by default, the node crashes at 1048576 atoms"}
+    alert:
+      {above: 800000, for: 5m, severity: critical, summary: "The atom table is nearly full; by default, the node crashes at 1048576 atoms",
+       note: "Atoms are never freed. Restart the node before it reaches the limit, and look for code that creates atoms from input."}
   vm.ports: {brief: Number of ports, instrument: last_value, event: vm.system_counts, measurement: port_count}
   vm.persistent_terms: {brief: Number of persistent terms, instrument: last_value, event: vm.persistent_term, measurement: terms}
