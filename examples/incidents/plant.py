@@ -3,19 +3,25 @@
 
 The station polls three tanks over one Modbus link, and sends their levels to the archive. The
 office compiles each of its reports from a call to the station and a request to the archive.
+
+On SIGTERM, a node finishes its current work, exits the node's block, and flushes its telemetry. It
+doesn't call `leave()`, so its peers buffer its readings until it has restarted.
 """
 
 import asyncio
+import os
+import signal
+import stat
 import sys
 import threading
-from contextlib import suppress
+from contextlib import closing, suppress
 from datetime import timedelta
 from pathlib import Path
 from wsgiref.simple_server import WSGIRequestHandler, make_server
 
 from heliograph import catalog, execute, modboss, otel, span, web
 from heliograph.handlers import Console
-from heliograph.partisan import Channel, Node, ProtocolConfig, RemoteError
+from heliograph.partisan import Channel, InboxClosedError, Node, ProtocolConfig, RemoteError
 from heliograph.poller import Poller
 
 STATION = "station@127.0.0.1"
@@ -26,7 +32,9 @@ CHANNELS = [Channel("readings")]
 PROTOCOL = ProtocolConfig(
     idle_timeout=timedelta(seconds=2), ping_timeout=timedelta(seconds=2), ping_attempts=3
 )
+DRAIN_TIMEOUT_S = 2
 
+stopping = asyncio.Event()
 incidents = set()
 """The incidents that `run_plant.py` has triggered in this process."""
 
@@ -54,15 +62,25 @@ async def run_station(node, modbus_port):
             sensor = modboss.AsyncDevice(Tank, link, unit_id, name=f"tank-{unit_id}")
             polling.add(sensor, ["level"], every=2)
         async with polling:
-            async for update in polling.updates():
-                tank = update.device.name
-                if update.failure:
-                    levels.pop(tank, None)
-                    execute("plant.tank.lost", {}, {"tank": tank})
-                    continue
-                level = levels[tank] = update.values["level"]
-                execute("plant.tank.measured", {"level": level}, {"tank": tank})
-                await node.send(ARCHIVE, "readings", (tank, level), channel="readings", ack=True)
+            await send_readings(node, polling, levels)
+
+
+async def send_readings(node, polling, levels):
+    """Record each change of a level, and send it to the archive."""
+    sent = 0
+    try:
+        async for update in polling.updates():
+            tank = update.device.name
+            if update.failure:
+                levels.pop(tank, None)
+                execute("plant.tank.lost", {}, {"tank": tank})
+                continue
+            level = levels[tank] = update.values["level"]
+            execute("plant.tank.measured", {"level": level}, {"tank": tank})
+            await node.send(ARCHIVE, "readings", (tank, level), channel="readings", ack=True)
+            sent += 1
+    finally:
+        print(f"{sent} readings sent")
 
 
 async def run_archive(node):
@@ -86,8 +104,17 @@ async def run_archive(node):
                 if "ignored-request" not in incidents:
                     request.reply(archived)
 
+    async def until_drained(consume):
+        with suppress(InboxClosedError):
+            await consume()
+
     try:
-        await asyncio.gather(archive_readings(), respond_to_queries())
+        async with asyncio.TaskGroup() as consumers:
+            consumers.create_task(until_drained(archive_readings))
+            consumers.create_task(until_drained(respond_to_queries))
+            await stopping.wait()
+            readings.close()
+            queries.close()
     finally:
         print(f"{archived} readings archived")
 
@@ -97,13 +124,14 @@ async def run_office(node):
     await wait_for_peers(node)
     reports = 0
     try:
-        while True:
-            await asyncio.sleep(0.5)
+        await asyncio.sleep(0.5)
+        while not stopping.is_set():
             reports += 1
             # The span records a failure, and the next report is the retry.
             with suppress(RemoteError), span("plant.report"):
                 await node.call(STATION, "tanks", "levels", [], timeout=1)
                 await node.request(ARCHIVE, "queries", "count", timeout=1)
+            await asyncio.sleep(0.5)
     finally:
         print(f"{reports} reports attempted")
 
@@ -114,15 +142,24 @@ async def wait_for_peers(node):
         await asyncio.sleep(0.1)
 
 
-def follow_incidents():
-    """Read the current incidents from each line of standard input, until it is closed."""
-    for line in sys.stdin:
-        incidents.clear()
-        incidents.update(line.split())
+async def follow_incidents():
+    """Read the current incidents from each line that `run_plant.py` sends, and stop with it."""
+    if not stat.S_ISFIFO(os.fstat(sys.stdin.fileno()).st_mode):
+        return  # the node was started directly, as in a container
+    lines = asyncio.StreamReader()
+    protocol = asyncio.StreamReaderProtocol(lines)
+    pipe, _ = await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
+    with closing(pipe):
+        async for line in lines:
+            incidents.clear()
+            incidents.update(line.decode().split())
+    stopping.set()
 
 
 async def run_node(role, modbus_port, cluster_port):
-    """Join the cluster through the station, and work until standard input is closed."""
+    """Join the cluster through the station, and work until the process is told to stop."""
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(signum, stopping.set)
     station_address = f"127.0.0.1:{cluster_port}"
     node = Node(
         f"{role}@127.0.0.1",
@@ -133,13 +170,17 @@ async def run_node(role, modbus_port, cluster_port):
     )
     async with node, Poller(period=1) as poller, asyncio.TaskGroup() as tasks:
         node.poll_with(poller)  # adds the gauges of queues and inboxes
+        commands = tasks.create_task(follow_incidents())
         if role == "station":
             work = tasks.create_task(run_station(node, modbus_port))
         else:
             work = tasks.create_task(run_archive(node) if role == "archive" else run_office(node))
-            await node.sync_join(STATION, station_address, timeout=120)
-        await asyncio.to_thread(follow_incidents)
-        work.cancel()
+        joining = tasks.create_task(node.sync_join(STATION, station_address, timeout=120))
+        await stopping.wait()
+        if role != "station":  # a poll only reads, so it is safe to cancel
+            await asyncio.wait([work], timeout=DRAIN_TIMEOUT_S)
+        for task in (commands, joining, work):
+            task.cancel()
 
 
 class QuietHandler(WSGIRequestHandler):

@@ -129,6 +129,7 @@ def main():
     parser.add_argument("--metrics-ports", type=int, nargs=3, default=[9464, 9465, 9466])
     options = parser.parse_args()
     os.environ.setdefault("OTEL_METRIC_EXPORT_INTERVAL", "5000")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # shut down as for Ctrl-C
 
     tanks = {
         unit_id: VirtualDevice(Tank, {"level": sine(unit_id + 1, 1, 60)}, unit=unit_id)
