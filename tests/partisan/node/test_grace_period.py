@@ -215,3 +215,21 @@ async def test_flush_and_an_explicit_timeout_wait_without_progress():
             assert await a.flush() == 1
         with assert_elapsed(30):
             assert await a.leave(timeout=30) == 1
+
+
+@with_and_without_leave
+def test_message_is_acknowledged_if_its_receiver_stops_right_after_the_join(run, caplog, leave):
+    async def main():
+        async with make_node("shop", **DEFAULTS) as shop:
+            async with make_node("worker", **DEFAULTS) as worker:
+                jobs = worker.register("jobs")
+                await shop.join(worker.name, worker.listen_addrs)
+                await shop.send(worker.name, "jobs", 1, ack=True)
+                await jobs.receive()
+                if leave:
+                    await worker.leave()
+
+            assert await shop.flush() == 0
+
+    run(main)
+    assert not caplog.messages
