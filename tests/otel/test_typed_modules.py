@@ -384,7 +384,7 @@ def work():
     heliograph.execute("mill.filled", dict(weight=25), dict(grain="oat", recipe="{SECRET}"))
 
 if __name__ == "__main__":
-    from_text = catalog.Catalog([catalog.load_text({MILL!r})])
+    from_text = catalog.Catalog([catalog.load_text({MILL!r}), *catalog.load("hw").documents])
     otel.configure(catalogs=from_text if source == "text" else None)
     if source == "parent":
         import events
