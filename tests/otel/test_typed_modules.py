@@ -15,7 +15,7 @@ import pytest
 from opentelemetry import context, propagate
 
 import heliograph
-from heliograph import otel
+from heliograph import metrics, otel
 from heliograph._core import declared_catalogs
 from heliograph._core.policy import Policy, record
 from heliograph.catalog import CatalogError, load, load_document, load_text
@@ -340,6 +340,24 @@ def test_module_changes_neither_a_handlers_level_nor_its_public_fields(caplog):
 
     assert [line.levelname for line in caplog.records] == ["INFO"]
     assert "recipe=plain" in output.getvalue()
+
+
+def test_known_catalogs_include_an_imported_module():
+    import_module(MILL)
+
+    assert "mill.sacks" in load().metrics
+    assert declared_catalogs.is_embedded_event("mill.grind.stop")
+    assert not declared_catalogs.is_embedded_event("mill.sold")
+
+
+def test_metric_in_code_may_use_a_field_without_an_attribute(telemetry):
+    import_module(MILL)
+    definition = metrics.counter("mill.filled.weight", tags=["recipe"])
+    with metrics.Aggregate([definition], telemetry=telemetry) as aggregate:
+        telemetry.execute("mill.filled", {"weight": 25}, {"recipe": "plain"})
+
+    (metric,) = aggregate.collect()
+    assert [point.attributes for point in metric.points] == [{"recipe": "plain"}]
 
 
 LIBRARY_SCRIPT = f"""
