@@ -145,6 +145,8 @@ def test_alert_and_panel_show_the_backlog_of_a_stalled_consumer(plant):
 
     with plant.incident("stalled-consumer"):
         plant.wait_in_both(lambda backend: backlog(backend) >= 5)
-        plant.wait_for_alert(alertname="PartisanInboxDepthStalled", partisan_node_name=ARCHIVE)
+        plant.wait_for_alert(
+            alertname="PartisanQueueUndeliveredCountStalled", partisan_peer_name=ARCHIVE
+        )
 
     plant.wait_in_both(lambda backend: backlog(backend) == 0)
