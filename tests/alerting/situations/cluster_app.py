@@ -16,7 +16,7 @@ ADDRESSES = {"a": "127.0.0.1:7000", "b": "127.0.0.1:7001", "c": "127.0.0.1:7002"
 RECEIVER = "b@127.0.0.1"
 
 
-def _abort_connections(node):
+def abort_connections(node):
     """Keep a node from sending anything more, as if its process had been killed."""
     driver = node._driver
     driver.scheduler.stopping = True
@@ -78,7 +78,7 @@ class ClusterApp:
     async def _run_node(self, name, options, process):
         node = Node(f"{name}@127.0.0.1", **options)
         self.nodes[name] = node
-        process.on_crash = partial(_abort_connections, node)
+        process.on_crash = partial(abort_connections, node)
         async with node:
             node.poll_with(process)
             node.serve("room", "ping", self.ping)

@@ -152,6 +152,14 @@ async def link_blip_110s(world):
 
 
 @healthy
+async def occasional_impossible_values(world):
+    store = await open_store(world, poll)
+    while world.minute < END_MINUTE - 4:
+        await store.garble_unit_1(address=0, seconds=10)
+        await asyncio.sleep(170)
+
+
+@healthy
 async def idle_connections_closed(world):
     store = await open_store(world, poll)
     while world.minute < END_MINUTE:
