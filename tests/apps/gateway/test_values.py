@@ -535,3 +535,17 @@ async def test_missing_gauge_follows_a_value_until_a_reload_stops_polling_it(
         gateway.config["devices"]["pump"]["groups"]["all"]["names"] = ["speed"]
         gateway.reload()
         await gateway.wait_for_metric("gateway_value_missing", {})
+
+
+@virtual_time
+async def test_missing_gauge_follows_impossible_values_that_are_no_longer_logged(
+    tmp_path: Path,
+) -> None:
+    ignore = {"speed": {"above": 100}}
+    with capture("gateway.value.missing", "gateway.value.returned") as events:
+        async with gateway_with_device(tmp_path, SPEED, ignore=ignore) as (gateway, device):
+            for speed, expected in ((500, 1), (50, 0), (500, 1), (50, 0)):
+                device["speed"] = speed
+                await gateway.wait_for_metric("gateway_value_missing", {"speed": expected})
+
+    assert len(list(events)) == 2
