@@ -764,3 +764,29 @@ async def test_restart_polls_a_waiting_group_without_interrupting_a_read() -> No
 
             await asyncio.sleep(10)
             assert len(updates) == 2
+
+
+@virtual_time
+async def test_value_rejected_repeats_only_while_a_former_value_is_rejected() -> None:
+    class Meter(Schema):
+        kept = holding_register(0)
+        removed = holding_register(1)
+        unsupported = holding_register(2)
+
+    virtual = VirtualDevice(Meter)
+    virtual.remove("holding_register", [2])
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(Meter, server.transport) as device,
+        Polling() as polling,
+    ):
+        with capture("modboss.poll.value_rejected") as events:
+            polling.add(device, every=10, on_refusal="split")
+            await asyncio.sleep(15)
+            virtual.remove("holding_register", [1])
+            await asyncio.sleep(30)
+            virtual["removed"] = 1
+            device.refusals.forget()
+            await asyncio.sleep(30)
+
+    assert [event.metadata["mapping"] for event in events] == ["removed"] * 3

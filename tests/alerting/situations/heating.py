@@ -98,7 +98,7 @@ async def start_site(world):
     return await start_gateway(world, "g1", {"devices": devices}), north, south
 
 
-@fault("cellar.*flow_temp", known_gap="the register is not requested again")
+@fault("cellar.*flow_temp")
 async def firmware_removes_register(world):
     [boiler] = await serve_boilers(world, 5021)
     await serve_boilers(world, 5022)
@@ -153,6 +153,14 @@ async def filter_hides_broken_sensor(world):
     await world.until(REPAIR_MINUTE)
     north["flow_temp"] = NORMAL_FLOW_TEMP
     assert len(ignored) >= 119
+
+
+@fault("north.*flow_temp")
+async def sensor_breaks_after_a_spike(world):
+    _, north, _ = await start_site(world)
+    await cause_spikes(world, north, minutes=[6], value=850, seconds=10)
+    await world.until(FAULT_MINUTE)
+    north["flow_temp"] = 850
 
 
 @fault("south.*flow_temp.*above", within_minutes=5)
