@@ -14,7 +14,7 @@ from typing import Final
 
 from heliograph.store import clock_correction as clock
 from heliograph.store.journal import journal_files, read_journals
-from heliograph.store.locations import MAX_IN_MEMORY_BYTES, StoreLocations
+from heliograph.store.locations import FIRST_SEGMENT_NUMBER, MAX_IN_MEMORY_BYTES, StoreLocations
 from heliograph.store.segment import (
     MAX_SEGMENT_BYTES,
     REJECTED_SUFFIX,
@@ -32,8 +32,6 @@ from heliograph.store.signal_queue import SignalQueue
 _log: Final = logging.getLogger("heliograph.store")
 # Data is evicted in this order when the buffer is full.
 _EVICTION_ORDER: Final[tuple[Signal, ...]] = ("traces", "logs", "metrics")
-# This process numbers its segments upward from here, and inherited segments downward.
-_FIRST_SEGMENT_NUMBER: Final = 10**9
 _MAX_REJECTED_FILES: Final = 100
 
 
@@ -55,7 +53,7 @@ class Retention:
             for signal in SIGNALS
         }
         self.dropped: dict[Signal, Counter[str]] = {signal: Counter() for signal in SIGNALS}
-        self._lowest_number = self._next_number = _FIRST_SEGMENT_NUMBER
+        self._lowest_number = self._next_number = FIRST_SEGMENT_NUMBER
         directories = self.places.claim.directories
         for directory in directories:
             self.load_segments(directory)
