@@ -6,6 +6,7 @@ from __future__ import annotations
 import io
 import logging
 import multiprocessing
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,7 +16,7 @@ import pytest
 from opentelemetry import context, propagate
 
 import heliograph
-from heliograph import metrics, otel
+from heliograph import metrics
 from heliograph._core import declared_catalogs
 from heliograph._core.policy import Policy, record
 from heliograph.catalog import CatalogError, load, load_document, load_text
@@ -323,12 +324,65 @@ def test_module_is_left_to_the_bridge_that_lists_its_catalog(collector):
     assert len(collector.spans) == 2
 
 
-def test_second_export_of_a_module_to_one_collector_is_rejected(collector, telemetry, start_export):
-    import_module(MILL)
-    start_export(collector, telemetry=telemetry)
+@in_either_order
+def test_later_bridge_that_lists_the_catalog_exports_it_until_its_shutdown(imported, collector):
+    if imported == "before":
+        import_module(MILL)
+    with exporting(collector, service_name="first") as app:
+        import_module(MILL)
+        with exporting(collector, "mill", telemetry=app.telemetry, service_name="second"):
+            emit(app.telemetry)
+        emit(app.telemetry)
 
-    with pytest.raises(otel.ConfigurationError, match="mill"):
-        start_export(collector, "mill", telemetry=telemetry)
+    for items in collector.spans, collector.logs:
+        services = [item.source.resource["service.name"] for item in items]
+        assert services == ["second", "second", "first", "first"]
+    sacks = [metric for metric in collector.metrics if metric.name == "mill.sacks"]
+    assert [point.value for metric in sacks for point in metric.points] == [2, 2]
+    assert SECRET not in repr(collector.batches)
+    assert app.telemetry.list_handlers() == []
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no multiprocess metrics")
+def test_two_bridges_do_not_count_a_module_in_one_multiprocess_directory(collector):
+    import_module(MILL)
+    with (
+        FakeCollector() as other,
+        exporting(collector, multiprocess_dir="metrics") as app,
+        exporting(other, "mill", telemetry=app.telemetry, multiprocess_dir="metrics"),
+    ):
+        emit(app.telemetry)
+
+    assert total(collector, "mill.sacks") == total(other, "mill.sacks") == 2
+
+
+def test_bridge_that_shuts_down_during_an_import_leaves_no_handlers(collector, monkeypatch):
+    source = python.render(load_text(MILL))
+    validate = loader._validate
+
+    def shut_down_and_validate(*arguments):
+        app.bridge.detach()
+        return validate(*arguments)
+
+    with exporting(collector) as app:
+        monkeypatch.setattr(loader, "_validate", shut_down_and_validate)
+        exec(source, {})
+
+    assert app.telemetry.list_handlers() == []
+
+
+@in_either_order
+def test_shared_fields_apply_to_undeclared_events(imported, collector):
+    fields_only = MILL.partition("events:")[0]
+    if imported == "before":
+        import_module(fields_only)
+    with exporting(collector) as app:
+        app.telemetry.execute("farm.sold", {}, {"grain": "oat", "buyer": "early"})
+        import_module(fields_only)
+        for event in "farm.sold", "market.sold":
+            app.telemetry.execute(event, {}, {"grain": "oat", "buyer": SECRET, "recipe": SECRET})
+
+    assert [log.attributes for log in collector.logs[1:]] == [{"mill.grain.kind": "oat"}] * 2
 
 
 def test_module_changes_neither_a_handlers_level_nor_its_public_fields(caplog):
