@@ -400,6 +400,13 @@ def test_catalog_entries_are_complete() -> None:
     assert json.loads(json.dumps(document)) == document
 
 
+def test_catalog_entries_keep_the_single_alert_for_older_clients() -> None:
+    catalog = load("modboss")
+    entries = {entry["name"]: entry for entry in declared(catalog)["entries"]}
+
+    assert entries["modboss.write.duration"]["alert"]["quantile"] == 0.99
+
+
 def test_catalog_entries_have_units_types_and_related_events() -> None:
     entries = {
         (entry["type"], entry["name"]): entry for entry in declared(load("modboss"))["entries"]
