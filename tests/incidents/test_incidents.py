@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Incidents of the example plant, with real processes, transports and backends.
+"""Incidents that run_plant.py triggers, with real processes, transports and backends.
 
 These tests take real time, so they only cover each kind of query once. Add new faults to
 tests/alerting, which runs on virtual time.
