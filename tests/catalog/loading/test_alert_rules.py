@@ -90,6 +90,8 @@ def test_dropped_values_keep_their_type():
         (COUNTER, "above: 1, drop: {lane: []}", "empty"),
         (COUNTER, "above: 1, drop: {lane: null}", "single value"),
         (COUNTER, "above: 1, drop: [lane]", "mapping"),
+        (COUNTER, "above: 1, drop: declined", "write error.type:"),
+        (COUNTER, "above: 1, drop: {shop.method: card}", "like error.type"),
         (COUNTER, f"{FAILING}, drop: {{error.type: ''}}", "successes"),
         (COUNTER, "above: 1, labels: {severity: page}", "'severity' key"),
         (COUNTER, "above: 1, labels: {catalog: other}", "reserved"),
