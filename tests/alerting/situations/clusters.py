@@ -69,6 +69,15 @@ async def flapping_peer(world):
         await app.restart("b", Process.kill, gap_s=10)
 
 
+@fault("keeps disconnecting.*peer=b@", within_minutes=24)
+async def peer_crashes_every_7min(world):
+    app = ClusterApp(world)
+    await app.run_until_fault("ab")
+    for minute in (0, 7, 14, 21):
+        await world.until(FAULT_MINUTE + minute)
+        await app.restart("b", Process.kill, gap_s=10)
+
+
 @fault(B_UNREACHABLE)
 async def returns_with_wrong_secret(world):
     app = ClusterApp(world)
@@ -76,14 +85,14 @@ async def returns_with_wrong_secret(world):
     await app.restart("b", Process.stop, gap_s=3, secret=WRONG_SECRET)
 
 
-@fault("join.*node=b@")
+@fault("join.*node=b@", within_minutes=12)
 async def new_with_wrong_secret(world):
     app = ClusterApp(world)
     await app.run_until_fault("ac")
     app.start("b", secret=WRONG_SECRET)
 
 
-@fault("join.*node=b@")
+@fault("join.*node=b@", within_minutes=12)
 async def wrong_seed(world):
     app = ClusterApp(world)
     await app.run_until_fault("ac")
@@ -128,7 +137,7 @@ async def misspelled_inbox(world):
     await app.run_until_fault()
 
 
-@fault("calls.*peer=b@")
+@fault("calls.*peer=b@", within_minutes=12)
 async def failing_call(world):
     async def ping():
         if world.is_faulty:
