@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Format the results as a section of the benchmarks page."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from benchmarks.dead_units.cases import Case
+from benchmarks.dead_units.plant import Result
+
+METHOD = """\
+## Dead units on a shared Modbus line
+
+These figures come from a separate run of `python -m benchmarks.dead_units`. It uses virtual time,
+so they don't include CPU time. `--only gateway --dead 8 --over tcp` runs a single case.
+
+Ten units share a line, with the default timeout of 3 s. Each is polled every second, with two
+requests of 30 ms. Some units then switch off together. **Dusk** is the next five minutes, and
+**night** is the ten minutes after that. Requests are counted at the simulated units, and RTU runs
+on a pseudo-terminal. Every case except "library" runs a gateway. Cells are {transports}.
+"""
+POLLS = """\
+### Polls
+
+The percentages are the share of their scheduled polls that the healthy units get, and the threshold
+is the minimum at night. A proxy client waits 5 s between reads. After the night, the dead units
+return together, and the table shows how long the last one waits for a poll and for its safe value.
+That is a single sample, which depends on when each unit was last tried.
+"""
+WRITES = """\
+### Writes to healthy units
+
+A client writes a set point, with 17 s between writes. The gateway also feeds a watchdog every 5 s,
+and ends one 60 s lease after another. A lost write is a set point that never reached its unit.
+"""
+
+# The heading of each column, with its attribute of `Result` and its unit.
+POLL_COLUMNS = {
+    "at night": ("night_polls", "%"),
+    "at dusk": ("dusk_polls", "%"),
+    "polled again after": ("return_s", "s"),
+    "`safe` after": ("safe_return_s", "s"),
+}
+WRITE_COLUMNS = {
+    "slowest write at night": ("night_write_s", "s"),
+    "at dusk": ("dusk_write_s", "s"),
+    "lost writes": ("lost_writes", ""),
+    "longest watchdog gap": ("watchdog_gap_s", "s"),
+    "`safe` late by": ("safe_delay_s", "s"),
+}
+
+
+@dataclass(frozen=True)
+class Row:
+    """A case with some dead units, and its result for each transport."""
+
+    case: Case
+    dead_count: int
+    results: Sequence[Result]
+
+    @property
+    def threshold(self) -> int | None:
+        return self.case.min_polls.get(self.dead_count)
+
+    @property
+    def met(self) -> bool:
+        return all(result.night_polls >= (self.threshold or 0) for result in self.results)
+
+
+def markdown(rows: Sequence[Row], transports: Sequence[str]) -> str:
+    """Render the method and both tables."""
+    polls = [[*_cells(row, POLL_COLUMNS), *_threshold_cells(row)] for row in rows]
+    writes = [_cells(row, WRITE_COLUMNS) for row in rows]
+    sections = [
+        METHOD.format(transports=" / ".join(transports).upper()),
+        POLLS,
+        _table([*POLL_COLUMNS, "threshold", "result"], polls),
+        WRITES,
+        _table(list(WRITE_COLUMNS), writes),
+    ]
+    return "\n".join(sections)
+
+
+def _cells(row: Row, columns: Mapping[str, tuple[str, str]]) -> list[str]:
+    cells = [row.case.title, str(row.dead_count)]
+    for attribute, unit in columns.values():
+        values = [getattr(result, attribute) for result in row.results]
+        if None in values:
+            cells.append("-")
+        else:
+            numbers = " / ".join(f"{value:z.0f}" for value in values)
+            cells.append(f"{numbers} {unit}".rstrip())
+    return cells
+
+
+def _threshold_cells(row: Row) -> list[str]:
+    if row.threshold is None:
+        return ["-", "-"]
+    return [f"{row.threshold} %", "met" if row.met else "**missed**"]
+
+
+def _table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    alignments = ["---", "---:", *["---:"] * len(headings)]
+    lines = [["case", "dead", *headings], alignments, *rows]
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
