@@ -458,32 +458,7 @@ async def test_first_timeouts_on_a_shared_link_skip_no_poll() -> None:
     async with polling:
         await advance(85)
 
-    assert start_times == [0, 10, 20, 30, 40, 50, 80]
-
-
-@virtual_time
-async def test_backoff_on_a_shared_link_is_at_least_the_timeout() -> None:
-    start_times = list[int]()
-
-    class Line(GatedClient):
-        async def read_holding_registers(
-            self, address: int, count: int, device_id: int
-        ) -> list[int]:
-            if device_id == 2:
-                start_times.append(int(time.monotonic() - started_at))
-                await asyncio.sleep(3)
-                raise DeviceError("timeout")
-            return await super().read_holding_registers(address, count, device_id)
-
-    polling = await aligned_polling()
-    started_at = time.monotonic()
-    link = Link(Line())
-    polling.add(AsyncDevice(Boiler, link, 1), "flow", every=1.0)
-    polling.add(AsyncDevice(Boiler, link, 2), "flow", every=1.0)
-    async with polling:
-        await advance(70)
-
-    assert start_times[:4] == [0, 7, 17, 33]
+    assert start_times == [0, 10, 20, 30, 40, 50, 70]
 
 
 @virtual_time

@@ -202,6 +202,15 @@ attributes:
   annotations:
     heliograph:
       fields: [schema]
+- key: modboss.unit.silent_time
+  type: int
+  brief: Time since the unit's first unanswered request
+  stability: development
+  examples: [90000000000]
+  annotations:
+    heliograph:
+      fields: [silent_time]
+      unit: ns
 - key: modbus.address.count
   type: int
   brief: Number of addresses in the request

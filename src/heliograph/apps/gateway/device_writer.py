@@ -65,6 +65,7 @@ class DeviceWriter:
             If there are any, a reading neither confirms a write nor shows which bits to preserve.
         guard: Called just before a write request is sent, and may raise `WriteDroppedError`. It is
             removed once the device has accepted a request, so that a write is never left half done.
+        check_expiry: Like `guard`, but called before every write request.
     """
 
     def __init__(
@@ -76,6 +77,7 @@ class DeviceWriter:
         self.reached: set[str] = set()
         self.settling: dict[str, Any] = {}
         self.guard: Callable[[], None] | None = None
+        self.check_expiry: Callable[[], None] | None = None
         self._retry = retry_policy(config)
 
     @classmethod
@@ -158,6 +160,8 @@ class DeviceWriter:
             WRITE_GUARD.reset(token)
 
     def _call_guard(self) -> None:
+        if self.check_expiry is not None:
+            self.check_expiry()
         if self.guard is not None:
             self.guard()
 

@@ -8,6 +8,7 @@ is served from the cache if the data is fresh enough; otherwise, its request goe
     counter could be torn between two readings, giving a value that the device never had.
 *   Identical concurrent requests are coalesced.
 *   Only one client request at a time queues on the link, so a poll waits for at most one.
+*   While a unit is demoted, its clients share its turns with the polls.
 
 The link also lets the gateway drop a queued write at the last moment (see `write_queue`).
 """
@@ -17,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import nullcontext
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
@@ -223,8 +225,12 @@ class SharedDevice:
 
     async def _run_serialized(self, request: Coroutine[Any, Any, Any]) -> Any:
         try:
+            if (silence := self._link.find_demotion(self.unit.device_id)) is not None:
+                silence.require_turn()  # without waiting for other clients
             async with self._link.client_lock:
-                return await request
+                silence = self._link.find_demotion(self.unit.device_id)
+                with nullcontext() if silence is None else silence.take_turn():
+                    return await request
         except DeviceError as error:
             raise to_client_exception(error) from None
         finally:

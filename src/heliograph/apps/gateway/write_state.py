@@ -457,6 +457,12 @@ def is_check_due(point: SetPoint, rule: WriteRule | None, now: float, elapsed_s:
     return settling_time_ended or elapsed_s >= interval_s
 
 
+def is_write_due(point: SetPoint, rule: WriteRule | None, now: float) -> bool:
+    """Return whether the device is owed the safe value or a repeat, whatever it holds."""
+    phase = point.phase(now)
+    return phase is Phase.EXPIRED or (phase is not Phase.IDLE and rule is not None and rule.repeats)
+
+
 def check(
     point: SetPoint,
     rule: WriteRule | None,

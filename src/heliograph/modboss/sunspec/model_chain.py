@@ -20,6 +20,7 @@ from heliograph.modboss.faults import (
     ReplyTimeoutError,
 )
 from heliograph.modboss.link import Link
+from heliograph.modboss.links.demotion import extend_turn
 from heliograph.modboss.sunspec.models import Group, Point, decoded, model
 
 if TYPE_CHECKING:
@@ -183,6 +184,7 @@ async def _find_base(fetch: Fetch, bases: tuple[int, ...]) -> int:
             if earlier_failure is not None:
                 raise
             earlier_failure = error
+            extend_turn()
         except ModbossError as error:
             if not is_refusal(error):
                 raise

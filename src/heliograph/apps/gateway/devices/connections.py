@@ -21,6 +21,7 @@ def configure_link(link: Link, devices: Collection[DeviceConfig]) -> None:
     closing = [device.close_after for device in devices if device.close_after is not None]
     link.connect_delay = max(device.connect_delay for device in devices)
     link.close_after = min(closing, default=None)
+    link.demotion = all(device.demotion for device in devices)
 
 
 def create_device(config: DeviceConfig, link: Link) -> AsyncDevice[Any]:
