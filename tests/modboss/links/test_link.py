@@ -12,9 +12,14 @@ import uvloop
 from heliograph.modboss import (
     CorruptReplyError,
     DesyncError,
+    Device,
     Link,
+    LinkClosedError,
     LinkLostError,
     ReplyTimeoutError,
+    Schema,
+    Tcp,
+    holding_register,
 )
 from heliograph.modboss.virtual import (
     Close,
@@ -297,3 +302,24 @@ def test_timeout_on_uvloop_starts_when_the_request_is_sent() -> None:
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         assert runner.run(measure_timeout()) >= 0.03
+
+
+def test_with_block_closes_a_link_that_synchronous_devices_share() -> None:
+    class Gauge(Schema):
+        level = holding_register(7, "uint16")
+
+    with scripted_server() as server:
+        with Link(server.transport) as link:
+            gauge = Device(Gauge, link)
+            assert gauge.read("level") == 7
+            assert link.connected
+
+        assert not link.connected
+        with pytest.raises(LinkClosedError):
+            gauge.read("level")
+
+
+@virtual_time
+async def test_with_block_is_rejected_on_an_event_loop() -> None:
+    with pytest.raises(TypeError, match="async with"), Link(Tcp("127.0.0.1")):
+        pass

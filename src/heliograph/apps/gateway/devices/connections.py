@@ -22,6 +22,7 @@ def configure_link(link: Link, devices: Collection[DeviceConfig]) -> None:
     link.connect_delay = max(device.connect_delay for device in devices)
     link.close_after = min(closing, default=None)
     link.demotion = all(device.demotion for device in devices)
+    link.unprobed_units = {device.unit for device in devices if not device.probes}
 
 
 def create_device(config: DeviceConfig, link: Link) -> AsyncDevice[Any]:
