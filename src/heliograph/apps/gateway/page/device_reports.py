@@ -114,6 +114,8 @@ class DeviceReports:
             entry["failure"] = status.failure
             if (rejection := _classify_rejection(groups)) is not None:
                 entry["refused"] = rejection
+        if status.demoted:
+            entry["demoted"] = True
         if status.doubts_since is not None:
             entry["doubt"] = next(iter(status.doubts.values()))
             entry["doubted"] = len(status.doubts)

@@ -90,6 +90,8 @@ class DeviceEntry(RequestStats, total=False):
     failure: str
     refused: int | Literal["invalid"]
     """The exception code of a failing device that does respond, or "invalid" if it has none."""
+    demoted: bool
+    """Whether the device is polled less often, to leave the line to the others."""
     doubt: str
     """The first plausibility warning, out of `doubted`."""
     doubted: int

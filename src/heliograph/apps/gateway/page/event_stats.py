@@ -179,6 +179,11 @@ class EventStats:
         metadata: Mapping[str, Any],
         _config: object,
     ) -> None:
+        failure = metadata["reason"] if event.endswith(".exception") else None
+        if failure is None:
+            failure = getattr(metadata["result"], "reason", None)
+        if failure == "demoted":  # nothing was sent
+            return
         address = _address_of(metadata)
         line = address[:2]  # without the unit ID
         # A line carries one request at a time, so exclude the time queued behind another request.
@@ -187,9 +192,6 @@ class EventStats:
             measurements["duration"] / 1e9, now - self._line_free_at.get(line, -math.inf)
         )
         self._line_free_at[line] = now
-        failure = metadata["reason"] if event.endswith(".exception") else None
-        if failure is None:
-            failure = getattr(metadata["result"], "reason", None)
         outcome = _latency_bucket(duration_s) if failure is None else "failed"
         counts: dict[str | int, int] = {"requests": 1, "busy": round(1e6 * duration_s), outcome: 1}
         self._requests[address].add(now, counts)

@@ -77,6 +77,7 @@ function pollingPanel(plant, device) {
         "unit ID": device.unit,
         schema: device.schema,
         "poll interval": isSet(device.every) && `${device.every} s`,
+        demoted: device.demoted && "tried at least every 2 minutes, to leave the line to other devices",
         "polled by": device.by,
         group: device.group,
         [`requests in the last ${device.counted < 60 ? `${device.counted} s` : "minute"}`]: device.requests,

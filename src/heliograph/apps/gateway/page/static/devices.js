@@ -87,6 +87,8 @@ function deviceHeader(plant, device) {
         { class: "head" },
         h("b", {}, device.name),
         gatewayBadge(plant, device),
+        device.demoted &&
+            h("span", { class: "chip plain", title: "polled less often until it responds" }, "demoted"),
         statusBadge(plant, device),
     );
 }
