@@ -8,6 +8,7 @@ from heliograph.modboss.virtual import ApplyAfter, Delay, Refuse, Silence
 from tests.alerting.simulation import END_MINUTE, FAULT_MINUTE, REPAIR_MINUTE
 from tests.alerting.situations.cold_store import open_store, poll, read, write
 from tests.alerting.situations.expectations import fault, healthy
+from tests.alerting.situations.solar_farm import poll_inverters, serve_inverters
 
 ILLEGAL_ADDRESS = 2
 ILLEGAL_VALUE = 3
@@ -25,6 +26,12 @@ async def dead_unit(world):
 async def dead_unit_deadline(world):
     store = await open_store(world, partial(read, deadline=2))
     await store.break_unit_2(Silence())
+
+
+@fault("unit_id=3")
+async def eight_dead_units(world):
+    world.start(poll_inverters)
+    await serve_inverters(world)
 
 
 @fault("slowly.*unit_id=2", within_minutes=13)

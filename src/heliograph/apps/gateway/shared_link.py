@@ -146,7 +146,10 @@ class SharedDevice:
                 self._store((function, address, argument), outcome, started_at)
 
     def _back_off(self, key: _ReadKey, error: LinkError, started_at: float) -> None:
-        """Reject clients for as long as a failed read took, which leaves time for the polls."""
+        """Reject clients for as long as a failed read took, which leaves time for the polls.
+
+        This covers the units that are never demoted: lone ones, and those that ignore some reads.
+        """
         now = time.monotonic()
         until = now + (now - started_at)
         if self._failed is None and key in self._in_flight and isinstance(error, ReplyTimeoutError):
