@@ -21,6 +21,7 @@ holding_registers:
   label: {address: 3, count: 4, codec: text}
   seconds: {address: 7, codec: uint16, unit: s, mode: rw}
   minutes: {address: 8, codec: uint16, unit: min, mode: rw}
+  coarse: {address: 9, codec: uint16, unit: s, scale: 60, mode: w}
   total: {add: [speed, level]}
 """
 LEASE = "writes: {speed: {safe: 0, for: %s, timer: %s}}"
@@ -67,6 +68,8 @@ def two_pumps(first: str, second: str) -> str:
         (pump("ignore: {label: {above: 8}}"), "label of a is a string"),
         (pump("writes: {state: {maximum: 1}}"), "state of a is not numeric"),
         (pump(LEASE % ("1 d", "seconds")), "can't hold 86400 s"),
+        (pump(LEASE % ("20 s", "coarse")), "set to 0"),
+        (pump(LEASE % ("80 s", "coarse")), "expires after 60 s"),
         (pump(LEASE % ("1 min", "minutes")), "has the unit 'min'"),
         (pump(LEASE % ("1 min", "speed")), "is the value itself"),
         (pump("groups: {g: {dead_bands: {level: 1}}, h: {every: 5}}"), "group h exports every"),
