@@ -137,9 +137,11 @@ def test_scan_lists_the_responding_units(run_cli: RunCli, run_cli_json: Callable
         empty = run_cli("modbus", "scan", server.url, "--units", "0x14-0x15")
 
     assert result.stdout == "1\tvalue [1]\n2\tillegal_data_address\n7\tvalue [7]\n"
-    assert result.stderr == (
-        f"Trying 9 units at {server.url}, 0.5 s each at most.\n3 units responded\n"
+    assert result.stderr.startswith(
+        f"Trying 9 units at {server.url}, 0.5 s each at most.\n3 units responded\n3 units timed out"
     )
+    assert "--timeout" in result.stderr
+    assert "--timeout" not in empty.stderr, "the gateway has reported both units as absent"
     assert document["asked"] == 9
     assert document["units"][1] == {"unit": 2, "values": None, "error": "illegal_data_address"}
     assert (empty.stdout, empty.exit_code) == ("", ExitCode.FINDINGS)

@@ -71,18 +71,28 @@ def scan(
     output.note(f"Trying {plural(len(ids), 'unit')} at {transport}, {timeout:g} s each at most.")
     results: list[dict[str, Any]] = []
 
-    async def run() -> None:
+    async def run() -> int:
+        timeouts = 0
         async for result in _probe_units(transport, ids, object_type, addresses, link):
+            if result is None:
+                timeouts += 1
+                continue
             results.append(result)
             if not (output.json or output.rich):
                 output.line(_format_result(result))
+        return timeouts
 
-    asyncio.run(run())
+    timeouts = asyncio.run(run())
     if output.json:
         output.document({"url": str(transport), "asked": len(ids), "units": results})
     elif output.rich:
         output.table(("unit", "answer"), [_format_result(result).split("\t") for result in results])
     output.note(f"{plural(len(results), 'unit')} responded")
+    if timeouts and transport.network != "serial":
+        output.note(
+            f"{plural(timeouts, 'unit')} timed out. A gateway that is still waiting for an absent "
+            "unit hides the next ones, so if one is missing, set --timeout above the gateway's."
+        )
     if not results:
         from heliograph.modboss.transports import with_other_framing
 
@@ -131,7 +141,8 @@ async def _probe_units(
     object_type: ObjectType,
     addresses: range,
     options: dict[str, Any],
-) -> AsyncIterator[dict[str, Any]]:
+) -> AsyncIterator[dict[str, Any] | None]:
+    """Yield a result for each unit that responds, and None for each that times out."""
     from heliograph.modboss import (
         CorruptReplyError,
         DesyncError,
@@ -149,17 +160,10 @@ async def _probe_units(
         for device_id in ids:
             try:
                 values = await _read_probe(link.unit(device_id), object_type, addresses)
-            except (
-                GatewayPathError,
-                GatewayTargetError,
-                ReplyTimeoutError,
-                # Line noise, or a late response from another unit.
-                CorruptReplyError,
-                DesyncError,
-                # Some gateways close the connection if a unit is absent.
-                LinkLostError,
-            ):
-                continue
+            except (ReplyTimeoutError, CorruptReplyError, DesyncError):
+                yield None  # at most line noise or another unit's late response has arrived
+            except (GatewayPathError, GatewayTargetError, LinkLostError):
+                continue  # some gateways close the connection if a unit is absent
             except ExceptionReplyError as refusal:
                 yield {"unit": device_id, "values": None, "error": refusal.reason}
             else:
