@@ -327,6 +327,23 @@ async def test_cancellation_is_not_swallowed_as_the_response_arrives(kind: str, 
         assert await unit.read(HOLDING, 1, 1) == [5]
 
 
+@pytest.mark.parametrize("route", ["tcp", "rtu+tcp"])
+@virtual_time
+async def test_write_is_not_resent_after_the_link_has_closed(kind: str, route: str) -> None:
+    device = FakeBusDevice(route, *[DROP] * 9)
+    async with open_unit(kind, device, retries=3) as unit:
+        write = asyncio.create_task(unit.write(HOLDING, 1, [5, 6]))
+        await asyncio.sleep(0.5)
+        await unit.link.close()
+        sent = len(device.requests)
+        with pytest.raises(LinkError) as raised:
+            await write
+        await asyncio.sleep(10)
+
+    assert raised.value.doubt
+    assert len(device.requests) == sent
+
+
 # -- Validation ------------------------------------------------------------------------------------
 
 

@@ -29,7 +29,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, Final
 
-from heliograph.modboss.faults import LinkError
+from heliograph.modboss.faults import LinkError, LinkLostError
 
 
 class State(Enum):
@@ -232,8 +232,11 @@ class Scheduler:
             if not result.done():
                 result.set_exception(fault.again())
 
-    async def close(self, fault: LinkError) -> None:
-        """Fail the jobs whose request is unsent, and wait for the link's task to exit."""
+    async def close(self, fault: LinkError, *, cancels_client: bool = False) -> None:
+        """Fail the jobs whose request is unsent, and wait for the link's task to exit.
+
+        `cancels_client` also cancels a delegated request, whose outcome is then unknown.
+        """
         self.fail_queued(fault)
         job = self._current
         # In a forked child, the task belongs to the parent's loop and will never run.
@@ -241,6 +244,8 @@ class Scheduler:
             return
         if self.state is PREPARING and not job.result.done():
             job.result.set_exception(fault)
+        if self.state is DELEGATED and cancels_client and not job.result.done():
+            job.result.set_exception(LinkLostError(f"{fault} before the response arrived"))
         if job.result.done():
             job.task.cancel()
         elif self._delegates:
