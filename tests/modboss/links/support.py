@@ -79,6 +79,7 @@ class BusRequest(NamedTuple):
     transaction_id: int
     unit: int
     pdu: bytes
+    received_at: float
 
     @property
     def function(self) -> int:
@@ -192,18 +193,19 @@ class FakeBusDevice:
         """Queue the requests in `data`, which must consist of complete frames."""
         if self.echoes:
             self._send(data)
-        self.frame_times.append(time.monotonic())
+        now = time.monotonic()
+        self.frame_times.append(now)
         if self.framing == "mbap":
             while data:
                 transaction_id, _, length, unit = struct.unpack(">HHHB", data[:7])
                 self._latest_transaction_id = transaction_id
-                self._queue.put_nowait(BusRequest(transaction_id, unit, data[7 : 6 + length]))
+                self._queue.put_nowait(BusRequest(transaction_id, unit, data[7 : 6 + length], now))
                 data = data[6 + length :]
         elif self.framing == "rtu":
-            self._queue.put_nowait(BusRequest(0, data[0], data[1:-2]))
+            self._queue.put_nowait(BusRequest(0, data[0], data[1:-2], now))
         else:
             frame = bytes.fromhex(data[1:-2].decode())
-            self._queue.put_nowait(BusRequest(0, frame[0], frame[1:-1]))
+            self._queue.put_nowait(BusRequest(0, frame[0], frame[1:-1], now))
 
     async def _process_requests(self) -> None:
         while True:
@@ -245,3 +247,36 @@ class FakeBusDevice:
             return struct.pack(">HHHB", transaction_id, 0, len(pdu) + 1, request.unit) + pdu
         framer = FramerRTU if self.framing == "rtu" else FramerAscii
         return framer(DecodePDU(True)).encode(pdu, request.unit, 0)
+
+
+class StrictBusDevice(FakeBusDevice):
+    """A device that only supports certain reads of holding registers, and any write.
+
+    Args:
+        reads: The address and count of each supported read.
+        ignores: Whether other reads get no response instead of exception 2.
+
+    Attributes:
+        last_write: The latest write that it has executed.
+    """
+
+    last_write: BusRequest
+
+    def __init__(
+        self, route: str, *delays: float, reads: list[tuple[int, int]], ignores: bool = True
+    ) -> None:
+        super().__init__(route, *delays, ignores_unsupported=ignores)
+        self.reads = reads
+
+    @property
+    def log(self) -> list[tuple[int, ...]]:
+        """The function code, the address and the count or value of each request."""
+        return [struct.unpack(">BHH", request.pdu[:5]) for request in self.requests]
+
+    def _execute(self, pdu: bytes) -> bytes | None:
+        function, address, count = struct.unpack(">BHH", pdu[:5])
+        if function not in fc.READS:
+            self.last_write = self.requests[-1]
+        elif function != fc.READ_HOLDING_REGISTERS or (address, count) not in self.reads:
+            return None if self.ignores_unsupported else bytes([function | fc.EXCEPTION_BIT, 2])
+        return super()._execute(pdu)

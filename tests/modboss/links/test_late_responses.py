@@ -21,7 +21,7 @@ from heliograph.modboss import (
     holding_register,
 )
 from heliograph.modboss.links.late_responses import LateResponses, ResponseSignature
-from tests.modboss.links.support import DROP, ROUTES, FakeBusDevice
+from tests.modboss.links.support import DROP, ROUTES, FakeBusDevice, mbap_frame
 from tests.modboss.support import stream_server
 from tests.support.virtual_time import virtual_time
 
@@ -229,6 +229,30 @@ async def test_late_confirmation_is_skipped_on_a_new_connection() -> None:
             await link.unit().write("holding_register", 1, [3, 4])
 
 
+@pytest.mark.parametrize("disconnects", [True, False], ids=["disconnect", "stray bytes"])
+@virtual_time
+async def test_failed_read_does_not_shift_later_values(disconnects: bool) -> None:
+    """The gateway labels the first read's late response with the second request's ID."""
+    requests: list[bytes] = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while request := await reader.read(260):
+            requests.append(request)
+            if len(requests) == 1:
+                if disconnects:
+                    return
+                writer.write(b"heartbeat")
+                continue
+            for answered in requests if len(requests) == 2 else [request]:
+                writer.write(mbap_frame(request, bytes([answered[7], 2]) + answered[8:10]))
+
+    async with stream_server(serve) as port, Link(Tcp("127.0.0.1", port)) as link:
+        with pytest.raises(DeviceError):
+            await link.unit().read("holding_register", 1, 1)
+
+        assert await link.unit().read("holding_register", 9, 1) == [9]
+
+
 # -- LateResponses ---------------------------------------------------------------------------------
 
 
@@ -266,46 +290,12 @@ def test_exception_response_matches_any_request_with_its_function_code() -> None
     assert late.record_unsolicited(1, ResponseSignature(3, None))
 
 
-def test_probe_varies_the_function_code_and_then_the_count() -> None:
-    late = LateResponses()
-    late.missed(1, 3, 1)
-    assert late.choose_probe(1, 3) == (4, 1)
-    late.missed(1, 4, 1)
-    late.probe_failed(1)
-    assert late.choose_probe(1, 3) == (3, 2)
-    assert late.choose_probe(1, 1) == (1, 1)
-    assert late.choose_probe(1, 16) == (3, 2)
-
-    late.record_response(1, 3, 2, refused=False)
-    assert not late
-
-
-def test_pending_read_stays_the_probe_only_if_a_responsive_unit_ignores_the_others() -> None:
-    late = LateResponses()
-    for _ in range(3):
-        late.missed(1, 3, 1, address=9)
-
-    def fail_two_probes_and_respond_to_the_third() -> None:
-        for _ in range(2):
-            late.missed(1, *late.choose_probe(1, 3))
-            late.probe_failed(1)
-        assert late.choose_probe(1, 3) == (3, 1)
-        assert late.choose_probe(1, 3, may_repeat=False) != (3, 1)
-        late.record_response(1, 3, 1, refused=False)
-
-    fail_two_probes_and_respond_to_the_third()
-    assert late.choose_probe(1, 3) == (4, 1)  # the unit may have been offline until now
-
-    fail_two_probes_and_respond_to_the_third()
-    assert late.choose_probe(1, 3) == (3, 1)
-
-
 def test_ambiguous_probe_response_leaves_the_unit_out_of_sync() -> None:
     late = LateResponses()
     for function in (3, 4, 4):
         late.missed(1, function, 1)
     late.record_response(1, 4, 1, refused=True)
-    assert late.choose_probe(1, 3) == (3, 1)
+    assert late.is_ambiguous(1, 4, 1, 9)
 
     late.record_response(1, 3, 1, refused=False)
     assert not late
@@ -315,7 +305,7 @@ def test_outstanding_responses_are_bounded() -> None:
     late = LateResponses()
     for _ in range(1000):
         late.missed(1, 3, 1)
-    for _ in range(8):
+    for _ in range(256):
         assert late.record_unsolicited(1, ResponseSignature(3, 2))
     assert not late
 

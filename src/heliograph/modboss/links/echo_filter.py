@@ -24,6 +24,12 @@ def response_may_equal_request(function: int, address: int, count: int) -> bool:
     return function in fc.SINGLE_WRITES or function == fc.MASK_WRITE_REGISTER
 
 
+def reveals_echo(function: int, address: int, count: int) -> bool:
+    """Return whether the response to a read can't start with the request, whatever its values."""
+    byte_count = response_byte_count(function, count)
+    return byte_count < 3 or byte_count != address >> 8
+
+
 class EchoFilter:
     """The echo detection of one connection.
 

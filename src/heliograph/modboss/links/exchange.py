@@ -53,6 +53,11 @@ _MAX_TRANSACTION_ID: Final = 65000
 _NO_ADDRESS: Final = -1
 _GATEWAY_TARGET_FAILED: Final = b"\x0b"  # exception code 11
 
+UNCONFIRMED_WRITE: Final = (
+    "the response may belong to an earlier write, and the device doesn't respond to probes; if it "
+    "can't be read, turn probes off"
+)
+
 
 class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     """One connection to one or more units, usable from `open` until it is closed or lost.
@@ -67,7 +72,6 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             between requests.
         requests: The number of requests sent.
         responses: The number of requests that got a response. A broadcast counts as one.
-        probing_for: During a probe, the request that is waiting for it, which errors refer to.
         echo: Detects whether the line echoes transmitted bytes.
     """
 
@@ -82,7 +86,6 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self.timeout: float = transport.timeout
         self.requests: int = 0
         self.responses: int = 0
-        self.probing_for: RequestFields | None = None
         self.echo: EchoFilter = EchoFilter(
             echoes=getattr(transport, "local_echo", False) or None,
             is_rtu=transport.framing == "rtu",
@@ -98,6 +101,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._buffer = b""  # received bytes that don't form a complete frame yet
         self._last_request: RequestFields = (0, 0, 0, 0)
         self._unmatched_bytes = b""  # the latest bytes since the request that were not its response
+        self._doubted_request = 0  # the value of `requests` when a confirmation was last skipped
         self._sent_at = 0.0
         self._on_done: OnDone | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -286,12 +290,22 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         if problem := check_response(pdu):
             self._fail(CorruptReplyError(f"{self._endpoint}: {problem}: {_format_hex(raw)}"))
             return
-        self.echo.record_response(self._frames.frame_size(pdu))
         unit, function, address, count = self._last_request
         refused = pdu[0] != function
         # This exception response comes from a gateway, so the unit itself may still respond.
         if unit in self._late and not (refused and pdu[1:] == _GATEWAY_TARGET_FAILED):
-            self._late.record_response(unit, function, count, address, refused=refused)
+            confirms = not refused and int.from_bytes(pdu[3:5], "big") == count
+            if function not in fc.WRITES:
+                self._late.record_response(unit, function, count, address, refused=refused)
+            elif self._late.may_be_late_confirmation(self._last_request, confirms=confirms):
+                # The write was sent although its probes had failed. Its own response may follow.
+                self._late.record_unsolicited(unit, signature_of(pdu))
+                self._doubted_request = self.requests
+                self._unmatched_bytes = b""
+                return
+            else:
+                self._late.clear(unit)
+        self.echo.record_response(self._frames.frame_size(pdu))
         self.responses += 1
         self._on_done = None
         on_done(pdu)
@@ -343,9 +357,11 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
 
     def _diagnose_timeout(self) -> LinkError:
         """Return an error that describes what arrived instead of the response."""
-        label = f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
+        label = f"{self._endpoint}, {describe_request(self._last_request)}"
         garbage = self._unmatched_bytes
         if not garbage:
+            if self._doubted_request == self.requests:
+                return ReplyTimeoutError(f"{label}: {UNCONFIRMED_WRITE}")
             text = f"{label}: no response within {self.timeout:g} s"
             if self.echo.echoes and self._has_transaction_ids:
                 text += (
@@ -394,12 +410,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         if on_done is None:
             return
         self._on_done = None
-        timed_out = isinstance(exc, ReplyTimeoutError | DesyncError)
-        # A gateway may deliver a write's response on the next connection. Reads are not recorded,
-        # because some devices disconnect instead of rejecting one, and would fail the probe too.
-        _, function, _, _ = self._last_request
-        if timed_out or not self._has_transaction_ids or function not in fc.READS:
-            self._record_missed_response()
+        self._record_missed_response()
         # The link must learn of a disconnect first, because that decides whether it retries.
         self._loop.call_soon(on_done, exc)
 
@@ -409,13 +420,14 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         if self.may_have_skipped_response:
             # Even the same read then needs a probe, which shows whether the line echoes.
             address = _NO_ADDRESS
+        self._late.expire(device_id)
         self._late.missed(device_id, function, count, time.monotonic(), address)
 
 
 def describe_request(request: RequestFields) -> str:
     """Describe a request, for use as the prefix of an error message."""
     device_id, function, address, count = request
-    count_suffix = f" ({count})" if count > 1 else ""
+    count_suffix = f" ({count})" if count > 1 and function not in fc.SINGLE_WRITES else ""
     return f"device {device_id}, function {function} at address {address}{count_suffix}"
 
 

@@ -8,46 +8,34 @@ since a serial device server forwards the late response to the new connection.
 
 A unit responds in request order. It is back in sync once the late response arrives, or once it
 returns a response that can be told apart from all outstanding ones. If the next request's response
-would be ambiguous, the link first sends a *probe*: a read whose response is distinguishable.
+would be ambiguous, the link first sends a read whose response is distinguishable (see `probes`).
 Repeating the same read needs no probe, because the late response is equally valid for it.
 """
 
 from __future__ import annotations
 
 import time
-from enum import IntEnum
+from collections import Counter
 from typing import Final, NamedTuple, TypeAlias
 
 from heliograph.modboss.links import function_codes as fc
 
 RequestFields: TypeAlias = tuple[int, int, int, int]
 """A request's unit ID, function code, address and count. Every request creates one, so it is a
-plain tuple."""
+plain tuple. A single write has its value in place of the count, as on the wire."""
 
-# An offline unit misses any number of responses. Once it returns, each one that is tracked can
-# cost a probe.
-_MAX_OUTSTANDING: Final = 8
-# After a failed probe, a response that is this late is considered lost.
-_MAX_RESPONSE_DELAY_S: Final = 60.0
+# Enough for `MAX_RESPONSE_DELAY_S` of back-to-back timeouts of 0.25 s.
+_MAX_OUTSTANDING: Final = 256
 
+MAX_RESPONSE_DELAY_S: Final = 60.0
+"""A response that is this late is considered lost once another request fails. Age alone isn't
+enough, because a buffer can hold a response until the next request."""
 WAIT_BEFORE_REQUEST_S: Final = 0.2
 """How long to wait for late responses on a serial line before sending the next request, which a
 unit that is about to respond would miss."""
 WAIT_BEFORE_CLOSE_S: Final = 1.0
 """How long to wait for late responses before closing a serial line. The next process to open it
 would mistake them for responses to its own requests."""
-
-
-class _ProbeKind(IntEnum):
-    """The kinds of probe. When one fails, the unit's next probe is of the next kind."""
-
-    OTHER_FUNCTION = 0
-    """A different function code, which also distinguishes exception responses."""
-    OTHER_SIZE = 1
-    """A distinguishable count, for devices that ignore function codes that they don't support."""
-    SAME_READ = 2
-    """The pending read itself, for devices that ignore everything outside their register map. Each
-    response replaces an outstanding one, until all that remain are valid for that read."""
 
 
 class ResponseSignature(NamedTuple):
@@ -82,16 +70,16 @@ class LateResponses:
 
     `since` is the `time.monotonic()` at which a response was last recorded as missed, and
     `last_arrival_ns` is the `time.monotonic_ns()` at which a late response last arrived.
+    `missed_totals` counts each unit's missed responses.
     """
 
-    __slots__ = ("_probe_kinds", "_responsive_units", "last_arrival_ns", "outstanding", "since")
+    __slots__ = ("last_arrival_ns", "missed_totals", "outstanding", "since")
 
     def __init__(self) -> None:
         self.since: float = 0.0
         self.last_arrival_ns: int = 0
         self.outstanding: dict[int, list[ResponseSignature]] = {}
-        self._probe_kinds: dict[int, _ProbeKind] = {}
-        self._responsive_units: set[int] = set()  # have responded since they went out of sync
+        self.missed_totals: Counter[int] = Counter()
 
     def __contains__(self, device_id: int) -> bool:
         return device_id in self.outstanding
@@ -104,6 +92,7 @@ class LateResponses:
     ) -> None:
         """Record that a request got no response."""
         self.since = now
+        self.missed_totals[device_id] += 1
         outstanding = self.outstanding.setdefault(device_id, [])
         del outstanding[_MAX_OUTSTANDING - 1 :]
         outstanding.append(_expect_response(function, address, count))
@@ -119,6 +108,17 @@ class LateResponses:
         return any(
             missed.function == function and (has_write or missed.request != (address, count))
             for missed in outstanding
+        )
+
+    def may_be_late_confirmation(self, write: RequestFields, *, confirms: bool) -> bool:
+        """Return whether the response that followed a write may belong to an earlier write.
+
+        `confirms` is true if the response repeats this write's address and its count or value.
+        """
+        device_id, function, address, count = write
+        return any(
+            missed.function == function and (not confirms or missed.request == (address, count))
+            for missed in self.outstanding.get(device_id, ())
         )
 
     def record_unsolicited(self, device_id: int, response: ResponseSignature) -> bool:
@@ -139,10 +139,6 @@ class LateResponses:
         If it matches an outstanding response, it may be that one, so the current request's own
         response becomes outstanding instead.
         """
-        if device_id not in self._responsive_units:
-            self._responsive_units.add(device_id)
-            if self._probe_kinds.get(device_id) is _ProbeKind.SAME_READ:
-                del self._probe_kinds[device_id]  # the other kinds may have failed in an outage
         signature = _expect_response(function, address, count)
         outstanding = self.outstanding.get(device_id, [])
         index = _first_match(
@@ -152,53 +148,36 @@ class LateResponses:
             device_id, [] if index is None else [*outstanding[index + 1 :], signature]
         )
 
-    def choose_probe(
-        self, device_id: int, function: int, read_count: int = 1, *, may_repeat: bool = True
-    ) -> tuple[int, int]:
-        """Return the function code and count of the next probe.
+    def count_remaining(
+        self, device_id: int, function: int, count: int, *, refused: bool = False
+    ) -> int:
+        """Return how many responses would be outstanding after `record_response` for a read."""
+        outstanding = self.outstanding.get(device_id, [])
+        size = None if refused else response_byte_count(function, count)
+        index = _first_match(outstanding, ResponseSignature(function, size))
+        return 0 if index is None else len(outstanding) - index
 
-        Args:
-            device_id: The unit ID.
-            function: The pending request's function code.
-            read_count: The pending read's count, which the device is most likely to accept.
-            may_repeat: Whether the client can read while identical reads are outstanding.
+    def expire(self, device_id: int, cutoff: float | None = None) -> None:
+        """Consider the responses lost that were missed up to the `time.monotonic()` `cutoff`.
+
+        The default is `MAX_RESPONSE_DELAY_S` ago.
         """
-        outstanding = self.outstanding[device_id]
-        if function in fc.COIL_WRITES:
-            function = fc.READ_COILS  # a relay board may only support coils
-        elif function not in fc.READS:
-            function = fc.READ_HOLDING_REGISTERS
-        kind = self._probe_kinds.get(device_id, _ProbeKind.OTHER_FUNCTION)
-        if kind is _ProbeKind.SAME_READ and may_repeat:
-            return function, read_count
-        if kind is _ProbeKind.OTHER_FUNCTION:
-            if outstanding[0].function == fc.READ_HOLDING_REGISTERS:
-                return fc.READ_INPUT_REGISTERS, 1
-            return fc.READ_HOLDING_REGISTERS, 1
-        sizes = {missed.size for missed in outstanding if missed.function == function}
-        step = 8 if function in fc.BIT_READS else 1
-        return function, next(
-            count
-            for count in (read_count, *range(1, 99, step))
-            if response_byte_count(function, count) not in sizes
-        )
-
-    def probe_failed(self, device_id: int) -> None:
-        """Record that a probe got no response. This is in addition to `missed`."""
-        kind = self._probe_kinds.get(device_id, _ProbeKind.OTHER_FUNCTION)
-        self._probe_kinds[device_id] = _ProbeKind((kind + 1) % len(_ProbeKind))
-        cutoff = time.monotonic() - _MAX_RESPONSE_DELAY_S
+        if cutoff is None:
+            cutoff = time.monotonic() - MAX_RESPONSE_DELAY_S
         outstanding = self.outstanding.get(device_id, [])
         self._set_outstanding(
             device_id, [missed for missed in outstanding if missed.missed_at > cutoff]
         )
 
+    def clear(self, device_id: int) -> None:
+        """Consider a unit to be in sync."""
+        self.outstanding.pop(device_id, None)
+
     def _set_outstanding(self, device_id: int, outstanding: list[ResponseSignature]) -> None:
         if outstanding:
-            self.outstanding[device_id] = outstanding[:_MAX_OUTSTANDING]
+            self.outstanding[device_id] = outstanding
         else:
-            self.outstanding.pop(device_id, None)
-            self._responsive_units.discard(device_id)
+            self.clear(device_id)
 
 
 def _expect_response(function: int, address: int, count: int) -> ResponseSignature:

@@ -60,16 +60,17 @@ class ModbusClient(Exchange):
     async def write_coil(self, address: int, value: int, device_id: int) -> None:
         """Write one coil, function 5."""
         expected = int(value)
-        response = await self._request(
-            device_id, fc.WRITE_SINGLE_COIL, address, 0, "H", _COIL_ON * expected
-        )
+        state = _COIL_ON * expected
+        response = await self._request(device_id, fc.WRITE_SINGLE_COIL, address, state, "H", state)
         self._check_confirmation(
             response, address, expected, int(_confirmed_value(response) == _COIL_ON)
         )
 
     async def write_register(self, address: int, value: int, device_id: int) -> None:
         """Write one holding register, function 6."""
-        response = await self._request(device_id, fc.WRITE_SINGLE_REGISTER, address, 0, "H", value)
+        response = await self._request(
+            device_id, fc.WRITE_SINGLE_REGISTER, address, value, "H", value
+        )
         self._check_confirmation(response, address, value, _confirmed_value(response))
 
     async def write_coils(self, address: int, values: Sequence[int], device_id: int) -> None:
@@ -177,9 +178,7 @@ class ModbusClient(Exchange):
         """Raise the error for an exception response, or for a response to another function."""
         if response[0] == function:
             return
-        description = (
-            f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
-        )
+        description = f"{self._endpoint}, {describe_request(self._last_request)}"
         if response[0] == function | fc.EXCEPTION_BIT:
             refusal = exception_reply(response[1], description)
             if isinstance(refusal, GatewayTargetError):

@@ -45,6 +45,14 @@ def has_serial_framing(client: Any) -> bool:
     return any(framing in type(framer).__name__.lower() for framing in ("rtu", "ascii"))
 
 
+def max_transmissions_of(client: Any) -> int:
+    """Return how many times a pymodbus client sends a request that gets no response."""
+    for owner in (getattr(client, "ctx", None), client, getattr(client, "params", None)):
+        if isinstance(retries := getattr(owner, "retries", None), int):
+            return 1 + max(retries, 0)
+    return 1
+
+
 def confirmation_of(response: Any) -> Confirmation:
     """Return what the response to a write confirms."""
     match response.function_code:
