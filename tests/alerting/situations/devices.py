@@ -119,6 +119,17 @@ async def steady(world):
 
 
 @healthy
+async def polling_stops_during_reads(world):
+    async def poll_briefly(process):
+        while True:
+            await poll(process, seconds=0.05)
+            await asyncio.sleep(30)
+
+    store = await open_store(world, poll_briefly)
+    store.server.inject(Delay(0.1))
+
+
+@healthy
 async def slow_polls(world):
     await open_store(world, partial(poll, every=600))
 
