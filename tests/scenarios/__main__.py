@@ -20,7 +20,14 @@ from types import ModuleType
 
 from tests.scenarios.scenario import Scenario, Violations, minimize
 
-DEFAULT_COUNTS = {"modbus": 3000, "export": 300, "gateway": 500, "cluster": 3000}
+DEFAULT_COUNTS = {
+    "modbus": 3000,
+    "modbus_line": 500,
+    "export": 300,
+    "gateway": 500,
+    "gateway_line": 300,
+    "cluster": 3000,
+}
 """The harnesses, and the number of scenarios that each runs by default."""
 
 

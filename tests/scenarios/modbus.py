@@ -33,6 +33,7 @@ from tests.support.memory_network import record_traffic
 from tests.support.modbus_clients import open_client
 
 UNITS = (1, 2)
+DEAD_UNITS = (3, 4, 5)
 MAX_BACKOFF_S = 10
 MAX_RESYNCHRONIZATION_S = 240
 DOCUMENTED_ERRORS = (modboss.DeviceError, modboss.WrongCountError)
@@ -73,6 +74,10 @@ def generate(rng):
     faults = draw_subset(rng, draw_subset(rng, list(FAULTS)))
     steps = [generate_step(rng, rng.choice(actions), faults) for _ in range(rng.randint(3, 30))]
     settings |= draw_options(rng, 0.15, ignores_unmapped=[True])
+    settings |= draw_options(rng, 0.2, dead_units=[1, 3], default_backoff=[True])
+    if "default_backoff" in settings:
+        outage = Step("outage", **draw_options(rng, 0.5, unit=[2], seconds=[10, 150]))
+        steps.insert(rng.randrange(len(steps)), outage)
     return Scenario(*steps, **settings)
 
 
@@ -132,6 +137,7 @@ class ModbusSimulation(Simulation):
         self.uses_pymodbus = "pymodbus" in self.settings
         self.unreadable = self.settings.get("unreadable") if splits_batches else None
         self.events = EventChecker(self.check, splits_batches=splits_batches)
+        self.dead_units = DEAD_UNITS[: self.settings.get("dead_units", 0)]
         self.unique_numbers = itertools.count(10_000)
         self.writes = []
         self.confirmed_bits = dict.fromkeys(UNITS, 0)
@@ -142,13 +148,16 @@ class ModbusSimulation(Simulation):
 
     async def main(self):
         self.meters = {unit: self.create_meter(unit) for unit in UNITS}
+        dead_meters = [self.create_dead_meter(unit) for unit in self.dead_units]
         self.traffic = record_traffic()
         async with (
-            virtual.VirtualServer(*self.meters.values(), over=self.over) as self.server,
+            virtual.VirtualServer(
+                *self.meters.values(), *dead_meters, over=self.over
+            ) as self.server,
             self.create_link() as self.link,
         ):
             self.devices = {unit: self.create_device(unit) for unit in UNITS}
-            async with self.link, modboss.Polling(max_backoff=MAX_BACKOFF_S) as self.polling:
+            async with self.link, self.create_polling() as self.polling, self.poll_dead_units():
                 consumer = asyncio.create_task(self.consume_updates())
                 await asyncio.sleep(0)
                 await self.run_steps()
@@ -175,6 +184,25 @@ class ModbusSimulation(Simulation):
         meter.ignores_unmapped = "ignores_unmapped" in self.settings
         meter.on_request = lambda request: self.trace(f"unit {unit} executes", request)
         return meter
+
+    def create_dead_meter(self, unit):
+        meter = self.create_meter(unit)
+        meter.add_fault(FAULTS["request lost"])
+        return meter
+
+    def create_polling(self):
+        if "default_backoff" in self.settings:
+            return modboss.Polling()
+        return modboss.Polling(max_backoff=MAX_BACKOFF_S)
+
+    def poll_dead_units(self):
+        def check_cycle(update):
+            self.check(not update.values, "dead-unit-has-values", update.values)
+
+        polling = modboss.Polling(on_cycle=check_cycle)
+        for unit in self.dead_units:
+            polling.add(self.create_device(unit), ["h0"], every=5, group=f"dead{unit}")
+        return polling
 
     @asynccontextmanager
     async def create_link(self):
@@ -309,6 +337,13 @@ class ModbusSimulation(Simulation):
         if fault == "stale connection" and (self.uses_pymodbus or "tcp" not in self.over):
             return  # only a new connection would end this fault
         self.meters[unit].add_fault(FAULTS[fault], times=times, only=only)
+
+    async def do_outage(self, unit=1, seconds=70):
+        """Switch a unit off while both are polled, so that later steps may find it demoted."""
+        for polled_unit in UNITS:
+            await self.do_poll(polled_unit)
+        with self.meters[unit].add_fault(FAULTS["request lost"]):
+            await asyncio.sleep(seconds)
 
     async def do_drop_connections(self):
         self.server.drop_connections()

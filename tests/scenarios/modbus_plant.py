@@ -98,8 +98,10 @@ class SimulatedMeter(virtual.VirtualDevice):
             faults = (*faults, virtual.Silence())
         return request, faults, write_rules
 
-    def add_fault(self, faults: Sequence[virtual.Fault], **conditions) -> None:
-        self._fault_rules.append(self._inject_with_quirks(faults, **conditions))
+    def add_fault(self, faults: Sequence[virtual.Fault], **conditions) -> virtual.Rule:
+        rule = self._inject_with_quirks(faults, **conditions)
+        self._fault_rules.append(rule)
+        return rule
 
     def repair(self) -> None:
         for rule in self._fault_rules:
