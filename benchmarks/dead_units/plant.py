@@ -69,6 +69,7 @@ class Result:
     lost_writes: int
     watchdog_gap_s: float | None
     safe_delay_s: float | None
+    try_gap_s: float | None
     return_s: float | None
     safe_return_s: float | None
 
@@ -211,6 +212,7 @@ class Plant:
             lost_writes=len(self._write_calls.keys() - {write.number for write in writes}),
             watchdog_gap_s=self._longest_watchdog_gap(),
             safe_delay_s=self._longest_safe_delay(),
+            try_gap_s=self._longest_try_gap(night),
             return_s=self._slowest_return(night, READ_REGISTERS, POLLED[-1]),
             safe_return_s=safe_return_s,
         )
@@ -243,6 +245,15 @@ class Plant:
             if write.number == LEASED_VALUE
         ]
         return max(delays, default=None)
+
+    def _longest_try_gap(self, night: Period) -> float | None:
+        requests = [request for request in self._line.requests if night.includes(request.at)]
+        gaps = []
+        for unit in self._dying_units:
+            tries = [request.at for request in requests if request.unit == unit]
+            pairs = itertools.pairwise([night.start, *tries, night.end])
+            gaps += [later - earlier for earlier, later in pairs]
+        return max(gaps, default=None)
 
     def _slowest_return(self, night: Period, function: int, name: str) -> float | None:
         """Return the time from the end of the night until every returning unit had this request."""

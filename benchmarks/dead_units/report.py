@@ -26,7 +26,8 @@ POLLS = """\
 The percentages are the share of their scheduled polls that the healthy units get, and the threshold
 is the minimum at night. A proxy client waits 5 s between reads. After the night, the dead units
 return together, and the table shows how long the last one waits for a poll and for its safe value.
-That is a single sample, which depends on when each unit was last tried.
+That is a single sample. At worst, a unit waits about as long as the night's longest gap between two
+requests to a dead unit.
 """
 WRITES = """\
 ### Writes to healthy units
@@ -39,6 +40,7 @@ and ends one 60 s lease after another. A lost write is a set point that never re
 POLL_COLUMNS = {
     "at night": ("night_polls", "%"),
     "at dusk": ("dusk_polls", "%"),
+    "longest gap between tries": ("try_gap_s", "s"),
     "polled again after": ("return_s", "s"),
     "`safe` after": ("safe_return_s", "s"),
 }
