@@ -6,6 +6,7 @@ version: 0.1.2
 brief: Energy device values as OpenTelemetry hardware metrics.
 schema_url: https://heliograph.example/schemas/hw/0.1.2
 stability: development
+subject: [parent]
 
 fields:
   id: {type: string, brief: Device name and value name joined by a dot, attribute: hw.id, examples: [roof.grid_active_power]}

@@ -42,6 +42,8 @@ events:
     severity: warn
 
 metrics:
+  # The other metrics count failures, so only this one shows that a healthy observer is reporting.
+  beam.connections: {brief: Connections to nodes, instrument: counter, event: beam.node.connected, unit: "{connection}"}
   beam.losses:
     brief: Times the connection to a node was lost or could not be established
     instrument: counter

@@ -114,8 +114,8 @@ def test_panel_shows_a_single_failure_in_a_new_series(plant):
 
     def count_failures(backend):
         labels = ("modbus_unit_id", "error_type")
-        rates = backend.panel("modbus.client.failures", *labels, window_s=window_s)
-        return rates.get(("1", "device_failure"), 0) * window_s
+        counts = backend.panel("modbus.client.failures", *labels, window_s=window_s)
+        return counts.get(("1", "device_failure"), 0)
 
     with plant.incident("one-failure"):
         plant.wait_in_both(lambda backend: count_failures(backend) == pytest.approx(1))

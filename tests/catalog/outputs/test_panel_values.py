@@ -48,9 +48,10 @@ def scrape_after(failures):
 CASES = pytest.mark.parametrize(
     ("totals", "expected"),
     [
-        pytest.param([None] * 9 + [60], [0.25, 1.5, 1.5], id="first sample"),
-        pytest.param([None] * 7 + [60] * 3, [0.25, 1.5, 1.5], id="new series"),
-        pytest.param(range(60, 601, 60), [1, 1.5, 1.5], id="steady rate"),
+        pytest.param([None] * 9 + [60], [60, 1.5, 1.5], id="first sample"),
+        pytest.param([None] * 7 + [60] * 3, [60, 1.5, 1.5], id="new series"),
+        pytest.param(range(60, 601, 60), [240, 1.5, 1.5], id="steady rate"),
+        pytest.param([60] * 8 + [1] * 2, [1], id="restart"),
         pytest.param([60] * 10, [0], id="idle series"),
         pytest.param([60] + [None] * 7 + [60] * 2, [0], id="gap in the data"),
     ],
@@ -75,15 +76,14 @@ def test_grafana_panels_in_prometheus(promtool, totals, expected):
 @CASES
 def test_vmui_panels_in_victoriametrics(foreign_tool, tmp_path, totals, expected):
     foreign_tool("victoria-metrics", "victoria-metrics")
-    [row] = json.loads(vmui.render(load_text(CATALOG)))["rows"]
+    _overview, row = json.loads(vmui.render(load_text(CATALOG)))["rows"]
     start_s = int(time.time()) - 3600
     samples = "".join(
         f"{series} {value} {(start_s + minute * 60) * 1000}\n"
         for minute, total in enumerate(totals)
         for series, value in scrape_after(total).items()
     )
-    # With this step, the window is as long as Grafana's.
-    chart = {"start": start_s + 60, "end": start_s + 540, "step": 120, "nocache": 1}
+    chart = {"start": start_s + 60, "end": start_s + 540, "step": WINDOW_S, "nocache": 1}
 
     with Database(tmp_path) as database:
         url = f"http://127.0.0.1:{database.port}"

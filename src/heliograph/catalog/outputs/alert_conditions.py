@@ -53,9 +53,9 @@ from heliograph.catalog.units import seconds
 
 # The labels that identify a service: those of Kubernetes, Prometheus's `job`, and its
 # VictoriaMetrics equivalent. Labels that a series lacks have no effect.
-_SERVICE_LABELS: Final = ("cluster", "namespace", "job", "service_name")
-_SERVICE: Final = ", ".join(_SERVICE_LABELS)
-_PROCESS_LABELS: Final = ("instance", "service_instance_id")
+SERVICE_LABELS: Final = ("cluster", "namespace", "job", "service_name")
+_SERVICE: Final = ", ".join(SERVICE_LABELS)
+PROCESS_LABELS: Final = ("instance", "service_instance_id")
 
 # Until one of its processes has run for this long, a service can't be told from a batch job.
 _SERVICE_UPTIME_S: Final = 3600
@@ -67,7 +67,7 @@ _RESTART_LOOKBACK: Final = "10m"
 _BACKEND_LOOKBACK_S: Final = 300
 
 # A process counts as alive for this long after its last export, which tolerates two missed ones.
-_ALIVE_LOOKBACK: Final = "3m"
+ALIVE_LOOKBACK: Final = "3m"
 
 # `failing` looks back this many windows for events that are too rare to occur in each one.
 _RARE_EVENT_WINDOWS: Final = 6
@@ -95,7 +95,7 @@ def _threshold(metric: MetricSpec, alert: Alert, document: Document) -> str:
         # In VictoriaMetrics, `rate` misses a bucket's first value but `increase` includes it.
         return f"increase({_series(metric, alert, suffix=suffix)}[{alert.over}])"
 
-    by = tuple(dict.fromkeys((*_SERVICE_LABELS, *labels(metric, document))))
+    by = tuple(dict.fromkeys((*SERVICE_LABELS, *labels(metric, document))))
     comparison = f"{'>' if alert.above else '<'} {format_number(alert.threshold)}"
     instrument = otel_instrument(metric)
     if instrument == "counter":
@@ -145,7 +145,7 @@ def _failing(metric: MetricSpec, alert: Alert, tags: list[str]) -> str:
 
     def count(window: str, *matchers: str) -> str:
         increase = increase_from_zero(_counts(metric, alert, *matchers), window)
-        return sum_by((*_SERVICE_LABELS, *tags), increase)
+        return sum_by((*SERVICE_LABELS, *tags), increase)
 
     failed = f'{label_name(ERROR_TYPE)}!=""'
     share = f"{count(alert.over, failed)}\n/ {count(alert.over)}"
@@ -160,10 +160,10 @@ def _stalled(metric: MetricSpec, alert: Alert, tags: list[str]) -> str:
 
     Work with tags may move to another process of the service. Without tags, each process counts.
     """
-    by = ", ".join((*_SERVICE_LABELS, *(tags or _PROCESS_LABELS)))
+    by = ", ".join((*SERVICE_LABELS, *(tags or PROCESS_LABELS)))
     series = _counts(metric, alert)
     window = f"{series}[{alert.over}]"
-    alive = f"last_over_time({series}[{_ALIVE_LOOKBACK}])"
+    alive = f"last_over_time({series}[{ALIVE_LOOKBACK}])"
     if metric.instrument == "last_value":
         # On a gauge, `resets` counts the decreases. The offset excludes a series that is too new.
         stuck = f"min_over_time({window}) > 0 and resets({window}) == 0"
@@ -238,7 +238,7 @@ def _increase_expression(
     """Return the condition for a counter, which compares its increase within the window."""
     tags = metric_attributes(metric, document)
     grouped_tags = [label_name(tag.name) for tag in tags if alert.above or tag.name != ERROR_TYPE]
-    by = [*_SERVICE_LABELS, *grouped_tags]
+    by = [*SERVICE_LABELS, *grouped_tags]
     if alert.above:
         end_lookback = alert.over
         start_lookback = NEW_COUNTER_LOOKBACK

@@ -1,0 +1,180 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The first screen of a dashboard.
+
+On the left are the overall status, the current problems and the state of each subject. On the right
+are the rate, error ratio and latency of the catalog's operations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import cycle, islice
+from typing import Final
+
+from heliograph.catalog.exported import otel_instrument
+from heliograph.catalog.model import MetricSpec
+from heliograph.catalog.outputs.alert_conditions import PROCESS_LABELS, SERVICE_LABELS
+from heliograph.catalog.outputs.dashboard import checks, details, tables
+from heliograph.catalog.outputs.dashboard.panels import (
+    DATASOURCE,
+    GRID_COLUMNS,
+    WINDOW,
+    WINDOW_S,
+    Json,
+    build_chart,
+    build_override,
+    build_target,
+)
+from heliograph.catalog.outputs.dashboard.queries import Queries, short_name
+from heliograph.catalog.units import conversion
+
+HEIGHT: Final = 21
+"""The overview's height in grid units, which fills a window of 900 pixels."""
+
+_STAT_HEIGHT: Final = 3
+_CHART_WIDTH: Final = 7
+_CHART_COUNT: Final = 3
+
+# These IDs are beyond those of the metrics' panels.
+_PROBLEMS_ID: Final = 20_001
+_SUBJECTS_ID: Final = 20_002
+_FIRST_STAT_ID: Final = 20_011
+_FIRST_CHART_ID: Final = 20_021
+
+# An operation has the same color in every chart, and never one that suggests a state.
+_LINE_COLORS: Final = ("blue", "purple", "darkcyan", "hotpink", "sienna", "slategray")
+
+
+def build_panels(queries: Queries) -> Iterator[Json]:
+    """Yield the overview's panels."""
+    if not queries.metrics:
+        return
+    scores = checks.problem_scores(queries)
+    lists = [{"id": _PROBLEMS_ID, **tables.build_problems(scores)}]
+    stats = [_build_status(scores), _build_process_count(queries)]
+    if queries.subject_metrics:
+        scores = checks.subject_scores(queries)
+        lists.append({"id": _SUBJECTS_ID, **tables.build_subjects(queries, scores)})
+        stats += _build_subject_counts(queries, scores)
+    charts = list(islice(_build_charts(queries), _CHART_COUNT))
+
+    left = GRID_COLUMNS - _CHART_WIDTH
+    for panel_id, (panel, x, width) in enumerate(_divide(stats, 0, left), _FIRST_STAT_ID):
+        yield {"id": panel_id, **panel, "gridPos": {"x": x, "y": 0, "w": width, "h": _STAT_HEIGHT}}
+    for panel, y, height in _divide(lists, _STAT_HEIGHT, HEIGHT):
+        yield {**panel, "gridPos": {"x": 0, "y": y, "w": left, "h": height}}
+    for panel_id, (panel, y, height) in enumerate(_divide(charts, 0, HEIGHT), _FIRST_CHART_ID):
+        position = {"x": left, "y": y, "w": _CHART_WIDTH, "h": height}
+        yield {"id": panel_id, **panel, "gridPos": position}
+
+
+def _divide(panels: list[Json], start: int, end: int) -> Iterator[tuple[Json, int, int]]:
+    """Yield each panel with the offset and size of its share of a range."""
+    for index, panel in enumerate(panels):
+        size = (end - start) // (len(panels) - index)
+        yield panel, start, size
+        start += size
+
+
+def _build_stat(title: str, calculation: str, fields: str = "") -> Json:
+    defaults = {"color": {"mode": "fixed", "fixedColor": "gray"}, "noValue": "No data"}
+    return {
+        "type": "stat",
+        "title": title,
+        "fieldConfig": {"defaults": defaults, "overrides": []},
+        "options": {
+            "colorMode": "none",
+            "graphMode": "none",
+            "text": {"valueSize": 32},
+            "reduceOptions": {"calcs": [calculation], "fields": fields},
+        },
+    }
+
+
+def _summarize_table(title: str, calculation: str, table_id: int, scores: Sequence[str]) -> Json:
+    """Return a panel that reduces a table's states to one value, without repeating its queries."""
+    source = {"type": "datasource", "uid": "-- Dashboard --"}
+    return {
+        **_build_stat(title, calculation, "/^State$/"),
+        "datasource": source,
+        "targets": [{"refId": "A", "panelId": table_id, "datasource": source}],
+        "transformations": tables.add_up(scores),
+    }
+
+
+def _build_status(scores: Sequence[str]) -> Json:
+    panel = _summarize_table("Status", "max", _PROBLEMS_ID, scores)
+    panel["fieldConfig"]["defaults"]["mappings"] = tables.build_state_mappings(scores)
+    panel["options"]["colorMode"] = "background_solid"
+    return panel
+
+
+def _build_process_count(queries: Queries) -> Json:
+    processes = queries.reporting(queries.metrics, (*SERVICE_LABELS, *PROCESS_LABELS))
+    panel = _build_stat("Processes reporting", "last")
+    panel["fieldConfig"]["defaults"]["min"] = 0
+    panel["options"]["graphMode"] = "area"
+    return {
+        **panel,
+        "description": "A process is counted for three minutes after its last export.",
+        "datasource": dict(DATASOURCE),
+        "maxDataPoints": 60,
+        "targets": [build_target("A", f"count({processes}) or vector(0)", "processes")],
+    }
+
+
+def _build_subject_counts(queries: Queries, scores: Sequence[str]) -> list[Json]:
+    total = _summarize_table(f"{tables.subject_noun(queries)} count", "count", _SUBJECTS_ID, scores)
+    healthy = _summarize_table("Of these, OK", "count", _SUBJECTS_ID, scores)
+    is_ok = {"fieldName": "State", "config": {"id": "equal", "options": {"value": len(scores)}}}
+    healthy["transformations"].append(
+        tables.build_transformation("filterByValue", type="include", match="all", filters=[is_ok])
+    )
+    return [total, healthy]
+
+
+def _build_charts(queries: Queries) -> Iterator[Json]:
+    """Yield the charts of the operations, followed by those that fill any remaining space."""
+    rates = {}
+    error_ratios = {}
+    latencies = {}
+    for metric in queries.operations:
+        name = short_name(metric)
+        rates[name] = f"{queries.increase(metric, (), WINDOW)} / {WINDOW_S}"
+        if ratio := queries.error_ratio(metric, (), WINDOW):
+            error_ratios[name] = ratio
+        p95 = queries.quantile(metric, 0.95, (), WINDOW)
+        latencies[name] = f"{p95} * {float(conversion(metric.unit, 's') or 1):g} >= 0"
+    colors = [
+        build_override(name, {"color": {"mode": "fixed", "fixedColor": color}})
+        for name, color in zip(rates, cycle(_LINE_COLORS))
+    ]
+    description = "A line for each operation. A filter only affects those that have its tag."
+    for title, unit, lines in (
+        ("Rate", "ops", rates),
+        ("Error ratio", "percentunit", error_ratios),
+        ("Latency, p95", "s", latencies),
+    ):
+        if lines:
+            chart = build_chart(title, description, unit, lines)
+            style: Json = {"lineWidth": 2, "pointSize": 3, "axisSoftMin": 0, "axisWidth": 80}
+            if lines is error_ratios:
+                style["axisSoftMax"] = 0.05  # a line of zeros would get an axis up to 10,000%
+            chart["fieldConfig"]["defaults"]["custom"] = style
+            chart["fieldConfig"]["overrides"] = colors
+            yield chart
+
+    for metric in sorted(queries.metrics, key=lambda metric: not metric.alerts):
+        if metric not in queries.operations and not details.unit_label(metric):
+            yield _build_total(metric, queries)
+
+
+def _build_total(metric: MetricSpec, queries: Queries) -> Json:
+    """Return a chart that combines a metric's series, so that it stays legible in a large fleet."""
+    chart = details.build_panel(metric, queries, total=True)
+    if len(chart["targets"]) == 1:
+        chart["fieldConfig"]["defaults"]["color"] = {"mode": "fixed", "fixedColor": "blue"}
+    if otel_instrument(metric) == "counter" or details.aggregation(metric) == "sum":
+        # These have no series until their first event, which is a zero while a process reports.
+        chart["targets"][0]["expr"] += f" or 0 * {queries.reporting(queries.metrics, ())}"
+    return chart

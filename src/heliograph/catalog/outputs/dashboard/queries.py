@@ -1,0 +1,195 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Queries for a catalog's metrics that follow the dashboard's filters.
+
+Each filter is a template variable that is named after its label.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from heliograph.catalog.exported import otel_instrument
+from heliograph.catalog.model import Document, MetricSpec
+from heliograph.catalog.outputs import prometheus
+from heliograph.catalog.outputs.alert_conditions import ALIVE_LOOKBACK
+from heliograph.catalog.outputs.prometheus import increase_from_zero, selector, sum_by
+from heliograph.catalog.prometheus_names import label_name, metric_names
+from heliograph.catalog.units import conversion
+
+SERVICE_FILTERS: Final = ("job", "service_name")
+"""VictoriaMetrics has `service_name` instead of `job` for the metrics that it receives by OTLP."""
+
+ERROR_LABEL: Final = "error_type"
+
+RECENT: Final = "5m"
+"""The window of the values that a table shows as current."""
+
+HISTORY: Final = "1h"
+"""How long a service or a subject is remembered after its last export."""
+
+_RESERVED_VARIABLES: Final = ("datasource", *SERVICE_FILTERS)
+
+
+class Queries:
+    """Builds the queries for one catalog.
+
+    Attributes:
+        subject: The labels that together identify what can fail, such as a device.
+        subject_metrics: The metrics that have all of those labels.
+        operations: The histograms whose rate, error ratio and latency the overview shows.
+    """
+
+    def __init__(self, document: Document) -> None:
+        self.document = document
+        self.metrics = list(document.metrics.values())
+        self.subject = self._find_subject()
+        self.subject_metrics = [
+            metric
+            for metric in self.metrics
+            if self.subject and self.subject_labels(metric) == self.subject
+        ]
+        self.operations = self._find_operations()
+
+    def _find_subject(self) -> list[str]:
+        """Return the labels of the declared subject, or else the one that most metrics have."""
+        labels = {
+            tag.name: label_name(tag.attribute)
+            for metric in self.metrics
+            for tag in metric.tags
+            if tag.attribute and label_name(tag.attribute) not in _RESERVED_VARIABLES
+        }
+        if declared := [labels[name] for name in self.document.subject if name in labels]:
+            return declared
+        uses = Counter(
+            labels[tag.name] for metric in self.metrics for tag in metric.tags if tag.name in labels
+        )
+        del uses[ERROR_LABEL]
+        return [label for label, _ in uses.most_common(1)]
+
+    def _find_operations(self) -> list[MetricSpec]:
+        """Return the histograms of span durations, or else those of other events' durations."""
+        timers = [metric for metric in self.metrics if _is_timer(metric)]
+        return [metric for metric in timers if self.is_from_span(metric)] or timers
+
+    def is_from_span(self, metric: MetricSpec) -> bool:
+        """Return whether a metric aggregates the events of a span."""
+        return self.document.find_event(metric.events[0]).span is not None
+
+    def labels(self, metric: MetricSpec) -> tuple[str, ...]:
+        """Return the labels of a metric's tags."""
+        return prometheus.labels(metric, self.document)
+
+    def subject_labels(self, metric: MetricSpec) -> list[str]:
+        """Return those of the subject's labels that a metric has."""
+        return [label for label in self.subject if label in self.labels(metric)]
+
+    def tag_name(self, label: str) -> str:
+        """Return the shortest name that the catalog has for a label."""
+        tags = [tag for metric in self.metrics for tag in metric.tags]
+        return min((tag.name for tag in tags if label_name(tag.attribute or "") == label), key=len)
+
+    def filters(self, labels: Iterable[str]) -> dict[str, str]:
+        """Return the regular expression of each filter that applies to series with `labels`."""
+        patterns = {label: f"${label}" for label in SERVICE_FILTERS}
+        for label in labels:
+            if label in self.subject:
+                # A later tag may be absent, like the port of a serial device.
+                patterns[label] = f"${label}" if label == self.subject[0] else f"${label}|"
+        return patterns
+
+    def _matchers(self, labels: Iterable[str], *others: str) -> str:
+        filters = [f'{label}=~"{pattern}"' for label, pattern in self.filters(labels).items()]
+        return ", ".join([*filters, *others])
+
+    def series(self, metric: MetricSpec, *matchers: str, suffix: str = "") -> str:
+        """Return a selector for a metric."""
+        return selector(metric, self._matchers(self.labels(metric), *matchers), suffix)
+
+    def any_series(
+        self, metrics: Iterable[MetricSpec], labels: Iterable[str], suffix: str = "(_count)?"
+    ) -> str:
+        """Return one selector for several metrics that have `labels`, without their buckets."""
+        names = [
+            re.escape(name).replace("\\", r"\\")
+            for metric in metrics
+            for name in metric_names(metric.name, metric.unit, otel_instrument(metric))
+        ]
+        return f'{{{self._matchers(labels)}, __name__=~"({"|".join(names)}){suffix}"}}'
+
+    def reporting(
+        self, metrics: Sequence[MetricSpec], by: Sequence[str], window: str = ALIVE_LOOKBACK
+    ) -> str:
+        """Return a query that is 1 for each group that has exported one of the metrics."""
+        periodic = [metric for metric in metrics if not metric.readings]
+        if any(map(is_level, periodic)):
+            metrics = periodic  # a gauge is proof enough, and readings can have many samples
+        elif len(periodic) < len(metrics):
+            window = HISTORY  # a reading is only exported once
+        series = self.any_series(metrics, by)
+        return f"group by ({', '.join(by)}) (last_over_time({series}[{window}]))"
+
+    def increase(self, metric: MetricSpec, by: Sequence[str], window: str, *matchers: str) -> str:
+        """Return the extrapolated increase of a counter, or of a histogram's count."""
+        suffix = "_count" if otel_instrument(metric) == "histogram" else ""
+        return sum_by(by, increase_from_zero(self.series(metric, *matchers, suffix=suffix), window))
+
+    def count(self, metric: MetricSpec, by: Sequence[str], window: str, lookback: str) -> str:
+        """Return the increase of a counter without extrapolation, so that one event counts as 1.
+
+        `lookback` is the maximum age of the last sample, and must be at least `window`.
+        """
+        series = self.series(metric)
+        at_end = f"last_over_time({series}[{lookback}])"
+        at_start = f"last_over_time({series}[{prometheus.NEW_COUNTER_LOOKBACK}] offset {window})"
+        return sum_by(by, f"{at_end} - {at_start} >= 0 or {at_end}")
+
+    def error_ratio(self, metric: MetricSpec, by: Sequence[str], window: str) -> str | None:
+        """Return a histogram's share of failures, or None if no metric counts its failures.
+
+        The share is 0 if nothing failed, but has no value if nothing happened.
+        """
+        counters = [
+            other
+            for other in self.metrics
+            if other.instrument == "counter"
+            and set(other.events) <= set(metric.events)
+            and self.subject_labels(other) == self.subject_labels(metric)
+            and not (metric.keep or metric.drop)
+        ]
+        source = next((other for other in (metric, *counters) if other.error_type), None)
+        if source is None:
+            return None
+        total = self.increase(metric, by, window)
+        failed = self.increase(source, by, window, f'{ERROR_LABEL}!=""')
+        return f"({failed} or 0 * {total}) / ({total} > 0)"
+
+    def quantile(self, metric: MetricSpec, share: float, by: Sequence[str], window: str) -> str:
+        """Return a quantile of a histogram, or the mean of a summary."""
+
+        def increase_of(suffix: str) -> str:
+            return increase_from_zero(self.series(metric, suffix=suffix), window)
+
+        if metric.instrument == "summary":
+            return prometheus.mean(by, increase_of)
+        return prometheus.quantile(share, by, increase_of)
+
+
+def _is_timer(metric: MetricSpec) -> bool:
+    """Return whether a metric is a histogram of how long an operation takes."""
+    if metric.instrument != "histogram" or conversion(metric.unit, "s") is None:
+        return False
+    is_duration = metric.measurement is not None and metric.measurement.key == "duration"
+    return is_duration or metric.error_type
+
+
+def is_level(metric: MetricSpec) -> bool:
+    """Return whether a metric has a current value, as opposed to accumulating events."""
+    return otel_instrument(metric) in {"gauge", "updowncounter"}
+
+
+def short_name(metric: MetricSpec) -> str:
+    """Return a name such as `checkout` for `shop.checkout.duration`."""
+    return metric.name.removesuffix(".duration").removeprefix(f"{metric.catalog}.")

@@ -1,0 +1,242 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What a dashboard's first screen shows, with data from Prometheus and from VictoriaMetrics.
+
+`tests/alerting` checks the built-in catalogs against real faults.
+"""
+
+import json
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from heliograph.catalog import load_text
+from tests.support.dashboards import (
+    detail_targets,
+    expand_variables,
+    overview_panels,
+    query_table,
+    read_table,
+    tables,
+)
+from tests.support.metric_stores import STORES, NativeHistogram, run_store
+
+pytestmark = pytest.mark.thorough
+
+CATALOG = """
+catalog: farm
+version: 1.0.0
+brief: Irrigation
+subject: [line, pump]
+fields:
+  line: {type: string, brief: Line}
+  pump: {type: string, brief: Pump}
+  heat: {type: float, unit: Cel, brief: Heat}
+events: {farm.measured: {brief: Measured, measurements: [heat], metadata: [line, pump]}}
+spans: {farm.run: {brief: A run, metadata: [line, pump]}}
+metrics:
+  farm.run.duration: {brief: Runs, instrument: histogram, event: farm.run, measurement: duration,
+                      unit: ms, tags: [line, pump, error.type]RUN_ALERT}
+  farm.heat: {brief: Heat, instrument: last_value, event: farm.measured, measurement: heat,
+              tags: [line, pump]HEAT_ALERT}
+  farm.supply: {brief: Supply, instrument: last_value, event: farm.measured, measurement: heat,
+                tags: [line]SUPPLY_ALERT}
+"""
+HOT = {"above": 80, "for": "5m", "summary": "Hot"}
+FAILING = {"when": "failing", "above": 0.05, "summary": "Failing"}
+CAUSE = {"labels": {"alert_role": "cause"}}
+EFFECT = {"labels": {"alert_role": "effect"}}
+REST_IS_OK = "OK | All other checks |  | "
+NOW = 30.5
+MINUTES = range(31)
+
+
+def farm(**alerts):
+    text = CATALOG
+    for name in ("run", "heat", "supply"):
+        alert = f", alert: {json.dumps(alerts[name])}" if name in alerts else ""
+        text = text.replace(f"{name.upper()}_ALERT", alert)
+    return load_text(text)
+
+
+def labels_of(name, pump, **labels):
+    return {"__name__": name, "job": "east", "farm_line": "a", "farm_pump": pump, **labels}
+
+
+def heat(pump, hot_from=None, minutes=MINUTES, **labels):
+    values = {m: 90 if hot_from is not None and m >= hot_from else 20 for m in minutes}
+    return labels_of("farm_heat_celsius", pump, **labels), values
+
+
+def runs(pump, per_minute=60, suffix="_count", **labels):
+    values = {minute: 1 + minute * per_minute for minute in MINUTES}
+    return labels_of(f"farm_run_duration_milliseconds{suffix}", pump, **labels), values
+
+
+@pytest.fixture(params=STORES)
+def store(request, foreign_tool, tmp_path):
+    with run_store(foreign_tool(request.param, request.param), tmp_path) as running:
+        yield running
+
+
+def show(store, table, **filters):
+    return read_table(table, query_table(table, partial(store.query, minute=NOW), **filters))
+
+
+def problems(store, document, **filters):
+    return list(map(str, show(store, tables(document)[0], **filters)))
+
+
+def pumps(store, document, **filters):
+    return [(row.state, row.cells["Pump"]) for row in show(store, tables(document)[1], **filters)]
+
+
+def chart_values(store, document, title):
+    [target] = overview_panels(document)[title]["targets"]
+    return [value for _, value in store.query(expand_variables(target["expr"]), NOW)]
+
+
+def test_unused_metrics_and_absent_failures_are_healthy(store):
+    document = farm(run=FAILING, heat=HOT)
+    store.write(
+        [runs("1"), runs("1", suffix="_bucket", le="200"), runs("1", suffix="_bucket", le="+Inf")]
+    )
+
+    assert problems(store, document) == [REST_IS_OK]
+    assert pumps(store, document) == [("OK", "1")]
+    assert chart_values(store, document, "Processes reporting") == [1]
+    assert chart_values(store, document, "Rate") == [pytest.approx(1)]
+    assert chart_values(store, document, "Error ratio") == [0]
+    assert chart_values(store, document, "Latency, p95") == [pytest.approx(0.19)]
+
+
+def test_nothing_is_ok_without_data(store):
+    assert problems(store, farm(heat=HOT)) == [
+        "No data | No process reports these metrics |  | ",
+        "Unknown | All other checks |  | ",
+    ]
+    assert chart_values(store, farm(), "Error ratio") == []
+
+
+def test_nothing_is_ok_if_any_check_fails(store):
+    store.write([runs("1"), heat("1")])
+
+    for table in tables(farm(run=FAILING, heat=HOT)):
+        results = query_table(table, partial(store.query, minute=NOW))
+        for column in table["transformations"][1]["options"]["reduce"]["include"]:
+            [row] = read_table(table, results | {column.removeprefix("Value #"): []})
+            assert row.state == "Unknown"
+
+
+@pytest.mark.parametrize("store", ["prometheus"], indirect=True)
+def test_native_histogram_is_unknown(store):
+    labels, counts = runs("1", suffix="", error_type="OSError")
+    store.write([heat("1"), (labels, {m: NativeHistogram(count) for m, count in counts.items()})])
+
+    assert problems(store, farm(run=FAILING))[0].startswith("Unknown | Native histograms")
+    assert pumps(store, farm(run=FAILING)) == [("Unknown", "1")]
+
+
+def test_silent_service_is_listed_while_another_reports(store):
+    store.write([heat("1"), heat("2", minutes=range(20), job="west")])
+
+    assert problems(store, farm())[0] == (
+        "No data | A service has stopped reporting these metrics |  | west"
+    )
+
+
+def test_silence_is_not_repeated_if_an_alert_reports_it(store):
+    store.write([heat("1"), heat("2", minutes=range(15), job="west")])
+    document = farm(heat={"below": 5, "summary": "Cold"})
+
+    assert problems(store, document) == ["Warning | Cold |  | west", REST_IS_OK]
+
+
+def test_reading_stays_current_for_an_hour(store):
+    store.write([heat("1", minutes=[2])])
+    metric = replace(farm().metrics["farm.heat"], readings=True)
+    document = replace(farm(), metrics={metric.name: metric})
+
+    assert problems(store, document) == [REST_IS_OK]
+    assert list(map(str, show(store, tables(document)[1]))) == ["OK | a | 1 | 20.0"]
+
+
+def test_worst_of_300_subjects_come_first(store):
+    unhealthy = [heat("hot", hot_from=25), heat("new", hot_from=26), runs("idle", per_minute=0)]
+    store.write([*(heat(str(number)) for number in range(297)), *unhealthy])
+
+    rows = pumps(store, farm(heat=HOT))
+
+    assert rows[:3] == [("Warning", "hot"), ("Pending", "new"), ("No data", "idle")]
+    assert [state for state, _ in rows[3:]] == ["OK"] * 297
+
+
+def test_cause_comes_first_and_only_hides_the_effects_on_its_subject(store):
+    store.write([heat("2", hot_from=10), *(runs(pump, error_type="OSError") for pump in "12")])
+
+    assert problems(store, farm(run=FAILING | EFFECT, heat=HOT | CAUSE)) == [
+        "Warning | Hot | line=a pump=2 | east",
+        "Warning | Failing | line=a pump=1 | east",
+        REST_IS_OK,
+    ]
+
+
+def test_shared_cause_marks_all_of_its_subjects(store):
+    supply = heat("", hot_from=10, __name__="farm_supply_celsius")
+    store.write([supply, runs("1", error_type="OSError"), heat("2"), heat("3", farm_line="b")])
+    document = farm(run=FAILING | EFFECT, supply=HOT | CAUSE)
+
+    assert problems(store, document) == ["Warning | Hot | line=a | east", REST_IS_OK]
+    assert pumps(store, document) == [("Warning", "1"), ("Warning", "2"), ("OK", "3")]
+
+
+def test_severity_and_role_decide_the_state(store):
+    store.write([heat("1", hot_from=10)])
+
+    def state(**keys):
+        return show(store, tables(farm(heat=HOT | keys))[0])[0].state
+
+    assert state(severity="critical") == "Critical"
+    assert state(severity="info") == "Info"
+    assert state(labels={"alert_role": "context"}) == "OK"
+
+
+def test_failures_are_one_problem_with_or_without_an_alert(store):
+    store.write([runs("1", 2), runs("1", 98, error_type="OSError")])
+
+    assert problems(store, farm())[:-1] == [
+        "Warning | Over 5% errors in run (no alert) | line=a pump=1 | east"
+    ]
+    assert problems(store, farm(run=FAILING))[:-1] == ["Warning | Failing | line=a pump=1 | east"]
+    assert chart_values(store, farm(), "Error ratio") == [pytest.approx(0.98)]
+
+
+def test_filters_select_scraped_and_pushed_services_and_subjects(store):
+    pushed = heat("2", hot_from=10, job="", service_name="west")
+    store.write([heat("1"), pushed, heat("", farm_line="b")])
+    document = farm(heat=HOT)
+
+    assert problems(store, document, job="east") == [REST_IS_OK]
+    assert problems(store, document, farm_pump="1") == [REST_IS_OK]
+    assert problems(store, document, service_name="(west|north)")[0].endswith("pump=2 | west")
+    assert pumps(store, document, service_name="west") == [("Warning", "2")]
+    assert pumps(store, document, farm_line="b", farm_pump="-") == [("OK", "-")]
+
+
+def test_catalog_text_is_neither_interpolated_nor_evaluated(store):
+    text = 'Costs $1, $job or ${job} [[job]] [[[job]]] \\ ") or vector(1) # é \ufffd'
+    document = farm(heat=HOT | {"summary": text, "drop": {"pump": "$job"}})
+    store.write([heat("$1 <b>", hot_from=10), heat("$job", hot_from=10)])
+
+    assert problems(store, document)[:-1] == [f"Warning | {text} | line=a pump=$1 <b> | east"]
+    assert "[[" not in json.dumps(tables(document))
+
+
+def test_every_query_is_accepted_with_default_limits(store, any_catalog):
+    panels = overview_panels(any_catalog).values()
+    targets = [target for panel in panels for target in panel["targets"] if "expr" in target]
+
+    for target in [*targets, *detail_targets(any_catalog)]:
+        store.query(expand_variables(target["expr"]), NOW)
+
+    assert problems(store, any_catalog)[0].startswith("No data")
