@@ -18,6 +18,7 @@ import yaml
 
 from heliograph.catalog.units import seconds
 from tests.alerting.simulation import END_MINUTE, SCRAPE_INTERVAL_S
+from tests.support.metric_stores import STALE
 
 # Below every latency threshold of the built-in rules.
 _NEGLIGIBLE_DURATION_S = 0.2
@@ -70,6 +71,17 @@ def input_series(situation_name, samples):
 
 def _parse_labels(text):
     return {key: json.loads(value) for key, value in re.findall(r'(\w+)=("(?:\\.|[^"\\])*")', text)}
+
+
+def as_samples(series):
+    """Convert one of promtool's input series for `MetricStore.write`."""
+    name, _, labels = series["series"].partition("{")
+    values = {
+        step * SCRAPE_INTERVAL_S / 60: STALE if word == "stale" else float(word)
+        for step, word in enumerate(series["values"].split())
+        if word != "_"
+    }
+    return {"__name__": name, **_parse_labels(labels)}, values
 
 
 def firing_alerts(promtool, rule_files, series):
