@@ -89,6 +89,14 @@ async def test_explicit_calls_are_sent_and_their_response_ends_the_demotion():
 
 
 @long_virtual_time
+async def test_unit_that_returns_between_two_polls_skips_none():
+    async with polled_line() as (line, _):
+        await asyncio.sleep(300)
+        line.dead.clear()
+        assert max(await measure_intervals(line, 2, 160)) < 10.5
+
+
+@long_virtual_time
 async def test_restart_polls_a_demoted_unit():
     async with polled_line() as (line, polling):
         await asyncio.sleep(300)
