@@ -1,0 +1,37 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Minimized scenarios in which dead units harmed their neighbors, or weren't served in time."""
+
+import pytest
+
+from tests.scenarios import gateway_line, modbus_line
+from tests.scenarios.scenario import Scenario, Step
+
+pytestmark = pytest.mark.medium
+
+MODBUS_SCENARIOS = {
+    "three units stay off": Scenario(Step("switch_off", units=[2, 5, 6]), night=True),
+    "unit returns between two scheduled polls": Scenario(
+        Step("switch_off"), Step("write", wait=45), max_backoff=10
+    ),
+}
+GATEWAY_SCENARIOS = {
+    "lease of a dead unit expires": Scenario(
+        Step("write"), Step("switch_off", wait=0.5), night=True
+    ),
+    "repeat is queued when its lease expires": Scenario(
+        Step("write", name="watchdog"), Step("switch_off", wait=0.5), every=60
+    ),
+    "operator changes a value next to a dead unit": Scenario(
+        Step("write", unit=6), Step("switch_off", wait=8, units=[6]), Step("overrule")
+    ),
+}
+
+
+@pytest.mark.parametrize("name", MODBUS_SCENARIOS)
+def test_modbus_scenario_violates_no_invariant(name):
+    assert modbus_line.run(MODBUS_SCENARIOS[name]) == {}
+
+
+@pytest.mark.parametrize("name", GATEWAY_SCENARIOS)
+def test_gateway_scenario_violates_no_invariant(name):
+    assert gateway_line.run(GATEWAY_SCENARIOS[name]) == {}
