@@ -15,9 +15,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 from benchmarks.dead_units.cases import Case
 from heliograph import modboss
+from tests.scenarios.simulation import START_MONOTONIC_NS, START_TIME_NS
 from tests.support.gateway import run_gateway
 from tests.support.shared_line import READ_REGISTERS, WRITE_REGISTER, SharedLine, call_proxy
 from tests.support.virtual_time import run_in_virtual_time
@@ -76,8 +78,14 @@ class Result:
 
 def measure(case: Case, dead_count: int, over: str) -> Result:
     """Run a case with this many dead units, over `tcp` or `rtu`."""
-    random.seed(0)  # retries have jitter
-    with TemporaryDirectory() as directory:
+    # Retries have jitter and polls align to the clock, so a repeatable run has to fix both.
+    random.seed(0)
+    with (
+        patch.multiple(
+            time, monotonic_ns=lambda: START_MONOTONIC_NS, time_ns=lambda: START_TIME_NS
+        ),
+        TemporaryDirectory() as directory,
+    ):
         plant = Plant(case, dead_count, Path(directory))
         return run_in_virtual_time(lambda: plant.run(over))
 

@@ -26,14 +26,15 @@ POLLS = """\
 The percentages are the share of their scheduled polls that the healthy units get, and the threshold
 is the minimum at night. A proxy client waits 5 s between reads. After the night, the dead units
 return together, and the table shows how long the last one waits for a poll and for its safe value.
-That is a single sample. At worst, a unit waits about as long as the night's longest gap between two
-requests to a dead unit.
+That is a single sample, which depends on when each unit was last tried, so the table also shows the
+night's longest gap between two requests to a dead unit.
 """
 WRITES = """\
 ### Writes to healthy units
 
 A client writes a set point, with 17 s between writes. The gateway also feeds a watchdog every 5 s,
-and ends one 60 s lease after another. A lost write is a set point that never reached its unit.
+and ends one 60 s lease after another. A lost write is a set point that never reached its unit: the
+gateway rejects a write that other requests have held up for 30 s.
 """
 
 # The heading of each column, with its attribute of `Result` and its unit.
