@@ -47,9 +47,24 @@ class LineSimulation(Simulation):
         self.timeout_s = self.settings.get("timeout", 3)
         self.poll_interval_s = self.settings.get("every", 10)
         self.line = SharedLine()
-        self.line.on_request = lambda request: self.trace("line receives", *request[1:])
+        self.line.on_request = self.record_request
+        self.timeout_starts = []
+        self.lost_writes = defaultdict(set)
+        """The addresses and values that each unit has missed since its last clear response."""
         self.unique_values = itertools.count(FIRST_VALUE)
         self.working_since = defaultdict(lambda: -math.inf)
+
+    def record_request(self, request):
+        self.trace("line receives", *request[1:])
+        lost_writes = self.lost_writes[request.unit]
+        write = (request.address, request.number)
+        # If a lost write is repeated, its confirmation could be the late one, so the link waits.
+        if not request.is_executed or (request.is_write and write in lost_writes):
+            self.timeout_starts.append(request.at)
+            if request.is_write:
+                lost_writes.add(write)
+        else:
+            lost_writes.clear()
 
     async def do_switch_off(self, units=(2,)):
         self.line.dead.update(units)
@@ -69,11 +84,7 @@ class LineSimulation(Simulation):
         """Return how much of a period the line spent on timeouts."""
         # After a timeout, a serial link also waits for the line to be quiet.
         cost_s = self.timeout_s + (0.2 if self.over == "rtu" else 0)
-        return sum(
-            max(0, min(end, request.at + cost_s) - max(start, request.at))
-            for request in self.line.requests
-            if not request.is_executed
-        )
+        return sum(max(0, min(end, at + cost_s) - max(start, at)) for at in self.timeout_starts)
 
     def check_tried_every(self, interval_s, unit, start, end, invariant):
         """Check the gaps between a unit's requests. Only timeouts in the queue may extend one."""
