@@ -78,6 +78,26 @@ async def test_leased_unit_costs_one_timeout_every_30_seconds(tmp_path, writes, 
 
 
 @long_virtual_time
+async def test_returning_unit_that_ignores_reads_has_its_watchdog_fed(tmp_path):
+    writes = {"limit": lease(3000, repeats=True)}
+    async with gateway_on_line(tmp_path, writes=writes) as (gateway, line):
+        await gateway.write("unit1", limit=50)
+        line.dead.add(1)
+        await asyncio.sleep(200)
+        line.dead.clear()
+        line.unreadable.add(1)
+        line.requests.clear()
+        returned_at = time.monotonic()
+        with capture("modboss.unit.restored") as events:
+            await asyncio.sleep(200)
+        feeds = [request.at for request in line.executed(1, WRITE_REGISTER, LIMIT)]
+        times = [returned_at, *feeds, time.monotonic()]
+
+    assert events
+    assert max(later - earlier for earlier, later in pairwise(times)) <= 30
+
+
+@long_virtual_time
 async def test_short_dropout_does_not_delay_the_safe_value(tmp_path):
     async with gateway_on_line(tmp_path, writes={"limit": lease(20)}) as (gateway, line):
         await gateway.write("unit1", limit=50)

@@ -59,6 +59,10 @@ UNCONFIRMED_WRITE: Final = (
 )
 
 
+class UnconfirmedWriteError(ReplyTimeoutError):
+    """A unit responded to a write, but the response may belong to an earlier one."""
+
+
 class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     """One connection to one or more units, usable from `open` until it is closed or lost.
 
@@ -361,7 +365,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         garbage = self._unmatched_bytes
         if not garbage:
             if self._doubted_request == self.requests:
-                return ReplyTimeoutError(f"{label}: {UNCONFIRMED_WRITE}")
+                return UnconfirmedWriteError(f"{label}: {UNCONFIRMED_WRITE}")
             text = f"{label}: no response within {self.timeout:g} s"
             if self.echo.echoes and self._has_transaction_ids:
                 text += (

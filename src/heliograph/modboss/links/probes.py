@@ -81,6 +81,11 @@ class ProbeHistory:
     blocked_at: float = 0.0
     streak: _Streak = field(default_factory=_Streak)
 
+    def mark_write_overdue(self) -> None:
+        """Send the next write without resynchronizing. A late response still can't confirm it."""
+        self.blocked_writes = _MAX_BLOCKED_WRITES
+        self.blocked_at = time.monotonic()
+
 
 class ProbePlan:
     """Chooses the probes for one request, without I/O.
