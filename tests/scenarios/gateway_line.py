@@ -30,6 +30,8 @@ from tests.support.shared_line import READ_REGISTERS, WRITE_REGISTER, call_proxy
 LEASE_S = 40
 SETTLING_TIME_S = 10
 OPERATOR_VALUE = 20
+MAX_FEED_GAP_S = 2 * MAX_LEASED_DEMOTION_S
+"""Leaves time for the retries of failing reads, but not for a second try without a feed."""
 RULES = {
     "speed": {},
     "limit": {"for": LEASE_S, "safe": SAFE_VALUE},
@@ -92,6 +94,7 @@ class GatewayLineSimulation(LineSimulation):
                     self.check_safe_values()
                 await self.check_morning(ADDRESSES["power"])
                 self.check_safe_values()
+                self.check_feeds()
                 for lease in self.leases:
                     self.check_lease(lease)
         if self.is_overruled:
@@ -142,6 +145,7 @@ class GatewayLineSimulation(LineSimulation):
         self.is_overruled = True
 
     async def do_ignore_reads(self, unit=2):
+        self.line.dead.discard(unit)
         self.line.unreadable.add(unit)
         self.working_since[unit] = float("inf")
 
@@ -179,6 +183,15 @@ class GatewayLineSimulation(LineSimulation):
                 if writes := self.executed_writes(unit, name):
                     is_safe = writes[-1].number == SAFE_VALUE
                     self.check(is_safe, "safe-value-missing", f"unit {unit}: {name}")
+
+    def check_feeds(self):
+        """Check that a unit that confirms its feeds keeps getting them, even if its reads fail."""
+        for unit in UNITS:
+            off_at = max((at for other, at in self.switch_offs if other == unit), default=0)
+            feeds = [
+                write.at for write in self.executed_writes(unit, "watchdog") if write.at > off_at
+            ]
+            self.check_gaps(MAX_FEED_GAP_S, unit, feeds, "watchdog-starves")
 
     def check_lease(self, lease):
         # The lease starts at some time during the client's call, so this is its latest expiry.

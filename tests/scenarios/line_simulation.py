@@ -48,6 +48,7 @@ class LineSimulation(Simulation):
         self.poll_interval_s = self.settings.get("every", 10)
         self.line = SharedLine()
         self.line.on_request = self.record_request
+        self.switch_offs = []
         self.timeout_starts = []
         self.lost_writes = defaultdict(set)
         """The addresses and values that each unit has missed since its last clear response."""
@@ -68,6 +69,7 @@ class LineSimulation(Simulation):
 
     async def do_switch_off(self, units=(2,)):
         self.line.dead.update(units)
+        self.switch_offs += [(unit, time.monotonic()) for unit in units]
         self.working_since.update(dict.fromkeys(units, math.inf))
 
     async def do_switch_on(self, units=UNITS):
@@ -87,8 +89,11 @@ class LineSimulation(Simulation):
         return sum(max(0, min(end, at + cost_s) - max(start, at)) for at in self.timeout_starts)
 
     def check_tried_every(self, interval_s, unit, start, end, invariant):
-        """Check the gaps between a unit's requests. Only timeouts in the queue may extend one."""
         times = [start, *self.request_times(unit, start, end), end]
+        self.check_gaps(interval_s, unit, times, invariant)
+
+    def check_gaps(self, interval_s, unit, times, invariant):
+        """Check the gaps between a unit's requests. Only timeouts in the queue may extend one."""
         for earlier, later in itertools.pairwise(times):
             due_at = earlier + interval_s
             if later > due_at:

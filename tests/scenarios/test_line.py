@@ -21,6 +21,12 @@ GATEWAY_SCENARIOS = {
     "repeat is queued when its lease expires": Scenario(
         Step("write", name="watchdog"), Step("switch_off", wait=0.5), every=60
     ),
+    "unit returns, but only responds to writes": Scenario(
+        Step("write", name="watchdog"),
+        Step("switch_off", wait=15),
+        Step("ignore_reads", wait=200),
+        Step("switch_on", wait=400),
+    ),
     "operator changes a value next to a dead unit": Scenario(
         Step("write", unit=6), Step("switch_off", wait=8, units=[6]), Step("overrule")
     ),
