@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import random
 from collections import defaultdict
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -438,7 +439,8 @@ class ModbusSimulation(Simulation):
                 async with asyncio.timeout(timeout):
                     self.check_values(unit, await self.devices[unit].read(["h7"]))
                 return
-            await asyncio.sleep(2)
+            # Without jitter, every connect delay could end at the very moment of a timeout.
+            await asyncio.sleep(random.uniform(2, 2.2))
         self.check(False, "caller-starves", f"unit {unit}")
 
     async def wait_for_resynchronization(self, unit):
