@@ -150,6 +150,7 @@ def test_silence_is_not_repeated_if_an_alert_reports_it(store):
     document = farm(heat={"below": 5, "summary": "Cold"})
 
     assert problems(store, document) == ["Warning | Cold |  | west", REST_IS_OK]
+    assert problems(store, document, farm_pump="2")[0] == "Warning | Cold |  | west"
 
 
 def test_reading_stays_current_for_an_hour(store):
@@ -211,16 +212,47 @@ def test_failures_are_one_problem_with_or_without_an_alert(store):
     assert chart_values(store, farm(), "Error ratio") == [pytest.approx(0.98)]
 
 
+@pytest.mark.parametrize("events", [("stop", "exception"), ("exception",)])
+def test_failures_in_a_separate_counter_are_a_problem(store, events):
+    histogram = farm().metrics["farm.run.duration"]
+    counter = replace(
+        histogram,
+        name="farm.runs",
+        instrument="counter",
+        unit="{run}",
+        events=tuple(f"farm.run.{event}" for event in events),
+    )
+    metrics = {histogram.name: replace(histogram, error_type=False), counter.name: counter}
+    store.write([runs("1"), runs("1", __name__="farm_runs_total", error_type="OSError")])
+
+    assert problems(store, replace(farm(), metrics=metrics))[:-1] == [
+        "Warning | Over 5% errors in run (no alert) | line=a pump=1 | east"
+    ]
+
+
+def test_changes_since_the_last_whole_minute_count(store):
+    labels, temperatures = heat("1", hot_from=10)
+    cooled = (labels, temperatures | {30.2: 20})
+    heated = heat("2", hot_from=30.2, minutes=[*MINUTES, 30.2])
+    store.write([cooled, heated, runs("1", error_type="OSError")])
+
+    assert problems(store, farm(run=FAILING | EFFECT, heat=HOT | CAUSE))[:-1] == [
+        "Warning | Failing | line=a pump=1 | east",
+        "Pending | Hot | line=a pump=2 | east",
+    ]
+
+
 def test_filters_select_scraped_and_pushed_services_and_subjects(store):
     pushed = heat("2", hot_from=10, job="", service_name="west")
-    store.write([heat("1"), pushed, heat("", farm_line="b")])
+    store.write([heat("1"), pushed, heat("3", farm_line=""), heat("")])
     document = farm(heat=HOT)
 
     assert problems(store, document, job="east") == [REST_IS_OK]
     assert problems(store, document, farm_pump="1") == [REST_IS_OK]
     assert problems(store, document, service_name="(west|north)")[0].endswith("pump=2 | west")
     assert pumps(store, document, service_name="west") == [("Warning", "2")]
-    assert pumps(store, document, farm_line="b", farm_pump="-") == [("OK", "-")]
+    assert pumps(store, document, farm_line="-", farm_pump="3") == [("OK", "3")]
+    assert sorted(pump for _, pump in pumps(store, document)) == ["1", "2", "3"]
 
 
 def test_catalog_text_is_neither_interpolated_nor_evaluated(store):

@@ -48,9 +48,9 @@ _MAX_EVALUATIONS: Final = 60  # within an alert's `for` period
 class State(Enum):
     """The states other than OK, from best to worst, each with its minimum score."""
 
-    NO_DATA = 1e3
-    UNKNOWN = 1e6
-    INFO = 1e9
+    INFO = 1e3
+    NO_DATA = 1e6
+    UNKNOWN = 1e9
     PENDING = 1e12
     WARNING = 1e15
     CRITICAL = 1e18
@@ -66,6 +66,8 @@ _NAMES_A_SUBJECT_WEIGHT: Final = 1.5
 class _Check(NamedTuple):
     metric: MetricSpec
     alert: Alert
+    condition: str = ""
+    """Replaces the alert's own condition."""
 
     @property
     def role(self) -> str:
@@ -120,7 +122,8 @@ def subject_scores(queries: Queries) -> list[str]:
         score = f"max by ({by}) ({_filter(_score(check, queries), check, queries)})"
         if labels == subject:
             problems.append(score)
-        elif labels and check.role == "cause":  # such as a link, which affects all of its units
+        elif subject[-1] in labels or (labels and check.role == "cause"):
+            # A shared cause, such as a link, affects all of its subjects.
             problems.append(f"{known} * on ({by}) group_left () {score}")
     return [known, *(f"({query})\nor {known}" for query in problems)]
 
@@ -136,16 +139,33 @@ def _find_checks(queries: Queries) -> list[_Check]:
 def _cover_failures(queries: Queries, declared: Sequence[_Check]) -> Iterator[_Check]:
     """Yield a check for each operation that could otherwise keep failing while it shows as OK."""
     covered_events: set[str] = set()
-    for metric, alert in declared:
+    for metric, alert, _ in declared:
         counts_failures = metric.instrument == "counter" and metric.error_type
-        if alert.when == "failing" or (counts_failures and alert.kind == "high"):
+        is_about_failures = alert.when == "failing" or (counts_failures and alert.kind == "high")
+        if is_about_failures and not metric.keep:
             covered_events.update(metric.events)
-    for metric in queries.operations:
+
+    others = [metric for metric in queries.metrics if _counts_all_outcomes(metric, queries)]
+    for metric in [*queries.operations, *others]:
         uncovered = map(queries.document.find_event, set(metric.events) - covered_events)
-        if metric.error_type and any(map(_can_fail, uncovered)):
-            summary = f"Over {_DEFAULT_ERROR_RATIO:.0%} errors in {short_name(metric)} (no alert)"
-            alert = Alert(_DEFAULT_ERROR_RATIO, when="failing", hold=_DEFAULT_HOLD, summary=summary)
-            yield _Check(metric, alert)
+        has_alert = any(alert.when == "failing" for alert in metric.alerts)
+        by = [*SERVICE_LABELS, *queries.subject_labels(metric)]
+        ratio = queries.error_ratio(metric, by, RECENT)
+        if has_alert or ratio is None or not any(map(_can_fail, uncovered)):
+            continue
+        summary = f"Over {_DEFAULT_ERROR_RATIO:.0%} errors in {short_name(metric)} (no alert)"
+        alert = Alert(_DEFAULT_ERROR_RATIO, when="failing", hold=_DEFAULT_HOLD, summary=summary)
+        # An alert can't take the failures from one metric and the total from another.
+        yield _Check(metric, alert, "" if metric.error_type else f"{ratio} > {alert.threshold}")
+        covered_events.update(() if metric.keep else metric.events)
+
+
+def _counts_all_outcomes(metric: MetricSpec, queries: Queries) -> bool:
+    """Return whether a metric counts both the successes and the failures of a span."""
+    counts_events = metric.instrument in {"counter", "histogram", "summary"}
+    has_successes = any(event.endswith(".stop") for event in metric.events)
+    is_complete = has_successes and not (metric.keep or metric.drop)
+    return counts_events and metric.error_type and is_complete and queries.is_from_span(metric)
 
 
 def _can_fail(event: EventSpec) -> bool:
@@ -185,10 +205,11 @@ def _find_native_histograms(
 
 
 def _condition(check: _Check, queries: Queries) -> str:
-    return f"({_escape(expression(check.metric, check.alert, queries.document))})"
+    condition = check.condition or _escape(expression(check.metric, check.alert, queries.document))
+    return f"({condition})"
 
 
-def _firing(check: _Check, queries: Queries, comparison: str = ">") -> str:
+def _firing(check: _Check, queries: Queries) -> str:
     """Return a query for the series whose condition has held for the alert's `for` period."""
     hold_s = seconds(check.alert.hold)
     if not hold_s:
@@ -196,7 +217,8 @@ def _firing(check: _Check, queries: Queries, comparison: str = ">") -> str:
     step_s = max(_EVALUATION_INTERVAL_S, math.ceil(hold_s / _MAX_EVALUATIONS))
     steps = math.ceil(hold_s / step_s)
     history = f"{_condition(check, queries)}[{(steps + 1) * step_s}s:{step_s}s]"
-    return f"(count_over_time({history}) {comparison} {steps})"
+    # The latest step can be almost one step old, so the condition must also hold now.
+    return f"({_condition(check, queries)} and count_over_time({history}) > {steps})"
 
 
 def _score(check: _Check, queries: Queries) -> str:
@@ -207,12 +229,10 @@ def _score(check: _Check, queries: Queries) -> str:
         weight *= _NAMES_A_SUBJECT_WEIGHT
     firing = weight * _SEVERITIES.get(check.alert.severity, State.WARNING).value
     pending = weight * State.PENDING.value
-    holds = f"group without () {_condition(check, queries)}"
-    if not seconds(check.alert.hold):
-        return f"{firing:g} * {holds}"
-    if firing < pending:  # mere information isn't worth announcing
-        return f"{firing:g} * {holds} and {_firing(check, queries)}"
-    return f"{pending:g} * {holds} + {firing:g} * {_firing(check, queries, '> bool')}"
+    score = f"{firing:g} * group without () {_firing(check, queries)}"
+    if seconds(check.alert.hold) and firing > pending:  # mere information isn't announced
+        score += f"\nor {pending:g} * group without () {_condition(check, queries)}"
+    return f"({score})"
 
 
 def _unless_explained(effect: _Check, cause: _Check, queries: Queries) -> str:
@@ -228,7 +248,9 @@ def _filter(query: str, check: _Check, queries: Queries) -> str:
     PromQL can only match labels in a selector. This therefore joins them into a new label, clears
     it if it matches, and keeps the series that don't have it.
     """
-    filters = queries.filters(queries.labels(check.metric))
+    filters = queries.filters(())
+    # A result without the subject's labels, such as a silent service, concerns every subject.
+    filters |= {label: f"${label}|" for label in queries.subject_labels(check.metric)}
     pattern = ";".join(f"({pattern})" for pattern in filters.values())
     joined = _join_labels(query, "Mismatch", ";", list(filters))
     cleared = f'label_replace({joined}, "Mismatch", "", "Mismatch", "(?s){pattern}")'

@@ -230,12 +230,13 @@ def _may_be_rare(metric: MetricSpec, document: Document) -> bool:
 
 
 def _build_legend(metric: MetricSpec) -> str:
-    """Return a legend such as `peer=b observer=a`. The error type may be empty, so has no key."""
-    return " ".join(
-        ("" if label == ERROR_LABEL else f"{name}=") + "{{" + label + "}}"
-        for label, name in subject_names(metric).items()
-        if label != unit_label(metric)
+    """Return a legend such as `peer=b observer=a`. Tags that are often empty have no key."""
+    names = subject_names(metric)
+    legend = " ".join(
+        ("" if label in {ERROR_LABEL, unit_label(metric)} else f"{name}=") + "{{" + label + "}}"
+        for label, name in names.items()
     )
+    return f"{short_name(metric)} {legend}" if list(names) == [ERROR_LABEL] else legend
 
 
 def _describe(metric: MetricSpec, suffix: str) -> tuple[str, str]:

@@ -111,15 +111,12 @@ def _build_status(scores: Sequence[str]) -> Json:
 
 def _build_process_count(queries: Queries) -> Json:
     processes = queries.reporting(queries.metrics, (*SERVICE_LABELS, *PROCESS_LABELS))
-    panel = _build_stat("Processes reporting", "last")
-    panel["fieldConfig"]["defaults"]["min"] = 0
-    panel["options"]["graphMode"] = "area"
+    target = build_target("A", f"count({processes}) or vector(0)", "processes")
     return {
-        **panel,
+        **_build_stat("Processes reporting", "last"),
         "description": "A process is counted for three minutes after its last export.",
         "datasource": dict(DATASOURCE),
-        "maxDataPoints": 60,
-        "targets": [build_target("A", f"count({processes}) or vector(0)", "processes")],
+        "targets": [target | {"instant": True, "range": False}],
     }
 
 

@@ -96,8 +96,8 @@ class Queries:
         patterns = {label: f"${label}" for label in SERVICE_FILTERS}
         for label in labels:
             if label in self.subject:
-                # A later tag may be absent, like the port of a serial device.
-                patterns[label] = f"${label}" if label == self.subject[0] else f"${label}|"
+                # A tag other than the last may be absent, like the port of a serial device.
+                patterns[label] = f"${label}" if label == self.subject[-1] else f"${label}|"
         return patterns
 
     def _matchers(self, labels: Iterable[str], *others: str) -> str:
@@ -112,12 +112,7 @@ class Queries:
         self, metrics: Iterable[MetricSpec], labels: Iterable[str], suffix: str = "(_count)?"
     ) -> str:
         """Return one selector for several metrics that have `labels`, without their buckets."""
-        names = [
-            re.escape(name).replace("\\", r"\\")
-            for metric in metrics
-            for name in metric_names(metric.name, metric.unit, otel_instrument(metric))
-        ]
-        return f'{{{self._matchers(labels)}, __name__=~"({"|".join(names)}){suffix}"}}'
+        return f"{{{self._matchers(labels)}, {name_matcher(metrics, suffix)}}}"
 
     def reporting(
         self, metrics: Sequence[MetricSpec], by: Sequence[str], window: str = ALIVE_LOOKBACK
@@ -175,6 +170,16 @@ class Queries:
         if metric.instrument == "summary":
             return prometheus.mean(by, increase_of)
         return prometheus.quantile(share, by, increase_of)
+
+
+def name_matcher(metrics: Iterable[MetricSpec], suffix: str = "(_count)?") -> str:
+    """Return a matcher for the names of several metrics. `suffix` is a regular expression."""
+    names = [
+        re.escape(name).replace("\\", r"\\")
+        for metric in metrics
+        for name in metric_names(metric.name, metric.unit, otel_instrument(metric))
+    ]
+    return f'__name__=~"({"|".join(names)}){suffix}"'
 
 
 def _is_timer(metric: MetricSpec) -> bool:

@@ -33,9 +33,9 @@ _STATE_COLORS: Final = {
     State.CRITICAL: "dark-red",
     State.WARNING: "dark-orange",
     State.PENDING: "yellow",
-    State.INFO: "blue",
     State.UNKNOWN: "gray",
     State.NO_DATA: "gray",
+    State.INFO: "blue",
 }
 
 
@@ -92,7 +92,7 @@ def build_subjects(queries: Queries, scores: Sequence[str]) -> Json:
         *(f"${{{name}:queryparam}}" for name in ("datasource", *SERVICE_FILTERS)),
         *(f"var-{label}=${{__data.fields.{label}:percentencode}}" for label in subject),
     ]
-    link = {"title": "Show only this one", "url": "/d/${__dashboard.uid}?" + "&".join(parameters)}
+    link = {"title": "Filter by this row", "url": "/d/${__dashboard.uid}?" + "&".join(parameters)}
     columns: dict[str, Json] = {
         label: {"displayName": humanize(queries.tag_name(label)), "links": [link]}
         for label in subject
@@ -164,9 +164,9 @@ def _build_table(scores: Sequence[str], values: Sequence[str], columns: dict[str
 
 
 def _fill_labels(query: str, subject: Sequence[str]) -> str:
-    """Drop the series without a subject, and fill in absent tags so that Grafana can join rows."""
-    query = f"({query}) unless on ({', '.join(subject)}) vector(0)"
-    for label in subject:
+    """Drop the series without the last tag, and fill in the others so that Grafana joins rows."""
+    query = f"({query}) unless on ({subject[-1]}) vector(0)"
+    for label in subject[:-1]:
         query = f'label_replace({query}, "{label}", "-", "{label}", "")'
     return query
 
