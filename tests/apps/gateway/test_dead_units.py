@@ -20,10 +20,12 @@ DEVICE_FILE = """
 holding_registers:
   power: {address: 0}
   timer: {address: 5, mode: rw}
+  coarse_timer: {address: 7, codec: uint16, mode: rw, scale: 60}
   limit: {address: 10, mode: rw}
   reserve: {address: 20, mode: rw}
   command: {address: 30, mode: w}
 """
+COARSE_TIMER = 7
 LIMIT = 10
 SAFE = 6
 
@@ -124,6 +126,18 @@ async def test_expired_value_is_never_repeated(tmp_path, failure_s, settings):
     requests = line.executed(1, WRITE_REGISTER, LIMIT)
     assert {request.number for request in requests if request.at > expires_at} == {SAFE}
     assert [event.event for event in events] == ["gateway.write.reverted"]
+
+
+@long_virtual_time
+async def test_timer_that_counts_minutes_runs_until_the_lease_expires(tmp_path):
+    writes = {"limit": lease(120, repeats=True, timer="coarse_timer")}
+    async with gateway_on_line(tmp_path, writes=writes) as (gateway, line):
+        await gateway.write("unit1", limit=50)
+        await asyncio.sleep(119)
+        minutes = [request.number for request in line.executed(1, WRITE_REGISTER, COARSE_TIMER)]
+        assert (minutes[0], min(minutes), minutes[-1]) == (2, 1, 1)
+        await asyncio.sleep(5)
+        assert (line.value(1, LIMIT), line.value(1, COARSE_TIMER)) == (SAFE, 0)
 
 
 @long_virtual_time
