@@ -97,6 +97,18 @@ async def test_unit_that_returns_between_two_polls_skips_none():
 
 
 @long_virtual_time
+async def test_demoted_unit_on_a_closed_link_is_not_polled_in_a_busy_loop():
+    cycles = []
+    async with polled_line(1, polling=Polling(on_cycle=cycles.append)) as (_, polling):
+        await asyncio.sleep(100)
+        await polling.groups[1].device.link.close()
+        cycles.clear()
+        await asyncio.sleep(60)
+        assert isinstance(polling.groups[1].failure, modboss.LinkClosedError)
+        assert len(cycles) < 20
+
+
+@long_virtual_time
 async def test_restart_polls_a_demoted_unit():
     async with polled_line() as (line, polling):
         await asyncio.sleep(300)
