@@ -88,6 +88,14 @@ SCENARIOS = {
         resembles_echo=True,
         over="rtu",
     ),
+    "neighbor stalls the connection while a register is reread": Scenario(
+        Step("read", unit=2),
+        Step("fault", fault="very late", times=12),
+        Step("read"),
+        Step("read", wait=1, unit=2, retry=False),
+        Step("set_bit", wait=2),
+        on_refusal="split",
+    ),
     "response resembles an echo": Scenario(resembles_echo=True, over="rtu"),
     "first response of every poll resembles an echo": Scenario(
         Step("poll", names=["echo"]),

@@ -238,6 +238,24 @@ def test_outage_during_the_search_records_no_refusals() -> None:
     assert not refusals
 
 
+@pytest.mark.parametrize("names", [["n20"], "all"])
+def test_brief_outage_during_the_search_records_no_refusals(names: Any) -> None:
+    def read_with_outage(kind: ObjectType, start: int, count: int) -> list[int]:
+        if device.requests == 2:  # after the batch and the witness
+            device.lost = outage_length
+        return device.read(kind, start, count)
+
+    for outage_length in range(1, 20):
+        device = FakeDevice()
+        refusals = refusals_after_success(device)
+        device.lost = 1
+
+        with suppress(DeviceError):
+            read(BLOCK, names, read_with_outage, on_refusal="split", refusals=refusals)
+
+        assert not refusals, f"after {outage_length} lost requests"
+
+
 def test_other_error_aborts_the_search() -> None:
     device = FakeDevice([20])
     refusals = refusals_after_success(device)

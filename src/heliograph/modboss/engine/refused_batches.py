@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.engine.batches import Batch, batch_of
@@ -22,6 +23,7 @@ _CONFIRMATION_READS: Final = 3
 def find_unanswered_range(
     mappings: Sequence[Mapping],
     responds: Callable[[Sequence[Mapping]], Generator[Effect, Any, bool]],
+    check_responsive: Callable[[], Generator[Effect, Any, None]],
 ) -> Generator[Effect, Any, Sequence[Mapping]]:
     """Find the range of mappings that makes the device ignore a batch.
 
@@ -29,7 +31,8 @@ def find_unanswered_range(
     the range's two ends costs at most two timeouts per halving, plus a few to confirm the result.
 
     `mappings` must be sorted by address. `responds` reads a slice of them in one request and
-    returns whether the device responded. The result is empty if responses were merely lost.
+    returns whether the device responded. `check_responsive` raises if the device is unreachable.
+    The result is empty if responses were merely lost.
     """
     first, end = 0, len(mappings)
     while end - first > 1:
@@ -48,8 +51,13 @@ def find_unanswered_range(
     for _ in range(_CONFIRMATION_READS):
         if (yield from responds(mappings[first:end])):
             return ()
-    if end - first > 2 and (yield from responds(mappings[first + 1 : end - 1])):
-        return mappings[first], mappings[end - 1]
+        # Check after every timeout: a stalled connection loses all requests until it is replaced,
+        # so a single check at the end could succeed on the new one.
+        yield from check_responsive()
+    if end - first > 2:
+        if (yield from responds(mappings[first + 1 : end - 1])):
+            return mappings[first], mappings[end - 1]
+        yield from check_responsive()
     return mappings[first:end]
 
 
@@ -211,16 +219,16 @@ class Splitter:
             raise no_response
         if all(refusals.of("read", mapping) for mapping in batch.mappings):
             raise no_response
-        yield from self._check_responsive(witness, once=not refusals.weak)
+        check_responsive = partial(self._check_responsive, witness, once=not refusals.weak)
+        yield from check_responsive()
         if refusals.weak:
             for _ in range(_LOSSY_REREADS):
                 if (yield from self._probe_responds(batch.mappings)):
                     return
-        unanswered = yield from find_unanswered_range(batch.mappings, self._probe_responds)
-        if unanswered:
-            # The device may have gone down during the search.
-            yield from self._check_responsive(witness, once=not refusals.weak)
-        else:
+        unanswered = yield from find_unanswered_range(
+            batch.mappings, self._probe_responds, check_responsive
+        )
+        if not unanswered:
             refusals.weak = _LOSSY_RESPONSE_WINDOW
         self.was_split = self._confirmed_responsive = True
         self.refused.update(dict.fromkeys(unanswered, no_response))
