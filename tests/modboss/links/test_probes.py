@@ -177,6 +177,70 @@ async def test_write_is_sent_after_two_failed_probes(kind: str, route: str, valu
     assert device.log[-1] == (6, 90, value)
 
 
+async def feed_watchdog(doser: AsyncDevice[Doser], times: int) -> list[bool]:
+    """Repeat a write every five seconds, and return whether each one was confirmed."""
+    confirmed = []
+    for _ in range(times):
+        interval = asyncio.create_task(asyncio.sleep(5))
+        try:
+            await doser.write({"run": 1})
+        except ReplyTimeoutError:
+            confirmed.append(False)
+        else:
+            confirmed.append(True)
+        await interval
+    return confirmed
+
+
+@every_client
+@every_framing
+@virtual_time
+async def test_unit_that_ignores_reads_gets_every_write_and_recovers(kind: str, route: str) -> None:
+    device = StrictBusDevice(route, reads=READS)
+    async with open_doser(kind, device) as doser:
+        await doser.read("rate")
+        device.reads = []
+        device.delays = [DROP]
+        await feed_watchdog(doser, 3)  # the lost write and two probes
+        device.requests.clear()
+        confirmed = await feed_watchdog(doser, 20)
+
+    assert device.log.count((6, 90, 1)) == 20
+    assert len(device.log) == 22
+    assert not any(confirmed[:12])
+    assert all(confirmed[14:])
+
+
+@every_client
+@every_framing
+@virtual_time
+async def test_readable_unit_has_one_unconfirmed_write_after_a_dropout(
+    kind: str, route: str
+) -> None:
+    device = StrictBusDevice(route, reads=READS)
+    async with open_doser(kind, device) as doser:
+        await doser.read("rate")
+        device.delays = [DROP] * 3
+        await feed_watchdog(doser, 3)
+
+        assert await feed_watchdog(doser, 3) == [False, True, True]
+
+
+@pytest.mark.parametrize("route", ["tcp, latest ID", "rtu"])
+@pytest.mark.parametrize("delay_s", [3.7, 5, 5.2, 7])
+@virtual_time
+async def test_slow_unit_that_ignores_reads_never_has_a_write_confirmed(
+    route: str, delay_s: float
+) -> None:
+    device = StrictBusDevice(route, reads=READS)
+    async with open_doser("built-in", device) as doser:
+        await doser.read("rate")
+        device.reads = []
+        device.delays = [16, *[delay_s] * 100]
+
+        assert not any(await feed_watchdog(doser, 22))
+
+
 @every_client
 @every_framing
 @virtual_time

@@ -106,6 +106,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._last_request: RequestFields = (0, 0, 0, 0)
         self._unmatched_bytes = b""  # the latest bytes since the request that were not its response
         self._doubted_request = 0  # the value of `requests` when a confirmation was last skipped
+        self._unconfirmed_since = 0.0
         self._sent_at = 0.0
         self._on_done: OnDone | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -303,6 +304,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
                 self._late.record_response(unit, function, count, address, refused=refused)
             elif self._late.may_be_late_confirmation(self._last_request, confirms=confirms):
                 # The write was sent although its probes had failed. Its own response may follow.
+                self._unconfirmed_since = self._late.unconfirmed_since.get(unit, self._sent_at)
                 self._late.record_unsolicited(unit, signature_of(pdu))
                 self._doubted_request = self.requests
                 self._unmatched_bytes = b""
@@ -426,6 +428,8 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             address = _NO_ADDRESS
         self._late.expire(device_id)
         self._late.missed(device_id, function, count, time.monotonic(), address)
+        if self._doubted_request == self.requests:
+            self._late.unconfirmed_since[device_id] = self._unconfirmed_since
 
 
 def describe_request(request: RequestFields) -> str:

@@ -70,16 +70,18 @@ class LateResponses:
 
     `since` is the `time.monotonic()` at which a response was last recorded as missed, and
     `last_arrival_ns` is the `time.monotonic_ns()` at which a late response last arrived.
-    `missed_totals` counts each unit's missed responses.
+    `missed_totals` counts each unit's missed responses. `unconfirmed_since` has the time since
+    which a unit has followed every write with an ambiguous response, and sent no other late one.
     """
 
-    __slots__ = ("last_arrival_ns", "missed_totals", "outstanding", "since")
+    __slots__ = ("last_arrival_ns", "missed_totals", "outstanding", "since", "unconfirmed_since")
 
     def __init__(self) -> None:
         self.since: float = 0.0
         self.last_arrival_ns: int = 0
         self.outstanding: dict[int, list[ResponseSignature]] = {}
         self.missed_totals: Counter[int] = Counter()
+        self.unconfirmed_since: dict[int, float] = {}
 
     def __contains__(self, device_id: int) -> bool:
         return device_id in self.outstanding
@@ -93,6 +95,8 @@ class LateResponses:
         """Record that a request got no response."""
         self.since = now
         self.missed_totals[device_id] += 1
+        if function in fc.WRITES:
+            self.unconfirmed_since.pop(device_id, None)
         outstanding = self.outstanding.setdefault(device_id, [])
         del outstanding[_MAX_OUTSTANDING - 1 :]
         outstanding.append(_expect_response(function, address, count))
@@ -128,6 +132,7 @@ class LateResponses:
         if index is None:
             return False
         self.last_arrival_ns = time.monotonic_ns()
+        self.unconfirmed_since.pop(device_id, None)
         self._set_outstanding(device_id, outstanding[index + 1 :])
         return True
 
@@ -169,9 +174,19 @@ class LateResponses:
             device_id, [missed for missed in outstanding if missed.missed_at > cutoff]
         )
 
+    def expire_unconfirmed(self, device_id: int) -> None:
+        """Consider the responses to writes lost, if writes have been unconfirmed for too long."""
+        since = self.unconfirmed_since.get(device_id)
+        if since is not None and time.monotonic() - since >= MAX_RESPONSE_DELAY_S:
+            outstanding = self.outstanding.get(device_id, [])
+            self._set_outstanding(
+                device_id, [missed for missed in outstanding if missed.function not in fc.WRITES]
+            )
+
     def clear(self, device_id: int) -> None:
         """Consider a unit to be in sync."""
         self.outstanding.pop(device_id, None)
+        self.unconfirmed_since.pop(device_id, None)
 
     def _set_outstanding(self, device_id: int, outstanding: list[ResponseSignature]) -> None:
         if outstanding:

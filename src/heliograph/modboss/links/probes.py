@@ -14,6 +14,11 @@ If a unit ignores every guess, only timing shows whether it has lost a response 
 Age doesn't, because a busy unit can stay behind indefinitely. But such a unit catches up while a
 guess times out. The repeats therefore end after several silent guesses, provided that the unit has
 responded in time to each of the many requests between them.
+
+Likewise, a unit that ignores every read leaves each repeat of a lost write unconfirmed. As long as
+it responds to those writes, it is only probed once per `MAX_RESPONSE_DELAY_S`, and the write is
+sent regardless. A unit that is behind would respond during the probe, so the second silent probe
+ends that state.
 """
 
 from __future__ import annotations
@@ -79,6 +84,8 @@ class ProbeHistory:
     blocked_writes: int = 0
     """The number of consecutive writes whose probe has failed, the last one at `blocked_at`."""
     blocked_at: float = 0.0
+    ignored_at: float = 0.0
+    """When the unit last ignored a probe although it was responding to writes."""
     streak: _Streak = field(default_factory=_Streak)
 
     def mark_write_overdue(self) -> None:
@@ -168,7 +175,7 @@ class ProbePlan:
         return len(self._late.outstanding.get(self._unit_id, ()))
 
     def _needs_sync(self) -> bool:
-        if not self._outstanding or self._is_overdue_write():
+        if not self._outstanding or self._is_overdue_write() or self._is_probing_useless():
             return False
         unit_id, function, address, quantity = self._request
         if self._stays_behind or self._late.is_ambiguous(unit_id, function, quantity, address):
@@ -184,6 +191,13 @@ class ProbePlan:
             and history.blocked_writes >= _MAX_BLOCKED_WRITES
             and time.monotonic() - history.blocked_at < MAX_RESPONSE_DELAY_S
         )
+
+    def _is_probing_useless(self) -> bool:
+        """Return whether this is a write, and the unit has recently responded only to writes."""
+        since = self._late.unconfirmed_since.get(self._unit_id)
+        if not self._is_write or since is None:
+            return False
+        return self._history.ignored_at > max(since, time.monotonic() - MAX_RESPONSE_DELAY_S)
 
     def _needs_echo_probe(self) -> bool:
         return bool(self._unit_id) and response_may_equal_request(*self._request[1:])
@@ -298,6 +312,9 @@ class ProbePlan:
         self.must_pause = False
         last_arrival_ns = self._late.last_arrival_ns
         sent_at = time.monotonic()
+        is_optional = (
+            self._is_write and self._unit_id in self._late.unconfirmed_since and self._needs_sync()
+        )
         try:
             yield
         except (LinkError, GatewayTargetError) as fault:
@@ -307,6 +324,9 @@ class ProbePlan:
                 return
             if fault.doubt:  # the probe was sent
                 self._record_failure()
+                if is_optional:
+                    self._record_ignored_probe(fault)
+                    return
             if not self._is_ignored_guess(fault):
                 self._abandon_request(fault)
                 raise
@@ -356,6 +376,13 @@ class ProbePlan:
         streak.silent_guesses += 1
         if streak.silent_guesses >= _SILENT_GUESSES_UNTIL_LOST:
             self._late.expire(self._unit_id, sent_at)
+
+    def _record_ignored_probe(self, fault: LinkError | GatewayTargetError) -> None:
+        """Let a write proceed after its probe has failed, because the unit responds to writes."""
+        self._history.ignored_at = time.monotonic()
+        self._history.mark_write_overdue()
+        self.must_pause = not isinstance(fault, ReplyTimeoutError | GatewayTargetError)
+        self._late.expire_unconfirmed(self._unit_id)
 
     def _abandon_request(self, fault: LinkError | GatewayTargetError) -> None:
         """Turn a probe's error into that of the unsent request."""
