@@ -5,6 +5,7 @@ import asyncio
 import time
 from contextlib import asynccontextmanager
 from itertools import pairwise
+from statistics import median
 
 import pytest
 
@@ -96,7 +97,10 @@ async def test_returning_unit_that_ignores_reads_has_its_watchdog_fed(tmp_path):
         times = [returned_at, *feeds, time.monotonic()]
 
     assert events
-    assert max(later - earlier for earlier, later in pairwise(times)) <= 30
+    gaps = [later - earlier for earlier, later in pairwise(times)]
+    assert max(gaps) <= 30
+    assert median(gaps[3:12]) < 6, "while the feeds are unconfirmed"
+    assert median(gaps[-10:]) < 6
 
 
 @long_virtual_time

@@ -175,7 +175,7 @@ class DeviceWriter:
             await self._send(self.device.unit, object_type, address, payload)
 
     async def _send(self, unit: Unit, object_type: ObjectType, address: int, payload: Any) -> None:
-        if self.settling:
+        if self.settling or self.device.link.unit_ignores_reads(unit.device_id):
             await unit.write(object_type, address, payload)
         else:  # a read-back can make up for a lost response
             await write_once(self.schema, unit, self._retry, object_type, address, payload)

@@ -88,6 +88,13 @@ class ProbeHistory:
     """When the unit last ignored a probe although it was responding to writes."""
     streak: _Streak = field(default_factory=_Streak)
 
+    def ignores_reads(self, late: LateResponses, unit_id: int) -> bool:
+        """Return whether the unit's writes are unconfirmed despite a recent probe."""
+        since = late.unconfirmed_since.get(unit_id)
+        if since is None:
+            return False
+        return self.ignored_at > max(since, time.monotonic() - MAX_RESPONSE_DELAY_S)
+
     def mark_write_overdue(self) -> None:
         """Send the next write without resynchronizing. A late response still can't confirm it."""
         self.blocked_writes = _MAX_BLOCKED_WRITES
@@ -194,10 +201,7 @@ class ProbePlan:
 
     def _is_probing_useless(self) -> bool:
         """Return whether this is a write, and the unit has recently responded only to writes."""
-        since = self._late.unconfirmed_since.get(self._unit_id)
-        if not self._is_write or since is None:
-            return False
-        return self._history.ignored_at > max(since, time.monotonic() - MAX_RESPONSE_DELAY_S)
+        return self._is_write and self._history.ignores_reads(self._late, self._unit_id)
 
     def _needs_echo_probe(self) -> bool:
         return bool(self._unit_id) and response_may_equal_request(*self._request[1:])
