@@ -15,6 +15,7 @@ _ALARMING_STATES = {"Warning", "Critical"}
 # In these, the device is unreachable and its alert fires, but Alertmanager doesn't notify.
 _TRUE_BUT_EXPECTED = {
     ("silent_hours", "modboss"),  # only the gateway's catalog knows about silent hours
+    ("eight_units_in_silent_hours", "modboss"),
     ("link_blip_110s", "modboss"),  # the alert resolves within `group_wait`
 }
 
