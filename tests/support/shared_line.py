@@ -53,6 +53,7 @@ class SharedLine:
     Attributes:
         dead: The units that are switched off. They keep their values.
         unreadable: The units that ignore reads, but execute writes.
+        ignored_addresses: The start addresses of requests that every unit ignores.
         registers: The written values, by unit and address.
         latency_s: How long a unit takes to respond.
         converter_timeout_s: If set, a request to a dead unit gets exception 11 after this time.
@@ -61,6 +62,7 @@ class SharedLine:
     def __init__(self, latency_s: float = 0.03, converter_timeout_s: float | None = None) -> None:
         self.dead: set[int] = set()
         self.unreadable: set[int] = set()
+        self.ignored_addresses: set[int] = set()
         self.registers: dict[tuple[int, int], int] = {}
         self.requests: list[Request] = []
         self.on_request: Callable[[Request], object] = lambda _request: None
@@ -114,7 +116,11 @@ class SharedLine:
 
     async def _respond(self, frame: bytes) -> bytes | None:
         unit, function, address, number = _REQUEST.unpack(frame)
-        is_ignored = unit in self.dead or (unit in self.unreadable and function != WRITE_REGISTER)
+        is_ignored = (
+            unit in self.dead
+            or address in self.ignored_addresses
+            or (unit in self.unreadable and function != WRITE_REGISTER)
+        )
         request = Request(time.monotonic(), unit, function, address, number, not is_ignored)
         self.requests.append(request)
         self.on_request(request)

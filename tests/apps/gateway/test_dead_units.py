@@ -28,6 +28,7 @@ holding_registers:
 """
 COARSE_TIMER = 7
 LIMIT = 10
+RESERVE = 20
 SAFE = 6
 
 
@@ -188,6 +189,22 @@ async def test_rarely_polled_device_is_polled_when_its_clients_get_it_demoted(tm
             await call_proxy(gateway.proxy_port("unit1"), 1, READ_REGISTERS, 99, 1)
             await asyncio.sleep(10)
         assert gateway.gateway.state()["devices"]["unit1"]["state"] == "failing"
+
+
+@long_virtual_time
+async def test_ignored_poll_group_does_not_keep_a_live_device_demoted(tmp_path):
+    groups = {
+        "ignored": {"every": 10, "names": ["reserve"]},
+        "hourly": {"every": 3600, "names": ["power"]},
+    }
+    async with gateway_on_line(tmp_path, groups=groups, serve=[proxy_entry()]) as (gateway, line):
+        line.ignored_addresses.add(RESERVE)
+        line.registers[1, LIMIT] = 50
+        for _ in range(5):
+            with capture("modboss.unit.demoted") as demotions:
+                await demotions.until("modboss.unit.demoted", timeout=300)
+            await asyncio.sleep(6)
+            assert await call_proxy(gateway.proxy_port("unit1"), 1, READ_REGISTERS, LIMIT, 1) == 50
 
 
 @long_virtual_time
