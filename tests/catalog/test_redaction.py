@@ -1,13 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Redaction of secret names, URLs and free text."""
 
+import random
+import re
+import string
 import time
 from types import SimpleNamespace
 
 import pytest
 
 from heliograph import Telemetry
-from heliograph.catalog import Catalog, load, load_text, secrets, sensitive_names
+from heliograph.catalog import Catalog, load, load_text, redaction, secrets, sensitive_names
 from heliograph.catalog.redaction import Secrets, is_secret, redact_text, redact_url, redacted_urls
 from heliograph.catalog.sensitive_names import sensitive_log_fields
 
@@ -119,42 +122,57 @@ def test_only_changed_url_attributes_are_returned():
     }
 
 
-@pytest.mark.parametrize(
-    ("text", "expected"),
-    [
-        ("{'password': ['a]b', 'c'], 'n': ['1']}", "{'password': ***, 'n': ['1']}"),
-        ("user=a&password1=x&password2=y&n=1", "user=a&password1=***&password2=***&n=1"),
-        ("[('password', 'a b'), ('n', '1')]", "[('password', ***), ('n', '1')]"),
-        ("[(b'authorization', b'Token x')]", "[(b'authorization', ***)]"),
-        (r'{"password": "a\"b", "n": 1}', '{"password": ***, "n": 1}'),
-        (r'"{\"password\": \"a b\", \"n\": 1}"', r'"{\"password\": ***, \"n\": 1}"'),
-        ("User(password=Secret('a b'), n=1)", "User(password=***, n=1)"),
-        ("auth=('ada', 'x') n=1", "auth=*** n=1"),
-        ("password=a,b;c'd(e) n=1", "password=*** n=1"),
-        ("PWD=a;UID=ada", "PWD=***;UID=ada"),
-        ("{'password': 'truncat", "{'password': ***"),
-        ("user[password]=x user%5Bpassword%5D=y", "user[password]=*** user%5Bpassword%5D=***"),
-        ("Authorization: Token x next", "Authorization: *** next"),
-        ('Authorization: Digest user="a", response="x"\nHost: h', "Authorization: ***\nHost: h"),
-        ("Cookie: a=x; b=y\r\nHost: h", "Cookie: ***\r\nHost: h"),
-        ('name="password"\r\n\r\nx\r\n--', 'name="password"\r\n\r\n***\r\n--'),
-        ("run --password x --user ada", "run --password *** --user ada"),
-        ("['run', '--password', 'a b', '-v']", "['run', '--password', ***, '-v']"),
-        ("['--password', 'x']", "['--password', ***]"),
-        ("ALTER ROLE a PASSWORD 'x' LOGIN", "ALTER ROLE a PASSWORD *** LOGIN"),
-        ("Key (token)=(x) already exists", "Key (token)=*** already exists"),
-        ("<Request: GET '/a?code=x'>", "<Request: GET '/a?code=***'>"),
-        ("GET /a?next=%2Fb%3Ftoken%3Dx 200", "GET /a?next=%2Fb%3Ftoken%3D*** 200"),
-        ("got Bearer 1|a1b2c3d4!e5f6 today", "got Bearer *** today"),
-        ("got Basic YWRhOnNlY3JldA== today", "got Basic *** today"),
-        ("got eyJhbGciOiJub25lIn0.e30.c2ln today", "got *** today"),
-        ("-----BEGIN PRIVATE KEY-----\nx\n-----END", "-----BEGIN PRIVATE KEY-----***-----END"),
-    ],
-)
+TEXTS_WITH_SECRETS = [
+    ("{'password': ['a]b', 'c'], 'n': ['1']}", "{'password': ***, 'n': ['1']}"),
+    ("user=a&password1=x&password2=y&n=1", "user=a&password1=***&password2=***&n=1"),
+    ("[('password', 'a b'), ('n', '1')]", "[('password', ***), ('n', '1')]"),
+    ("[(b'authorization', b'Token x')]", "[(b'authorization', ***)]"),
+    (r'{"password": "a\"b", "n": 1}', '{"password": ***, "n": 1}'),
+    (r'"{\"password\": \"a b\", \"n\": 1}"', r'"{\"password\": ***, \"n\": 1}"'),
+    ("User(password=Secret('a b'), n=1)", "User(password=***, n=1)"),
+    ("auth=('ada', 'x') n=1", "auth=*** n=1"),
+    ("password=a,b;c'd(e) n=1", "password=*** n=1"),
+    ("PWD=a;UID=ada", "PWD=***;UID=ada"),
+    ("{'password': 'truncat", "{'password': ***"),
+    ("user[password]=x user%5Bpassword%5D=y", "user[password]=*** user%5Bpassword%5D=***"),
+    ("Authorization: Token x next", "Authorization: *** next"),
+    ('Authorization: Digest user="a", response="x"\nHost: h', "Authorization: ***\nHost: h"),
+    ("Cookie: a=x; b=y\r\nHost: h", "Cookie: ***\r\nHost: h"),
+    ('name="password"\r\n\r\nx\r\n--', 'name="password"\r\n\r\n***\r\n--'),
+    ("run --password x --user ada", "run --password *** --user ada"),
+    ("['run', '--password', 'a b', '-v']", "['run', '--password', ***, '-v']"),
+    ("['--password', 'x']", "['--password', ***]"),
+    ("ALTER ROLE a PASSWORD 'x' LOGIN", "ALTER ROLE a PASSWORD *** LOGIN"),
+    ("Key (token)=(x) already exists", "Key (token)=*** already exists"),
+    ("<Request: GET '/a?code=x'>", "<Request: GET '/a?code=***'>"),
+    ("GET /a?next=%2Fb%3Ftoken%3Dx 200", "GET /a?next=%2Fb%3Ftoken%3D*** 200"),
+    ("got Bearer 1|a1b2c3d4!e5f6 today", "got Bearer *** today"),
+    ("got Basic YWRhOnNlY3JldA== today", "got Basic *** today"),
+    ("got eyJhbGciOiJub25lIn0.e30.c2ln today", "got *** today"),
+    ("-----BEGIN PRIVATE KEY-----\nx\n-----END", "-----BEGIN PRIVATE KEY-----***-----END"),
+]
+
+
+@pytest.mark.parametrize(("text", "expected"), TEXTS_WITH_SECRETS)
 def test_text_redaction(text, expected):
     assert redact_text(text) == expected
     assert redact_text(expected) == expected
     assert redact_text(f"{'x' * 2000} {text}").endswith(f" {expected}")
+
+
+def test_shortcut_for_single_words_redacts_exactly_what_the_full_path_does():
+    rng = random.Random(0)
+    # The examples supply the words, so a new credential format is covered once it has an example.
+    examples = " ".join(text for text, _ in TEXTS_WITH_SECRETS)
+    words = [*re.findall(r"[\w.-]+", examples), *SECRET_NAMES.split(), "reset", DJANGO_TOKEN]
+    characters = [*string.punctuation, *string.whitespace, "", "é", "\x1b"]
+    texts = [f"{name}{gap}{DJANGO_TOKEN}" for name in ("--token", "reset") for gap in characters]
+    for separators in characters, ["", ".", "-", "_"]:
+        for _ in range(1000):
+            texts.append(rng.choice(separators).join(rng.choices(words, k=rng.randint(1, 3))))
+
+    for text in [*words, *texts]:
+        assert redact_text(text) == redaction._redact_text(text), text
 
 
 @pytest.mark.parametrize(
