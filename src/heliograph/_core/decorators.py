@@ -8,11 +8,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager
 from functools import wraps
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from heliograph._argument_checks import ASYNC_GENERATOR, COROUTINE, GENERATOR, code_flags
-
-_F = TypeVar("_F", bound="Callable[..., Any]")
+from heliograph._core.generics import F
 
 _MAX_DECORATOR_DEPTH: Final = 16
 
@@ -84,15 +83,15 @@ def _is_deferred(result: object) -> bool:
 
 
 def decorate(
-    function: _F,
+    function: F,
     span: Callable[[Mapping[str, Any]], AbstractContextManager[object]],
     metadata: Mapping[str, Any],
-) -> _F:
+) -> F:
     """Wrap `function` in a span, preserving whether it is a coroutine function or generator."""
     call: Callable[..., Any] = function
     if isinstance(call, staticmethod | classmethod):
         descriptor: Any = type(call)(decorate(call.__func__, span, metadata))
-        return cast("_F", descriptor)
+        return cast("F", descriptor)
     flags = code_flags(function)
     wrapper: Callable[..., Any]
     if flags & COROUTINE or _is_marked_as_coroutine_function(function):
