@@ -31,9 +31,14 @@ def seen(telemetry: Telemetry) -> Seen:
     return seen
 
 
-@pytest.fixture(params=["traced", "handle"])
+@pytest.fixture(params=["traced", "span", "handle"])
 def decorator(request: pytest.FixtureRequest, telemetry: Telemetry) -> Decorator:
-    return telemetry.traced("a.b") if request.param == "traced" else telemetry.spanning("a.b")
+    decorators: dict[str, Decorator] = {
+        "traced": telemetry.traced("a.b"),
+        "span": telemetry.span("a.b"),
+        "handle": telemetry.spanning("a.b"),
+    }
+    return decorators[request.param]
 
 
 def suffixes(seen: Seen) -> list[str]:
@@ -412,6 +417,45 @@ class TestAsyncGenerators:
             asyncio.run(main())
         assert suffixes(seen) == ["start", "exception"]
         assert seen[1][1]["kind"] == "cancelled"
+
+
+class TestActiveSpanAsDecorator:
+    @pytest.mark.parametrize("was_entered", [False, True])
+    def test_concurrent_calls_have_their_own_context(
+        self, telemetry: Telemetry, seen: Seen, was_entered: bool
+    ) -> None:
+        span = telemetry.spanning("a.b")(source="cache")
+        if was_entered:
+            with span:
+                pass
+            seen.clear()
+        decorated = span(coroutine)
+
+        async def call_twice() -> None:
+            await asyncio.gather(decorated(1), decorated(2))
+
+        asyncio.run(call_twice())
+
+        assert suffixes(seen) == ["start", "start", "stop", "stop"]
+        contexts = [metadata["telemetry_span_context"] for _, metadata in seen]
+        assert contexts[0] != contexts[1]
+        assert contexts[:2] == contexts[2:]
+        assert {metadata["source"] for _, metadata in seen} == {"cache"}
+
+    def test_expected_exception_emits_stop(self, telemetry: Telemetry, seen: Seen) -> None:
+        @telemetry.span("a.b").expect(KeyError)
+        def fail(error: type[Exception]) -> None:
+            raise error
+
+        for error in ValueError, KeyError:
+            with pytest.raises(error):
+                fail(error)
+
+        assert suffixes(seen) == ["start", "exception", "start", "stop"]
+
+    def test_explicit_timestamps_are_rejected(self, telemetry: Telemetry) -> None:
+        with pytest.raises(TypeError, match="start time"):
+            telemetry.span("a.b").at(0)(plain)
 
 
 class TestBadInput:

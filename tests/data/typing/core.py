@@ -139,7 +139,7 @@ async def coroutine(a: int) -> str:
     raise NotImplementedError
 
 
-@heliograph.traced("a.b", {"who": "x"})
+@heliograph.span("a.b", {"who": "x"})
 def generator(a: int) -> Generator[int, str, bytes]:
     raise NotImplementedError
 
@@ -161,6 +161,8 @@ async def called() -> None:
 
 
 heliograph.traced("a.b")(1)  # error
+heliograph.span("a.b")(1)  # error
+assert_type(SPAN(who="x").expect(KeyError)(plain)(1), float)
 
 # Results.
 assert_type(Ok(1).value, int)
