@@ -104,7 +104,7 @@ class CheckoutStopMeasurements(TypedDict):
 
 
 class CheckoutStopMetadata(CheckoutStartMetadata):
-    result: Ok[Any] | Error[Any]
+    result: Ok[Any] | Error[Any] | BaseException
     """The outcome: Ok, or an Error with the reason."""
 
 
@@ -124,7 +124,7 @@ class CheckoutExceptionMetadata(CheckoutStartMetadata):
     """The exception object."""
     stacktrace: "StackSummary"
     """Stack frames from where the exception was caught to where it was raised."""
-    result: NotRequired[Ok[Any] | Error[Any]]
+    result: NotRequired[Ok[Any] | Error[Any] | BaseException | None]
     """The outcome: Ok, or an Error with the reason."""
 
 

@@ -27,9 +27,10 @@ from everything import EVERYTHING, OLDER, QUIET, REST, WORK, WORKED
 def right(host: str) -> None:
     with WORK(host=host, flag=True, level=1) as work:
         work.measurements["number"] = 2.5
+        work.measurements["number"] += 1
         work.metadata["colour"] = "red"
     with WORK(host=host, flag=True, level=None) as work:
-        work.measurements = {"number": None}
+        work.measurements = {"ratio": None}
     with REST():
         pass
     with WORK({"host": host}, flag=True).expect(KeyError).at(0) as work:
@@ -59,6 +60,7 @@ def wrong(host: str) -> None:
         pass
     with WORK(host=host, flag=True) as work:
         work.measurements["numbr"] = 1  # WRONG: no such measurement
+        work.measurements["number"] = None  # WRONG: the number is required
         work.metadata["colour"] = "pink"  # WRONG: no such colour
         work.fill({"number": "1"})  # WRONG: text for a number
     EVERYTHING.execute({"number": "1"})  # WRONG: text for a number

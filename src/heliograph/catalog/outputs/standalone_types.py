@@ -111,8 +111,14 @@ class TypeDefinitions:
 
 
 def _list_declared(uses: Iterable[Use]) -> list[Use]:
-    """Return one use for each key, omitting the standard fields, which a span sets itself."""
-    by_key = {use.key: use for use in uses if use.field.name not in _STANDARD_FIELDS}
+    """Return one use for each key, omitting the standard fields, which a span sets itself.
+
+    A required use wins, because the exception event repeats the stop event's fields as optional.
+    """
+    by_key: dict[str, Use] = {}
+    for use in uses:
+        if use.field.name not in _STANDARD_FIELDS and (use.required or use.key not in by_key):
+            by_key[use.key] = use
     return list(by_key.values())
 
 
