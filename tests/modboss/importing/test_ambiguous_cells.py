@@ -82,3 +82,63 @@ def test_last_state_loses_the_bracket_of_its_list():
 
 def test_megavolts_are_not_millivolts():
     assert [ucum(unit) for unit in ("MV", "mV", "mv")] == ["MV", "mV", "mV"]
+
+
+@pytest.mark.parametrize("cells", ["Float32 CDAB,", "Float32,CDAB"])
+def test_remark_does_not_override_an_explicit_word_order(imported, cells):
+    proposal = imported(
+        "Address,Name,Type,Word order,Remarks", f"0,Level,{cells},each register is big endian"
+    )
+    assert proposal.schema().mappings["level"].decode([0, 0x4120]) == 10
+    assert "word order" in proposal.review_notes["level"]
+
+
+def test_state_named_invalid_is_not_a_sentinel(imported):
+    proposal = imported(
+        "Address,Name,Type,Access,Remarks",
+        "0,Night mode,U16,R/W,0x00: Invalid; 0x01: Valid",
+        "1,Level,U16,R,0xFFFF: invalid",
+    )
+    mappings = proposal.schema().mappings
+    assert mappings["night_mode"].decode([0]) == "Invalid"
+    assert mappings["night_mode"].encode("Invalid") == [0]
+    assert mappings["level"].decode([0xFFFF]) is None
+
+
+@pytest.mark.parametrize(
+    ("name", "access", "codecs"),
+    [
+        ("Speed {}", "R/W", ["uint16", "uint16"]),
+        ("Speed ({})", "R/W", ["uint16", "uint16"]),
+        ("Speed {} word", "R/W", ["uint32"]),
+        ("Speed {}", "R", ["uint32"]),
+    ],
+)
+def test_writable_low_and_high_rows_are_only_merged_as_words(imported, name, access, codecs):
+    proposal = imported(
+        "Address,Name,Type,Access,Unit",
+        f"0,{name.format('low')},U16,{access},rpm",
+        f"1,{name.format('high')},U16,{access},rpm",
+    )
+    assert [mapping["codec"] for mapping in proposal.mappings] == codecs
+    assert bool(proposal.review_notes) == (len(codecs) == 2)
+
+
+@pytest.mark.parametrize(
+    ("heading", "register", "is_exponent"),
+    [
+        ("Multiplier", "CT", False),
+        ("Divisor", "CT", False),
+        ("Scale", "Transformer ratio", False),
+        ("Multiplier", "A_SF", True),
+        ("Exponent", "CT", True),
+    ],
+)
+def test_scale_register_is_flagged_unless_it_is_an_exponent(
+    imported, heading, register, is_exponent
+):
+    proposal = imported(
+        f"Address,Name,Type,Unit,{heading}", f"0,Current,U16,A,{register}", f"1,{register},S16,,"
+    )
+    assert ("scale_factor" in proposal.mappings[0]) == is_exponent
+    assert ("current" in proposal.review_notes) != is_exponent

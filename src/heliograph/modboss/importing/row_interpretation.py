@@ -88,6 +88,8 @@ _SCALINGS: Final[dict[Role, Scaling]] = {
     "formula": "multiplier",
     "decimals": "decimals",
 }
+# The name of a register that holds a power of ten, such as `A_SF`.
+_EXPONENT: Final = re.compile(r"s[ _]?f(?![a-z])|scale|exponent", re.IGNORECASE)
 # In plain text, only a single space may separate the address from the name.
 _ADDRESS_AND_NAME: Final = re.compile(r"([0-9]{3,}\.?|0x[0-9a-f]{2,}) ([^\W\d].*)", re.IGNORECASE)
 # Contents of a scale or format column that don't affect the value.
@@ -497,6 +499,7 @@ class _RowParser:
                 entry.notes += f" ; {text}"
             elif text.lower() not in _NEUTRAL_FORMATS:
                 entry.factor = text
+                entry.factor_is_exponent = scaling == "exponent" or bool(_EXPONENT.search(text))
         for text in (entry.title, *entry.notes.split(" ; ")):
             in_brackets = re.search(r"[\[(]([^\])]{1,10})[\])]\s*$", text)
             if (

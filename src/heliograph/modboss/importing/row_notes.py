@@ -50,7 +50,9 @@ def apply_notes(table: ParsedTable, *, scales_are_merged: bool) -> None:
         codec = entry.codec or ""
         is_wide = re.search("24|32|48|64", codec)
         if is_wide and (order := word_order_in_prose(entry.notes)) is not None:
-            entry.options["word_order"] = order
+            entry.options.setdefault("word_order", order)
+            if entry.options["word_order"] != order:
+                entry.add_review_note("the word order, which the text may contradict")
         if codec.startswith("float"):
             _apply_scale(entry, table)
             if scale_in_prose(entry.text):
@@ -77,6 +79,8 @@ def _apply_states(entry: TableEntry) -> None:
         entry.options["flags"] = flags
     elif states := states_of(f"{entry.notes} ; {entry.title}"):
         entry.options |= {"enum": states, "unlisted": "number"}
+        if entry.options.get("missing") in states:  # a label such as `Invalid command`
+            del entry.options["missing"]
 
 
 def _review_encoding(entry: TableEntry) -> None:

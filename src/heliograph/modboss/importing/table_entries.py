@@ -53,6 +53,8 @@ class TableEntry:
     """The default codec, if the text above the table specifies one."""
     factor: str | None = None
     """Non-numeric content of the scale cell, such as the name of a scale factor register."""
+    factor_is_exponent: bool = False
+    """Whether the register that `factor` names holds a power of ten, unlike a ratio."""
 
     @property
     def text(self) -> str:
@@ -168,10 +170,13 @@ def _merge_if_halves(last: TableEntry, entry: TableEntry) -> bool:
         if first_half[2].lower() in {"low", "high"}:
             if last.options.get("unit") in FINE_RESOLUTION_UNITS:
                 continue
-            is_threshold = _THRESHOLD.match(last.title)
-            if is_threshold or ("unit" not in last.options and last.title.endswith(first_half[2])):
+            # If two settings were merged, writing one of them would overwrite the other.
+            is_writable = "mode" in last.options or "mode" in entry.options
+            has_bare_suffix = last.title.rstrip(")]").endswith(first_half[2])
+            is_setting = _THRESHOLD.match(last.title) or (is_writable and has_bare_suffix)
+            if is_setting or ("unit" not in last.options and last.title.endswith(first_half[2])):
                 last.add_review_note("whether it and the next row are the halves of one number")
-            if is_threshold:
+            if is_setting:
                 continue
         high, low = (last, entry) if order == "big" else (entry, last)
         is_signed = (high.codec or low.codec or "uint16").startswith("int")
@@ -234,6 +239,7 @@ def find_factors(table: ParsedTable) -> None:
             factor for factor in factor_prefixes if title.startswith(factor_prefixes[factor])
         ]:
             entry.factor = max(stems, key=len)
+            entry.factor_is_exponent = True
             table.guesses["registers named SF hold the scale factors of other registers"] = None
         else:
             entry.add_review_note("the scale, which another register may hold")
