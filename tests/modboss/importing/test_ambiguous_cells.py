@@ -142,3 +142,39 @@ def test_scale_register_is_flagged_unless_it_is_an_exponent(
     )
     assert ("scale_factor" in proposal.mappings[0]) == is_exponent
     assert ("current" in proposal.review_notes) != is_exponent
+
+
+@pytest.mark.parametrize("other_table", [(), ("Protocol address,Name,Type", "7,Mode,U16")])
+def test_five_and_six_digit_numbers_can_be_mixed(imported, other_table):
+    rows = ["30001,Level,U16", "40011,Damping,U16", "460001,Batch,U16"]
+    mappings = imported("Register,Name,Type", *rows, *other_table).schema().mappings
+    assert [
+        (mappings[name].object_type, mappings[name].starting_address)
+        for name in ("level", "damping", "batch")
+    ] == [("input_register", 0), ("holding_register", 10), ("holding_register", 60000)]
+
+
+def test_high_coil_in_a_six_digit_table_keeps_its_number(imported):
+    proposal = imported("Address,Name,Function", "16385,Pump,01", "400001,Level,03")
+    pump = proposal.schema().mappings["pump"]
+    assert (pump.object_type, pump.starting_address) == ("coil", 16384)
+
+
+@pytest.mark.parametrize(
+    ("rows", "candidates"),
+    [
+        (["30201,Level,04", "40201,Mode,03"], (0, 1, 40001)),
+        (["1,Pump,01", "10001,Door,02"], (0, 1, 40001)),
+        (["30201,Level,03", "40201,Mode,03"], (0, 1)),
+        (["40000,Level,03", "40201,Mode,03"], (0, 1)),
+    ],
+)
+def test_modicon_numbering_is_a_candidate_if_the_prefixes_fit(imported, rows, candidates):
+    proposal = imported("Address,Name,Function", *rows)
+    assert proposal.open_options["first_address"] == candidates
+    assert "first_address" not in proposal.options
+
+
+def test_possible_input_register_number_without_a_function_is_reported(imported):
+    proposal = imported("Address,Name,Type", "30201,Level,U16")
+    assert any("first_address: 40001" in guess for guess in proposal.guesses)

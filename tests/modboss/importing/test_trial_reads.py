@@ -81,3 +81,11 @@ def test_error_at_a_wrong_address_only_rules_out_that_numbering(resolve, fault):
 def test_error_at_every_address_is_raised(resolve):
     with pytest.raises(DeviceFailureError):
         resolve(MODICON_ROWS, [2305, 5000], Refuse(4))
+
+
+def test_modicon_numbering_is_found_if_the_table_starts_high(resolve):
+    rows = ["40201,Voltage,UINT16,0.1V,R", "40202,Frequency,UINT16,0.01Hz,R"]
+
+    proposal = resolve(rows, [0] * 200 + [2305, 5000])
+
+    assert proposal.options["first_address"] == 40001
