@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 
+from heliograph.modboss import Schema
 from heliograph.modboss.importing.cells import states_of, ucum
 from heliograph.modboss.importing.proposed_device_file import propose
 
@@ -178,3 +179,34 @@ def test_modicon_numbering_is_a_candidate_if_the_prefixes_fit(imported, rows, ca
 def test_possible_input_register_number_without_a_function_is_reported(imported):
     proposal = imported("Address,Name,Type", "30201,Level,U16")
     assert any("first_address: 40001" in guess for guess in proposal.guesses)
+
+
+def test_description_and_remarks_become_a_comment_above_their_row(imported):
+    proposal = imported(
+        "Address,Name,Type,Description,Remarks",
+        "0,Heat,U16,Since reset,See page 4",
+        "1,Mode,U16,Mode,",
+    )
+    comment, heat, mode = proposal.dumps().splitlines()[-3:]
+    assert comment == "  # Table: Since reset; See page 4"
+    assert heat.startswith("  heat:")
+    assert mode.startswith("  mode:")
+
+
+def test_long_description_is_truncated(imported):
+    proposal = imported("Address,Name,Type,Remarks", f"0,Heat,U16,{'word ' * 400}")
+    assert proposal.descriptions["heat"] == f"{'word ' * 100}..."
+
+
+@pytest.mark.parametrize(
+    "separator", [*"\n\r\0\x1b\x7f\x85\x96\u2028\u2029\ufeff\uffff", "&#10;", "<br>", "${UNSET}"]
+)
+@pytest.mark.parametrize("cells", ['Heat,U16,"{}"', '"{}",U16,'])
+def test_text_of_a_cell_cannot_corrupt_the_draft(imported, tmp_path, cells, separator):
+    text = f"Heat{separator}  extra: {{address: 9}}"
+    proposal = imported("Address,Name,Type,Remarks", f"0,{cells.format(text)}", "1,Mode,U16,")
+    draft = tmp_path / "draft.yaml"
+    draft.write_text(proposal.dumps(), encoding="utf-8")
+    mappings = Schema.from_file(draft).mappings
+    assert [mapping.starting_address for mapping in mappings.values()] == [0, 1]
+    assert "extra" in proposal.dumps()
