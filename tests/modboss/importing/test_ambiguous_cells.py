@@ -210,3 +210,11 @@ def test_text_of_a_cell_cannot_corrupt_the_draft(imported, tmp_path, cells, sepa
     mappings = Schema.from_file(draft).mappings
     assert [mapping.starting_address for mapping in mappings.values()] == [0, 1]
     assert "extra" in proposal.dumps()
+
+
+@pytest.mark.parametrize("line_end", ["\n\n", "\r\r\n", "\n \n\n"])
+def test_markdown_table_may_have_a_blank_line_after_each_line(imported, line_end):
+    registers = ["| Address | Name | Type |", "|---|---|---|", "| 0 | Heat | U16 |"]
+    errors = ["| Error | Cause | Remedy |", "|---|---|---|", "| 7 | Too hot | Wait |"]
+    proposal = imported(line_end.join(registers + errors))
+    assert [mapping["name"] for mapping in proposal.mappings] == ["heat"]

@@ -220,7 +220,7 @@ def test_conflicting_rows_are_omitted(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "content", "text"),
     [
-        ("x.csv", "a,b\n1,2\n", "has no table with addresses; its headings need words such as"),
+        ("x.csv", "a,b\n1,2\n", "header row"),
         ("x.csv", "", "has no table with addresses"),
         ("x.pdf", "%PDF-1.7", "is an old workbook or a PDF; save its table as .xlsx or .csv"),
         ("x.xlsx", b"PK\x03\x04 and more", "is not a readable workbook"),

@@ -67,8 +67,11 @@ def read_sheets(path: str | Path, overrides: Overrides = EMPTY) -> list[Sheet]:
     except UnicodeDecodeError:
         text = raw.decode("cp1252", "replace")  # the default encoding of spreadsheet exports
     lines = text.splitlines(keepends=True)[:MAX_ROWS]
+    non_blank = [index for index, line in enumerate(lines) if line.strip()]
     begins = frozenset(
-        index - 1 for index, line in enumerate(lines) if _MARKDOWN_RULE.fullmatch(line.strip())
+        above
+        for above, index in itertools.pairwise(non_blank)
+        if _MARKDOWN_RULE.fullmatch(lines[index].strip())
     )
     try:
         # Blank out rules such as `|---|:--|` and `+----+---+`.
