@@ -143,7 +143,8 @@ def test_bare_sensor_list_is_imported():
 def test_computed_values_are_reported():
     text = f"{TOP}sensor:\n- {{platform: template, name: Sum}}\nbutton:\n- platform: template\n"
     (device,) = read(text, Path("pump.yaml")) or []
-    assert device.left_out == ["line 7: Sum: ESPHome computes it from other values"]
+    (omission,) = device.left_out
+    assert omission.startswith("line 7: Sum: ")
 
 
 def test_switch_without_a_mask_reports_the_whole_register():
@@ -232,3 +233,11 @@ def test_hidden_keys_and_extensions_are_not_components():
     (device,) = read(hidden + controllers + SENSOR, Path("pump.yaml"))
     (omission,) = device.left_out
     assert "!extend" in omission
+
+
+@pytest.mark.parametrize("platform", ["total_daily_energy", "integration", "sdm_meter"])
+def test_sensor_of_another_platform_is_reported(platform: str) -> None:
+    devices = read(f"{TOP}sensor:\n  - platform: {platform}\n", Path("pump.yaml"))
+    assert devices is not None
+    (omission,) = devices[0].left_out
+    assert platform in omission

@@ -102,7 +102,9 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     substitutions = [pair for table in top.tables("substitutions") for pair in table.items()]
     _substitute(top, {key: str(value) for key, value in substitutions}, set())
     devices = _parse_controllers(top)
-    for component, item in _iter_components(top, _PLATFORM):
+    for component, item in _iter_components(top):
+        if item.get("platform") != _PLATFORM:
+            continue
         controller = str(item.get("modbus_controller_id", next(iter(devices), "modbus")))
         device = devices.setdefault(controller, _Device(Collected(controller), None))
         name = _item_name(item, component)
@@ -126,9 +128,10 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     for device in [*devices.values()][:1]:
         for line, description, reason in _iter_unresolved(top):
             device.collected.skip_item(line, description, reason)
-        for component, item in _iter_components(top, "template", "copy"):
-            if component.endswith("sensor"):
-                reason = "ESPHome computes it from other values"
+        for component, item in _iter_components(top):
+            platform = item.get("platform")
+            if component.endswith("sensor") and platform != _PLATFORM:
+                reason = f"its platform is {platform}, and only {_PLATFORM} is imported"
                 device.collected.skip_item(item.line, _item_name(item, component), reason)
     return [device.collected.device() for device in devices.values()] or None
 
@@ -263,13 +266,13 @@ def _serial_line_remark(controller: YamlMapping, uart: YamlMapping) -> str:
     )
 
 
-def _iter_components(top: YamlMapping, *platforms: str) -> Iterator[tuple[str, YamlMapping]]:
-    """Yield all components that use one of these platforms."""
+def _iter_components(top: YamlMapping) -> Iterator[tuple[str, YamlMapping]]:
+    """Yield all components that specify a platform."""
     for component in top:
         if component.startswith("."):
             continue  # ESPHome ignores such keys, which only hold YAML anchors
         for item in top.tables(component):
-            if item.get("platform") in platforms:
+            if item.get("platform"):
                 yield component, item
 
 
