@@ -339,3 +339,19 @@ def test_devices_without_an_address_are_distinguished_by_unit_id(tmp_path):
 
     assert [imported(tmp_path, text, "board.yaml") for text in texts] == [0, 0, 2]
     assert "unit: 2" in (tmp_path / "plant" / "meter-2.yaml").read_text()
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        "{address: 'tcp://127.0.0.1:1503', schema: eastron/sdm630}\t# by the door",
+        "{address: tcp://127.0.0.1:1503?timeout=5, schema: eastron/sdm630}",
+    ],
+)
+def test_entries_are_printed_if_the_gateway_file_cannot_be_edited(tmp_path, capsys, entry):
+    text = f"devices:\n  grid: {entry}\n"
+    (tmp_path / "gateway.yaml").write_text(text)
+    (tmp_path / "modbus.yaml").write_text(METERS)
+    assert main(["modbus", "import", str(tmp_path / "modbus.yaml"), "-o", str(tmp_path)]) == 1
+    assert "schema: meters-1.yaml" in capsys.readouterr().err
+    assert (tmp_path / "gateway.yaml").read_text() == text

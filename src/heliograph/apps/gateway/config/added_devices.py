@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 _UNSUPPORTED_LAYOUT: Final = "the layout of its `devices` section is not supported"
+_UNSUPPORTED_SYNTAX: Final = "it has syntax that cannot be edited, such as a tab or an unquoted `?`"
 
 
 def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
@@ -18,7 +19,10 @@ def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
     """
     import yaml
 
-    root: Any = yaml.compose(text)
+    try:
+        root: Any = yaml.compose(text)
+    except yaml.YAMLError:  # the gateway uses libyaml, which accepts more
+        raise ValueError(_UNSUPPORTED_SYNTAX) from None
     newline = "\r\n" if "\r\n" in text else "\n"
     lines = [line for device in devices.values() for line in device]
     section = next(value for key, value in root.value if key.value == "devices")
