@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
+import io
 import json
 from pathlib import Path
 
@@ -64,21 +65,21 @@ def test_terminal_output_has_column_headers(
 
 
 def test_progress_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
-    class Terminal:
+    class Terminal(io.StringIO):
         def isatty(self) -> bool:
             return True
 
-        def write(self, text: str) -> int:
-            return len(text)
-
-        def flush(self) -> None:
-            pass
-
-    monkeypatch.setattr("sys.stderr", Terminal())
+    terminal = Terminal()
+    monkeypatch.setattr("sys.stderr", terminal)
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setenv("COLUMNS", "80")
     with module._progress() as progress:
         assert progress is not None
         progress("join", 0, 2)
         progress("join", 2, 2)
+
+    assert "join" in terminal.getvalue()
+    assert "100%" in terminal.getvalue()
 
 
 @pytest.mark.parametrize(
