@@ -194,8 +194,8 @@ def test_description_and_remarks_become_a_comment_above_their_row(imported):
 
 
 def test_long_description_is_truncated(imported):
-    proposal = imported("Address,Name,Type,Remarks", f"0,Heat,U16,{'word ' * 400}")
-    assert proposal.descriptions["heat"] == f"{'word ' * 100}..."
+    proposal = imported("Address,Name,Type,Remarks", f"0,Heat,U16,{'note ' * 400}")
+    assert proposal.descriptions["heat"] == f"{'note ' * 100}..."
 
 
 @pytest.mark.parametrize(
@@ -218,3 +218,10 @@ def test_markdown_table_may_have_a_blank_line_after_each_line(imported, line_end
     errors = ["| Error | Cause | Remedy |", "|---|---|---|", "| 7 | Too hot | Wait |"]
     proposal = imported(line_end.join(registers + errors))
     assert [mapping["name"] for mapping in proposal.mappings] == ["heat"]
+
+
+def test_descriptions_are_omitted_if_the_draft_would_be_too_large(imported, monkeypatch):
+    proposal = imported("Address,Name,Type,Remarks", "0,Heat,U16,Since reset")
+    limit = len(proposal.dumps()) - 1
+    monkeypatch.setattr("heliograph.modboss.importing.proposed_device_file.MAX_BYTES", limit)
+    assert "Since reset" not in proposal.dumps()
