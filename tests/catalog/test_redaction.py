@@ -169,10 +169,11 @@ def test_shortcut_for_single_words_redacts_exactly_what_the_full_path_does():
     texts = [f"{name}{gap}{DJANGO_TOKEN}" for name in ("--token", "reset") for gap in characters]
     for separators in characters, ["", ".", "-", "_"]:
         for _ in range(1000):
-            texts.append(rng.choice(separators).join(rng.choices(words, k=rng.randint(1, 3))))
+            chosen = rng.choices(words, k=rng.randint(1, 3))
+            texts.append(rng.choice(separators).join(chosen))
 
     for text in [*words, *texts]:
-        assert redact_text(text) == redaction._redact_text(text), text
+        assert redact_text(text) == redaction._apply_text_rules(text), text
 
 
 @pytest.mark.parametrize(
