@@ -45,6 +45,16 @@ def test_harmless_names(name):
         ("/a?code=x&key=y&token=&max_tokens=5", "", "/a?code=***&key=***&token=&max_tokens=5"),
         ("/a?user%5Bpassword%5D=x y#z&n=1", "", "/a?user%5Bpassword%5D=***&n=1"),
         ("/a?next=%2Fb%3Ftoken%3Dx&n=1", "", "/a?next=%2Fb%3Ftoken%3D***&n=1"),
+        (
+            "/a?%24%24app_token=x&$$app_token=y&n=1",
+            "",
+            "/a?%24%24app_token=***&$$app_token=***&n=1",
+        ),
+        ("/a?login%3Apwd=x&login:pwd=y", "", "/a?login%3Apwd=***&login:pwd=***"),
+        ("/a?api+key=x&api%5Fkey=y&api key=z", "", "/a?api+key=***&api%5Fkey=***&api key=***"),
+        ("/a?next=%3Fu%255Bpwd%255D%3Dx", "", "/a?next=%3Fu%255Bpwd%255D%3D***"),
+        ("/a?%2Fb%3Fcode%3Dx", "", "/a?%2Fb%3Fcode%3D***"),
+        ("/a?%24top=5&token%20type=x", "", "/a?%24top=5&token%20type=x"),
         ("/a#access_token=x", "", "/a#access_token=***"),
         ("/a;jsessionid=x", "", "/a;jsessionid=***"),
         ("/reset/17/x?n=1", "/reset/{user}/{token}", "/reset/17/***?n=1"),
@@ -76,6 +86,8 @@ DJANGO_TOKEN = "dk7971-568ff095380c2f003b40c03fd31043b5"
         ("http://h/password/reset/key/{}/?n=1", f"1-{DJANGO_TOKEN}"),
         ("/reset/{0}/{0}/", DJANGO_TOKEN),
         ("/verify/ada@example.com/{}", DJANGO_TOKEN),
+        ("/reset.php/{}", DJANGO_TOKEN),
+        ("/reset/{}", "$2b$12$GZphsYNcUn%24UVaSWyJj"),
         ("/reset/MQ==/{}", DJANGO_TOKEN),
         ("/Account/ResetPassword/{}", DJANGO_TOKEN),
         ("/confirm/{}", "WyJjZTNmNDZhNjA0MWY0OD.ay_a0w.GZphsYN-cUnUVaS"),
@@ -146,6 +158,21 @@ TEXTS_WITH_SECRETS = [
     ("Key (token)=(x) already exists", "Key (token)=*** already exists"),
     ("<Request: GET '/a?code=x'>", "<Request: GET '/a?code=***'>"),
     ("GET /a?next=%2Fb%3Ftoken%3Dx 200", "GET /a?next=%2Fb%3Ftoken%3D*** 200"),
+    ("GET /a?api+key=x&u%3Apwd=y 200", "GET /a?api+key=***&u%3Apwd=*** 200"),
+    ("SET `password` = 'x', `n` = 1", "SET `password` = ***, `n` = 1"),
+    ("{'API Key': 'x', 'Sort Key': 'n'}", "{'API Key': ***, 'Sort Key': 'n'}"),
+    (r'"{\"card number\": 4111, \"n\": 1}"', r'"{\"card number\": ***, \"n\": 1}"'),
+    ("'user session': 'x'", "'user session': ***"),
+    ("user%5Bpwd%5D=x&n=1", "user%5Bpwd%5D=***&n=1"),
+    ("\x1b[36mpwd\x1b[0m=\x1b[1;35m'a b'\x1b[0m n=1", "pwd=*** n=1"),
+    ("\x1b[1mpassword:\x1b[m x", "password: ***"),
+    ("password: str = 'x'", "password: ***"),
+    ('secret = """a\nb""" n=1', "secret = *** n=1"),
+    # The first name's value contains the word that identifies the actual secret.
+    ("auth: password='a b' n=1", "auth: *** n=1"),
+    ("invalid `token`: password: x", "invalid `token`: *** ***"),
+    ("auth: header=Bearer a1b2c3d4", "auth: *** ***"),
+    ("token=" * 50 + "x n=1", "token=*** n=1"),
     ("got Bearer 1|a1b2c3d4!e5f6 today", "got Bearer *** today"),
     ("got Basic YWRhOnNlY3JldA== today", "got Basic *** today"),
     ("got eyJhbGciOiJub25lIn0.e30.c2ln today", "got *** today"),
@@ -188,6 +215,9 @@ def test_shortcut_for_single_words_redacts_exactly_what_the_full_path_does():
         "if token == expected",
         "['psql', '--password', '--host', 'db']",
         "Unexpected token '<'",
+        "UPDATE `users` SET `password` = %s",
+        "retrying; token refresh failed with status=401",
+        "'password reset failed: timeout'",
     ],
 )
 def test_harmless_text_is_unchanged(text):
@@ -205,6 +235,12 @@ def test_harmless_text_is_unchanged(text):
 )
 def test_sql_parameters_are_redacted_for_display_only(text, expected):
     assert Secrets().text(text) == expected
+    assert redact_text(text) == text
+
+
+def test_colors_of_harmless_text_are_removed_for_display_only():
+    text = "\x1b[36muser\x1b[0m=ada"
+    assert Secrets().text(text) == "user=ada"
     assert redact_text(text) == text
 
 
@@ -242,14 +278,23 @@ def test_former_import_path_still_works():
 REPEATED_UNITS = r"""
     a a. aA - --a ? ?a &a= ?token= %3F %5B ?%5B :// ://a: ://: @ / /reset/ [ ( { \ eyJ cookie:
     token= token=[ token=a, token=a,b (' ('a',' ('a'," token=\" token=%( token=:
-    reset reset%2F /a1 %3A --a',' password
+    reset reset%2F /a1 %3A --a',' password % ?% %25 ?a+ ` `token`= token=''' token=cookie:
 """
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "unit",
-    [*REPEATED_UNITS.split(), " ", "a ", "bearer ", "[no key", "-----BEGIN PRIVATE KEY-----"],
+    [
+        *REPEATED_UNITS.split(),
+        " ",
+        "a ",
+        "'a b",
+        "\x1b[1",
+        "bearer ",
+        "[no key",
+        "-----BEGIN PRIVATE KEY-----",
+    ],
 )
 def test_redaction_takes_linear_time(unit):
     def cpu_seconds(length):
