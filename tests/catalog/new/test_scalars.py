@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import math
+import random
 from uuid import UUID
 
 from heliograph.catalog.new.scalars import to_scalar
@@ -18,3 +20,14 @@ def test_value_whose_conversion_raises_is_not_a_scalar():
             raise RuntimeError
 
     assert to_scalar(UnprintableId(int=1)) is None
+
+
+def test_shortcut_for_builtin_numbers_agrees_with_the_general_conversion():
+    rng = random.Random(0)
+    numbers = [2**63 - 1, 2**63, -(2**63), -(2**63) - 1, -0.0, math.inf, -math.inf, math.nan]
+    for bits in range(80):
+        numbers += [rng.randint(-(2**bits), 2**bits), rng.uniform(-(2**bits), 2**bits)]
+
+    for number in numbers:
+        subclass = type("Subclass", (type(number),), {})  # only exact types take the shortcut
+        assert repr(to_scalar(number)) == repr(to_scalar(subclass(number)))
