@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Span processors on heliograph's global provider receive the spans of events."""
+"""Processors on heliograph's global providers, in situations that the SDK has no match for."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from tests.support.exporting import run_script
 pytestmark = pytest.mark.thorough
 
 PRELUDE = """
+import logging
 import heliograph
 from heliograph import otel
+from heliograph.otel.recording.sdk_names import LogRecordProcessor, get_logger_provider
 from opentelemetry import trace
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
 
@@ -24,6 +26,29 @@ class Printing(SpanProcessor):
     def on_end(self, span):
         assert isinstance(span, ReadableSpan)
         print(span.to_json(None))
+
+class OnEmit(LogRecordProcessor):
+    def __init__(self, function):
+        self.function = function
+
+    def on_emit(self, log_record):
+        self.function(log_record.log_record)
+
+    def shutdown(self, *_, **__):
+        return True
+    force_flush = shutdown
+
+def on_emit(function):
+    get_logger_provider().add_log_record_processor(OnEmit(function))
+
+def scrub(record):
+    record.body = "scrubbed"
+
+def log_in_every_way(url="https://kiosk.example/"):
+    fields = {"url.full": url}
+    heliograph.execute("kiosk.opened", {}, {"link": url})
+    logging.warning("opened", extra=fields)
+    get_logger_provider().get_logger("library").emit(body="opened", attributes=fields)
 
 def configure(*endpoint, **options):
     options["disabled_hooks"] = ["instrumentations"]
@@ -80,7 +105,7 @@ def test_failing_processor_is_logged_once_and_loses_no_span(collector):
 class Failing(SpanProcessor):
     def on_start(self, span, parent_context=None):
         raise ValueError
-    on_end = on_start
+    on_end = _on_ending = on_start
 
 add(Failing())
 add(Printing())
@@ -92,3 +117,147 @@ with heliograph.span("kiosk.checkout"):
     assert json.loads(completed.stdout)["name"] == "kiosk.checkout"
     assert [span.name for span in collector.spans] == ["kiosk.checkout"]
     assert completed.stderr.count("processor Failing failed") == 1
+
+
+def test_ending_span_is_complete_redacted_and_writable(collector):
+    script = """
+class Ending(SpanProcessor):
+    def _on_ending(self, span):
+        print(span.to_json(None))
+        span.set_attribute("user", "scrubbed")
+        span.add_event("checked")
+        span.end()
+
+url = {"url.full": "https://ann:hunter2@kiosk.example/"}
+with heliograph.bind(user="ann"), library_span("open"), heliograph.span("kiosk.checkout"):
+    add(Ending())
+    trace.get_current_span().set_attributes(url)
+    trace.get_current_span().add_event("redirect", url)
+    trace.get_current_span().add_link(trace.SpanContext(1, 2, True), url)
+"""
+    ending = processed_spans(script, collector)
+
+    assert [span["attributes"]["user"] for span in ending] == ["ann", "ann"]
+    assert "hunter2" not in str(ending)
+    assert [span.attributes["user"] for span in collector.spans] == ["scrubbed", "scrubbed"]
+    events = collector.span("kiosk.checkout").events
+    assert [event.name for event in events] == ["redirect", "checked"]
+
+
+def test_library_span_has_its_final_bound_fields_when_it_is_ending(collector):
+    script = """
+class Ending(SpanProcessor):
+    def _on_ending(self, span):
+        print(span.to_json(None))
+
+add(Ending())
+heliograph.bind(step="first")
+with library_span("job"):
+    heliograph.bind(step="last", user="ann")
+"""
+    (job,) = processed_spans(script, collector)
+
+    assert job["attributes"] == collector.span("job").attributes == {"step": "last", "user": "ann"}
+
+
+def test_unsampled_request_keeps_its_fields_to_itself(collector):
+    script = """
+add(SpanProcessor())
+unsampled = trace.set_span_in_context(trace.NonRecordingSpan(trace.SpanContext(1, 2, True)))
+with library_span("account", unsampled, trace.SpanKind.SERVER):
+    heliograph.bind(user="ann")
+    logging.warning("account")
+with library_span("public", kind=trace.SpanKind.SERVER):
+    logging.warning("public")
+"""
+    run_script(PRELUDE + script, export_to=collector)
+
+    assert [log.attributes.get("user") for log in collector.logs] == ["ann", None]
+    assert "user" not in collector.span("public").attributes
+
+
+def test_nothing_is_exported_before_the_processors_have_run(collector):
+    script = """
+class SlowScrubber(SpanProcessor):
+    def on_end(self, span):
+        trace.get_tracer_provider().force_flush()
+        span._name = "scrubbed"
+
+add(SlowScrubber())
+on_emit(lambda record: get_logger_provider().force_flush())
+on_emit(scrub)
+with library_span("POST"), heliograph.span("kiosk.checkout"):
+    log_in_every_way()
+"""
+    run_script(PRELUDE + script, export_to=collector)
+
+    assert [span.name for span in collector.spans] == ["scrubbed"] * 2
+    assert [log.body for log in collector.logs] == ["scrubbed"] * 3
+
+
+def test_tail_sampling_keeps_a_processed_trace_that_failed(collector):
+    script = """
+configure(tail_sampling=otel.TailSampling(sample_ratio=0))
+add(Printing())
+with heliograph.span("kiosk.browse"):
+    pass
+with heliograph.span("kiosk.checkout"), library_span("INSERT") as insert:
+    insert.set_status(trace.StatusCode.ERROR)
+"""
+    assert len(processed_spans(script, collector)) == 3
+    assert {span.name for span in collector.spans} == {"kiosk.checkout", "INSERT"}
+
+
+def test_log_processor_receives_redacted_records(collector):
+    script = """
+on_emit(lambda record: print(record.body, dict(record.attributes)))
+log_in_every_way("https://ann:hunter2@kiosk.example/")
+"""
+    output = run_script(PRELUDE + script, export_to=collector).stdout
+
+    assert ["kiosk.example" in line for line in output.splitlines()] == [True] * 3
+    assert "hunter2" not in output
+
+
+def test_log_processor_applies_while_the_bridge_is_replaced(collector):
+    script = """
+from heliograph.otel import bridge
+
+on_emit(scrub)
+bridge.wait_until_unused = lambda handlers: log_in_every_way()  # as another thread could
+configure(service_name="replacement")
+log_in_every_way()
+"""
+    run_script(PRELUDE + script, export_to=collector)
+
+    assert len(collector.logs) >= 6
+    assert {log.body for log in collector.logs} == {"scrubbed"}
+
+
+def test_log_processor_that_logs_and_fails_does_not_bypass_the_others(collector):
+    script = """
+def log_and_fail(record):
+    logging.warning("processing %s", record.body)
+    raise ValueError
+
+on_emit(log_and_fail)
+on_emit(scrub)
+log_in_every_way()
+"""
+    completed = run_script(PRELUDE + script, export_to=collector)
+
+    assert completed.stderr.count("processor OnEmit failed") == 1
+    # Three records, the processor's message about each, and the report of its failure.
+    assert [log.body for log in collector.logs] == ["scrubbed"] * 7
+
+
+@pytest.mark.parametrize("limit", ["COUNT", "VALUE_LENGTH"])
+def test_log_processor_can_change_a_record_that_exceeds_a_limit(collector, limit):
+    script = """
+on_emit(lambda record: record.attributes.update({"code.file.path": "-", "odd": object()}))
+logging.warning("opened")
+"""
+    run_script(PRELUDE + script, export_to=collector, **{f"OTEL_ATTRIBUTE_{limit}_LIMIT": "2"})
+
+    (opened,) = [log for log in collector.logs if log.body == "opened"]
+    assert opened.attributes["code.file.path"] == "-"

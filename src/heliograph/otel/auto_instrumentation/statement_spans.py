@@ -47,8 +47,6 @@ class _OrmTracer(ApiTracer):
 
     def start_span(self, *args: Any, **options: Any) -> Span:
         span = super().start_span(*args, **options)
-        if type(span) is NonRecordingSpan:  # the SDK's unsampled span doesn't track its end
-            span = UnsampledApiSpan(span.get_span_context())
         _statement.set(span)
         return span
 
