@@ -5,6 +5,8 @@ It needs each interpreter on PATH, but no root privileges. Arguments after `--` 
 arguments of pytest: `nox -s full-3.14 -- tests/otel`.
 """
 
+import sys
+
 import nox
 
 PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
@@ -15,12 +17,12 @@ PYTEST = ("python", "-m", "pytest", "-m", "not slow and not thorough")
 CORE_MODULES = ("events", "plain", "poller", "process", "stream", "testing", "typing")
 CORE_TESTS = (
     "tests/core",
-    "tests/poller",
-    "tests/stream",
     # These two also use the bridge or the Modbus client.
     "--ignore=tests/core/test_binding.py",
     "--ignore=tests/core/test_fork_sockets.py",
 )
+# These tests rely on /proc, `fork` and Linux's clocks.
+LINUX_CORE_TESTS = ("tests/poller", "tests/stream")
 
 nox.options.envdir = "build/nox"
 nox.options.reuse_venv = "yes"
@@ -37,7 +39,8 @@ def core(session: nox.Session) -> None:
     session.run("python", "-W", "error", "examples/first_event.py")
 
     session.install(*PIP_OPTIONS, "--group", "test-core")
-    session.run(*PYTEST, *(session.posargs or CORE_TESTS))
+    tests = CORE_TESTS + LINUX_CORE_TESTS if sys.platform == "linux" else CORE_TESTS
+    session.run(*PYTEST, *(session.posargs or tests))
 
 
 @nox.session(python=PYTHON_VERSIONS)
