@@ -48,7 +48,11 @@ def add_navigation(_app: Sphinx, docname: str, source: list[str]) -> None:
     """Append a toctree to an index page for the links under each of its headings."""
     if not docname.endswith("index"):
         return
-    for section in re.split(r"(?m)^(?=## )", source[0]):
+    sections = re.split(r"(?m)^(?=## )", source[0])
+    if docname == "index":
+        # The home page's introduction links to pages that its table of contents lists again.
+        del sections[0]
+    for section in sections:
         if pages := dict.fromkeys(re.findall(r"\]\((\w[\w./-]*)\.md\)", section)):
             heading = re.match(r"## (.+)", section)
             options = [":hidden:", *([f":caption: {heading[1]}"] if heading else [])]
