@@ -49,6 +49,20 @@ def test_store_without_metrics_leaves_journaled_readings(
         assert store.waiting("metrics").items == 1
 
 
+@pytest.mark.parametrize("subdirectory", ["1", "2"])
+def test_store_without_metrics_removes_the_unused_journal_of_a_killed_process(
+    settings: DiskBuffer, tmp_path: Path, subdirectory: str
+) -> None:
+    other = replace(settings, directory=tmp_path / "other")
+    with closing(Store(other, signals=["logs"])) as killed:
+        assert killed.places.memory is not None
+        shutil.copytree(killed.places.memory, tmp_path / "buffer" / subdirectory)
+
+    with closing(Store(settings, signals=["logs"])) as store:
+        store.inherit()
+    assert list((tmp_path / "buffer").iterdir()) == []
+
+
 def test_backlog_of_a_signal_that_no_process_sends_expires(
     settings: DiskBuffer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
