@@ -145,6 +145,30 @@ async def test_timer_that_counts_minutes_runs_until_the_lease_expires(tmp_path):
         assert (line.value(1, LIMIT), line.value(1, COARSE_TIMER)) == (SAFE, 0)
 
 
+@pytest.mark.parametrize(
+    ("converter_timeout_s", "outage_s", "repeats"), [(None, 40, False), (1, 200, True)]
+)
+@long_virtual_time
+async def test_unit_that_restarts_on_a_busy_line_gets_its_leased_value_back(
+    tmp_path, converter_timeout_s, outage_s, repeats
+):
+    writes = {"limit": lease(600, repeats=repeats)}
+    async with gateway_on_line(tmp_path, every=1, writes=writes) as (gateway, line):
+        line.converter_timeout_s = converter_timeout_s
+        await gateway.write("unit1", limit=50)
+        await asyncio.sleep(30)
+        line.dead.add(1)
+        line.registers[1, LIMIT] = 100
+        await asyncio.sleep(outage_s)
+        line.dead.clear()
+        await asyncio.sleep(45)
+        assert line.value(1, LIMIT) == 50
+
+        line.registers[1, LIMIT] = 20
+        await asyncio.sleep(30)
+        assert line.value(1, LIMIT) == 20, "an operator's later change is kept"
+
+
 @long_virtual_time
 async def test_timeouts_of_neighbors_are_not_taken_for_a_restart(tmp_path):
     async with gateway_on_line(tmp_path, every=1, writes={"limit": lease(600)}) as (gateway, line):

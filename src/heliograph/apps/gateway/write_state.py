@@ -480,8 +480,8 @@ def check(
         current: The device's value, or None if it is unknown.
         now: When the reading started.
         gateway: The name of the gateway that is checking.
-        reconnected: Whether the connection has failed since the last write or matching reading. A
-            power-cycled device starts with its default value, so this is taken for a restart.
+        reconnected: Whether the device has been unreachable since the last write or matching
+            reading. That is taken for a restart, after which a device has its default value.
     """
     step = settle(point, current, now)
     phase = point.phase(now)
