@@ -99,6 +99,30 @@ def test_timestamps_from_before_the_clock_was_set_are_corrected(
     assert "The clock was set. The timestamps of buffered data are corrected." in caplog.messages
 
 
+@pytest.mark.parametrize("restarted", [False, True])
+@pytest.mark.parametrize("behind_ns", [50 * YEAR, 3600 * 10**9])
+def test_timestamp_from_a_correct_source_is_kept(behind_ns, restarted, disk_buffer, wall_clock):
+    wall_clock.behind_ns = behind_ns
+    correct_ns = time.time_ns() + behind_ns
+    store = Store(disk_buffer)
+    series = store.journal.series(GAUGE_FRAME, encode_attributes("gps"))
+    store.journal.add(series, encode_point(correct_ns, 1))
+    read(store, 2)
+    store.commit()
+
+    wall_clock.behind_ns = 0
+    if restarted:
+        store.close()
+        store = Store(disk_buffer)
+    (exported,) = requests(disk_buffer.directory, "metrics", disk_buffer.journal)
+    delivered = dict(drain(store))
+    store.close()
+
+    assert delivered[1] == correct_ns
+    assert correct_ns < delivered[2] < time.time_ns()
+    assert {time_ns for _, time_ns, _ in decode_points(exported)} == set(delivered.values())
+
+
 def test_data_is_held_back_while_the_clock_is_unset(
     disk_buffer: DiskBuffer, wall_clock: SkewedWallClock
 ) -> None:

@@ -158,11 +158,23 @@ def shifted(signal: Signal, request: bytes, offset_ns: int, now_ns: int | None =
     return bytes(data)
 
 
-def corrected(signal: Signal, compressed: bytes, offset_ns: int) -> bytes:
-    """Like `shifted`, but for a gzip-compressed request."""
+def correct_stored(signal: Signal, request: bytes, offset_ns: int, created_ns: int) -> bytes:
+    """Like `shifted`, for a request that was stored when the wrong clock read `created_ns`.
+
+    Timestamps far ahead of a slow clock have another source, such as GPS, and are left unchanged.
+    Those behind a fast clock are all shifted, because they may simply be old.
+    """
+    if not offset_ns:
+        return request
+    return shifted(signal, request, offset_ns, created_ns + offset_ns if offset_ns > 0 else None)
+
+
+def corrected(signal: Signal, compressed: bytes, offset_ns: int, created_ns: int) -> bytes:
+    """Like `correct_stored`, but for a gzip-compressed request."""
     if not offset_ns:
         return compressed
-    return gzip.compress(shifted(signal, gzip.decompress(compressed), offset_ns), 1, mtime=0)
+    request = correct_stored(signal, gzip.decompress(compressed), offset_ns, created_ns)
+    return gzip.compress(request, 1, mtime=0)
 
 
 def _shift(

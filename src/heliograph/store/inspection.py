@@ -175,8 +175,7 @@ def _read_segment(path: Path, signal: Signal) -> Iterator[bytes]:
             except DamagedError:
                 corrupt_items += entry.items
                 continue
-            offset_ns = segment.clock_offset()
-            yield clock.shifted(signal, request, offset_ns) if offset_ns else request
+            yield clock.correct_stored(signal, request, segment.clock_offset(), entry.time)
     finally:
         segment.storage.release()
     if corrupt_items:

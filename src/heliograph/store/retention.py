@@ -186,7 +186,7 @@ class Retention:
         if not entry.segment.is_from_this_boot() and clock.unsynchronized_boot_time():
             return self._write_uncorrected(signal, compressed, entry.items, entry.time)
         offset_ns = entry.segment.clock_offset()
-        corrected = clock.corrected(signal, compressed, offset_ns)
+        corrected = clock.corrected(signal, compressed, offset_ns, entry.time)
         segment = self._writable_segment(signal, in_memory=False)
         return self._write(segment, signal, corrected, entry.items, entry.time + offset_ns)
 
