@@ -56,6 +56,7 @@ CALL = failed_span("call", "order", 30, 60, 502, kind="client")
 DOWNSTREAM = failed_span("stock", "call", 40, 50, "KeyError: sku", kind="server", sender="stock:2")
 SEND = failed_span("http send", "order", 90, 95, 503)
 BACKGROUND = failed_span("mail", "order", 110, 120, "OSError: no mail server")
+JOB = failed_span("receipt", "order", 110, 120, "LookupError: no order", kind="consumer")
 # An undeclared span only reports the class of its exception.
 UNDECLARED = build_span("order", status="error", message="ValueError", end=NOW_NS + 100 * NS_PER_MS)
 CHARGE = failed_span("charge", "order", 10, 60, "TimeoutError: bank")
@@ -91,6 +92,9 @@ def displayed_failure(history):
         ([HANDLED, DOWNSTREAM, CALL, request()], ("KeyError: sku", "stock", True)),
         ([QUERY, CALL, request()], ("502", "", True)),
         ([request("TimeoutError: "), OUTLASTING], ("TimeoutError: ", "order", False)),
+        ([request("KeyError: a"), JOB], ("KeyError: a", "order", False)),
+        ([JOB, request("KeyError: a")], ("KeyError: a", "order", False)),
+        ([JOB, request()], ("503", "", False)),
         ([SEND, request()], ("503", "", False)),
         ([CALL, SEND, request()], ("502", "", True)),
         ([request(), BACKGROUND], ("503", "", False)),

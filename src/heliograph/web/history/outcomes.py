@@ -40,12 +40,14 @@ _MAX_DESCRIPTION_LENGTH: Final = 200
 _MAX_TARGET_LENGTH: Final = _MAX_DESCRIPTION_LENGTH - len(" 404")
 
 # Standalone calls have negative weights, and requests have the others. A failed job outweighs the
-# request that enqueued it, because the job is not listed separately. These numbers are stored.
+# request that enqueued it, because the job is not listed separately, unless the root span has a
+# failure of its own. These numbers are stored.
 _WEIGHT_REDIS_COMMAND: Final = -2
 _WEIGHT_STANDALONE_CALL: Final = -1
 _WEIGHT_NON_ROOT: Final = 0
 _WEIGHT_ROOT: Final = 1
 _WEIGHT_FAILED_JOB: Final = 2
+_WEIGHT_FAILED_ROOT: Final = 3
 
 
 # -- SQL conditions on a row of `trace` -----------------------------------------------------------
@@ -238,7 +240,9 @@ def _weight_of(span: _Span) -> int:
         return _WEIGHT_REDIS_COMMAND if _is_redis_command(span) else _WEIGHT_STANDALONE_CALL
     if span["kind"] == "consumer" and span["status"] == "error":
         return _WEIGHT_FAILED_JOB
-    return _WEIGHT_ROOT if span["parent"] is None else _WEIGHT_NON_ROOT
+    if span["parent"] is not None:
+        return _WEIGHT_NON_ROOT
+    return _WEIGHT_FAILED_ROOT if span["status"] == "error" else _WEIGHT_ROOT
 
 
 # -- Classifying spans ----------------------------------------------------------------------------
