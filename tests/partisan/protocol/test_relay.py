@@ -70,6 +70,16 @@ def test_nonce_can_go_in_the_process_reference() -> None:
                 pytest.fail(str(other))
 
 
+@pytest.mark.parametrize(("node", "name"), [("d", "orders:eu"), ("d", "a\x19b"), ("d@::1", "sink")])
+def test_destination_with_a_uri_delimiter_is_not_truncated(node: str, name: str) -> None:
+    step = make_relays().send(Atom(node), Atom(name), b"x", [B], 0, by_reference=True)
+
+    assert isinstance(step, Passed)
+    frame = parse(step.relay.message)
+    assert isinstance(frame, Forward)
+    assert target(frame.to) == Target("name", name)
+
+
 def test_non_process_destination_gets_no_reference() -> None:
     step = make_relays().send(D, 7, b"x", [B], 0, by_reference=True)
 

@@ -9,7 +9,8 @@ messages can be told apart.
 
 A heliograph node strips the padding on the last hop. An Erlang node leaves it in place, and only
 the pluggable manager strips it on arrival. With HyParView, the nonce therefore goes in the
-padding of the process reference, which every node strips.
+padding of the process reference, which every node strips. That requires the URI format, so a
+destination with a colon in its name falls back to a padded payload.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from heliograph.erlang.terms import exact
 from heliograph.partisan.protocol.time_units import Nanoseconds, Timed
 from heliograph.partisan.wire import Atom, Term
 from heliograph.partisan.wire.messages import Forward, Padded, Relay
-from heliograph.partisan.wire.refs import RemoteRef, target
+from heliograph.partisan.wire.refs import URI_DELIMITERS, RemoteRef, target
 
 if TYPE_CHECKING:
     from random import Random
@@ -139,7 +140,7 @@ class Relays:
         """
         nonce = self._random.randbytes(_NONCE_BYTES)
         named = target(to) if by_reference else None
-        if named is None:
+        if named is None or not URI_DELIMITERS.isdisjoint(node + named.id):
             inner = Forward(to, Padded(nonce, message).term()).term()
         else:
             reference = RemoteRef(node, named.kind, named.id)
