@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from heliograph.partisan.protocol import Delivery, DeliveryConfig, OutgoingStream, new_identity
 from heliograph.partisan.protocol.acknowledged_messages import Entry, _UnreadBatch, _UnreadMessages
 from heliograph.partisan.wire import Atom
@@ -82,3 +84,14 @@ def test_unread_buffer_retains_the_newest_messages() -> None:
     unread.add(make_batch(STREAM + 7, [7], size=20))
     assert take_payloads(unread) == [7]
     assert DeliveryConfig().window_messages > 10_000  # an inbox's capacity
+
+
+@pytest.mark.parametrize(("max_count", "max_bytes"), [(4, 100), (100, 40)])
+def test_unread_buffer_only_evicts_the_excess_of_a_batch(max_count, max_bytes):
+    unread = _UnreadMessages(max_count, max_bytes)
+
+    unread.add(make_batch(STREAM + 3, "abc", size=10))
+    unread.add(make_batch(STREAM + 5, "de", size=10))
+
+    assert [entry.payload for entry in unread] == list("bcde")
+    assert [batch.size for batch in unread.take()] == [20, 20]
