@@ -243,7 +243,7 @@ def test_poller_measurements_are_recognized(
         ("execute(names['x'])", ["*"]),
         ("execute(1)", ["*"]),
         ("execute(" + "'' + " * 60 + "'a.b')", ["*a.b"]),
-        ("execute(x" + " + ('b' if x else 'c')" * 7 + ")", ["*"]),
+        ("N = 'b' if x else 'c'\nexecute(f'" + "{N}" * 7 + "')", ["*"]),
     ],
 )
 def test_event_name_expressions_are_resolved(
@@ -732,3 +732,32 @@ def test_inherited_handle_is_resolved_through_the_subclass(project: Project) -> 
     """
 
     assert emitted_names(project(app=source)) == ["shop.order.placed"]
+
+
+@pytest.mark.parametrize("name", ['f"shop.{noun}.{verb}"', '"shop." + noun + "." + verb'])
+def test_loop_over_pairs_does_not_report_other_combinations(project: Project, name: str) -> None:
+    directory = project(
+        app=f"""
+        import heliograph
+        for noun, verb in (("order", "placed"), ("order", "shipped"), ("payment", "stop")):
+            heliograph.execute({name})
+        """
+    )
+
+    assert rules(scan([directory], [document()])) == [("dynamic-event", "*")]
+
+
+def test_handler_is_checked_against_the_standalone_module_of_a_library(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directory = project(
+        other____init__="",
+        other__events=standalone.render(load_text(OTHER)),
+        app="import heliograph\nheliograph.attach_many('a', ['other.thing', 'other.thnig'], print)",
+    )
+    monkeypatch.syspath_prepend(directory)
+
+    result = scan([directory / "app.py"], [document()])
+
+    assert rules(result) == [("unexecuted-handler", "other.thnig")]
+    assert "'other.thing'" in result.findings[0].message

@@ -186,7 +186,12 @@ def _concatenate_strings(parts: Sequence[frozenset[str]]) -> _PossibleStrings:
         count *= len(part)
     if count > _MAX_ALTERNATIVES:
         return _PossibleStrings(_ANYTHING)
-    return _PossibleStrings(frozenset("".join(pieces) for pieces in itertools.product(*parts)))
+    combinations = frozenset("".join(pieces) for pieces in itertools.product(*parts))
+    varying_parts = [part for part in parts if len(part) > 1 and "*" not in part]
+    if len(varying_parts) > 1:
+        # The parts may vary together, as in a loop over pairs, so some combinations may not occur.
+        combinations |= _ANYTHING
+    return _PossibleStrings(combinations)
 
 
 class _Evaluator:

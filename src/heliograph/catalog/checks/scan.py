@@ -16,6 +16,7 @@ from heliograph._util.files.problems import Where, did_you_mean
 from heliograph.catalog.checks import python_modules
 from heliograph.catalog.checks.events_in_source import Execution, executions
 from heliograph.catalog.checks.lint import LEVELS, Level, LintFinding, check_rule_names
+from heliograph.catalog.find import find_referenced_modules, with_embedded
 from heliograph.catalog.model import Deprecation, Document, EventSpec, SpanSpec
 
 SCAN_RULES: Final[dict[str, tuple[Level, str]]] = {
@@ -62,7 +63,11 @@ def scan(
     emissions = tuple(site for site in sites if site.kind != "handler")
     handlers = [site for site in sites if site.kind == "handler"]
     used_emissions = [site for site in emissions if site.used]
+    documents = list(documents)
     declarations = _DeclaredNames(documents)
+    # A handler may also listen to a library whose only catalog is in its generated module.
+    libraries = find_referenced_modules(documents, (handler.name for handler in handlers))
+    attachable = _DeclaredNames(with_embedded(documents, libraries))
 
     findings = []
     for source in unreadable:
@@ -72,7 +77,7 @@ def scan(
     for emission in emissions:
         findings.extend(declarations.check(emission))
     findings.extend(declarations.find_unemitted(used_emissions, complete))
-    findings.extend(declarations.find_dead_handlers(handlers, used_emissions))
+    findings.extend(attachable.find_dead_handlers(handlers, used_emissions))
 
     reported = [
         finding
