@@ -593,7 +593,7 @@ def test_unread_catalog_still_withholds_after_another_project_is_read(monkeypatc
 
 
 @pytest.mark.parametrize(("text", "withholds"), [("[project", False), ("[tool.heliograph", True)])
-def test_invalid_toml_only_withholds_values_if_it_mentions_heliograph(text, withholds):
+def test_invalid_toml_only_withholds_values_if_it_has_heliograph_settings(text, withholds):
     Path("pyproject.toml").write_text(text)
 
     load()

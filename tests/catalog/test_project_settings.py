@@ -76,7 +76,9 @@ def test_settings_are_all_optional(tmp_path: Path) -> None:
     assert settings(tmp_path, "[tool.heliograph]") == Project(tmp_path / "pyproject.toml")
 
 
-@pytest.mark.parametrize("text", ["", "[project]\nname = 'x'", "[tool.other]", "tool = 1"])
+@pytest.mark.parametrize(
+    "text", ["", "[project]\nname = 'x'", "[tool.other]", "tool = 'heliograph'"]
+)
 def test_pyproject_without_the_table_is_not_a_project(tmp_path: Path, text: str) -> None:
     assert settings(tmp_path, text) is None
 
@@ -158,8 +160,36 @@ def test_every_invalid_setting_is_reported(tmp_path: Path, text: str, faults: li
         assert line.startswith(f"{tmp_path / 'pyproject.toml'}: {fault}")
 
 
+@pytest.mark.parametrize(
+    "text",
+    ["[tool]", "dependencies = ['heliograph']", "[tool.uv.sources]\nheliograph = {path = '..'}"],
+)
+def test_invalid_toml_without_the_table_is_ignored(tmp_path: Path, text: str) -> None:
+    assert settings(tmp_path, text + "\n{% endif %}") is None
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "[ 'tool' . \"heliograph\" ]",
+        "tool.heliograph.ignore = []",
+        "[tool]\nother = 1\nheliograph.ignore = []",
+        "tool = {other = 1, heliograph = {}}",
+    ],
+)
+def test_table_is_recognized_in_any_notation(tmp_path: Path, text: str, encoding: str) -> None:
+    file = tmp_path / "pyproject.toml"
+    file.write_text(text, encoding)
+    assert find(tmp_path) == Project(file)
+
+    file.write_text(text + "\n{% endif %}", encoding)
+    with pytest.raises(ProjectError, match="invalid TOML"):
+        find(tmp_path)
+
+
 def test_undecodable_file_raises_project_error(tmp_path: Path) -> None:
-    (tmp_path / "pyproject.toml").write_bytes(b"\xff")
+    (tmp_path / "pyproject.toml").write_bytes(b"[tool.heliograph]\n\xff")
 
     with pytest.raises(ProjectError, match="invalid TOML"):
         find(tmp_path)

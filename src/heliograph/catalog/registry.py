@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from heliograph._core.declared_catalogs import imported_catalogs
 from heliograph._core.policy import declare_policy, record
-from heliograph._util.files.reading_and_writing import MAX_BYTES
 from heliograph.catalog.errors import UnknownCatalogError
 from heliograph.catalog.installed_catalogs import Installed, installed, is_path, not_installed_error
 from heliograph.catalog.project_settings import ProjectError, read_project
@@ -76,7 +75,7 @@ def catalog_lists(start: Path | None = None) -> Iterator[CatalogList]:
         yield CatalogList(CATALOGS_ENV_VAR, names)
     for file in _project_files(start):
         try:
-            project = read_project(file) if _mentions_heliograph(file) else None
+            project = read_project(file)
         except (OSError, ProjectError) as error:
             yield CatalogList(str(file), (), error)
             return
@@ -96,14 +95,6 @@ def _project_files(start: Path | None) -> Iterator[Path]:
         yield from (parent / _PROJECT_FILE for parent in (directory, *directory.parents))
     if start is None and (earlier := record.policy.locations.get(_PROJECT_FILE)):
         yield Path(earlier)
-
-
-def _mentions_heliograph(path: Path) -> bool:
-    """Return whether a file may list catalogs. The errors in any other file are irrelevant."""
-    if not os.path.isfile(path):  # noqa: PTH113 - Path.is_file raises in an inaccessible directory
-        return False
-    with path.open("rb") as file:
-        return b"heliograph" in file.read(MAX_BYTES).replace(b"\0", b"")  # also in UTF-16
 
 
 def _default_search_directories() -> list[Path]:
