@@ -46,9 +46,12 @@ def create_instrumentor() -> object:
     try:
         from heliograph.otel.instrumentor import HeliographInstrumentor
     except Exception as error:  # noqa: BLE001 - an unsupported SDK may raise anything
+        # Upgrading `heliograph[otel]` instead could fetch an unrelated package of the same name.
         logging.getLogger("heliograph.otel").error(
             "Events are not exported because heliograph.otel can't be imported: %r. "
-            'Run pip install --upgrade "heliograph[otel]"',
+            "Upgrade its dependencies, and add your other OpenTelemetry packages to the command: "
+            "pip install --upgrade opentelemetry-sdk opentelemetry-exporter-otlp-proto-http "
+            "PyYAML h11 urllib3",
             error,
         )
         return _NoOpInstrumentor()

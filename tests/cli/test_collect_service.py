@@ -4,16 +4,15 @@
 from __future__ import annotations
 
 import json
-import re
 import subprocess
 import sys
 import time
 from pathlib import Path
 from resource import RUSAGE_CHILDREN, getrusage
-from urllib.parse import urlsplit
 
 import pytest
 
+from heliograph.apps.collect.conformance.command import install_requirement
 from tests.support.processes import EXAMPLES, run_process
 
 # A script that serves an application, requests two orders and exits.
@@ -224,10 +223,7 @@ def test_environment_without_heliograph_gets_an_install_hint(tmp_path: Path) -> 
     )
 
     assert f"but no spans have arrived.\n{sys.executable} cannot export: " in stderr
-    installed = re.search(r'-m pip install "heliograph\[otel\](?: @ (.+))?"\n', stderr)
-    assert installed, stderr
-    source = installed[1] or ""
-    assert not source.startswith("file:") or Path(urlsplit(source).path).is_dir()
+    assert f'-m pip install "{install_requirement()}"\n' in stderr
 
 
 @pytest.mark.thorough
@@ -245,6 +241,7 @@ def test_unsupported_framework_gets_a_launcher_hint(tmp_path: Path) -> None:
     received, stderr = run_under_collect(tmp_path, plain, server=WSGI)
 
     assert [item["kind"] for item in received] == ["listening", "summary"]
+    assert f'pip install "{install_requirement()}" opentelemetry-distro\n' in stderr
     assert f"collect -- opentelemetry-instrument {sys.executable} service.py\n" in stderr
 
 

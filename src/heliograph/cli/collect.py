@@ -63,8 +63,8 @@ _NO_DATA_HINT: Final = """\
 Nothing has arrived. In a Python application without its own telemetry, `collect` instruments
 FastAPI, Starlette, Flask, Django, and plain ASGI applications under uvicorn. For other
 frameworks, such as aiohttp, run:
-pip install "heliograph[otel]" opentelemetry-distro
-OTEL_PYTHON_DISTRO=heliograph heliograph collect -- opentelemetry-instrument {}"""
+pip install "{requirement}" opentelemetry-distro
+OTEL_PYTHON_DISTRO=heliograph heliograph collect -- opentelemetry-instrument {command}"""
 
 _EPILOG: Final = """\b
 Examples:
@@ -174,7 +174,9 @@ def collect(
         output.note(failure)
         ctx.exit(ExitCode.FINDINGS)
     if needs_hint and command:
-        output.note(_NO_DATA_HINT.format(shutdown.child))
+        from heliograph.apps.collect.conformance.command import install_requirement
+
+        output.note(_NO_DATA_HINT.format(requirement=install_requirement(), command=shutdown.child))
 
 
 class _Shutdown:

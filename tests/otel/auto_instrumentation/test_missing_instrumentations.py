@@ -130,7 +130,9 @@ def test_version_conflict_is_reported_once_the_library_is_used(monkeypatch, capl
         assert len(caplog.messages) == bool(imported)
 
     assert "needs sqlalchemy < 1, not sqlalchemy 2" in caplog.text
-    assert f'pip install --upgrade "heliograph[otel]" {package}' in caplog.text
+    packages = caplog.messages[0].partition("pip install --upgrade ")[2]
+    assert {"opentelemetry-sdk", package} <= set(packages.split())
+    assert "heliograph" not in packages
 
 
 def test_imported_class_with_a_metaclass_counts_as_its_package():

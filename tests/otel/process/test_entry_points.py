@@ -80,7 +80,9 @@ def test_launcher_continues_if_the_requested_instrumentor_cannot_be_imported(tmp
     state, stderr = run(OLDER_SDK + SERVICE, tmp_path, HELIOGRAPH_CATALOGS="modboss")
 
     assert state == UNAFFECTED | {"imported": ["heliograph.modboss"]}
-    assert 'pip install --upgrade "heliograph[otel]"' in stderr
+    packages = stderr.partition("pip install --upgrade ")[2].splitlines()[0]
+    assert "opentelemetry-sdk" in packages
+    assert "heliograph" not in packages
 
 
 LOAD_ALL = """

@@ -145,7 +145,7 @@ def _inspect_imports() -> None:
         if reason is not None:
             _log.warning(
                 "%s is not instrumented: its instrumentation %s. Try upgrading: "
-                'pip install --upgrade "heliograph[otel]" %s',
+                "pip install --upgrade opentelemetry-sdk opentelemetry-exporter-otlp-proto-http %s",
                 library,
                 reason,
                 package,

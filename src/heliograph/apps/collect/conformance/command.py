@@ -90,11 +90,11 @@ def with_auto_instrumentation(base_env: Mapping[str, str], reasons: Path) -> dic
         **base_env,
         "PYTHONPATH": os.pathsep.join(filter(None, paths)),
         sitecustomize.REASONS: str(reasons),
-        sitecustomize.REQUIREMENT: _requirement(),
+        sitecustomize.REQUIREMENT: install_requirement(),
     }
 
 
-def _requirement() -> str:
+def install_requirement() -> str:
     """Return a pip requirement that installs heliograph from the same source as this copy."""
     sources = [
         distribution.read_text("direct_url.json")
@@ -102,7 +102,7 @@ def _requirement() -> str:
     ]
     source = json.loads(sources[0] or "{}") if sources else {}
     if not source:
-        return "heliograph[otel]"
+        return sitecustomize.PLACEHOLDER_REQUIREMENT
     if repository := source.get("vcs_info"):
         source["url"] = f"{repository['vcs']}+{source['url']}@{repository['commit_id']}"
     return f"heliograph[otel] @ {source['url']}"
