@@ -44,14 +44,14 @@ class Queries:
 
     def __init__(self, document: Document) -> None:
         self.document = document
-        self.metrics = list(document.metrics.values())
-        self.subject = self._find_subject()
-        self.subject_metrics = [
+        self.metrics: list[MetricSpec] = list(document.metrics.values())
+        self.subject: list[str] = self._find_subject()
+        self.subject_metrics: list[MetricSpec] = [
             metric
             for metric in self.metrics
             if self.subject and self.subject_labels(metric) == self.subject
         ]
-        self.operations = self._find_operations()
+        self.operations: list[MetricSpec] = self._find_operations()
 
     def _find_subject(self) -> list[str]:
         """Return the labels of the declared subject, or else the one that most metrics have."""
