@@ -37,7 +37,8 @@ class Worker:
 
     def name(self, name):
         """Name the current span."""
-        self._names[trace.get_current_span().get_span_context().span_id] = name
+        if span_id := trace.get_current_span().get_span_context().span_id:
+            self._names[span_id] = name
 
     def observe(self):
         """Record the parent and the baggage keys that an outgoing request would carry."""
@@ -218,6 +219,83 @@ def test_extracted_context_ends_despite_what_its_span_left_attached(span):
 
     for leak in LEAKS:
         assert run(partial(scenario, leak), span) == ["nothing"], leak
+
+
+MESSAGES = [HEADERS, {"baggage": "sender=till"}, {}]
+
+
+def extract(headers=HEADERS):
+    return OtelPropagator().extract(headers)
+
+
+@pytest.mark.parametrize("headers", MESSAGES)
+def test_extract_discards_what_its_body_left_attached(span, headers):
+    def scenario(leak, worker):
+        with worker.span():
+            worker.name("poll")
+            with extract(headers):
+                leak(worker)
+            worker.observe()
+            for generator in worker.suspended:
+                generator.close()
+            worker.observe()
+
+    for leak in LEAKS:
+        assert run(partial(scenario, leak), span) == ["poll", "poll"], leak
+
+
+@pytest.mark.parametrize("headers", MESSAGES)
+@pytest.mark.parametrize("job", [failing_block, wrapped_block, canceled_async_block])
+def test_wrapped_or_failing_extract_discards_baggage(job, headers):
+    assert run(partial(job, attach_baggage), partial(extract, headers)) == ["nothing"]
+
+
+@pytest.mark.parametrize("headers", MESSAGES)
+def test_extract_in_a_generator_discards_its_consumers_baggage(headers):
+    def scenario(worker):
+        messages = worker.suspend(extract(headers))
+        attach_baggage(worker)
+        list(messages)
+        worker.observe()
+
+    assert run(scenario) == ["nothing"]
+
+
+@pytest.mark.parametrize("headers", MESSAGES)
+def test_blocks_that_outlive_extract_do_not_bring_its_context_back(span, headers):
+    def scenario(worker):
+        attach_baggage(worker)
+        for inner in (worker.span(), extract({})):
+            with ExitStack() as stack, extract(headers):
+                stack.enter_context(inner)
+            worker.observe()
+        with extract(headers):
+            messages = worker.suspend(extract({"traceparent": HEADERS["traceparent"]}))
+        messages.close()
+        worker.observe()
+
+    assert run(scenario, span) == ["nothing+tenant"] * 3
+
+
+def test_extract_that_exits_out_of_order_leaves_a_later_span_current(span):
+    def scenario(worker):
+        messages = worker.suspend(extract())
+        with worker.span():
+            worker.name("job")
+            messages.close()
+            worker.observe()
+
+    assert run(scenario, span) == ["job+sender"]
+
+
+def test_extract_can_exit_in_a_copy_of_its_context():
+    def scenario(worker):
+        messages = worker.suspend(extract())
+        task = contextvars.copy_context()
+        task.run(messages.close)
+        task.run(worker.observe)
+
+    assert run(scenario) == ["nothing"]
 
 
 def test_task_that_outlives_such_a_span_stays_its_child(span):

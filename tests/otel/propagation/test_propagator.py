@@ -147,16 +147,17 @@ def test_propagator_errors_are_logged_and_not_raised(caplog: pytest.LogCaptureFi
 
     propagator.inject({})
     with propagator.extract({}):
-        assert get_current() is before
+        assert before.items() <= get_current().items()
 
+    assert get_current() is before
     assert [record.levelname for record in caplog.records] == ["ERROR", "ERROR"]
 
 
-def test_context_attached_inside_extract_is_preserved() -> None:
+def test_context_attached_inside_extract_is_discarded() -> None:
     def work() -> None:
         with OtelPropagator().extract({"traceparent": PARENT}):
-            attach(other := baggage.set_baggage("a", "b"))
-        assert get_current() is other
+            attach(baggage.set_baggage("a", "b"))
+        assert not baggage.get_all()
 
     contextvars.copy_context().run(work)
 

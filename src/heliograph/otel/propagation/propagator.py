@@ -9,16 +9,19 @@ propagator, which honors `OTEL_PROPAGATORS`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Iterable, Mapping, MutableMapping
+from contextlib import AbstractContextManager
+from functools import partial
 from typing import Any, Final
 
-from opentelemetry.context import Context, attach, get_current
+from opentelemetry.context import Context
 from opentelemetry.propagators.textmap import Getter, TextMapPropagator
 from opentelemetry.trace import get_current_span
 
 from heliograph import Propagator, Telemetry
 from heliograph.otel.process.bridge_registry import lifecycle_lock
+from heliograph.otel.recording.context_unwinding import ContextBlock
+from heliograph.otel.recording.current_span import EMPTY_CONTEXT
 from heliograph.otel.settings.propagation import get_global_textmap
 
 _logger: Final = logging.getLogger("heliograph")
@@ -97,7 +100,7 @@ class OtelPropagator(Propagator):
 
     def extract(self, carrier: Any) -> AbstractContextManager[None]:
         """Return a context manager in which the trace context from `carrier` is current."""
-        return self._extracted(carrier)
+        return ContextBlock(partial(self._read, carrier))
 
     def link(self, carrier: Any) -> None:
         """Add a link from the current span to the span context in `carrier`."""
@@ -109,22 +112,13 @@ class OtelPropagator(Propagator):
         """Return `current` extended with the carrier's context, or unchanged if that fails."""
         try:
             textmap = self._textmap or get_global_textmap()
-            return textmap.extract(_group_headers(carrier), current, _HEADER_GETTER)
+            # A custom propagator may return None if it finds no headers.
+            return (
+                textmap.extract(_group_headers(carrier), current, _HEADER_GETTER) or EMPTY_CONTEXT
+            )
         except Exception as failure:  # noqa: BLE001 - a propagator may raise anything
             self._report("a trace context could not be extracted", failure)
             return current
-
-    @contextmanager
-    def _extracted(self, carrier: Any) -> Iterator[None]:
-        previous = get_current()
-        extracted = self._read(carrier, previous)
-        attach(extracted)
-        try:
-            yield
-        finally:
-            # Reattach instead of detaching, because a token is only valid in its own task.
-            if get_current() is extracted:
-                attach(previous)
 
 
 _installed_propagators: Final[dict[int, tuple[OtelPropagator, int]]] = {}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Restore the context when a span ends while something else is attached on top of it.
+"""Restore the context when a span or block ends while something else is attached on top of it.
 
 There are two causes, which look the same in the context:
 
@@ -26,10 +26,12 @@ from __future__ import annotations
 
 import contextvars
 import sys
+from collections.abc import Callable
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR, currentframe
 from types import FrameType
 from typing import Any, Final
 
+from opentelemetry.context import Context, create_key
 from opentelemetry.trace import get_current_span
 
 from heliograph.otel.recording.current_span import CURRENT_CONTEXT, EMPTY_CONTEXT, ContextSpan
@@ -37,6 +39,61 @@ from heliograph.otel.recording.current_span import CURRENT_CONTEXT, EMPTY_CONTEX
 _EXIT_METHODS: Final = frozenset({"__exit__", "__aexit__"})
 # What a thread or task sees while nothing is attached.
 _INITIAL_CONTEXT: Final = contextvars.Context().run(CURRENT_CONTEXT.get)
+# Identifies the innermost `ContextBlock` that a context was derived from.
+_BLOCK_ID_KEY: Final = create_key("heliograph-block")
+
+
+class ContextBlock:
+    """A context manager that attaches a context, and unwinds it on exit as a span does.
+
+    Args:
+        derive: Receives the current context on entry, and returns the one to attach.
+    """
+
+    __slots__ = ("_context", "_derive", "_previous", "_token")
+
+    def __init__(self, derive: Callable[[Context], Context]) -> None:
+        self._derive = derive
+
+    def __enter__(self) -> None:
+        self._previous = CURRENT_CONTEXT.get()
+        # The ID isn't `self`, or each context would keep all of its predecessors alive.
+        self._context = Context({**self._derive(self._previous), _BLOCK_ID_KEY: object()})
+        self._token = CURRENT_CONTEXT.set(self._context)
+
+    def __exit__(self, *_: object) -> None:
+        attached = CURRENT_CONTEXT.get()
+        if attached is not self._context:
+            if not self._was_left_by_body(attached, caller=sys._getframe(1)):
+                return
+            self._unwind_open_spans(attached)
+        try:
+            CURRENT_CONTEXT.reset(self._token)
+        except ValueError:  # the block was entered in another task or thread
+            if self._encloses(attached):
+                CURRENT_CONTEXT.set(self._previous)
+
+    def _encloses(self, context: Context) -> bool:
+        return context.get(_BLOCK_ID_KEY) is self._context[_BLOCK_ID_KEY]
+
+    def _was_left_by_body(self, attached: Context, caller: FrameType) -> bool:
+        if not self._encloses(attached):
+            # Either the body has replaced the whole context, or this block was already unwound.
+            # The latter takes a generator or a wrapper, such as `ExitStack`.
+            return not _is_part_of_exit(caller) and _is_exiting_with_statement()
+        own_ids = get_current_span(self._context).get_span_context()
+        has_open_span = get_current_span(attached).get_span_context() != own_ids
+        return not has_open_span or _is_exiting_with_statement()
+
+    def _unwind_open_spans(self, attached: Context) -> None:
+        """Keep the spans that started in this block from restoring its context when they end."""
+        span = get_current_span(attached)
+        while isinstance(span, ContextSpan) and hasattr(span, "previous"):
+            if not self._encloses(span.previous):
+                break
+            for inner in (span, *span.twins.values()):
+                inner.is_unwound = True
+            span = get_current_span(span.previous)
 
 
 def unwind_context(span: ContextSpan) -> None:
