@@ -290,6 +290,41 @@ class TestRequests:
                 pass
         assert request.bound() == {"order": "A-17"}
 
+    @pytest.mark.parametrize("temporary", ["recipient", "sender", None])
+    def test_block_overrides_a_request_field_only_until_it_exits(self, temporary) -> None:
+        request = HandledRequest()
+        heliograph.bind(user="sender")
+        for _ in range(2):
+            with heliograph.bind(user=temporary, gift=7):
+                pass
+            assert request.bound() == {"user": "sender", "gift": 7}
+
+    def test_request_keeps_the_value_of_the_outermost_block(self) -> None:
+        request = HandledRequest()
+        with heliograph.bind(user="a"), heliograph.bind(user="b"), heliograph.bind(user="c"):
+            pass
+        assert request.bound() == {"user": "a"}
+
+    def test_request_omits_a_field_that_a_running_task_overrides(self) -> None:
+        request = HandledRequest()
+        heliograph.bind(user="sender")
+        contextvars.copy_context().run(lambda: heliograph.bind(user="recipient").__enter__())
+        assert request.bound() == {}
+
+    def test_block_does_not_restore_a_value_that_another_task_has_replaced(self) -> None:
+        request = HandledRequest()
+        heliograph.bind(user="anonymous")
+        task = contextvars.copy_context()
+        with heliograph.bind(user="recipient"):
+            task.run(heliograph.bind, user="sender")
+        assert request.bound() == {}
+
+    def test_request_keeps_a_value_that_replaces_a_middlewares_default(self) -> None:
+        request = HandledRequest()
+        with heliograph.bind(user="anonymous"):
+            heliograph.bind(user="sender")
+        assert request.bound() == {"user": "sender"}
+
     def test_ending_a_request_unbinds_its_fields(self) -> None:
         with heliograph.bind(service="shop"):
             request = HandledRequest()

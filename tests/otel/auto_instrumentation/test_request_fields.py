@@ -33,8 +33,13 @@ async def coroutine():
 
 @app.get("/function")
 def function():
-    with heliograph.bind(guest="acme"):
-        logging.warning("function")
+    heliograph.bind(guest="acme")
+    logging.warning("function")
+
+@app.get("/block")
+def block():
+    with heliograph.bind(guest="visitor"):
+        logging.warning("block")
 
 @app.get("/dependency")
 async def dependency(_=Depends(find_guest)):
@@ -59,7 +64,7 @@ async def get(path):
 
 async def work():
     with tracer.start_as_current_span("caller"):
-        for path in ("/coroutine", "/function", "/dependency", "/rooms"):
+        for path in ("/coroutine", "/function", "/dependency", "/block", "/rooms"):
             await get(path)
         assert heliograph.bound() == {}, heliograph.bound()
 
@@ -132,6 +137,8 @@ def test_fastapi_request_span_has_the_fields_bound_during_the_request(collector,
     if sampler == "always_off":
         return
     assert [spans[f"GET /{each}"].attributes["guest"] for each in handlers] == ["acme"] * 3
+    assert logs["block"].attributes["guest"] == "visitor"
+    assert spans["GET /block"].attributes["guest"] == "unknown"
     # What is bound for a part of it says nothing of the whole, unless all parts say the same.
     rooms = spans["GET /rooms"].attributes
     assert "room" not in rooms

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Mapping
 from typing import Any, Final
 
-from heliograph._core.context import MAX_BOUND_FIELDS, Scope
+from heliograph._core.context import MAX_BOUND_FIELDS, Overrides, Scope
 
 _CONFLICTING: Final = object()
 
@@ -20,35 +20,58 @@ _CONFLICTING: Final = object()
 class HandledRequest(Scope):
     """The binding scope of an incoming request or message."""
 
-    __slots__ = ("_bound",)
+    __slots__ = ("_bound", "_open_overrides")
 
     def __init__(self) -> None:
         super().__init__()
         self._bound: dict[str, Any] = {}
+        self._open_overrides: dict[int, Overrides] = {}  # by `id`
 
     def bound(self) -> Mapping[str, Any]:
         """Return the fields that were bound in any of the request's contexts.
 
         A field is omitted if parts of the request bound it to different values without one
-        replacing the other, as a loop over order lines would.
+        replacing the other, as a loop over order lines would. So is a field that an open block
+        overrides, because that block may be in a background task. The span then gets the value from
+        the context in which it ends.
         """
         bound = self._bound.copy()  # other threads may still be binding
+        if self._open_overrides:
+            for overrides in self._open_overrides.copy().values():
+                bound.update(dict.fromkeys(overrides, _CONFLICTING))
         return {k: v for k, v in bound.items() if v is not None and v is not _CONFLICTING}
 
-    def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any]) -> None:
-        """Collect the new fields for the request's span."""
+    def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any]) -> Overrides | None:
+        """Collect the new fields for the request's span, and return the values they replace."""
         if self.has_ended:
-            return
+            return None
+        overrides: Overrides = {}
         bound = self._bound
         for name, value in new.items():
             collected = bound.get(name)
-            if collected is None or collected is current.get(name):
+            if collected is None:
+                bound[name] = value
+            elif collected is current.get(name):
+                if value is not collected:
+                    overrides[name] = (collected, value)
                 bound[name] = value
             elif value is not None and not _are_equal(collected, value):
                 bound[name] = _CONFLICTING
         if len(bound) > MAX_BOUND_FIELDS:
             for name in list(bound)[:-MAX_BOUND_FIELDS]:  # other threads may evict the same names
                 bound.pop(name, None)
+        return overrides
+
+    def on_override_start(self, overrides: Overrides) -> None:
+        """Record that the new values are temporary."""
+        self._open_overrides[id(overrides)] = overrides
+
+    def on_override_end(self, overrides: Overrides) -> None:
+        """Restore the old values, except for fields that were bound again in the meantime."""
+        for name, (old, new) in overrides.items():
+            collected = self._bound.get(name)
+            self._bound[name] = old if collected is new or collected is old else _CONFLICTING
+        self._open_overrides.pop(id(overrides), None)
 
     def shares_bindings(self) -> bool:
         """Return whether a task of this request is awaiting the current thread."""
