@@ -108,6 +108,20 @@ def test_staged_files_reuse_their_names_and_keep_their_order(
     assert drain(open_store()) == [1, 2, 3]
 
 
+def test_resend_is_found_in_a_segment_whose_other_requests_are_deferred(open_store: Open) -> None:
+    store = open_store()
+    put_requests(store, 1, 2)
+    store.close()
+    store = open_store(resend_window=3600)
+    rejected = store.next("metrics", live=False)
+    assert rejected is not None
+    store.put_off("metrics", rejected[0])
+    assert drain(store) == [2]
+
+    store.interrupt("metrics", broken=True)
+    assert drain(store) == [2]
+
+
 def test_in_flight_request_can_be_moved_to_disk(
     open_store: Open, directory: Path, memory: Path
 ) -> None:
@@ -118,7 +132,7 @@ def test_in_flight_request_can_be_moved_to_disk(
     store.done("metrics", sent[0], 2)
     sent = store.next("metrics", live=True)
     assert sent is not None
-    put_off = sent[0]
+    put_off, deferred_body = sent
     store.put_off("metrics", put_off)
     sent = store.next("metrics", live=True)
     assert sent is not None
@@ -130,7 +144,9 @@ def test_in_flight_request_can_be_moved_to_disk(
     store.done("metrics", sent[0], 4)
     assert drain(store, live=True) == drain(store) == []
     assert store.waiting("metrics").items == 3
+    assert store.read("metrics", put_off) == deferred_body
     store.done("metrics", put_off, 3)
+    assert store.read("metrics", put_off) is None
     assert store.waiting("metrics").items == 0
 
 

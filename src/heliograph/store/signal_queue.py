@@ -42,6 +42,8 @@ class SignalQueue:
         self._recently_delivered: deque[tuple[float, SegmentEntry]] = deque()
         self._added_at: dict[Segment, float] = {}
         self._deferred: set[SegmentEntry] = set()
+        # Full segments with only deferred requests, whose files needn't be scanned for a backlog.
+        self._deferred_segments: set[Segment] = set()
         # The new locations of entries that were moved to another segment. The keys are weak because
         # a mapping is only needed while some caller still holds the old entry.
         self._moved: WeakKeyDictionary[SegmentEntry, SegmentEntry] = WeakKeyDictionary()
@@ -83,7 +85,7 @@ class SignalQueue:
 
     def put_off(self, entry: SegmentEntry) -> None:
         """Skip a request from now on. It stays pending until `done` is called for it."""
-        self._deferred.add(self._resolve(entry))
+        self._deferred.add(self.resolve(entry))
 
     def replace(self, moved: Mapping[SegmentEntry, SegmentEntry]) -> None:
         """Record that requests have moved to another segment, preserving their order."""
@@ -96,12 +98,13 @@ class SignalQueue:
         self._backlog = deque(moved.get(queued, queued) for queued in self._backlog)
         self._deferred = {moved.get(queued, queued) for queued in self._deferred}
 
-    def _resolve(self, entry: SegmentEntry) -> SegmentEntry:
+    def resolve(self, entry: SegmentEntry) -> SegmentEntry:
+        """Return the current location of a request, which may have moved to another segment."""
         return self._moved.get(entry, entry)
 
     def holds(self, entry: SegmentEntry) -> bool:
         """Return whether a request is still pending. It may have expired, for example."""
-        entry = self._resolve(entry)
+        entry = self.resolve(entry)
         return entry.segment in self._added_at and not entry.segment.is_done(entry)
 
     def _load_backlog(self) -> bool:
@@ -110,7 +113,7 @@ class SignalQueue:
         for segment in list(self.segments):
             if live is not None and segment.number > live.segment.number:
                 break
-            if not segment.waiting:
+            if not segment.waiting or segment in self._deferred_segments:
                 continue
             try:
                 entries = segment.entries()
@@ -128,6 +131,8 @@ class SignalQueue:
                 self.reading = segment
                 self._backlog.extend(entries)
                 return True
+            if segment.full and live is None:
+                self._deferred_segments.add(segment)
         return False
 
     def interrupt(self) -> None:
@@ -144,6 +149,7 @@ class SignalQueue:
         for segment in self.segments:
             if segment.marked and latest - segment.marked <= self._resend_window_s * 1e9:
                 self.repeated += segment.repeat()
+                self._deferred_segments.discard(segment)
 
     def repeat(self) -> int:
         """Requeue the recently delivered requests, and return their number of items."""
@@ -154,6 +160,7 @@ class SignalQueue:
                 entry.segment.mark(entry, done=False)
                 count += entry.items
         self._recently_delivered.clear()
+        self._deferred_segments.clear()
         self._backlog.clear()
         self.repeated += count
         return count
@@ -181,7 +188,7 @@ class SignalQueue:
 
     def done(self, entry: SegmentEntry, delivered: int) -> None:
         """Mark a request as finished, with `delivered` of its items delivered."""
-        entry = self._resolve(entry)
+        entry = self.resolve(entry)
         self._deferred.discard(entry)
         if not self.holds(entry):
             return
@@ -212,6 +219,7 @@ class SignalQueue:
         """Remove a segment, and return the number of items that were still pending in it."""
         self.segments.remove(segment)
         del self._added_at[segment]
+        self._deferred_segments.discard(segment)
         self._deferred = {entry for entry in self._deferred if entry.segment is not segment}
         self._live = deque(entry for entry in self._live if entry.segment is not segment)
         self._backlog = deque(entry for entry in self._backlog if entry.segment is not segment)

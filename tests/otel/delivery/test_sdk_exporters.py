@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 import pytest
+import requests
 from opentelemetry import trace
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.metrics import Counter, Histogram, ObservableCounter
@@ -17,7 +18,7 @@ from opentelemetry.sdk.metrics.export import (
     InMemoryMetricReader,
 )
 from opentelemetry.sdk.metrics.view import ExponentialBucketHistogramAggregation
-from opentelemetry.sdk.trace.export import ConsoleSpanExporter, SpanExportResult
+from opentelemetry.sdk.trace.export import ConsoleSpanExporter, SpanExporter, SpanExportResult
 
 from heliograph import otel
 from heliograph.otel.settings.configuration import SIGNALS, Options, resolve_settings
@@ -66,6 +67,12 @@ def raise_error(_method=None):
 
 def report_failure(_method):
     return SpanExportResult.FAILURE
+
+
+def raise_bad_request(_method):
+    response = requests.Response()
+    response.status_code = 400
+    response.raise_for_status()
 
 
 @pytest.fixture(params=["memory", "disk"])
@@ -279,6 +286,48 @@ class TestFailures:
         exporter = RecordingExporter()
         assert start(exporters={"traces": exporter}).shutdown(WAIT_TIMEOUT_S)
         assert exporter.names == ["plant.fill"]
+
+    @pytest.mark.medium
+    @pytest.mark.parametrize("fail", [report_failure, raise_bad_request])
+    @pytest.mark.parametrize("restarts", [False, True])
+    def test_rejected_batches_block_no_others_and_are_retained(
+        self, start_export, telemetry, tmp_path, fail, restarts
+    ):
+        accepted = []
+        oldest_valid = 100
+
+        class Backend(SpanExporter):
+            def export(self, spans):
+                numbers = [span.attributes["number"] for span in spans]
+                if min(numbers) < oldest_valid:
+                    return fail("export")
+                accepted.extend(numbers)
+                return SpanExportResult.SUCCESS
+
+        def emit(number):
+            with telemetry.span("plant.fill", {"tank": "north"}):
+                trace.get_current_span().set_attribute("number", number)
+            bridge.flush(WAIT_TIMEOUT_S)
+
+        options = {"exporters": {"traces": Backend}, "disk_buffer": tmp_path, "backoff": NO_RETRIES}
+        bridge = start_export("none", CATALOG, **options)
+        for number in range(40):
+            emit(number)
+        oldest_valid = 30
+        emit(40)
+        for _ in range(40):  # a flush ends at the first failure
+            bridge.flush(WAIT_TIMEOUT_S)
+        assert sorted(accepted) == list(range(30, 41))
+
+        if restarts:
+            bridge.shutdown(WAIT_TIMEOUT_S)
+            bridge = start_export("none", CATALOG, **options)
+        oldest_valid = 0
+        bridge.flush(WAIT_TIMEOUT_S)
+        bridge.shutdown(WAIT_TIMEOUT_S)
+        # Deferred batches aren't due for a minute, but the next process sends them immediately.
+        assert start_export("none", CATALOG, **options).shutdown(WAIT_TIMEOUT_S)
+        assert sorted(accepted) == list(range(41))
 
 
 class TestVariables:

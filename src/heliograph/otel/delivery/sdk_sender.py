@@ -34,6 +34,15 @@ _log: Final = logging.getLogger("heliograph.otel")
 # An exporter must not be called concurrently, but two bridges can share one. The keys are the PID
 # and the exporter's `id`, so that a forked child doesn't use a lock that its parent has acquired.
 _locks: Final[WeakValueDictionary[tuple[int, int], threading.Lock]] = WeakValueDictionary()
+_REJECTION_STATUSES: Final = (400, 413, 422)
+
+
+def _is_rejection(failure: OSError) -> bool:
+    """Return whether this is an `HTTPError` of requests or urllib that blames the batch."""
+    status = getattr(failure, "code", None)
+    if status is None:
+        status = getattr(getattr(failure, "response", None), "status_code", None)
+    return status in _REJECTION_STATUSES
 
 
 class _SdkPoster:
@@ -62,7 +71,7 @@ class _SdkPoster:
                 result = self._instance.export(batch)
         except Exception as failure:  # noqa: BLE001 - an exporter may raise anything
             text = redact_text(f"the exporter raised {failure!r}")
-            if isinstance(failure, OSError):
+            if isinstance(failure, OSError) and not _is_rejection(failure):
                 return ExportResult(ExportStatus.RETRYABLE, "unreachable", text)
             return ExportResult(ExportStatus.NON_RETRYABLE, "exporter_failed", text)
         # The SDK ignores the result, so some exporters return None.
