@@ -34,7 +34,7 @@ PYTEST_WITH_COVERAGE := COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml" $(PYTE
 # Without cached bytecode, every process that a test starts would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help demo test test-all unit scenarios matrix format generated docs bench clean lint types types-all layers \
+.PHONY: help demo test test-all unit scenarios matrix format generated docs bench counts clean lint types types-all layers \
     types-newest generated-check slow coverage suites oldest newest test-on simulate load soak outage sharing release
 
 ##@ Everyday targets
@@ -132,6 +132,9 @@ newest: ## test against the newest allowed versions of the dependencies
 bench: $(DEV) $(VENV)/.baselines ## run the benchmarks and update their page; ARGS="--only core"
 	@$(BIN)/python -m scripts.generate catalog-cache
 	$(BIN)/python -m benchmarks --results docs/contributing/benchmarks.json $(ARGS)
+
+counts: $(DEV) ## compare instruction counts with the last release's; ARGS="--release 0.3.0 --only web"
+	$(BIN)/python -m benchmarks.counts $(ARGS)
 
 simulate: $(DEV) ## simulate clusters of 10,000 nodes, into build/simulations; ARGS="failures"
 	$(BIN)/python -m benchmarks.simulations $(ARGS)

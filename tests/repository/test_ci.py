@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the script runs on Debian"),
 ]
 
-DEFAULT_STAGES = ["test", "types-newest", "docs", "coverage", "slow"]
+DEFAULT_STAGES = ["test", "types-newest", "docs", "coverage", "slow", "counts"]
 RELEASE_STAGES = ["types-all", "suites", "oldest", "newest", "forky", "forky-processes"]
 RELEASE_STAGES += ["wheel-cache", "without-gil", "windows-tests"]
 
@@ -32,7 +32,7 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
     commands = ["apt-get", "dpkg-query", "make", "victoria-metrics", "vmalert"]
-    commands += ["test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
+    commands += ["counts", "test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
     for name, script in (dict.fromkeys(commands, "") | {"sudo": 'exec "$@"'} | scripts).items():
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")
         (directory / name).chmod(0o755)
@@ -66,6 +66,7 @@ def test_summary_has_the_duration_of_each_stage(tmp_path, arguments, stages):
         ({}, 0, ["none"]),
         ({"windows-tests": "exit 69"}, 0, ["windows-tests"]),
         ({"windows-tests": "exit 1"}, 1, ["none"]),
+        ({"counts": "exit 1"}, 1, ["none"]),
         ({"test-on": "exit 1", "without-gil": "exit 69"}, 1, ["without-gil"]),
         ({"apt-get": "exit 100"}, 100, ["weaver-schema", *DEFAULT_STAGES, *RELEASE_STAGES]),
     ],
@@ -83,6 +84,15 @@ def test_failure_of_make_test_is_repeated_in_the_summary(tmp_path):
 
     assert result.returncode == 1
     assert "Failures in test:\nFAILED make test\n" in result.stdout
+
+
+def test_skipped_stage_is_listed_with_the_reason_that_it_printed(tmp_path):
+    reason = "couldn't check: the commit is missing"
+
+    result = run_ci(tmp_path, {"counts": f'echo "{reason}"; exit 69'})
+
+    assert result.returncode == 0
+    assert result.stdout.endswith(f"Skipped stages:\n  counts: {reason}\n")
 
 
 def test_missing_weaver_schema_is_listed_as_skipped(tmp_path):

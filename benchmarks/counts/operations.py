@@ -1,0 +1,279 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The counted operations. `callgrind.py` runs this script once for each group.
+
+The same script runs against the working tree and against a release, so it can only use what both
+provide. It doesn't import the other benchmarks, which depend on the working tree's internals.
+
+Nothing is exported until it is flushed, so that a count doesn't depend on the elapsed time. An
+operation's export is counted separately, and includes its share of a flush's fixed cost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import gc
+import logging
+import os
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
+from uuid import uuid4
+
+import heliograph
+
+if TYPE_CHECKING:
+    from opentelemetry.sdk.trace import TracerProvider
+
+CALLS_PER_ROUND = 100
+WARMUP_ROUNDS = 2  # the first two exports do work that later ones don't
+COUNTED_ROUNDS = 2
+TIMEOUT_S = 900
+
+Flush = Callable[[], None]
+StartSpan = Callable[[str, dict[str, Any]], AbstractContextManager[object]]
+
+
+async def count(
+    name: str, call: Callable[[], Awaitable[object] | None], flush: Flush | None = None
+) -> None:
+    """Have callgrind write the count of each round of calls, and of the flush that follows it."""
+    callgrind = ctypes.PyDLL(os.environ["CALLGRIND_CLIENT"])
+
+    async def run_round() -> None:
+        for _ in range(CALLS_PER_ROUND):
+            if (awaitable := call()) is not None:
+                await awaitable
+
+    for _ in range(WARMUP_ROUNDS):
+        await run_round()
+        if flush:
+            flush()
+    callgrind.start()
+    for _ in range(COUNTED_ROUNDS):
+        await run_round()
+        callgrind.dump(name.encode())
+        if flush:
+            flush()
+            callgrind.dump(f"{name}: export".encode())
+    callgrind.stop()
+
+
+def span_with_id(start_span: StartSpan, calls: int) -> Callable[[], None]:
+    """Return a function that records a span without a catalog, with a new ID in each call."""
+    order_ids = iter([str(uuid4()) for _ in range(calls)])
+
+    def pay() -> None:
+        fields = {"order": next(order_ids), "method": "card", "items": 3, "total": 9.5}
+        with start_span("probe.pay", fields):
+            pass
+
+    return pay
+
+
+def sdk_span(provider: TracerProvider) -> StartSpan:
+    """Return the SDK's equivalent of `heliograph.span`."""
+    tracer = provider.get_tracer("shop")
+    return lambda name, attributes: tracer.start_as_current_span(name, attributes=attributes)
+
+
+async def count_spans(setup: str, start_span: StartSpan, flush: Flush | None = None) -> None:
+    def order() -> None:
+        with start_span("probe.order", {"items": 1}):
+            pass
+
+    calls = (WARMUP_ROUNDS + COUNTED_ROUNDS) * CALLS_PER_ROUND
+    await count(f"span, {setup}", order, flush)
+    await count(f"span with an ID, {setup}", span_with_id(start_span, calls), flush)
+
+
+async def count_catalog_events(setup: str, flush: Flush | None = None) -> None:
+    joined = heliograph.default().event("partisan.membership.peer.join")
+    reading = heliograph.default().spanning("modboss.read")
+    result = heliograph.Ok({"level": 1})
+
+    def join() -> None:
+        metadata = {"node": "a@plant", "name": "b@plant", "listen_addrs": ["127.0.0.1:10200"]}
+        joined.execute({"count": 1}, metadata)
+
+    def read() -> None:
+        with reading(schema="Tank", names=["level"], context={}) as span:
+            span.measurements.update(batches=1, total_attempts=1, objects_requested=1)
+            span.measurements.update(addresses_read=1, gap_addresses_read=0, largest_gap=0)
+            span.metadata["result"] = result
+
+    await count(f"log event, {setup}", join, flush)
+    await count(f"catalog span, {setup}", read, flush)
+
+
+async def count_modbus_read(setup: str, flush: Flush | None = None) -> None:
+    from heliograph.modboss import AsyncDevice, Schema, Tcp
+
+    mapping = {"name": "level", "type": "holding_register", "address": 1, "codec": "unsigned_int"}
+    transport = Tcp("127.0.0.1", int(os.environ["DEVICE_PORT"]), timeout=TIMEOUT_S)
+    async with AsyncDevice(Schema.from_mappings("Tank", [mapping]), transport) as device:
+        await count(f"Modbus read, {setup}", lambda: device.read("level"), flush)
+
+
+async def count_cluster_request(setup: str, flush: Flush | None = None) -> None:
+    """Count a request and its reply, on both nodes."""
+    from heliograph.partisan import Node
+
+    async with (
+        Node("a@127.0.0.1", listen="127.0.0.1:0") as server,
+        Node("b@127.0.0.1", listen="127.0.0.1:0") as client,
+    ):
+        inbox = server.register("echo")
+
+        async def echo() -> None:
+            async for request in inbox:
+                request.reply(request.message)
+
+        echoing = asyncio.create_task(echo())
+        await client.sync_join(server.name, server.listen_addrs, timeout=TIMEOUT_S)
+        # Stop the loop's clock, because a slower machine would count more heartbeats.
+        loop = asyncio.get_running_loop()
+        now = loop.time()
+        with patch.object(loop, "time", lambda: now):
+            await count(
+                f"cluster request, {setup}",
+                lambda: client.request(server.name, "echo", bytes(64), timeout=TIMEOUT_S),
+                flush,
+            )
+        echoing.cancel()
+
+
+def web_request() -> Callable[[], Awaitable[None]]:
+    """Return a function that calls a FastAPI route, which runs a query and logs one line."""
+    import fastapi
+    import sqlalchemy
+
+    app = fastapi.FastAPI()
+    engine = sqlalchemy.create_engine("sqlite://")
+    statement = sqlalchemy.text("SELECT :order")
+    log = logging.getLogger("shop")
+    log.setLevel(logging.INFO)
+
+    @app.get("/orders/{order}")
+    async def read(order: int) -> dict[str, int]:
+        with engine.connect() as connection:
+            number = connection.execute(statement, {"order": order}).scalar_one()
+        log.info("looked for order %d", order)
+        return {"order": number}
+
+    async def receive() -> dict[str, str]:
+        return {"type": "http.request"}
+
+    async def send(message: Mapping[str, Any]) -> None:
+        assert message.get("status", 200) == 200, message
+
+    scope = {
+        "type": "http",
+        "http_version": "1.1",
+        "scheme": "http",
+        "method": "GET",
+        "path": "/orders/1",
+        "query_string": b"",
+        "headers": [(b"host", b"127.0.0.1")],
+        "server": ("127.0.0.1", 8000),
+        "client": ("127.0.0.1", 50000),
+    }
+    return lambda: asyncio.create_task(app(dict(scope), receive, send))
+
+
+def configure(*, auto_instrument: bool = False) -> Flush:
+    from heliograph import otel
+
+    bridge = otel.configure(auto_instrument=auto_instrument, exit_timeout=TIMEOUT_S)
+
+    def flush() -> None:
+        result = bridge.flush(TIMEOUT_S)
+        assert result.status == "ok", result
+
+    return flush
+
+
+def tracer_provider() -> TracerProvider:
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.sdk.trace.export import BatchSpanProcessor
+    from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+    provider = TracerProvider(shutdown_on_exit=False)
+    provider.add_span_processor(BatchSpanProcessor(InMemorySpanExporter()))
+    return provider
+
+
+async def without_handlers() -> None:
+    await count_spans("no handlers", heliograph.span)
+    await count_catalog_events("no handlers")
+    await count_modbus_read("no handlers")
+    await count_cluster_request("no handlers")
+
+
+async def with_configure() -> None:
+    flush = configure()
+    await count_spans("configure()", heliograph.span, flush)
+    await count_catalog_events("configure()", flush)
+    await count_modbus_read("configure()", flush)
+    await count_cluster_request("configure()", flush)
+
+
+async def with_instrument() -> None:
+    from opentelemetry.sdk._logs import LoggerProvider
+    from opentelemetry.sdk._logs.export import BatchLogRecordProcessor, InMemoryLogRecordExporter
+
+    from heliograph import otel
+
+    loggers = LoggerProvider(shutdown_on_exit=False)
+    exporter = InMemoryLogRecordExporter()  # type: ignore[no-untyped-call]
+    loggers.add_log_record_processor(BatchLogRecordProcessor(exporter))
+    otel.instrument(
+        tracer_provider=tracer_provider(), logger_provider=loggers, signals=["traces", "logs"]
+    )
+    await count_spans("instrument()", heliograph.span)
+    await count_catalog_events("instrument()")
+    await count_modbus_read("instrument()")
+
+
+async def with_sdk() -> None:
+    await count_spans("SDK", sdk_span(tracer_provider()))
+
+
+async def web_service() -> None:
+    flush = configure(auto_instrument=True)
+    request = web_request()
+    await count("FastAPI request, configure()", request, flush)
+
+    from heliograph import web
+    from heliograph.web.history import recorder
+    from heliograph.web.page.live_page import _recorders
+
+    def flush_and_write_history() -> None:
+        flush()
+        [(history, writer)] = _recorders.values()
+        writer._write()  # the page has no public flush
+        assert not history.trouble, history.trouble
+
+    # Instead of the page's timers, each flush writes one batch and one snapshot of the metrics.
+    with patch.multiple(recorder, _WRITE_INTERVAL_S=TIMEOUT_S, _SNAPSHOT_INTERVAL_S=0):
+        web.asgi(page=web.Page(directory=Path("page")))
+        await count("FastAPI request, live page", request, flush_and_write_history)
+
+
+GROUPS = {
+    "web": web_service,
+    "configure": with_configure,
+    "instrument": with_instrument,
+    "no-handlers": without_handlers,
+    "sdk": with_sdk,
+}
+
+if __name__ == "__main__":
+    # An editable installation could otherwise make both sides count the working tree.
+    if not Path(heliograph.__file__).is_relative_to(os.environ["PYTHONPATH"]):
+        sys.exit(f"imported {heliograph.__file__}, which is not in {os.environ['PYTHONPATH']}")
+    gc.disable()
+    asyncio.run(GROUPS[sys.argv[1]]())
