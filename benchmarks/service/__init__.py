@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import http.client
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -30,7 +31,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 
-from benchmarks.harness import REPOSITORY, Row, compared
+from benchmarks.harness import Row, compared
 from benchmarks.service.sentry_receiver import sentry_receiver
 from benchmarks.service.shop import MANUAL_SDK, STABLE_HTTP
 from benchmarks.wheel import built_wheel, install_in_directory
@@ -70,7 +71,9 @@ class Service:
     def __init__(self, kind: str, directory: Path, collector: str) -> None:
         self._port = _free_port()
         self.url = f"http://127.0.0.1:{self._port}"
-        command = [sys.executable, "-m", "benchmarks.service.shop"]
+        # heliograph would load the catalogs of a pyproject.toml above the script.
+        script = shutil.copy(Path(__file__).with_name("shop.py"), directory / f"{self._port}.py")
+        command = [sys.executable, str(script)]
         if kind == "opentelemetry-instrument":
             command.insert(0, str(Path(sys.executable).with_name(kind)))
         # Allow bytecode caching, as in a normal installation, and ignore inherited settings.
@@ -81,9 +84,7 @@ class Service:
             and key != "PYTHONDONTWRITEBYTECODE"
             and not key.lower().endswith("_proxy")
         }
-        search_path = [str(REPOSITORY), os.environ.get("PYTHONPATH")]
         environment |= {
-            "PYTHONPATH": os.pathsep.join(filter(None, search_path)),
             "OTEL_EXPORTER_OTLP_ENDPOINT": collector,
             "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf",
             "OTEL_SERVICE_NAME": kind,
