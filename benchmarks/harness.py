@@ -96,7 +96,7 @@ class Row:
             the measurement needs is missing.
         theirs: The baseline's result, or `None` if it is not installed or there is no baseline.
         threshold: The maximum ratio, or the maximum of `ours` if there is no baseline. It is
-            `None` for a row that is only informative.
+            `None` for a row that is only informative, such as a time without a baseline.
         unit: The unit of results that are not times. It is empty for counts.
         middle: The first and third quartile of the rounds' ratios.
     """
@@ -133,14 +133,14 @@ class Row:
         return cls(**{name: value for name, value in fields.items() if name != "met"})
 
 
-def run(side: Side, times: int) -> int:
+def run(side: Side, times: int, clock: Callable[[], int] = perf_counter_ns) -> int:
     """Return how many nanoseconds one run takes."""
     enabled = gc.isenabled()
     gc.disable()
     try:
-        began = perf_counter_ns()
+        began = clock()
         side(times)
-        return perf_counter_ns() - began
+        return clock() - began
     finally:
         if enabled:
             gc.enable()

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from benchmarks.harness import measure
-from benchmarks.otel import auto_instrument, bound, export, logs, metrics, spans
+from benchmarks.otel import auto_instrument, bound, export, logs, metrics, spans, undeclared
 
 if TYPE_CHECKING:
     from benchmarks.harness import Effort, Row
@@ -25,6 +25,7 @@ DISTRIBUTIONS = ("opentelemetry-sdk",)
 
 def rows(effort: Effort) -> Iterator[Row]:
     """Run the bridge benchmarks and yield their rows in table order."""
+    yield from undeclared.rows(effort)
     for module in (metrics, spans, export, auto_instrument, logs, bound):
         for case in module.cases():
             yield from measure(case, effort)

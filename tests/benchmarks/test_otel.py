@@ -21,6 +21,8 @@ THRESHOLDS = {
     "spans and metrics of a Modbus read, configure(), exported": 0.35,
     "event exported as a log record, configure()": 0.5,
     "histogram with 100,000 tag values (over the cardinality limit), configure()": 1.60,
+    "CPU time of a span with an ID and no catalog, configure()": None,
+    "CPU time of a span with an ID and no catalog, instrument()": None,
 }
 
 
