@@ -28,9 +28,12 @@ libraries or with hand-written code. `make bench` repeats the measurements, and 
 - The **ratio** is heliograph's result divided by the baseline's, so 0.5 means half the time. Both
   run in alternating rounds. The ratio is the median of those rounds, and **IQR** is their
   interquartile range. A ratio without an IQR comes from a single measurement.
-- The **threshold** is the maximum acceptable ratio, or the maximum value if there is no baseline.
-- On a virtual machine, absolute times vary much more between runs than ratios do. A result close
-  to its threshold may meet it in one run and miss it in the next.
+- The **threshold** is the maximum acceptable ratio, or the maximum count or memory use if there is
+  no baseline. Absolute times have no threshold, because they depend on the machine.
+- Ratios vary between runs too, so a result close to its threshold may meet it in one run and miss
+  it in the next. To detect regressions, `make counts` compares the instructions of common
+  operations with those of the last release, and CI fails on an unexplained increase of over 5%.
+  Those counts don't show waiting, cache misses or garbage collection.
 - A baseline called "floor" is the minimal hand-written code with the same effect.
 - Startup is measured with an installed wheel. Its thresholds apply to instructions, which valgrind
   counts in all threads, because CPU times vary too much between runs.

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
 TITLE = "Core"
-DISTRIBUTIONS = ("blinker",)
+DISTRIBUTIONS = ("blinker", "opentelemetry-api")
 
 
 def rows(effort: Effort) -> Iterator[Row]:

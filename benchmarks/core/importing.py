@@ -2,7 +2,8 @@
 """Measure the import time of heliograph.
 
 Each repetition starts a new interpreter and waits for it to exit. The wall-clock time of
-`python -c 'import heliograph'` is compared with that of `python -c pass`.
+`python -c 'import heliograph'` is compared with that of importing OpenTelemetry's tracing API,
+which a library would otherwise depend on.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from benchmarks.harness import Side
+
+BASELINE_CODE = "import opentelemetry.trace"
 
 
 def process_loop(code: str) -> Side:
@@ -39,6 +42,6 @@ def cases() -> Iterator[Case]:
     yield Case(
         "python -c 'import heliograph'",
         process_loop("import heliograph"),
-        [Baseline("python -c pass", process_loop("pass"), 2.0)],
+        [Baseline(f"python -c '{BASELINE_CODE}'", process_loop(BASELINE_CODE), 1.0)],
         times=2,
     )

@@ -3,8 +3,7 @@
 
 The first case executes an event with one handler on that large dispatcher, and on a dispatcher with
 10 events and 10 handlers. The other two measure the total time to attach 10,000 handlers to a new
-dispatcher, either to separate events or all to the same event. They have no baseline, so their
-threshold is an absolute time.
+dispatcher, either to separate events or all to the same event.
 """
 
 from __future__ import annotations
@@ -23,7 +22,6 @@ if TYPE_CHECKING:
 
 EVENT_COUNT = 100_000
 HANDLER_COUNT = 10_000
-MAX_ATTACH_NS = 1e9
 
 
 def create_dispatcher(events: int, handlers: int) -> Telemetry:
@@ -71,6 +69,4 @@ def rows(effort: Effort) -> Iterator[Row]:
     # These cases are slow, so they run for at most seven rounds.
     for side, target in ((attach, "separate events"), (attach_to_one, "the same event")):
         elapsed = median(run(side, handlers) for _ in range(min(effort.rounds, 7)))
-        yield Row(
-            f"attach {handlers:,} handlers to {target}", elapsed, None, None, None, MAX_ATTACH_NS
-        )
+        yield Row(f"attach {handlers:,} handlers to {target}", elapsed, None, None, None, None)

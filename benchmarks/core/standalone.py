@@ -3,7 +3,7 @@
 
 Each case runs in a new process and measures CPU time with `timeit`, after one warm-up round:
 
-- No telemetry package is imported. There is no baseline, so the threshold is an absolute time.
+- No telemetry package is imported. There is no baseline.
 - heliograph and the OpenTelemetry API are imported, but not configured.
 - The OpenTelemetry SDK is configured, with an in-memory metric reader and no span processor.
 
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
 
     from benchmarks.harness import Effort
 
-MAX_UNUSED_NS = 2_000
 MAX_IDLE_RATIO = 1.0
 MAX_SDK_RATIO = 1.4
 CATALOG = """
@@ -99,12 +98,7 @@ def rows(effort: Effort) -> Iterator[Row]:
     """Measure the span without telemetry packages, with idle ones, and under the plain SDK."""
     unused = median(each[0] for each in _measure("", effort.rounds, effort.times(20_000)))
     yield Row(
-        "standalone module span, no telemetry package imported",
-        unused,
-        None,
-        None,
-        None,
-        MAX_UNUSED_NS,
+        "standalone module span, no telemetry package imported", unused, None, None, None, None
     )
     for case, setup, times, threshold in (
         ("heliograph and OpenTelemetry unconfigured", "import heliograph", 5_000, MAX_IDLE_RATIO),

@@ -23,7 +23,6 @@ __all__ = ["rows"]
 
 _MESSAGE_COUNT = 6_000
 _PAYLOAD = bytes(64)
-_THRESHOLD_NS = 30_000
 _ROUNDS_DIVISOR = 6
 """Filling the inbox takes up to a second, so the number of rounds is divided by this."""
 
@@ -33,7 +32,7 @@ def rows(effort: Effort) -> Iterator[Row]:
     rounds = max(1, effort.rounds // _ROUNDS_DIVISOR)
     results = [_measure_drain(effort.times(_MESSAGE_COUNT)) for _ in range(rounds)]
     case = "CPU time per buffered message received from a blocking inbox, 64 B"
-    yield Row(case, median(results), None, None, None, _THRESHOLD_NS)
+    yield Row(case, median(results), None, None, None, None)
 
 
 def _measure_drain(count: int) -> float:

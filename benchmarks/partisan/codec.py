@@ -123,7 +123,7 @@ def rows(effort: Effort) -> Iterator[Row]:
     """Yield the library comparisons, followed by the fast path's timings."""
     yield from _library_rows(effort)
     times = effort.times(10_000)
-    for name, ours, threshold in (("encode", _encode, 400), ("decode", _decode, 800)):
+    for name, ours in (("encode", _encode), ("decode", _decode)):
         taken = [run(ours, times) / times for _ in range(effort.rounds)]
         case = f"{name} one 64 B application message (best round)"
-        yield Row(case, min(taken), None, None, None, threshold)
+        yield Row(case, min(taken), None, None, None, None)

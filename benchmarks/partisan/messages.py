@@ -109,7 +109,7 @@ def rows(effort: Effort) -> Iterator[Row]:
     yield _row(case, loaded, "many", "1 connection per channel", loaded, "one", 0.2)
     idle = run_nodes(effort, "idle")
     case = f"CPU time per second of an idle node with {idle['connections']} connections"
-    yield Row(case, idle["share"] * 1e9, None, None, None, 1e7)
+    yield Row(case, idle["share"] * 1e9, None, None, None, None)
     yield from requests(effort)
 
 

@@ -115,4 +115,4 @@ def rows(effort: Effort) -> Iterator[Row]:
         page.call("Page.addScriptToEvaluateOnNewDocument", {"source": RECORD_RENDER_TIME})
         taken = median(render_time(page, url) for _ in range(min(PAGE_LOADS, effort.rounds)))
     case = f"load and render the page with {devices} devices in Chromium"
-    yield Row(case, taken, None, None, None, 200e6)
+    yield Row(case, taken, None, None, None, None)

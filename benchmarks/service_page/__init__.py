@@ -119,13 +119,12 @@ def rows(effort: Effort) -> Iterator[Row]:
     ours = added(taken, PAGE)
     page_overhead = median(a - b for a, b in zip(ours, added(taken, OURS), strict=True))
     yield Row(
-        "CPU time that the live page adds to a request", page_overhead, None, None, None, 0.5e6
+        "CPU time that the live page adds to a request", page_overhead, None, None, None, None
     )
     case = "CPU time that configure() and the live page add to a request"
     yield compared(case, ours, MANUAL_SDK, added(taken, MANUAL_SDK), 1.0)
-    # 40 ms every 2 s is 2% of one CPU.
     yield Row(
-        "server CPU time per poll from an open page (every 2 s)", poll_ns, None, None, None, 40e6
+        "server CPU time per poll from an open page (every 2 s)", poll_ns, None, None, None, None
     )
     case = f"load and render a failed trace of {SPANS:,} spans in Chromium"
-    yield Row(case, median(times), None, None, None, 200e6)
+    yield Row(case, median(times), None, None, None, None)

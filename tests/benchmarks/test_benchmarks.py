@@ -27,14 +27,14 @@ CORE = {
     ("event skipped by an `if event.handlers` guard", "build the payload and call execute()", 0.10),
     ("with span(...), no handlers", "empty context manager and two clock reads", 1.80),
     ("with span(...), 1 handler", "hand-written context manager", 1.60),
-    ("standalone module span, no telemetry package imported", None, 2_000),
+    ("standalone module span, no telemetry package imported", None, None),
     (
         "standalone module span, heliograph and OpenTelemetry unconfigured",
         "hand-written OpenTelemetry",
         1.0,
     ),
     ("standalone module span, OpenTelemetry SDK configured", "hand-written OpenTelemetry", 1.4),
-    ("python -c 'import heliograph'", "python -c pass", 2.0),
+    ("python -c 'import heliograph'", "python -c 'import opentelemetry.trace'", 1.0),
 }
 
 
@@ -53,13 +53,19 @@ def test_core_cases_are_measured_with_their_thresholds() -> None:
     ]
     assert large == [1.60]
     attaches = [row["threshold"] for row in core["rows"] if row["case"].startswith("attach ")]
-    assert attaches == [1e9, 1e9]
+    assert attaches == [None, None]
     assert core["rounds"] == 1
-    assert core["facts"].keys() == {"machine", "python", "heliograph", "blinker"}
+    assert core["facts"].keys() == {
+        "machine",
+        "python",
+        "heliograph",
+        "blinker",
+        "opentelemetry-api",
+    }
     for row in core["rows"]:
         value = row["ours"] if row["ratio"] is None else row["ratio"]
         assert value > 0
-        assert row["met"] == (value <= row["threshold"])
+        assert row["met"] == (row["threshold"] is None or value <= row["threshold"])
 
 
 def test_results_are_printed_as_a_table() -> None:
@@ -78,7 +84,7 @@ def test_results_are_printed_as_a_table() -> None:
         "threshold",
         "result",
     ]
-    assert all(line.endswith(("met", "MISSED")) for line in lines[4:] if line)
+    assert all(line.endswith(("met", "MISSED", "-")) for line in lines[4:] if line)
 
 
 @pytest.mark.parametrize(
@@ -193,15 +199,15 @@ class TestHarness:
         assert seen == [False]
         assert gc.isenabled() == before
 
-    def test_threshold_applies_to_the_time_if_there_is_no_baseline(self) -> None:
-        row = harness.Row("attaching", 2e9, None, None, None, 1e9)
+    def test_threshold_applies_to_the_value_if_there_is_no_baseline(self) -> None:
+        row = harness.Row("memory", 2, None, None, None, 1, "MiB")
 
         assert not row.met
         assert harness.table("Title", [row], {"python": "3"}).splitlines()[-1].split() == [
-            "attaching",
-            *("2", "s"),
+            "memory",
+            *("2", "MiB"),
             *("-", "-", "-"),
-            *("1", "s"),
+            *("1", "MiB"),
             "MISSED",
         ]
 

@@ -210,8 +210,16 @@ def test_committed_page_matches_the_committed_results() -> None:
     assert published == done.stdout, "write both again: make bench"
 
 
+def test_published_absolute_times_have_no_threshold() -> None:
+    parts = json.loads((MEASURED / "benchmarks.json").read_text("utf-8"))["parts"]
+    rows = [row for part in parts.values() for row in part["rows"]]
+    times = [row for row in rows if row["baseline"] is None and row["unit"] is None]
+
+    assert {row["threshold"] for row in times} == {None}
+
+
 def test_every_part_is_found() -> None:
     code = "from benchmarks.__main__ import parts; print(*parts())"
     printed = run_python("-c", code, cwd=REPOSITORY)
 
-    assert {"core", "gateway", "modboss", "otel", "partisan"} <= set(printed.split())
+    assert {"core", "counts", "gateway", "modboss", "otel", "partisan"} <= set(printed.split())

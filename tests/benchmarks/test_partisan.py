@@ -55,7 +55,7 @@ def test_blocking_inbox_is_measured() -> None:
     [row] = blocking.rows(Effort(rounds=1, share=0.01))
 
     assert row.is_measured
-    assert row.threshold == 30_000
+    assert row.threshold is None
 
 
 @pytest.mark.slow

@@ -20,5 +20,5 @@ def test_gateway_page_render_time_is_measured(foreign_tool: Callable[[str, str],
     [row] = rows(Effort(rounds=1, share=0.01))
 
     assert row.case == "load and render the page with 3 devices in Chromium"
-    assert row.threshold == 200e6
+    assert row.threshold is None
     assert row.ours > 0

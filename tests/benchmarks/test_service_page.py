@@ -24,6 +24,6 @@ def test_page_overhead_and_render_time_are_measured(
     assert [row.baseline for row in costs] == [None, "OpenTelemetry SDK, manual setup", None]
     assert (render.case, render.threshold) == (
         "load and render a failed trace of 5,001 spans in Chromium",
-        200e6,
+        None,
     )
     assert render.ours > 0
