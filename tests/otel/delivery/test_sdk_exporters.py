@@ -69,9 +69,9 @@ def report_failure(_method):
     return SpanExportResult.FAILURE
 
 
-def raise_bad_request(_method):
+def raise_bad_request(_method, status=400):
     response = requests.Response()
-    response.status_code = 400
+    response.status_code = status
     response.raise_for_status()
 
 
@@ -275,6 +275,28 @@ class TestFailures:
         assert bridge.flush(WAIT_TIMEOUT_S).queued["traces"] == 1
         assert bridge.flush(WAIT_TIMEOUT_S)
         assert exporter.names == ["plant.fill"]
+
+    @pytest.mark.parametrize("status", [400, 413, 422])
+    def test_rejected_batch_in_memory_only_loses_its_invalid_item(
+        self, start_export, telemetry, status
+    ):
+        accepted = []
+
+        class Backend(SpanExporter):
+            def export(self, spans):
+                numbers = [span.attributes["number"] for span in spans]
+                if len(numbers) > 4 or 5 in numbers:
+                    raise_bad_request("export", status)
+                accepted.extend(numbers)
+                return SpanExportResult.SUCCESS
+
+        bridge = start_export("none", CATALOG, exporters={"traces": Backend})
+        for number in range(10):
+            with telemetry.span("plant.fill", {"tank": "north"}):
+                trace.get_current_span().set_attribute("number", number)
+
+        assert bridge.shutdown(WAIT_TIMEOUT_S).dropped["traces"] == 1
+        assert sorted(accepted) == [0, 1, 2, 3, 4, 6, 7, 8, 9]
 
     @pytest.mark.parametrize("fail", [raise_error, report_failure])
     def test_disk_buffer_retains_a_failed_batch(self, start_export, telemetry, tmp_path, fail):

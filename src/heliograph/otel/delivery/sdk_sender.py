@@ -34,15 +34,19 @@ _log: Final = logging.getLogger("heliograph.otel")
 # An exporter must not be called concurrently, but two bridges can share one. The keys are the PID
 # and the exporter's `id`, so that a forked child doesn't use a lock that its parent has acquired.
 _locks: Final[WeakValueDictionary[tuple[int, int], threading.Lock]] = WeakValueDictionary()
-_REJECTION_STATUSES: Final = (400, 413, 422)
+_REJECTION_STATUSES: Final = {
+    400: ExportStatus.NON_RETRYABLE,
+    413: ExportStatus.UNENCODABLE,
+    422: ExportStatus.NON_RETRYABLE,
+}
 
 
-def _is_rejection(failure: OSError) -> bool:
-    """Return whether this is an `HTTPError` of requests or urllib that blames the batch."""
+def _http_status(failure: OSError) -> int | None:
+    """Return the status code if this is an `HTTPError` of requests or urllib."""
     status = getattr(failure, "code", None)
     if status is None:
         status = getattr(getattr(failure, "response", None), "status_code", None)
-    return status in _REJECTION_STATUSES
+    return status if isinstance(status, int) else None
 
 
 class _SdkPoster:
@@ -52,11 +56,11 @@ class _SdkPoster:
     like HTTP 500: the disk buffer retries the batch, and one in memory is dropped and counted.
     """
 
-    def __init__(self, signal: Signal, exporter: SdkExporter, *, compressed: bool) -> None:
+    def __init__(self, signal: Signal, exporter: SdkExporter, *, persistent: bool) -> None:
         self._signal: Signal = signal
         self._name = exporter.name
         self._create = exporter.create
-        self._compressed = compressed
+        self._persistent = persistent
         needs_new_instance = exporter.create is not None and exporter.pid != os.getpid()
         self._instance: Any = None if needs_new_instance else exporter.instance
         self._lock = _locks.setdefault((os.getpid(), id(exporter.instance)), threading.Lock())
@@ -65,14 +69,18 @@ class _SdkPoster:
         try:
             if self._instance is None and self._create is not None:
                 self._instance = self._create()
-            plain = gzip.decompress(request) if self._compressed else request
+            plain = gzip.decompress(request) if self._persistent else request
             batch = decode_batch(self._signal, plain)
             with self._lock:
                 result = self._instance.export(batch)
         except Exception as failure:  # noqa: BLE001 - an exporter may raise anything
             text = redact_text(f"the exporter raised {failure!r}")
-            if isinstance(failure, OSError) and not _is_rejection(failure):
-                return ExportResult(ExportStatus.RETRYABLE, "unreachable", text)
+            if isinstance(failure, OSError):
+                status = _http_status(failure)
+                if status not in _REJECTION_STATUSES:
+                    return ExportResult(ExportStatus.RETRYABLE, "unreachable", text)
+                if not self._persistent:  # split the batch instead of dropping all of it
+                    return ExportResult(_REJECTION_STATUSES[status], f"http_{status}", text)
             return ExportResult(ExportStatus.NON_RETRYABLE, "exporter_failed", text)
         # The SDK ignores the result, so some exporters return None.
         if getattr(result, "name", None) == "FAILURE":
@@ -116,7 +124,7 @@ class SdkSender(Sender):
         reports: Reports,
         delay: float = 0.0,
     ) -> None:
-        create_poster = partial(_SdkPoster, signal, exporter, compressed=delivery.persistent)
+        create_poster = partial(_SdkPoster, signal, exporter, persistent=delivery.persistent)
         super().__init__(signal, requests, create_poster, delivery, reports, delay)
         restart_after_other_hooks()  # the exporter's library may have registered fork hooks
 
