@@ -261,3 +261,45 @@ logging.warning("opened")
 
     (opened,) = [log for log in collector.logs if log.body == "opened"]
     assert opened.attributes["code.file.path"] == "-"
+
+
+@pytest.mark.parametrize("change", ["record.attributes[key] = '***'", "del record.attributes[key]"])
+def test_log_scrubber_applies_to_the_exception_that_fastapi_logs(collector, change):
+    script = f"""
+def scrub_exception(record):
+    for key in "exception.message", "exception.stacktrace":
+        {change}
+
+on_emit(scrub_exception)
+with library_span("GET /"):
+    get_logger_provider().get_logger("fastapi").emit(
+        event_name="http.server.request.exception", exception=ValueError("ann@shop.example")
+    )
+"""
+    run_script(PRELUDE + script, export_to=collector)
+
+    (span,) = collector.spans
+    assert "ValueError" in str(span.events)
+    assert "ann@shop.example" not in str(span.events)
+
+
+def test_logging_handler_behind_a_queue_exports_each_record_once(collector):
+    script = """
+from logging.handlers import QueueHandler, QueueListener
+from queue import Queue
+from opentelemetry.instrumentation.logging.handler import LoggingHandler
+
+handler = QueueHandler(Queue())
+logging.getLogger("shop").addHandler(handler)
+listener = QueueListener(handler.queue, logging.StreamHandler(), LoggingHandler())
+listener.start()
+for _ in range(3):
+    logging.getLogger("shop").warning("paid", extra={"password": "hunter2"})
+# As with loguru, this record bypasses the loggers, so only the handler can export it.
+handler.handle(logging.LogRecord("shop", logging.WARNING, "shop.py", 1, "direct", (), None))
+listener.stop()
+"""
+    run_script(PRELUDE + script, export_to=collector)
+
+    assert sorted(log.body for log in collector.logs) == ["direct", "paid", "paid", "paid"]
+    assert "hunter2" not in str(collector.logs)
