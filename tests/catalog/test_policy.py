@@ -232,9 +232,7 @@ def log_lines(output: io.StringIO) -> Iterator[None]:
 def live_page(output: io.StringIO) -> Iterator[None]:
     secrets = create_secrets()
     yield
-    output.write(
-        repr(secrets.redact_item({"attributes": {"vault.holder": SECRET, "door": PUBLIC}}))
-    )
+    output.write(repr(secrets.cleaned({"attributes": {"vault.holder": SECRET, "door": PUBLIC}})))
 
 
 @contextmanager

@@ -221,7 +221,7 @@ def test_shortcut_for_single_words_redacts_exactly_what_the_full_path_does():
     ],
 )
 def test_harmless_text_is_unchanged(text):
-    assert Secrets().redact_text(text) == text
+    assert Secrets().text(text) == text
 
 
 @pytest.mark.parametrize(
@@ -234,32 +234,30 @@ def test_harmless_text_is_unchanged(text):
     ],
 )
 def test_sql_parameters_are_redacted_for_display_only(text, expected):
-    assert Secrets().redact_text(text) == expected
+    assert Secrets().text(text) == expected
     assert redact_text(text) == text
 
 
 def test_colors_of_harmless_text_are_removed_for_display_only():
     text = "\x1b[36muser\x1b[0m=ada"
-    assert Secrets().redact_text(text) == "user=ada"
+    assert Secrets().text(text) == "user=ada"
     assert redact_text(text) == text
 
 
 def test_pairs_in_structured_values_are_redacted():
     pairs = [["X-Api-Key", "x"], ["host", "h"], ["a password", "b"]]
-    assert Secrets().redact_attributes({"headers": pairs}) == {
-        "headers": [["X-Api-Key", "***"], *pairs[1:]]
-    }
+    assert Secrets().without({"headers": pairs}) == {"headers": [["X-Api-Key", "***"], *pairs[1:]]}
 
 
 def test_paths_in_text_are_redacted_once_their_route_is_known():
     redactor = Secrets()
     for route in "/reset/<token>", "/<token>", "/orders/<id>":
-        assert redactor.redact_attributes({"http.route": route}) == {"http.route": route}
+        assert redactor.without({"http.route": route}) == {"http.route": route}
 
-    assert redactor.redact_text("GET http://h/reset/x?n=1") == "GET http://h/reset/***?n=1"
-    assert redactor.redact_text("failed (/reset/x).") == "failed (/reset/***)."
+    assert redactor.text("GET http://h/reset/x?n=1") == "GET http://h/reset/***?n=1"
+    assert redactor.text("failed (/reset/x).") == "failed (/reset/***)."
     for text in "GET /reset/<token>", 'File "/app/reset/views.py"', "GET /orders/7":
-        assert redactor.redact_text(text) == text
+        assert redactor.text(text) == text
 
 
 def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
@@ -275,12 +273,6 @@ def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
 
 def test_former_import_path_still_works():
     assert secrets.without_secrets("token=x") == "token=***"
-
-
-def test_former_method_names_still_work():
-    assert Secrets().text("token=x") == "token=***"
-    assert Secrets().without({"token": "x", "n": 1}) == {"n": 1}
-    assert Secrets().cleaned(made={"body": "token=x"}) == {"body": "token=***"}
 
 
 REPEATED_UNITS = r"""
@@ -308,10 +300,10 @@ def test_redaction_takes_linear_time(unit):
     def cpu_seconds(length):
         text = unit * (length // len(unit))
         redactor = Secrets()
-        redactor.redact_attributes({"http.route": "/reset/{token}"})
+        redactor.without({"http.route": "/reset/{token}"})
         started = time.thread_time()
         for each in text, f"token={text}", f"token=[{text}", f"://{text}@=", f"/reset/{text}":
-            redactor.redact_attributes({"url.full": each, "http.route": f"/{{token}}/{each}"})
+            redactor.without({"url.full": each, "http.route": f"/{{token}}/{each}"})
         return time.thread_time() - started
 
     # Quadratic behavior would take 256 times as long.
@@ -327,10 +319,19 @@ def test_redaction_takes_linear_time(unit):
     ],
 )
 def test_statement_log_is_redacted_after_every_prefix(prefix):
-    assert Secrets().redact_text(f"[{prefix}] ('hunter2',)") == f"[{prefix}] ***"
+    assert Secrets().text(f"[{prefix}] ('hunter2',)") == f"[{prefix}] ***"
 
 
 def test_argument_after_a_secret_option_is_redacted_in_a_list():
     arguments = ["dump", "--password", "hunter2", "--token", "--host", "db", 7]
     expected = ["dump", "--password", "***", "--token", "--host", "db", 7]
-    assert Secrets().redact_attributes({"argv": arguments}) == {"argv": expected}
+    assert Secrets().without({"argv": arguments}) == {"argv": expected}
+
+
+def test_subclass_can_extend_the_redaction_of_text():
+    class CustomSecrets(Secrets):
+        def text(self, text):
+            return super().text(text).replace("ada", "***")
+
+    item = {"body": "ada", "attributes": {"users": ["ada"]}}
+    assert CustomSecrets().cleaned(item) == {"body": "***", "attributes": {"users": ["***"]}}

@@ -39,19 +39,17 @@ events:
     ],
 )
 def test_attribute_with_a_secret_name_is_omitted(name: str) -> None:
-    assert Secrets().redact_attributes({name: "x", "order": 1}) == {"order": 1}
+    assert Secrets().without({name: "x", "order": 1}) == {"order": 1}
 
 
 @pytest.mark.parametrize("name", ["gen_ai.usage.input_tokens", "tokenizer", "url.path", "keyboard"])
 def test_attribute_with_a_similar_name_is_kept(name: str) -> None:
-    assert Secrets().redact_attributes({name: 5}) == {name: 5}
+    assert Secrets().without({name: 5}) == {name: 5}
 
 
 def test_sensitive_attributes_come_from_the_catalog() -> None:
     names = sensitive_attributes(Catalog([load_text(CATALOG, "shop.yaml")]))
-    assert Secrets(names).redact_attributes({"shop.card": "4111", "shop.order": 7}) == {
-        "shop.order": 7
-    }
+    assert Secrets(names).without({"shop.card": "4111", "shop.order": 7}) == {"shop.order": 7}
 
 
 @pytest.mark.parametrize(
@@ -68,8 +66,8 @@ def test_sensitive_attributes_come_from_the_catalog() -> None:
     ],
 )
 def test_secrets_in_text_are_redacted(text: str, redacted: str) -> None:
-    assert Secrets().redact_text(text) == redacted
-    assert Secrets().redact_attributes({"url.full": text}) == {"url.full": redacted}
+    assert Secrets().text(text) == redacted
+    assert Secrets().without({"url.full": text}) == {"url.full": redacted}
 
 
 def test_database_file_contains_no_secrets(tmp_path: Path) -> None:
@@ -102,7 +100,7 @@ def test_sensitive_names_accumulate_over_time() -> None:
     attributes = {"shop.card": "4111", "shop.name": "Ann", "shop.order": 7}
     remaining_keys = []
     while name_sets:
-        remaining_keys.append([*secrets.redact_item({"attributes": attributes})["attributes"]])
+        remaining_keys.append([*secrets.cleaned({"attributes": attributes})["attributes"]])
         name_sets.pop(0)
 
     assert remaining_keys == [["shop.name", "shop.order"], ["shop.order"], ["shop.order"]]

@@ -41,7 +41,7 @@ def test_service_catalogs_come_first(tmp_path: Path) -> None:
     catalog = Catalog([load_text(STALL_CATALOG, "stall.yaml")])
     with otel.configure("none", catalogs=catalog, telemetry=Telemetry()):
         data = get_json(routes, "catalogs.json")
-        assert create_secrets().redact_attributes({"stall.card": "4111"}) == {}
+        assert create_secrets().without({"stall.card": "4111"}) == {}
 
     assert [listed["name"] for listed in data["catalogs"]][:2] == ["stall", "gateway"]
     entries = [(entry["catalog"], entry["type"]) for entry in data["entries"]]

@@ -38,9 +38,7 @@ def read_traceback(name):
 
 def store(text):
     """Return a stack trace as the page stores it."""
-    return Secrets().redact_attributes(attributes({"exception.stacktrace": text}))[
-        "exception.stacktrace"
-    ]
+    return Secrets().without(attributes({"exception.stacktrace": text}))["exception.stacktrace"]
 
 
 def format_raised(function, *arguments):
@@ -148,7 +146,7 @@ def test_truncation_does_not_defeat_the_redaction_of_other_text(text):
     span = build_span("a", message=text, attributes={"exception.message": text})
     log = build_log(body=text)
 
-    assert "hunter2" not in str([Secrets().redact_item(span), Secrets().redact_item(log)])
+    assert "hunter2" not in str([Secrets().cleaned(span), Secrets().cleaned(log)])
 
 
 def url_cut_inside_its_password(length):
@@ -166,7 +164,7 @@ def url_cut_inside_its_password(length):
     ids=["name", "statement", "list", "mapping"],
 )
 def test_names_statements_and_nested_strings_are_redacted_before_truncation(fields):
-    span = Secrets().redact_item(build_span("a", **fields))
+    span = Secrets().cleaned(build_span("a", **fields))
 
     assert "postgres://" in str(span)
     assert "hunter2" not in str(span)

@@ -20,7 +20,7 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
     sources: dict[int, Source] = {}
 
     def redact_attributes(attributes: Mapping[str, Value]) -> dict[str, Value]:
-        return _restore_keys(attributes, secrets.redact_attributes(attributes))
+        return _restore_keys(attributes, secrets.without(attributes))
 
     def redact_items(items: Iterable[Any]) -> tuple[Any, ...]:
         return tuple(replace(item, attributes=redact_attributes(item.attributes)) for item in items)
@@ -47,10 +47,10 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
             span,
             source=source(span.source),
             attributes=redact_attributes(span.attributes),
-            name=secrets.redact_text(span.name),
-            status_message=secrets.redact_text(span.status_message),
+            name=secrets.text(span.name),
+            status_message=secrets.text(span.status_message),
             events=redact_items(
-                replace(event, name=secrets.redact_text(event.name)) for event in span.events
+                replace(event, name=secrets.text(event.name)) for event in span.events
             ),
             links=redact_items(span.links),
         )
@@ -65,7 +65,7 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
             log,
             source=source(log.source),
             attributes=redact_attributes(log.attributes),
-            event_name=secrets.redact_text(log.event_name),
+            event_name=secrets.text(log.event_name),
             body=redact_body(log),
         )
         for log in batch.logs

@@ -184,7 +184,7 @@ class History:
 
     def _sanitize(self, item: Mapping[str, Any]) -> dict[str, Any]:
         """Return a copy of an item that is redacted and can be encoded as UTF-8."""
-        sanitized: dict[str, Any] = escape_surrogates(self._secrets.redact_item(item))
+        sanitized: dict[str, Any] = escape_surrogates(self._secrets.cleaned(item))
         return sanitized
 
     def prune(self, every: float = 0.0) -> None:

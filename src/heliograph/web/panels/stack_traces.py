@@ -256,7 +256,7 @@ def prepare_stack_trace(text: str) -> str:
 
 
 def _redact_and_shorten(lines: Iterable[str], max_length: int) -> str:
-    text = _SECRETS.redact_text("\n".join(lines))
+    text = _SECRETS.text("\n".join(lines))
     return text if len(text) <= max_length else text[: max_length - 1] + _ELLIPSIS
 
 
