@@ -166,6 +166,11 @@ TEXTS_WITH_SECRETS = [
     ("user%5Bpwd%5D=x&n=1", "user%5Bpwd%5D=***&n=1"),
     ("\x1b[36mpwd\x1b[0m=\x1b[1;35m'a b'\x1b[0m n=1", "pwd=*** n=1"),
     ("\x1b[1mpassword:\x1b[m x", "password: ***"),
+    ("cookie: \x1b[35mcart[0]=1; sid=x\x1b[0m\nn=1", "cookie: ***\nn=1"),
+    ('cookie: \x1b[35m"a"; sid=x\x1b[0m', "cookie: ***"),
+    ('Authorization: \x1b[35mToken id="1", key="x"\x1b[0m', "Authorization: ***"),
+    ('Authorization: \x1b[35mBearer "a x"\x1b[0m', "Authorization: ***"),
+    ("Authorization: Basic YTpiYw== n=1", "Authorization: *** n=1"),
     ("password: str = 'x'", "password: ***"),
     ('secret = """a\nb""" n=1', "secret = *** n=1"),
     # The first name's value contains the word that identifies the actual secret.
