@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -251,6 +251,34 @@ async def test_missing_value_is_reported_only_outside_silent_hours(
             await events.until("gateway.value.missing")
             device["total"] = 7
             await events.until("gateway.value.returned")
+    assert events.names == ["gateway.value.missing", "gateway.value.returned"]
+
+
+@pytest.mark.parametrize("goes_offline", [False, True])
+@virtual_time
+async def test_value_that_is_already_missing_stops_alerting_during_silent_hours(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, goes_offline: bool
+) -> None:
+    night = False
+    monkeypatch.setattr(Hours, "now", lambda _: night)
+    schema = "holding_registers: {total: {address: 0, codec: uint16, missing: 0}}"
+    options = {"groups": {"all": {"every": 0.1, "repeat": 0.1}}, "silent_hours": "21:30-05:00"}
+
+    with capture("gateway.value.missing", "gateway.value.returned") as events:
+        async with gateway_with_device(tmp_path, schema, {"total": 5}, **options) as (
+            gateway,
+            device,
+        ):
+            await gateway.wait_for_metric("gateway_device_value", {"total": 5.0})
+            device["total"] = None
+            await gateway.wait_for_metric("gateway_value_missing", {"total": 1.0})
+            with device.inject(Refuse(4)) if goes_offline else nullcontext():
+                night = True
+                await gateway.wait_for_metric("gateway_value_missing", {"total": 0.0})
+            night = False
+            await gateway.wait_for_metric("gateway_value_missing", {"total": 1.0})
+            device["total"] = 7
+            await gateway.wait_for_metric("gateway_value_missing", {"total": 0.0})
     assert events.names == ["gateway.value.missing", "gateway.value.returned"]
 
 

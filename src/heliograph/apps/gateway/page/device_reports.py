@@ -142,7 +142,7 @@ class DeviceReports:
         missing = {
             name: absence
             for name, absence in status.missing.items()
-            if absence.reported or (name in device.limits and not device.sleeps)
+            if (absence.reported or name in device.limits) and not device.sleeps
         }
         in_alarm = {
             alarm.mapping for alarm in self._alarm_watch.alarms if alarm.device == device.name
