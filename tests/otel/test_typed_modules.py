@@ -483,3 +483,11 @@ def test_child_process_exports_a_catalog_without_a_file(method, source, collecto
 
     assert collector.log("mill.filled").attributes == {"mill.grain.kind": "oat"}
     assert total(collector, "mill.sacks") == 1
+
+
+@in_either_order
+def test_module_exports_readings_even_if_no_other_catalog_has_any(imported, monkeypatch):
+    monkeypatch.setenv("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "gateway")
+    points = summarize(export(MILL, imported))["points"]
+
+    assert [value for name, _, value in points if name == "mill.weight"] == [25, 25]

@@ -93,7 +93,7 @@ class PipelineMetrics:
 
     def _create_aggregate(self, settings: Settings) -> Aggregate:
         definitions = from_catalog(self._parts.catalog, exponential=settings.exponential_histograms)
-        has_readings = self._has_collector and any(metric.readings for metric in definitions)
+        has_readings = self._has_collector  # a catalog with readings may be added at any time
         if has_readings and settings.disk_buffer is None:
             self.readings = ReadingsQueue(
                 READINGS,
