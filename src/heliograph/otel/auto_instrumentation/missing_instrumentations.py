@@ -11,7 +11,6 @@ import logging
 import os
 import re
 import sys
-import sysconfig
 from collections.abc import Container, Iterator
 from importlib.metadata import PackageNotFoundError, distributions, packages_distributions, version
 from importlib.util import find_spec
@@ -202,6 +201,8 @@ def _is_instrumented(library: str, present: Container[str]) -> bool:
 
 def _imported_libraries() -> set[str]:
     """Return the libraries that the application's own modules import."""
+    import sysconfig  # not needed at startup
+
     library_dirs = tuple({sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")})
     imports: dict[str, set[str]] = {}
     application_packages = {"__main__"}

@@ -3,14 +3,14 @@
 
 from __future__ import annotations
 
-import re
 from base64 import b64decode
 from typing import Final
 
+from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.otel.settings.configuration import Destination
 
 # Any other header may select a tenant, as `X-Scope-OrgID` does.
-_CREDENTIAL_HEADER: Final = re.compile(r"authorization|.*(?:api|license)[-_]?key|.*token")
+_CREDENTIAL_HEADER: Final = lazy_pattern(r"authorization|.*(?:api|license)[-_]?key|.*token")
 
 
 def is_same_recipient(old: Destination, new: Destination) -> bool:
