@@ -241,7 +241,34 @@ def test_extract_discards_what_its_body_left_attached(span, headers):
             worker.observe()
 
     for leak in LEAKS:
-        assert run(partial(scenario, leak), span) == ["poll", "poll"], leak
+        if leak is not suspend_generators:  # their spans are still open
+            assert run(partial(scenario, leak), span) == ["poll", "poll"], leak
+
+
+@pytest.mark.parametrize("depth", [1, 2])
+def test_span_that_outlives_extract_stays_current_and_then_discards_its_context(span, depth):
+    def scenario(worker):
+        with ExitStack() as request:
+            with extract():
+                for _ in range(depth):
+                    attach_baggage(worker)
+                    request.enter_context(worker.span())
+                worker.name("request")
+            worker.observe()
+        worker.observe()
+
+    assert run(scenario, span) == ["request+sender+tenant", "nothing"]
+
+
+def test_library_span_that_outlives_extract_stays_current():
+    def scenario(worker):
+        with ExitStack() as request:
+            with extract():
+                request.enter_context(worker.span())
+                worker.name("request")
+            worker.observe()
+
+    assert run(scenario) == ["request+sender"]
 
 
 @pytest.mark.parametrize("headers", MESSAGES)
@@ -284,8 +311,9 @@ def test_extract_that_exits_out_of_order_leaves_a_later_span_current(span):
             worker.name("job")
             messages.close()
             worker.observe()
+        worker.observe()
 
-    assert run(scenario, span) == ["job+sender"]
+    assert run(scenario, span) == ["job+sender", "nothing"]
 
 
 def test_extract_can_exit_in_a_copy_of_its_context():

@@ -46,6 +46,9 @@ _BLOCK_ID_KEY: Final = create_key("heliograph-block")
 class ContextBlock:
     """A context manager that attaches a context, and unwinds it on exit as a span does.
 
+    The exception is a span that starts in the block and is still open, as in a framework's "before
+    request" hook. It stays current, and restores the block's previous context when it ends.
+
     Args:
         derive: Receives the current context on entry, and returns the one to attach.
     """
@@ -64,9 +67,11 @@ class ContextBlock:
     def __exit__(self, *_: object) -> None:
         attached = CURRENT_CONTEXT.get()
         if attached is not self._context:
+            if self._has_open_span(attached):
+                self._hand_over(attached)
+                return
             if not self._was_left_by_body(attached, caller=sys._getframe(1)):
                 return
-            self._unwind_open_spans(attached)
         try:
             CURRENT_CONTEXT.reset(self._token)
         except ValueError:  # the block was entered in another task or thread
@@ -81,18 +86,29 @@ class ContextBlock:
             # Either the body has replaced the whole context, or this block was already unwound.
             # The latter takes a generator or a wrapper, such as `ExitStack`.
             return not _is_part_of_exit(caller) and _is_exiting_with_statement()
-        own_ids = get_current_span(self._context).get_span_context()
-        has_open_span = get_current_span(attached).get_span_context() != own_ids
-        return not has_open_span or _is_exiting_with_statement()
+        return not self._has_other_span(attached) or _is_exiting_with_statement()
 
-    def _unwind_open_spans(self, attached: Context) -> None:
-        """Keep the spans that started in this block from restoring its context when they end."""
+    def _has_other_span(self, context: Context) -> bool:
+        own_ids = get_current_span(self._context).get_span_context()
+        return get_current_span(context).get_span_context() != own_ids
+
+    def _has_open_span(self, context: Context) -> bool:
+        """Return whether the context's span became current in this block, and has yet to end."""
+        if not (self._encloses(context) and self._has_other_span(context)):
+            return False
+        span = get_current_span(context)
+        ids = span.get_span_context()
+        return ids.is_valid and not ids.is_remote and getattr(span, "end_time", None) is None
+
+    def _hand_over(self, attached: Context) -> None:
+        """Make the outermost open span restore the previous context, unless it is not ours."""
         span = get_current_span(attached)
         while isinstance(span, ContextSpan) and hasattr(span, "previous"):
-            if not self._encloses(span.previous):
-                break
-            for inner in (span, *span.twins.values()):
-                inner.is_unwound = True
+            if not self._has_open_span(span.previous):
+                for twin in (span, *span.twins.values()):
+                    twin.previous = self._previous
+                    twin.token = self._token
+                return
             span = get_current_span(span.previous)
 
 
