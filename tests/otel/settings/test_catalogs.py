@@ -8,10 +8,12 @@ dropped.
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from heliograph import Telemetry
+from heliograph.catalog import load_text
 from heliograph.otel import configure
 from tests.support.exporting import NEVER_S, exporting, run_script
 from tests.support.scripted_collector import serve_otlp_http
@@ -176,6 +178,18 @@ metrics:
   ferry.sold:
     {brief: Sold, instrument: sum, event: ferry.ticket.sold, measurement: count, unit: "{ticket}"}
 """
+
+
+def test_added_catalog_only_scans_the_handlers_if_it_uses_a_renamed_event(project, receiver):
+    (project / "ferry.yaml").write_text(FERRY)
+    unrelated = load_text(SECRET.replace("ferry", "barge"))
+    with (
+        exporting(receiver, "ferry.yaml", telemetry=Telemetry()) as app,
+        patch.object(Telemetry, "list_handlers", return_value=[]) as list_handlers,
+    ):
+        app.bridge.add(unrelated)
+
+    assert list_handlers.call_count == 0
 
 
 def test_renamed_event_is_exported_under_its_current_name(project, caplog, receiver):
