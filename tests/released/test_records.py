@@ -52,6 +52,15 @@ REQUIRED_DATA = {
         "samples/page-database.tar.gz",
         "samples/standalone-module.tar.gz",
     ],
+    "f06cc5a1": [
+        "samples/disk-buffer.tar.gz",
+        "samples/gateway-buffer.tar.gz",
+        "samples/gateway-state.tar.gz",
+        "samples/multiprocess-metrics.tar.gz",
+        "samples/page-database.tar.gz",
+        "samples/standalone-module.tar.gz",
+        "examples/shop/events.py",
+    ],
 }
 
 
