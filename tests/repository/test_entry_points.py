@@ -6,6 +6,7 @@ from __future__ import annotations
 import sys
 
 import pytest
+from opentelemetry import metrics, trace
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 
@@ -13,6 +14,13 @@ from heliograph import _entry_points
 from heliograph._util import launcher
 from heliograph.otel.distribution import HeliographDistribution
 from heliograph.otel.instrumentor import HeliographInstrumentor
+from heliograph.otel.recording.sdk_names import get_logger_provider
+
+PROVIDER_VARIABLES = {
+    "_TRACER_PROVIDER": trace.get_tracer_provider,
+    "_METER_PROVIDER": metrics.get_meter_provider,
+    "_LOGGER_PROVIDER": get_logger_provider,
+}
 
 
 @pytest.fixture(autouse=True)
@@ -38,6 +46,46 @@ def test_unrequested_instrumentor_only_records_the_launchers_providers(monkeypat
 
     assert isinstance(instrumentor, _entry_points._NoOpInstrumentor)
     assert provider in launcher.launcher_providers
+
+
+@pytest.mark.parametrize("variable", PROVIDER_VARIABLES)
+def test_provider_of_each_signal_is_recorded(variable, monkeypatch, caplog):
+    provider = object()
+    monkeypatch.setitem(PROVIDER_VARIABLES[variable].__globals__, variable, provider)
+    monkeypatch.setattr(launcher, "launcher_providers", [])
+
+    _entry_points.create_instrumentor()
+
+    assert provider in launcher.launcher_providers
+    assert not caplog.records
+
+
+def test_renamed_provider_variable_is_reported_and_the_getter_is_used(monkeypatch, caplog):
+    provider = object()
+    monkeypatch.setattr(trace, "get_tracer_provider", lambda: provider)
+    monkeypatch.setattr(launcher, "launcher_providers", [])
+
+    _entry_points.create_instrumentor()
+
+    assert provider in launcher.launcher_providers
+    assert "_TRACER_PROVIDER" in caplog.text
+
+
+def test_missing_getter_is_reported_instead_of_aborting_the_launcher(monkeypatch, caplog):
+    monkeypatch.delattr(trace, "get_tracer_provider")
+    monkeypatch.setattr(launcher, "launcher_providers", [])
+
+    assert isinstance(_entry_points.create_instrumentor(), _entry_points._NoOpInstrumentor)
+    assert "get_tracer_provider" in caplog.text
+
+
+def test_api_that_is_not_loaded_is_not_imported(monkeypatch):
+    monkeypatch.delitem(sys.modules, "opentelemetry.metrics")
+    monkeypatch.setattr(launcher, "launcher_providers", [])
+
+    _entry_points.create_instrumentor()
+
+    assert "opentelemetry.metrics" not in sys.modules
 
 
 def test_catalogs_variable_enables_the_instrumentor(monkeypatch):
