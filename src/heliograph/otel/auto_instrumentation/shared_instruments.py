@@ -22,9 +22,10 @@ import logging
 import os
 import threading
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from functools import lru_cache, wraps
+from functools import cache, lru_cache, wraps
+from inspect import signature
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Final
 
@@ -71,6 +72,14 @@ _HOST_LABELS: Final = frozenset({"http.host", "http.server_name", "net.host.name
 values, so they can exhaust a server metric's cardinality limit."""
 _OBSERVABLE_COUNTERS: Final = (ObservableCounter, ObservableUpDownCounter)
 _OBSERVABLES: Final = (*_OBSERVABLE_COUNTERS, ObservableGauge)
+_KNOWN_OPTIONS: Final = frozenset(
+    {"self", "name", "unit", "description", "callbacks", "explicit_bucket_boundaries_advisory"}
+)
+"""The arguments of a meter's `create_*` methods that can't restrict an instrument's attributes."""
+_HAS_ATTRIBUTE_ADVISORY: Final = not _KNOWN_OPTIONS.issuperset(
+    signature(Meter.create_counter).parameters
+)
+"""Whether a library can specify which attributes are exported, as it can since SDK 1.46."""
 
 
 def flush_nothing(_timeout: float) -> object:
@@ -174,6 +183,8 @@ def _registering(name: str) -> Any:
     @wraps(create)
     def create_and_register(self: Any, *args: Any, **options: Any) -> Any:
         instrument = create(self, *args, **options)
+        is_unrestricted = all(options[key] is None for key in options.keys() - _KNOWN_OPTIONS)
+        vars(instrument).setdefault("is_unrestricted", is_unrestricted)
         advised_bounds = options.get("explicit_bucket_boundaries_advisory")
         return self.register_instrument(instrument, advised_bounds)
 
@@ -197,12 +208,33 @@ def _series_attributes(attributes: Any) -> Mapping[str, Any]:
 
 def _tagging_of(instrument: Any) -> Callable[[Any], Mapping[str, Any]]:
     """Return a function that selects the attributes which the instrument's advisory allows."""
-    allowed = getattr(getattr(instrument, "_advisory", None), "attributes", None)  # since SDK 1.46
+    allowed = _allowed_attributes(instrument)
     if allowed is None:
         return _series_attributes
     return lambda attributes: {
         name: value for name, value in _series_attributes(attributes).items() if name in allowed
     }
+
+
+def _allowed_attributes(instrument: Any) -> Collection[str] | None:
+    """Return the attribute names in an instrument's advisory, or None if it allows all."""
+    if not _HAS_ATTRIBUTE_ADVISORY:
+        return None
+    try:
+        allowed: Collection[str] | None = instrument._advisory.attributes
+    except AttributeError:
+        _warn_unreadable_advisory()
+        return None if getattr(instrument, "is_unrestricted", False) else ()
+    return allowed
+
+
+@cache
+def _warn_unreadable_advisory() -> None:
+    _log.warning(
+        "This version of opentelemetry-sdk has no _advisory.attributes on its instruments, so "
+        "metrics that may have an attribute advisory are exported without attributes. Upgrade "
+        "heliograph, or install a supported opentelemetry-sdk"
+    )
 
 
 @guarded("Validating the values of observable instruments")

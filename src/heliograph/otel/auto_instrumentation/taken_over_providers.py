@@ -10,20 +10,24 @@ application has added since keep running.
 from __future__ import annotations
 
 import atexit
+import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from opentelemetry.sdk.metrics import Histogram, UpDownCounter
+from opentelemetry.sdk.metrics import Histogram, MeterProvider, UpDownCounter
 from opentelemetry.sdk.metrics.export import MetricsData, Sum
+from opentelemetry.sdk.trace import TracerProvider
 
 from heliograph._util.launcher import is_launcher_component
 from heliograph.otel.metrics import forget
+from heliograph.otel.recording.sdk_names import SdkLoggerProvider
 
 if TYPE_CHECKING:
     from heliograph.otel.settings.configuration import Signal
 
+_log: Final = logging.getLogger("heliograph.otel")
 _SHUTDOWN_TIMEOUT_S: Final = 2.0
 """How long startup waits for the launcher's exporters to flush."""
 
@@ -32,7 +36,7 @@ def take_over(signal: Signal, existing: Any, replacement: Any) -> Callable[[], N
     """Convert the SDK provider `existing` into `replacement`.
 
     The SDK's private attributes are all read before anything is changed, so that the provider
-    keeps working if one of them was renamed.
+    is intact for `stop_launcher_export` if one of them was renamed.
 
     Returns:
         A function that shuts down the launcher's export, to be called once the bridge is connected
@@ -47,6 +51,27 @@ def take_over(signal: Signal, existing: Any, replacement: Any) -> Callable[[], N
         return partial(_run_with_timeout, convert(existing, replacement))
     except (AttributeError, TypeError):  # not an SDK provider, or one with different internals
         return None
+
+
+def stop_launcher_export(signal: Signal, provider: object) -> bool:
+    """Shut down a launcher's SDK provider that `take_over` couldn't convert, and warn.
+
+    Otherwise, it would continue to export unredacted data to the launcher's endpoint.
+
+    Returns:
+        False if the provider isn't the SDK's, in which case it keeps running.
+    """
+    if not isinstance(provider, TracerProvider | MeterProvider | SdkLoggerProvider):
+        return False
+    _log.warning(
+        "The %s of opentelemetry-instrument can't be taken over with this version of "
+        "opentelemetry-sdk. It is shut down, because it would export %s without redaction. "
+        "Upgrade heliograph, or start the application without opentelemetry-instrument",
+        type(provider).__name__,
+        signal,
+    )
+    _run_with_timeout(provider.shutdown)
+    return True
 
 
 def _take_over_tracers(existing: Any, replacement: Any) -> Callable[[], None]:
