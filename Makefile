@@ -8,7 +8,7 @@
 MAKEFLAGS += --no-builtin-rules
 
 # The first interpreter that is new enough and can create a virtual environment.
-PYTHON ?= $(shell for python in python3.11 python3 python3.12 python3.13 python3.14; do \
+PYTHON ?= $(shell for python in python3.11 python3 python3.12 python3.13 python3.14 python3.15; do \
     "$$python" -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
     && { echo "$$python"; break; }; done)
 
@@ -55,7 +55,7 @@ unit: $(DEV) ## run the quick tests, or any tests that you name: ARGS="tests/cor
 scenarios: $(DEV) ## run freshly generated scenarios; ARGS="modbus --count 10000"
 	@$(BIN)/python -m tests.scenarios $(ARGS)
 
-matrix: $(VENV)/.matrix ## test on Python 3.11 to 3.14, with and without extras; ARGS="-s core-3.14"
+matrix: $(VENV)/.matrix ## test on Python 3.11 to 3.15, with and without extras; ARGS="-s core-3.15"
 	$(BIN)/nox $(ARGS)
 
 format: $(DEV) ## format the code and apply ruff's fixes
@@ -95,7 +95,7 @@ generated-check: $(DEV) ## validate the catalogs and check that their outputs ar
 ##@ Further steps of `make test-all`
 
 types-newest: $(DEV) ## run mypy for the newest supported Python
-	$(BIN)/mypy --python-version 3.14
+	$(BIN)/mypy --python-version 3.15
 
 # Each platform has a separate cache; otherwise, each run would invalidate the previous one's.
 mypy_for = $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --no-warn-unreachable
@@ -177,10 +177,9 @@ $(BASE): pyproject.toml constraints.txt
 	@$(PIP) install $(PINS) --group build
 	@touch $@
 
-# Most installed modules are never imported, so they are compiled on first use instead.
 $(DEV): $(BASE)
 	@echo "Installing the pinned dependencies into $(VENV)"
-	@$(PIP) install $(PINS) --no-compile --no-build-isolation -e '.[all]' --group dev
+	@$(BIN)/python scripts/install_dev.py
 	@touch $@ $(VENV)/.demo
 
 $(VENV)/.demo: $(BASE)

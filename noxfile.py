@@ -2,14 +2,14 @@
 """The test matrix for all supported Python versions, which `make matrix` runs.
 
 It needs each interpreter on PATH, but no root privileges. Arguments after `--` replace the default
-arguments of pytest: `nox -s full-3.14 -- tests/otel`.
+arguments of pytest: `nox -s full-3.15 -- tests/otel`.
 """
 
 import sys
 
 import nox
 
-PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
+PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
 PIP_OPTIONS = ("--constraint", "constraints.txt", "--no-compile")
 PYTEST = ("python", "-m", "pytest", "-m", "not slow and not thorough")
 

@@ -17,11 +17,7 @@ from heliograph import Telemetry
 from tests.support.processes import run_in_child, wait_for_child
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
-pytestmark = [
-    pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork"),
-    # Forking while other threads run is the case under test.
-    pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning"),
-]
+pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork")
 
 
 def assert_usable(telemetry: Telemetry) -> None:

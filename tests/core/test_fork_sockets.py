@@ -9,14 +9,10 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-import pytest
-
 from heliograph.apps.asgi_server import HttpServer
 from heliograph.modboss import Device, Schema, Tcp, holding_register
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
-
-pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
 
 
 class Meter(Schema):

@@ -158,3 +158,50 @@ def test_seeded_examples_do_not_depend_on_the_loaded_modules(pytester: pytest.Py
     pytester.makepyfile(PROPERTY_TEST)
 
     pytester.runpytest_subprocess().assert_outcomes(passed=1)
+
+
+IMPORTING_TESTS = """
+    import subprocess
+    import sys
+
+    def test_imports_the_package():
+        import no_such_package
+
+    def test_child_imports_the_package():
+        subprocess.run([sys.executable, "-c", "import no_such_package"], check=True)
+
+    def test_imports_a_misspelled_module_of_ours():
+        import heliograph.no_such_module
+
+    def test_mentions_an_installed_package():
+        raise ImportError("No module named 'pytest'")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("was_omitted", "require_all", "outcomes"),
+    [
+        (True, "0", {"skipped": 3, "failed": 2}),
+        (True, "1", {"errors": 1, "failed": 4}),
+        (False, "0", {"errors": 1, "failed": 4}),
+    ],
+)
+def test_missing_package_only_skips_tests_if_the_installer_omitted_one(
+    pytester, monkeypatch, was_omitted, require_all, outcomes
+):
+    listing = pytester.path / "omitted-packages.txt"
+    if was_omitted:
+        listing.write_text("no-such-package\n")
+    monkeypatch.setenv("HELIOGRAPH_REQUIRE_ALL", require_all)
+    pytester.makeconftest(
+        f"{CONFTEST}\nimport tests.support.omitted_packages as omitted\n"
+        f"omitted.OMITTED_PACKAGES = Path({str(listing)!r})\n"
+    )
+    pytester.makepyfile(test_tests=IMPORTING_TESTS, test_module="import no_such_package")
+
+    result = pytester.runpytest_subprocess("-rs", "--continue-on-collection-errors")
+
+    result.assert_outcomes(**outcomes)
+    if was_omitted:
+        result.stdout.fnmatch_lines("*needs no_such_package; no wheels for *: no-such-package")

@@ -19,6 +19,7 @@ from typing import Self, TypeVar
 import pytest
 
 from heliograph.apps.collect import Address, Batch, Log, Metric, Receiver, Span
+from tests.support.omitted_packages import require_module
 from tests.support.ports import free_port, is_listening
 from tests.support.processes import clean_environment, run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -123,7 +124,8 @@ class FakeCollector:
 
 @functools.cache
 def require_rotel() -> str:
-    """Return the help of `rotel start`, or skip the test if its binary needs a newer glibc."""
+    """Return the help of `rotel start`, or skip the test if rotel can't run here."""
+    require_module("rotel")
     completed = run_process(
         RotelProcess.BINARY, "start", "--help", LD_LIBRARY_PATH=_PYTHON_LIBRARY_DIRECTORY
     )

@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import ast
 from functools import cache
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.util import module_from_spec
 from pathlib import Path
-from types import CodeType, ModuleType
+from types import CodeType
 from typing import TYPE_CHECKING, Any
 
 from opentelemetry import metrics, trace
@@ -37,7 +39,8 @@ def _compile_module(catalog: str) -> CodeType:
 
 def import_standalone(catalog: str, name: str = "library_telemetry") -> Any:
     """Return a new standalone module for a catalog's YAML, as if it had just been imported."""
-    module = ModuleType(name)
+    loader = SourceFileLoader(name, standalone_runtime.__file__)
+    module = module_from_spec(ModuleSpec(name, loader))
     exec(_compile_module(catalog), vars(module))
     return module
 

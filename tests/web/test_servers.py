@@ -15,6 +15,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.support.http_client import http_get
+from tests.support.omitted_packages import require_module
 from tests.support.ports import free_port
 from tests.support.processes import REPOSITORY, run_python
 from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
@@ -60,6 +61,8 @@ def test_every_worker_serves_the_totals_of_all_workers(kind: str, tmp_path: Path
     port = free_port()
     data_directory = tmp_path / "metrics"
     command = SERVERS[kind].format(port=port).split()
+    if command[0] == "uwsgi":
+        require_module("pyuwsgi")
     with serve_otlp_http() as receiver:
         variables = shop_variables(receiver.port, data_directory)
         with ServerProcess(command, tmp_path / "log", **variables) as server:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.support.exporting import Collector, RunningApp, running_app
+from tests.support.omitted_packages import require_module
 from tests.support.scripted_collector import ScriptedCollector
 
 REQUEST_COUNT = int(os.environ.get("HELIOGRAPH_REQUESTS", "8"))
@@ -71,6 +72,8 @@ def running_shop(
     command: str | Sequence[str], collector: Collector, directory: Path, **variables: str
 ) -> AbstractContextManager[RunningApp]:
     """Like `running_app`, for a shop. `directory` is its working and its home directory."""
+    if isinstance(command, str) and command.startswith("uwsgi"):
+        require_module("pyuwsgi")
     return running_app(
         command, cwd=directory, HOME=str(directory), **shop_variables(collector), **variables
     )
