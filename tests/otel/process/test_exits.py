@@ -68,6 +68,26 @@ multiprocessing.get_context("fork").Process(target=work).start()
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("module", "expected"),
+    [("pyspark.worker", ["task"]), ("pyspark.worker_util", ["task"]), ("pyspark", [])],
+)
+def test_os_exit_flushes_in_a_spark_worker_but_not_in_a_driver(
+    module: str, expected: list[str], receiver: ScriptedCollector
+) -> None:
+    """Spark's daemon forks a worker, which imports its module and leaves through `os._exit`."""
+    forks = f"""
+if os.fork() == 0:
+    sys.modules[{module!r}] = type(sys)({module!r})
+{indent(CONFIGURE, "    ")}
+    read("task")
+    os._exit(3)
+assert os.waitstatus_to_exitcode(os.wait()[1]) == 3
+"""
+    assert run_and_collect_schemas(receiver, PRELUDE + forks) == expected
+
+
+@pytest.mark.thorough
 def test_child_terminated_right_after_fork_exits_without_duplicates(
     receiver: ScriptedCollector,
 ) -> None:
