@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The parts of "Dask, Ray and Spark" that need no engine. For Dask, see `dask_recipe.py`."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.docs.engines_guide import PAGE, assert_job_is_complete, write_files
+from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT
+from tests.support.exporting import run_script
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("etl")
+    write_files(directory)
+    return directory
+
+
+def test_page_tests_start_no_engine():
+    """They run console blocks and unnamed Python blocks, outside a network namespace."""
+    executed = [
+        block.partition(" --output")[0]
+        for _, block in CODE_BLOCK.findall(PAGE)
+        if not FILE_NAME_COMMENT.fullmatch(block.partition("\n")[0])
+    ]
+
+    assert executed == ["$ heliograph catalog python etl.yaml"]
+    assert PAGE.count("\n$ ") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("start_method", ["fork", "forkserver", "spawn"])
+def test_process_pool_exports_the_whole_job(start_method, project, collector, tmp_path):
+    shutil.copytree(project, tmp_path, dirs_exist_ok=True)
+    driver = tmp_path / "on_pool.py"
+    selection = (
+        f"import multiprocessing\nmultiprocessing.set_start_method({start_method!r}, True)\n"
+    )
+    driver.write_text(selection + driver.read_text("utf-8"), "utf-8")
+
+    run_script(driver, cwd=tmp_path, export_to=collector)
+
+    assert_job_is_complete(collector)
+
+
+@pytest.mark.slow
+def test_joblib_exports_the_whole_job(project, collector):
+    pytest.importorskip("joblib")
+
+    run_script(Path("on_joblib.py"), cwd=project, export_to=collector)
+
+    assert_job_is_complete(collector)
+
+
+@pytest.mark.thorough
+def test_job_environment_has_no_credentials(project, collector):
+    completed = run_script(
+        "import telemetry; print(telemetry.JOB_ENVIRONMENT)",
+        cwd=project,
+        export_to=collector.http.replace("//", "//etl:password@"),
+        OTEL_EXPORTER_OTLP_HEADERS="api-key=first",
+        OTEL_EXPORTER_OTLP_TRACES_HEADERS="api-key=second",
+        OTEL_RESOURCE_ATTRIBUTES="team=data",
+    )
+
+    assert completed.stdout == "{'OTEL_RESOURCE_ATTRIBUTES': 'team=data'}\n"
