@@ -115,11 +115,16 @@ def cover_django_requests() -> None:
     from django.http import HttpResponse  # type: ignore[import-untyped] # no stubs
     from opentelemetry.instrumentation.django.middleware import otel_middleware
 
-    middleware: Any = otel_middleware._DjangoMiddleware
+    [middleware] = filter(_is_django_middleware, vars(otel_middleware).values())
     if not _needs_patch(middleware):
         return
-    span_key, exception_key = middleware._environ_span_key, middleware._environ_exception_key
-    original_init, end_request = middleware.__init__, middleware.process_response
+    try:
+        span_key, exception_key = middleware._environ_span_key, middleware._environ_exception_key
+    except AttributeError:
+        # Redacting a path depends on its route, which can be recorded without any private name.
+        _wrap_get_response(middleware, _respond_with_route)
+        raise
+    end_request = middleware.process_response
 
     def remember_exception(request: Any = None, **_: object) -> None:
         # The instrumentation only sees the exceptions of views.
@@ -147,6 +152,19 @@ def cover_django_requests() -> None:
             _trace_django_body(span, response)
         return response
 
+    _wrap_get_response(middleware, respond)
+    got_request_exception.connect(remember_exception, weak=False)
+    isolate_asgi_requests(ASGIHandler)
+
+
+def _is_django_middleware(member: object) -> bool:
+    return isinstance(member, type) and hasattr(member, "process_view")
+
+
+def _wrap_get_response(middleware: Any, respond: Callable[..., Any]) -> None:
+    """Make a middleware class call `respond(self, get_response, request)` for each request."""
+    original_init = middleware.__init__
+
     @wraps(original_init)
     def init_and_wrap(self: Any, get_response: Callable[[Any], Any]) -> None:
         if not iscoroutinefunction(get_response):  # so far, the middleware is always synchronous
@@ -154,8 +172,13 @@ def cover_django_requests() -> None:
         original_init(self, get_response)
 
     middleware.__init__ = init_and_wrap
-    got_request_exception.connect(remember_exception, weak=False)
-    isolate_asgi_requests(ASGIHandler)
+
+
+def _respond_with_route(middleware: Any, get_response: Callable[[Any], Any], request: Any) -> Any:
+    try:
+        return get_response(request)
+    finally:
+        _record_django_route(middleware, request)
 
 
 def _record_django_route(middleware: Any, request: Any) -> None:
