@@ -76,11 +76,14 @@ def setup(request):
 
 
 @pytest.fixture
-def scrubbed(setup, application, monkeypatch):
+def scrubbed(setup, application, monkeypatch, tmp_path):
     """A function that starts an export with a processor, which calls `change` in `on_start`."""
     catalog = Catalog([] if setup in UNDECLARED else [load_text(MAIL)])
+    monkeypatch.chdir(tmp_path)  # away from the catalogs in pyproject.toml
     telemetry = Telemetry()
-    options = {"telemetry": telemetry, "signals": ["traces"], "undeclared": "export"}
+    options = {"telemetry": telemetry, "signals": ["traces"]}
+    if setup in UNDECLARED:
+        options["undeclared"] = "export"
     provider = application.tracer_provider
 
     def exported():
