@@ -11,7 +11,14 @@ import pytest
 
 from heliograph import Telemetry
 from heliograph.catalog import Catalog, load, load_text, redaction, secrets, sensitive_names
-from heliograph.catalog.redaction import Secrets, is_secret, redact_text, redact_url, redacted_urls
+from heliograph.catalog.redaction import (
+    Secrets,
+    is_secret,
+    is_secret_field,
+    redact_text,
+    redact_url,
+    redacted_urls,
+)
 from heliograph.catalog.sensitive_names import sensitive_log_fields
 
 SECRET_NAMES = """
@@ -19,10 +26,13 @@ SECRET_NAMES = """
     X-CSRFToken XSRF-TOKEN jwt JSESSIONID session session_key auth basic_auth SECRET_KEY api_keys
     aws_secret_access_key X-Amz-Signature AccountKey refresh_tokens otp ssn credit_card SAMLResponse
     subscription-key auth_key APP_KEY license_key MASTER_KEY REDIS_PASS MYSQL_PASS RABBITMQ_PASS
+    credit_card_details credentials_details token_details input_token token_cost_secret
 """
 HARMLESS_NAMES = """
     max_tokens tokenizer token_count llm.token_count.prompt gen_ai.token.type time_to_first_token
     author auth.method secretary key cache_key code status_code pass bypass sid sessions footprint
+    token_cost token_budget inter_token_latency time_per_output_token input_token_details
+    completionTokenDetails
 """
 
 
@@ -34,6 +44,24 @@ def test_secret_names(name):
 @pytest.mark.parametrize("name", HARMLESS_NAMES.split())
 def test_harmless_names(name):
     assert not is_secret(name)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("token_rate", 0.5), ("token_rate", 4000.0), ("has_password", True), ("password_age", 3.0)],
+)
+def test_flags_and_statistics_are_not_secret(name, value):
+    assert not is_secret_field(name, value)
+    assert Secrets().without({name: value}) == {name: value}
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("otp", 123456), ("token", 7), ("token", "0.5"), ("card_number", 4111111111111111.0)],
+)
+def test_strings_and_codes_under_a_secret_name_are_secret(name, value):
+    assert is_secret_field(name, value)
+    assert Secrets().without({name: value}) == {}
 
 
 @pytest.mark.parametrize(
@@ -134,7 +162,23 @@ def test_only_changed_url_attributes_are_returned():
     }
 
 
+KEY = "a1B2-c3D4_e5F6g7H8i9"  # the minimum length
+KEY_PREFIXES = "sk- sk-ant- sk_live_ ghp_ gho_ ghs_ github_pat_ glpat- xoxb-"
 TEXTS_WITH_SECRETS = [
+    *[(prefix + KEY, "***") for prefix in KEY_PREFIXES.split()],
+    (f"Incorrect key provided: sk-{KEY}. Retry", "Incorrect key provided: ***. Retry"),
+    (f"input_value='ghp_{KEY}', n=1", "input_value='***', n=1"),
+    (f"key.sk-{KEY}", "key.***"),
+    # Only an exception's class is exempt, and not the text after it.
+    ("password_error=hunter2", "password_error=***"),
+    ("password_error: hunter", "password_error: ***"),
+    ("dbPasswordError: hunter", "dbPasswordError: ***"),
+    ("PasswordError=hunter", "PasswordError=***"),
+    ("{'PasswordError': 'hunter', 'n': 1}", "{'PasswordError': ***, 'n': 1}"),
+    ("TokenError: password=x n=1", "TokenError: password=*** n=1"),
+    ("TokenError: Bearer a1b2c3d4 expired", "TokenError: Bearer *** expired"),
+    (f"TokenError: sk-{KEY} expired", "TokenError: *** expired"),
+    ("InvalidTokenError: a1b2c3d4\nn=1", "InvalidTokenError: ***\nn=1"),
     ("{'password': ['a]b', 'c'], 'n': ['1']}", "{'password': ***, 'n': ['1']}"),
     ("user=a&password1=x&password2=y&n=1", "user=a&password1=***&password2=***&n=1"),
     ("[('password', 'a b'), ('n', '1')]", "[('password', ***), ('n', '1')]"),
@@ -223,6 +267,15 @@ def test_shortcut_for_single_words_redacts_exactly_what_the_full_path_does():
         "UPDATE `users` SET `password` = %s",
         "retrying; token refresh failed with status=401",
         "'password reset failed: timeout'",
+        "botocore.exceptions.NoCredentialsError: Unable to locate credentials",
+        "jwt.exceptions.ExpiredSignatureError: Signature has expired",
+        "failed with ExpiredTokenException: 401 Unauthorized",
+        "tokenize.TokenError: ('EOF in multi-line statement', (2, 0))",
+        "JWTError: expired",
+        "task-1",
+        "sk-SK",
+        f"task-{KEY}",
+        f"the task-{KEY} and sk-{KEY[1:]}",
     ],
 )
 def test_harmless_text_is_unchanged(text):
@@ -284,6 +337,7 @@ REPEATED_UNITS = r"""
     a a. aA - --a ? ?a &a= ?token= %3F %5B ?%5B :// ://a: ://: @ / /reset/ [ ( { \ eyJ cookie:
     token= token=[ token=a, token=a,b (' ('a',' ('a'," token=\" token=%( token=:
     reset reset%2F /a1 %3A --a',' password % ?% %25 ?a+ ` `token`= token=''' token=cookie:
+    sk- .sk-a ask- TokenError: a.TokenError
 """
 
 
@@ -297,6 +351,8 @@ REPEATED_UNITS = r"""
         "'a b",
         "\x1b[1",
         "bearer ",
+        "TokenError: ",
+        "TokenError: a1",
         "[no key",
         "-----BEGIN PRIVATE KEY-----",
     ],

@@ -190,6 +190,13 @@ def test_key_that_names_a_secret_is_sensitive():
     assert not field(300, key="tokens", measured=True).sensitive
 
 
+def test_statistic_or_flag_is_not_sensitive_despite_its_key():
+    assert not field(0.5, key="token_rate", measured=True).sensitive
+    assert not field(True, key="has_password").sensitive
+    assert field(123456, key="otp").sensitive
+    assert field(4111111111111111.0, key="card_number").sensitive
+
+
 def test_conflicting_keys_get_unique_field_names():
     def emit(telemetry):
         with telemetry.span("shop.checkout", {"reason": "new", "kind": "a"}):

@@ -530,6 +530,8 @@ def test_deprecated_metric_derived_from_the_catalog_is_not_reported(
         ("password", "***", False),
         ("session.id", "x", False),
         ("max_tokens", 5, False),
+        ("token_rate", 0.5, False),
+        ("otp", 123456, True),
     ],
 )
 def test_secret_names_come_from_the_shared_list(name, value, reported) -> None:

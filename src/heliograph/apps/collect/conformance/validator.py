@@ -46,7 +46,7 @@ from heliograph.catalog.exported import ORPHAN, TRUNCATED
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.model import Severity
 from heliograph.catalog.patterns import compile_pattern
-from heliograph.catalog.redaction import REDACTED, is_secret
+from heliograph.catalog.redaction import REDACTED, is_secret, is_secret_field
 
 # SDKs and agents add these attributes to spans and log events automatically.
 _SDK_ATTRIBUTE_PREFIXES: Final = ("code.", "exception.", "log.", "otel.", "telemetry.", "thread.")
@@ -374,7 +374,7 @@ class Validator:
     ) -> None:
         """Validate an attribute that did not pass the fast path."""
         declared = expected.attributes.get(name)
-        if name in expected.withheld or (declared is None and self._is_secret_cached(name)):
+        if name in expected.withheld or (declared is None and self._holds_secret(name, value)):
             self._check_secrets(expected, {name: value}, trace)
             return
 
@@ -475,10 +475,15 @@ class Validator:
         """
         withheld = owner.withheld if isinstance(owner, Expected) else frozenset()
         for name, value in attributes.items():
-            is_sensitive = self._is_secret_cached(name) or name in withheld
+            is_sensitive = self._holds_secret(name, value) or name in withheld
             if is_sensitive and not _is_redacted(value):
                 describe = partial(_describe_sensitive_attribute, name)
                 self._add_finding(owner, "sensitive", name, describe, trace)
+
+    def _holds_secret(self, name: str, value: Value) -> bool:
+        if not self._is_secret_cached(name):
+            return False
+        return name in self.expected.sensitive or is_secret_field(name, value)
 
     def _is_secret(self, name: str) -> bool:
         if name in self.expected.sensitive:
