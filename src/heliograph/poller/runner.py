@@ -31,6 +31,7 @@ from heliograph.events import (
     PollerMeasurementMeasurements,
     PollerMeasurementMetadata,
 )
+from heliograph.poller.fork_guard import begin_run
 from heliograph.poller.measurements import (
     Measure,
     Measurement,
@@ -64,6 +65,9 @@ class Poller:
     times out also emits `heliograph.poller.failure`. The exception is a run that is in progress
     when the poller stops: a coroutine is canceled, a function's result is discarded, and nothing
     is emitted.
+
+    A fork waits up to 2.5 seconds for the runs that are in progress in other threads, because the
+    child could never acquire a lock that one of them holds. The poller doesn't run in the child.
 
     Args:
         period: Default interval between the runs of a measurement, in seconds.
@@ -373,7 +377,7 @@ class Poller:
             _, pending = await asyncio.wait(pending, timeout=self._grace_s)
         abandoned = [call for future, call in session.calls.items() if future in pending]
         for call in abandoned:
-            call.interrupt()
+            call.abandon()
         if abandoned:
             _log.warning(
                 "measurements still running after %g s: %s",
@@ -426,10 +430,12 @@ class Poller:
         """Run a measurement and return the outcome, or None if it was busy or was removed."""
         clock = self._clock
         result_future: ResultFuture = session.loop.create_future()
+        run = await begin_run(measurement.name, is_async=measurement.is_async)
         if not measurement.busy.claim(result_future):
+            run.end()
             return None
         started = clock.now()
-        call = session.start_call(measurement, result_future)
+        call = session.start_call(measurement, result_future, run)
         timeout_ns = measurement.timeout_ns
         await clock.wait(None if timeout_ns is None else started + timeout_ns, result_future)
         duration = clock.now() - started

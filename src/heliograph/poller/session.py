@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from heliograph.poller.fork_guard import GuardedRun
 from heliograph.poller.measurements import CallResult, Measurement, ResultFuture
 
 THREAD_NAME: Final = "heliograph-poller"
@@ -24,6 +25,7 @@ class Call:
     name: str
     task: asyncio.Task[CallResult] | None
     """None if the function runs in a thread."""
+    run: GuardedRun
     is_canceled: bool = False
 
     def cancel(self) -> None:
@@ -36,6 +38,12 @@ class Call:
         """Cancel the call's task, even if it is cleaning up. Threads can't be interrupted."""
         if self.task is not None:
             self.task.cancel()
+
+    def abandon(self) -> None:
+        """Interrupt the call for the last time. A task may never end, because its loop closes."""
+        self.interrupt()
+        if self.task is not None:
+            self.run.end()
 
 
 class Session:
@@ -69,13 +77,15 @@ class Session:
         with suppress(RuntimeError):
             self.loop.call_soon_threadsafe(function, *args)
 
-    def start_call(self, measurement: Measurement, result_future: ResultFuture) -> Call:
+    def start_call(
+        self, measurement: Measurement, result_future: ResultFuture, run: GuardedRun
+    ) -> Call:
         """Call the measurement function in a task or thread, which completes `result_future`."""
         if measurement.is_async:
-            call = Call(measurement.name, self._call_in_task(measurement, result_future))
+            call = Call(measurement.name, self._call_in_task(measurement, result_future, run), run)
         else:
-            self._call_in_thread(measurement, result_future)
-            call = Call(measurement.name, None)
+            self._call_in_thread(measurement, result_future, run)
+            call = Call(measurement.name, None, run)
         self.calls[result_future] = call
         result_future.add_done_callback(lambda _: self.calls.pop(result_future, None))
         return call
@@ -89,9 +99,10 @@ class Session:
             self.calls[result_future].cancel()
 
     def _call_in_task(
-        self, measurement: Measurement, result_future: ResultFuture
+        self, measurement: Measurement, result_future: ResultFuture, run: GuardedRun
     ) -> asyncio.Task[CallResult]:
         def on_done(task: asyncio.Task[CallResult]) -> None:
+            run.end()
             measurement.busy.clear()
             if task.cancelled():
                 result = CallResult(failure=asyncio.CancelledError("the measurement was cancelled"))
@@ -101,15 +112,19 @@ class Session:
                 result = task.result()
             result_future.set_result(result)
 
-        task = self.loop.create_task(_call_async(measurement.measure))
+        task = self.loop.create_task(_call_async(measurement.measure, run))
         task.add_done_callback(on_done)
         return task
 
-    def _call_in_thread(self, measurement: Measurement, result_future: ResultFuture) -> None:
+    def _call_in_thread(
+        self, measurement: Measurement, result_future: ResultFuture, run: GuardedRun
+    ) -> None:
         def work() -> None:
+            run.enter()
             try:
                 result = _call_sync(measurement.measure)
             finally:
+                run.end()
                 measurement.busy.clear()
             self.call_in_loop(result_future.set_result, result)
 
@@ -118,6 +133,7 @@ class Session:
         try:
             threading.Thread(target=context.run, args=(work,), name=name, daemon=True).start()
         except RuntimeError as failure:  # the thread limit is reached
+            run.end()
             measurement.busy.clear()
             result_future.set_result(CallResult(failure=failure))
 
@@ -129,7 +145,10 @@ def _call_sync(measure: Callable[[], Any]) -> CallResult:
         return CallResult(failure=failure)
 
 
-async def _call_async(measure: Callable[[], Coroutine[Any, Any, Any]]) -> CallResult:
+async def _call_async(
+    measure: Callable[[], Coroutine[Any, Any, Any]], run: GuardedRun
+) -> CallResult:
+    run.enter()
     try:
         return CallResult(await measure())
     except Exception as failure:  # noqa: BLE001 - reported by the poller
