@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from heliograph import Telemetry
-from heliograph.catalog import Catalog, load, load_text, redaction, secrets, sensitive_names
+from heliograph.catalog import Catalog, bound_redaction, load, load_text, redaction, secrets
 from heliograph.catalog.redaction import (
     Secrets,
     is_secret,
@@ -324,7 +324,7 @@ def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
         "{iban: {type: string, brief: An account, sensitivity: sensitive}}}"
     )
     catalog = Catalog([own, *load("modboss").documents])
-    monkeypatch.setattr(sensitive_names, "bridges", [SimpleNamespace(catalog=catalog)])
+    monkeypatch.setattr(bound_redaction, "bridges", [SimpleNamespace(catalog=catalog)])
     catalog.govern(Telemetry())
     assert sensitive_log_fields() == {"iban", "bank.iban"}
 

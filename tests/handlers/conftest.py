@@ -29,10 +29,15 @@ spans:
 """
 
 
+@pytest.fixture(autouse=True)
+def empty_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the handlers from finding this project's own catalog named `shop`."""
+    monkeypatch.chdir(tmp_path)
+
+
 @pytest.fixture
-def shop_catalog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def shop_catalog(tmp_path: Path) -> Path:
     """The path of a catalog in which `margin` and `card` are sensitive."""
-    monkeypatch.chdir(tmp_path)  # this project has another catalog named `shop`
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP_CATALOG_YAML)
     return path

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ def test_traits_are_equal_for_every_form_of_the_catalog_argument(
     shop_catalog: Path, convert: Any
 ) -> None:
     traits = TraitResolver(convert(shop_catalog)).resolve("shop.order.placed")
-    assert traits == Traits(
+    assert replace(traits, declared_keys=None) == Traits(
         severity="warn",
         kind="point",
         hidden_measurements=frozenset({"margin"}),

@@ -27,17 +27,15 @@ def add_context(
 
         structlog.configure(processors=[add_context, structlog.processors.JSONRenderer()])
 
-    The line's own fields take precedence. Bound fields that a known catalog marks as sensitive
-    are masked, because the rendered line may be exported. So are those with `attribute: none` in
-    an exported catalog.
+    The line's own fields take precedence. The rendered line may be exported, so bound fields are
+    masked if a known catalog marks them as sensitive or gives them `attribute: none`, and declared
+    URLs are redacted.
     """
-    fields = {**bound()}
+    fields = bound()
     if fields:
-        from heliograph.catalog.redaction import REDACTED  # slow to import
-        from heliograph.catalog.sensitive_names import sensitive_bindings, sensitive_log_fields
+        from heliograph.catalog.bound_redaction import shared_redactor  # slow to import
 
-        hidden = sensitive_bindings(fields) | sensitive_log_fields().intersection(fields)
-        fields |= dict.fromkeys(hidden, REDACTED)
-    for name, value in (fields | trace_ids()).items():
+        fields = shared_redactor.rules().masked(fields)
+    for name, value in {**fields, **trace_ids()}.items():
         event_dict.setdefault(name, value)
     return event_dict

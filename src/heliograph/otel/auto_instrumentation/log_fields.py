@@ -17,8 +17,7 @@ from typing import Any, Final
 from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import bound, ever_bound
-from heliograph.catalog.redaction import REDACTED
-from heliograph.catalog.sensitive_names import sensitive_bindings
+from heliograph.catalog.bound_redaction import shared_redactor
 from heliograph.otel.process.hooks import hook
 from heliograph.otel.recording.exceptions import span_tagged_on
 
@@ -71,13 +70,9 @@ def _add_fields(record: logging.LogRecord) -> None:
             fields["otelTraceID"] = f"{context.trace_id:032x}"
             fields["otelSpanID"] = f"{context.span_id:016x}"
             fields["otelTraceSampled"] = context.trace_flags.sampled
-    if ever_bound:
-        # Any handler may export the record. Sensitive fields are masked rather than omitted,
-        # because a format that names a missing field loses the whole line.
-        bound_fields = bound()
-        sensitive = sensitive_bindings(bound_fields)
-        for name, value in bound_fields.items():
-            fields.setdefault(name, REDACTED if name in sensitive else value)
+    if ever_bound and (bound_fields := bound()):
+        for name, value in shared_redactor.rules().masked(bound_fields).items():
+            fields.setdefault(name, value)
 
 
 @hook("log_fields")

@@ -36,9 +36,8 @@ from opentelemetry.propagators.textmap import (
 from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bound
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog import Catalog
-from heliograph.catalog.exported import sensitive_keys
+from heliograph.catalog.bound_redaction import BoundRedactor, shared_redactor
 from heliograph.catalog.model import Document
-from heliograph.catalog.sensitive_names import sensitive_bindings
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap
 from heliograph.plain import unwrapped
@@ -64,7 +63,7 @@ class Baggage:
     """
 
     def __init__(self, catalog: Catalog, extra_accepted: Iterable[str] = ()) -> None:
-        self.sensitive: frozenset[str] = frozenset()
+        self.redactor = BoundRedactor()
         self.declared: dict[str, str] = {}
         names = [extra_accepted] if isinstance(extra_accepted, str) else extra_accepted
         self._accepted = dict.fromkeys(names, "string")
@@ -77,8 +76,8 @@ class Baggage:
         ]
         baggage_types = {field.key: field.type for field in fields if field.context == "baggage"}
         accepted_types = {field.key: field.type for field in fields if field.key in self._accepted}
+        self.redactor.declare(*documents)
         # The collections are replaced, because other threads may be iterating over them.
-        self.sensitive |= sensitive_keys(documents)
         self.declared = {**self.declared, **baggage_types}
         self._accepted = {**self._accepted, **accepted_types, **self.declared}
         if self in _attached:
@@ -146,8 +145,7 @@ class _BoundFieldsPropagator(TextMapPropagator):
     ) -> None:
         declared = frozenset[str]().union(*[user.declared for user in _attached])
         fields = bound_as_baggage(declared)
-        sensitive = sensitive_bindings(fields, declared)
-        sensitive.update(*[user.sensitive for user in _attached])
+        sensitive = _sensitive_names(fields) if fields else ()
         for name, value in fields.items():
             if value is None:
                 context = remove_baggage(name, context)
@@ -171,6 +169,14 @@ class _BoundFieldsPropagator(TextMapPropagator):
     @property
     def fields(self) -> set[str]:
         return self._inner.fields
+
+
+def _sensitive_names(fields: Mapping[str, Any]) -> set[str]:
+    """Return the names of the bound fields that any bridge withholds from baggage."""
+    redactors = [user.redactor for user in _attached] or [shared_redactor]
+    return {
+        name for redactor in redactors for name in redactor.rules().withheld(fields, exported=False)
+    }
 
 
 def _find_header_users(propagator: TextMapPropagator) -> set[type]:
