@@ -10,8 +10,8 @@ import pytest
 
 from heliograph import Error, Telemetry, otel
 from heliograph.catalog import Catalog, load_text
+from heliograph.catalog.catalog_values import serialize_catalog
 from heliograph.catalog.checks.diff import diff
-from heliograph.catalog.outputs.catalog_values import serialize_catalog
 from heliograph.catalog.policy import register
 from heliograph.handlers import Console, JsonLines, LogLine
 from heliograph.poller import Poller

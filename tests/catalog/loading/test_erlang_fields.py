@@ -6,8 +6,8 @@ from __future__ import annotations
 import pytest
 
 from heliograph.catalog import CatalogError, Document, ErlangField, load_text
+from heliograph.catalog.catalog_values import serialize_catalog
 from heliograph.catalog.checks.diff import diff
-from heliograph.catalog.outputs.catalog_values import serialize_catalog
 
 
 def load_field(options: str) -> Document:

@@ -8,8 +8,8 @@ import json
 import pytest
 
 from heliograph.catalog import CatalogError, Document, load_text
+from heliograph.catalog.catalog_values import serialize_catalog
 from heliograph.catalog.checks.diff import diff
-from heliograph.catalog.outputs.catalog_values import serialize_catalog
 
 
 def load_span(erlang: object) -> Document:

@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import Final
 
+from heliograph.catalog.catalog_values import Values, serialize_catalog
 from heliograph.catalog.loading.module_format import EXTENSIONS
 from heliograph.catalog.model import Document
-from heliograph.catalog.outputs.catalog_values import Values, serialize_catalog
 from heliograph.catalog.policy import declarations_of, unexported_fields_of
 
 # The keys of heliograph 0.4.0. Never add to them.
