@@ -8,7 +8,8 @@ import logging
 import multiprocessing
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from itertools import permutations
 from pathlib import Path
 from typing import Any
 
@@ -18,13 +19,13 @@ from opentelemetry import context, propagate
 import heliograph
 from heliograph import metrics
 from heliograph._core import declared_catalogs
-from heliograph._core.policy import Policy, record
 from heliograph.catalog import CatalogError, load, load_document, load_text
 from heliograph.catalog.loading import loader
-from heliograph.catalog.outputs import python
+from heliograph.catalog.outputs import python, standalone
 from heliograph.handlers import Console, LogLine
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting, run_script
+from tests.support.known_catalogs import forget_catalogs
 
 SECRET = "rye-and-spelt"
 MILL = """\
@@ -66,11 +67,6 @@ metrics:
 """
 
 in_either_order = pytest.mark.parametrize("imported", ["before", "after"])
-
-
-def forget_catalogs() -> None:
-    declared_catalogs.declared.clear()
-    record.policy = Policy()
 
 
 @pytest.fixture(autouse=True)
@@ -282,6 +278,25 @@ def test_metric_may_use_the_event_of_a_module_that_is_imported_later(collector, 
     assert not caplog.text
 
 
+@pytest.mark.parametrize("order", [*map(" ".join, permutations(["bakery", "mill", "configure"]))])
+@pytest.mark.parametrize("is_installed", [False, True], ids=["modules", "package"])
+def test_metric_counts_the_former_name_of_another_modules_event(order, is_installed, collector):
+    sources = dict(zip(["bakery", "mill"], render_dependent_modules(), strict=True))
+    if is_installed:  # the bakery's metric finds its event before that module is imported
+        Path("mill").mkdir()
+        Path("mill/events.py").write_text(sources["mill"])
+    with ExitStack() as stack:
+        for step in order.split():
+            if step == "configure":
+                app = stack.enter_context(exporting(collector, signals=["metrics"]))
+            else:
+                exec(sources[step], {})
+        emit(app.telemetry)
+
+    assert total(collector, "bakery.sacks") == total(collector, "mill.sacks") == 2
+    assert app.telemetry.list_handlers() == []
+
+
 def test_metric_whose_event_stays_unknown_is_logged(collector, caplog):
     with exporting(collector):
         exec(render_dependent_modules()[0], {})
@@ -430,6 +445,20 @@ with heliograph.bind(tenant="north", shift="{SECRET}"):
     trace.get_tracer("library").start_span("query").end()
     events.FILLED.execute(dict(weight=25), dict(grain="oat", recipe="{SECRET}"))
 """
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("imported", ["before", "after"])
+def test_log_line_of_a_standalone_event_is_not_exported(imported, collector, tmp_path):
+    Path("events.py").write_text(standalone.render(load_text(MILL.partition("metrics:")[0])))
+    script = LIBRARY_SCRIPT.replace(f', shift="{SECRET}"', "")
+    if imported == "before":
+        script = f"import heliograph, events\nevents.FILLED.handlers\n{script}"
+
+    run_script(script, export_to=collector, cwd=tmp_path)
+
+    assert len([log for log in collector.logs if "mill.filled" in log.body]) == 1
+    assert SECRET not in repr(collector.batches)
 
 
 @pytest.mark.thorough

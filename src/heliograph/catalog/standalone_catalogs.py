@@ -14,7 +14,12 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
-from heliograph._core.declared_catalogs import CATALOG_VARIABLE, imported_catalogs, is_catalog
+from heliograph._core.declared_catalogs import (
+    CATALOG_VARIABLE,
+    imported_catalogs,
+    is_catalog,
+    is_pickled,
+)
 from heliograph.catalog.installed_catalogs import package_directories
 
 Embedded: TypeAlias = dict[str, Any]
@@ -28,15 +33,19 @@ _HEADER_SIZE_BYTES: Final = 4096
 
 
 def find_embedded(name: str) -> Embedded | None:
-    """Return the imported catalog with this name, or else the catalog in the package `name`."""
-    if (imported := imported_catalogs().get(name)) is not None:
+    """Return the imported catalog with this name, or else the catalog in the package `name`.
+
+    The package's own version of a catalog takes precedence over a pickled one.
+    """
+    imported = imported_catalogs().get(name)
+    if imported is not None and not is_pickled(imported):
         return imported
     first = None
     for data in _search_package(name):
         if data["catalog"] == name:
             return data
         first = first or data
-    return first
+    return imported or first
 
 
 def _search_package(package: str) -> Iterator[Embedded]:

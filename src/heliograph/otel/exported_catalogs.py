@@ -26,14 +26,16 @@ class ExportedCatalogs:
     def __init__(self, catalog: Catalog) -> None:
         self._merged: Catalog = catalog
         self._documents: list[Document] = list(catalog.documents)
-        self._names: set[str] = {document.name for document in catalog.documents}
+        self._positions: dict[str, int] = {
+            document.name: position for position, document in enumerate(catalog.documents)
+        }
         # The position of the first catalog that makes each claim. Most processes never add a
         # catalog, so `add` builds the index.
         self._first_positions: dict[Hashable, int] = {}
         self._indexed_count: int = 0
 
     def __contains__(self, name: str) -> bool:
-        return name in self._names
+        return name in self._positions
 
     def has_copy(self, document: Document) -> bool:
         """Return whether one of the catalogs is a version of `document`."""
@@ -62,15 +64,27 @@ class ExportedCatalogs:
         if problems := find_conflicts([*related, document]):
             raise CatalogError(problems)
         self._documents.append(document)
-        self._names.add(document.name)
+        self._positions[document.name] = len(self._documents) - 1
         return document
 
-    def add_metrics(self, document: Document) -> Document:
-        """Replace a catalog with a copy that has more metrics, and return one with just those."""
-        position = [known.name for known in self._documents].index(document.name)
+    def find(self, name: str) -> Document | None:
+        """Return the catalog with this name, if there is one."""
+        return None if name not in self else self._documents[self._positions[name]]
+
+    def replace(self, document: Document) -> Document:
+        """Replace a catalog with another version, and return that with only its new metrics.
+
+        Raises:
+            CatalogError: Another catalog declares one of its events or spans.
+        """
+        position = self._positions[document.name]
         existing = self._documents[position].metrics
-        self._documents[position] = unless_disabled(document)
-        self._merged = Catalog(self._documents)
+        documents = self._documents.copy()
+        documents[position] = unless_disabled(document)
+        self._merged = Catalog(documents)
+        self._documents = documents
+        self._first_positions.clear()
+        self._indexed_count = 0
         document = self._merged.documents[position]
         added = {name: metric for name, metric in document.metrics.items() if name not in existing}
         return replace(document, metrics=added)

@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Compares two versions of an embedded catalog."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+_SECTIONS: Final = ("fields", "events", "spans", "metrics")
+
+
+def is_newer(catalog: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
+    """Return whether a catalog has a higher version, or the same one with additional names.
+
+    During development, a catalog often grows without getting a new version.
+    """
+    version = _precedence(catalog["version"])
+    other_version = _precedence(other["version"])
+    if version != other_version:
+        return version > other_version
+    return any(catalog[section].keys() - other[section].keys() for section in _SECTIONS)
+
+
+def _precedence(version: object) -> tuple[list[int], bool, list[tuple[int, int, str]]]:
+    """Return the sort key of a semantic version. It never raises, even for an invalid one."""
+    release, _, prerelease = str(version).partition("+")[0].partition("-")
+    identifiers = [
+        (0, int(part), "") if part.isdecimal() else (1, 0, part) for part in prerelease.split(".")
+    ]
+    return [int(number) for number in re.findall(r"\d+", release)], not prerelease, identifiers
