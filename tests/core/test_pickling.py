@@ -236,6 +236,37 @@ def test_handle_brings_what_other_catalogs_withhold_from_its_events():
     assert record.policy.sensitive_context == {"user", "pin"}
 
 
+def test_each_part_of_the_policy_is_sent_unless_it_is_local():
+    """If the policy gains a part, check whether `pickled_handles` may select it by event."""
+    by_event = {"model.fit.stop": ["key"]}
+    attributes = {"model.fit.stop": {"key": "attribute"}}
+    parts = ["measurements", "metadata"]
+    declarations = {
+        **{
+            f"{kind}_{part}": by_event
+            for kind in ("declared", "sensitive", "unexported")
+            for part in parts
+        },
+        **dict.fromkeys(
+            ["url_metadata", "measurement_attributes", "metadata_attributes"], attributes
+        ),
+        **dict.fromkeys(["events", "class_only"], ("model.fit.stop",)),
+        **dict.fromkeys(
+            ["sensitive_context", "sensitive_attributes", "unexported_bindings"], ("a",)
+        ),
+        "unexported_context": {"other": ["b"]},
+        "context_attributes": {"c": ["url.full"]},
+        "expected": {"model.fit": ["KeyError"]},
+    }
+    assert vars(Policy()).keys() - declarations.keys() == {"unreadable", "locations"}
+    heliograph.declare_policy(declarations)
+    sent = record.policy
+
+    pickle.loads(send(Span("model.fit")))
+
+    assert vars(record.policy) == vars(sent)
+
+
 def test_worker_passes_on_the_same_pickle():
     declare_model()
     first = send(Span("model.fit"))

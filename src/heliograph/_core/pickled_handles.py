@@ -25,7 +25,13 @@ _SPAN_STAGES: Final = ("start", "stop", "exception")
 # The parts of a policy that describe the sender's files, and those that apply to all events.
 _LOCAL_PARTS: Final = frozenset({"unreadable", "locations"})
 _GLOBAL_PARTS: Final = frozenset(
-    {"sensitive_context", "sensitive_attributes", "unexported_context", "context_attributes"}
+    {
+        "sensitive_context",
+        "sensitive_attributes",
+        "unexported_context",
+        "unexported_bindings",
+        "context_attributes",
+    }
 )
 
 
@@ -128,7 +134,8 @@ def _copy_for_pickle(catalog: _Catalog, policy: Policy) -> _Catalog:
     """Return a catalog that also withholds what its other versions and other catalogs do here."""
     names = set(catalog["events"]).union(*map(_names_of_span, catalog["spans"]))
     declarations = {**catalog["policy"], **_select_policy(policy.merge(catalog["policy"]), names)}
-    declarations.pop(PICKLED, None)
+    for part in PICKLED, "declared_measurements", "declared_metadata":  # the receiver derives keys
+        declarations.pop(part, None)
     copy = {**catalog, "policy": declarations}
     declarations[PICKLED] = sha256(ascii(copy).encode()).hexdigest()
     return copy

@@ -14,12 +14,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
-from heliograph._core.declared_catalogs import (
-    CATALOG_VARIABLE,
-    imported_catalogs,
-    is_catalog,
-    is_pickled,
-)
+from heliograph._core.declared_catalogs import imported_catalogs, is_catalog, is_pickled
+from heliograph._core.module_policy import CATALOG_VARIABLE
 from heliograph.catalog.installed_catalogs import package_directories
 
 Embedded: TypeAlias = dict[str, Any]
