@@ -11,6 +11,7 @@ from opentelemetry.context import Context
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
 
 from heliograph.catalog.redaction import redacted_urls
+from heliograph.otel.recording.ending_hooks import ending_hooks
 from heliograph.otel.recording.sdk_names import LogRecordProcessor, ReadWriteLogRecord
 
 _log: Final = logging.getLogger("heliograph.otel")
@@ -63,6 +64,10 @@ class AddedLogProcessor(_GuardedProcessor):
 class AddedProcessor(_GuardedProcessor, SpanProcessor):
     """Wraps an application's span processor, for heliograph's lightweight spans."""
 
+    def __init__(self, processor: SpanProcessor) -> None:
+        super().__init__(processor)
+        self._ending_hooks = ending_hooks(processor)
+
     def on_start(self, span: Any, parent_context: Context | None = None) -> None:
         """Pass on the open span itself, so that the processor can add attributes."""
         try:
@@ -75,9 +80,8 @@ class AddedProcessor(_GuardedProcessor, SpanProcessor):
         """Pass on the complete span while it is still writable (the specification's OnEnding)."""
         try:
             span.redact_urls()
-            # A processor needn't derive from the SDK's class, which provides the default.
-            if hasattr(self._processor, "_on_ending"):
-                self._processor._on_ending(span)
+            for hook in self._ending_hooks:
+                hook(span)
         except Exception:  # noqa: BLE001 - a processor may raise anything
             self._log_failure()
 

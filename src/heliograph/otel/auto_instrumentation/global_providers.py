@@ -22,7 +22,10 @@ from heliograph.otel.auto_instrumentation.providers import (
     create_provider,
 )
 from heliograph.otel.auto_instrumentation.shared_instruments import flush_nothing
-from heliograph.otel.auto_instrumentation.taken_over_providers import take_over
+from heliograph.otel.auto_instrumentation.taken_over_providers import (
+    stop_launcher_export,
+    take_over,
+)
 from heliograph.otel.process.bridge_registry import registry
 from heliograph.otel.process.resource import ProcessResource
 from heliograph.otel.recording.sdk_names import set_logger_provider
@@ -174,6 +177,8 @@ class GlobalProviders:
         if is_launched and (finish := take_over(signal, existing, created)):
             self.installed[signal] = existing
             return finish
+        if is_launched and stop_launcher_export(signal, existing):
+            return None
         _log.warning(
             "The application has already set its own %s provider, %s.%s, which receives "
             "the %s of other libraries. To export them through heliograph, remove that "
