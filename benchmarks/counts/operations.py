@@ -263,7 +263,23 @@ async def web_service() -> None:
         await count("FastAPI request, live page", request, flush_and_write_history)
 
 
+async def logging_records() -> None:
+    flush = configure(auto_instrument=True)
+    log = logging.getLogger("shop.orders")
+    with Path(os.devnull).open("w", encoding="utf-8") as sink:  # noqa: ASYNC230 - it never blocks
+        logging.basicConfig(stream=sink, level=logging.INFO)
+
+        def write() -> None:
+            log.info("looked for order %d", 1, extra={"method": "card"})
+
+        await count("logging record, configure()", write, flush)
+        with heliograph.bind(tenant="acme"):
+            await count("logging record with a bound field, configure()", write, flush)
+        logging.root.handlers.clear()
+
+
 GROUPS = {
+    "logging": logging_records,
     "web": web_service,
     "configure": with_configure,
     "instrument": with_instrument,

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.instrumentation.distro import BaseDistro  # type: ignore[attr-defined] # untyped
 
+from heliograph.otel.lifecycle import start_pipeline
 from heliograph.otel.process.bridge_registry import registry
-from heliograph.otel.setup import configure
+from heliograph.otel.settings.configuration import Options
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint
@@ -33,7 +34,8 @@ class HeliographDistribution(BaseDistro):  # type: ignore[misc] # its module has
         os.environ.setdefault(_CONFIGURATOR_ENV_VAR, "heliograph")
         logging.getLogger(_LAUNCHER_LOGGER).addFilter(_is_unrelated_to_configurators)
         registry.has_distro = True
-        configure(auto_instrument=True).launched = True
+        # Unlike `configure`, this doesn't release a spawned worker from its parent's scrubbers.
+        start_pipeline(Options(auto_instrument=True)).launched = True
 
     def load_instrumentor(self, entry_point: EntryPoint, **_: Any) -> None:
         """Do nothing, because `configure` has already enabled all instrumentations."""

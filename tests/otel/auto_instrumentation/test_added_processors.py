@@ -100,7 +100,7 @@ with heliograph.span("kiosk.two_bridges"):
     assert names == ["kiosk.open", "open", "kiosk.replaced", "kiosk.two_bridges"]
 
 
-def test_failing_processor_is_logged_once_and_loses_no_span(collector):
+def test_failing_processor_is_logged_once_and_its_span_is_withheld(collector):
     script = """
 class Failing(SpanProcessor):
     def on_start(self, span, parent_context=None):
@@ -115,8 +115,62 @@ with heliograph.span("kiosk.checkout"):
     completed = run_script(PRELUDE + script, export_to=collector)
 
     assert json.loads(completed.stdout)["name"] == "kiosk.checkout"
-    assert [span.name for span in collector.spans] == ["kiosk.checkout"]
+    assert collector.spans == []
     assert completed.stderr.count("processor Failing failed") == 1
+
+
+def test_only_the_items_for_which_a_processor_fails_are_withheld_and_counted(collector):
+    script = """
+import contextlib
+from heliograph.otel.process.bridge_registry import registry
+
+class Failing(SpanProcessor):
+    def on_end(self, span):
+        assert "private" not in span.name
+
+def fail_if_private(record):
+    assert record.body != "private"
+
+add(Failing())
+on_emit(fail_if_private)
+for name in "private", "public":
+    with contextlib.suppress(AssertionError), library_span(name):  # SDK 1.46 doesn't raise it
+        with heliograph.span(f"kiosk.{name}"):
+            logging.warning(name)
+(bridge,) = registry.running()
+print(bridge.flush(60).status, *[bridge.health().signals[s].dropped for s in ("traces", "logs")])
+"""
+    completed = run_script(PRELUDE + script, export_to=collector)
+
+    assert [span.name for span in collector.spans] == ["kiosk.public", "public"]
+    assert [log.body for log in collector.logs if log.source.scope.name == "root"] == ["public"]
+    assert completed.stdout.strip() == "failed {'withheld': 2} {'withheld': 1}"
+
+
+def test_scrubbing_exporter_for_the_same_collector_is_reported(collector):
+    script = """
+from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor, SpanExporter
+
+class Subclass(OTLPSpanExporter):
+    pass
+
+class Wrapper(SpanExporter):
+    def __init__(self):
+        self.inner = OTLPSpanExporter()
+
+class Filtering(SimpleSpanProcessor):
+    pass
+
+add(SimpleSpanProcessor(Subclass()))
+add(SimpleSpanProcessor(Wrapper()))
+add(Filtering(OTLPSpanExporter()))
+"""
+    warnings = run_script(PRELUDE + script, export_to=collector).stderr.splitlines()
+
+    for name, warning in zip(["Subclass", "Wrapper", "Filtering"], warnings, strict=True):
+        assert name in warning
+        assert "exporters=" in warning
 
 
 def test_ending_span_is_complete_redacted_and_writable(collector):
@@ -246,9 +300,11 @@ log_in_every_way()
 """
     completed = run_script(PRELUDE + script, export_to=collector)
 
-    assert completed.stderr.count("processor OnEmit failed") == 1
-    # Three records, the processor's message about each, and the report of its failure.
-    assert [log.body for log in collector.logs] == ["scrubbed"] * 7
+    assert completed.stderr.count("heliograph.otel:The processor OnEmit failed") == 1
+    # The three records and the report of the failure are withheld, unlike the processor's message
+    # about each of them.
+    assert {log.body for log in collector.logs} == {"scrubbed"}
+    assert [log.source.scope.name for log in collector.logs].count("root") == 4
 
 
 @pytest.mark.parametrize("limit", ["COUNT", "VALUE_LENGTH"])

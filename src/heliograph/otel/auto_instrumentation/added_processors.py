@@ -1,17 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Passes heliograph's own spans and log records to the processors on the global providers."""
+"""Passes spans and log records to the application's processors on the global providers.
+
+If a processor that may scrub raises an exception, the span or record is withheld from the export.
+"""
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Final
 
 from opentelemetry.context import Context
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
 
 from heliograph.catalog.redaction import redacted_urls
-from heliograph.otel.recording.ending_hooks import ending_hooks
+from heliograph.otel.delivery.withholding import withhold_log_record, withhold_span
+from heliograph.otel.process.scrubber_names import of_processor
+from heliograph.otel.recording.ending_hooks import ending_hook_names, ending_hooks
 from heliograph.otel.recording.sdk_names import LogRecordProcessor, ReadWriteLogRecord
 
 _log: Final = logging.getLogger("heliograph.otel")
@@ -23,12 +30,21 @@ class _GuardedProcessor:
     def __init__(self, processor: Any) -> None:
         self._processor = processor
         self._has_failed = False
+        self.may_scrub: bool = bool(of_processor(processor))
 
-    def _log_failure(self) -> None:
+    def _handle_failure(self, withhold: Callable[[Any], None], item: object) -> None:
+        if self.may_scrub:
+            withhold(item)
         if not self._has_failed:
             self._has_failed = True
             name = type(self._processor).__qualname__
-            _log.exception("The processor %s failed. Further failures are not logged", name)
+            outcome = "withheld, since it may be a scrubber" if self.may_scrub else "still exported"
+            _log.exception(
+                "The processor %s failed. The items for which it fails are %s. Further failures "
+                "are not logged",
+                name,
+                outcome,
+            )
 
 
 class AddedLogProcessor(_GuardedProcessor):
@@ -54,11 +70,12 @@ class AddedLogProcessor(_GuardedProcessor):
             return
         token = self._is_running.set(True)
         try:
-            self._processor.on_emit(log_record)
+            try:
+                self._processor.on_emit(log_record)
+            finally:  # the report of a failure may quote the record, so it is processed too
+                self._is_running.reset(token)
         except Exception:  # noqa: BLE001 - a processor may raise anything
-            self._log_failure()
-        finally:
-            self._is_running.reset(token)
+            self._handle_failure(withhold_log_record, log_record)
 
 
 class AddedProcessor(_GuardedProcessor, SpanProcessor):
@@ -74,7 +91,7 @@ class AddedProcessor(_GuardedProcessor, SpanProcessor):
             span.set_attributes(redacted_urls(span.attributes))
             self._processor.on_start(span, parent_context=parent_context)
         except Exception:  # noqa: BLE001 - a processor may raise anything
-            self._log_failure()
+            self._handle_failure(withhold_span, span)
 
     def _on_ending(self, span: Any) -> None:
         """Pass on the complete span while it is still writable (the specification's OnEnding)."""
@@ -83,11 +100,35 @@ class AddedProcessor(_GuardedProcessor, SpanProcessor):
             for hook in self._ending_hooks:
                 hook(span)
         except Exception:  # noqa: BLE001 - a processor may raise anything
-            self._log_failure()
+            self._handle_failure(withhold_span, span)
 
     def on_end(self, span: ReadableSpan) -> None:
         """Pass on the finished span."""
         try:
             self._processor.on_end(span)
         except Exception:  # noqa: BLE001 - a processor may raise anything
-            self._log_failure()
+            self._handle_failure(withhold_span, span)
+
+
+class SdkSpanProcessor(_GuardedProcessor):
+    """Wraps an application's span processor for the SDK's spans, to withhold those that it fails.
+
+    The exception still reaches the SDK, whose version decides whether it is raised or logged.
+    """
+
+    def __init__(self, processor: SpanProcessor) -> None:
+        super().__init__(processor)
+        for name in ("on_start", *ending_hook_names(), "on_end"):
+            setattr(self, name, partial(self._call, name))
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._processor, name)
+
+    def _call(self, name: str, span: Any, *args: Any, **options: Any) -> None:
+        hook = getattr(self._processor, name, None)  # it needn't derive from the SDK's class
+        try:
+            if hook is not None:
+                hook(span, *args, **options)
+        except Exception:
+            withhold_span(span)
+            raise

@@ -23,8 +23,29 @@ ENDPOINTS: Final[dict[Signal, str]] = {}
 def is_duplicate_exporter(component: object, signal: Signal) -> bool:
     """Return whether a processor or reader exports to the bridge's endpoint, and warn if so."""
     endpoint = ENDPOINTS.get(signal)
-    if endpoint is None or getattr(_exporter(component), "_endpoint", None) != endpoint:
+    if endpoint is None:
         return False
+    exporter = _exporter(component)
+    if getattr(exporter, "_endpoint", None) != endpoint:
+        if _wraps_exporter_to(exporter, endpoint):
+            _log.warning(
+                "%s sends %s to the same collector as heliograph, whose copies it doesn't filter "
+                "or scrub. To send only its own, pass it to configure(exporters=...)",
+                type(exporter).__qualname__,
+                signal,
+            )
+        return False
+    classes = [type(exporter), type(component)]
+    if custom := [cls for cls in classes if not cls.__module__.startswith("opentelemetry.")]:
+        _log.warning(
+            "Ignoring %s, which would send duplicate %s to %s. Whatever it filters out or scrubs "
+            "is still exported. Scrub in a separate processor, or pass an exporter to "
+            "configure(exporters=...)",
+            custom[0].__qualname__,
+            signal,
+            without_password(endpoint),
+        )
+        return True
     _log.warning(
         "Ignoring a second exporter for %s to %s, which would send duplicates. If FastAPI adds "
         "it, unset FASTAPI_OTEL_AUTO_CONFIGURE",
@@ -32,6 +53,12 @@ def is_duplicate_exporter(component: object, signal: Signal) -> bool:
         without_password(endpoint),
     )
     return True
+
+
+def _wraps_exporter_to(exporter: object, endpoint: str) -> bool:
+    attributes = getattr(exporter, "__dict__", {}).values()
+    wrapped = [value for value in attributes if hasattr(type(value), "export")]
+    return any(getattr(value, "_endpoint", None) == endpoint for value in wrapped)
 
 
 def _exporter(component: Any) -> object:

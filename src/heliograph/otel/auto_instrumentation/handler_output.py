@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A `logging` handler's version of a record, and the redaction of the fields in its body.
+
+A formatter may print any field of a record, including those that heliograph omits from the
+attributes, so their values are masked in the body.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from copy import copy
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+from heliograph.catalog.redaction import REDACTED, redact_text
+
+if TYPE_CHECKING:
+    from heliograph.otel.recording.sdk_names import LogRecord
+
+# A shorter value is only masked as a whole word, because it would match parts of unrelated ones.
+_MIN_SUBSTRING_LENGTH: Final = 4
+# Deeper containers are only redacted as text.
+_MAX_DEPTH: Final = 4
+
+_IsHidden: TypeAlias = Callable[[str, object], bool]
+
+
+class HandlerOutput(NamedTuple):
+    """A handler's version of a record.
+
+    Attributes:
+        record: The record that the handler has accepted.
+        emitted: The result, or None if `stock_handler` emits to a provider other than heliograph's.
+        bound_names: The record's attributes that are bound fields.
+        stock_handler: The handler, unless it may change the body after formatting it.
+    """
+
+    record: logging.LogRecord
+    emitted: LogRecord | None
+    bound_names: Sequence[str] = ()
+    stock_handler: logging.Handler | None = None
+
+    def redacted_body(self, extra: Mapping[str, Any], is_hidden: _IsHidden) -> Any:
+        """Return the handler's body, without the hidden values of the record's fields.
+
+        Args:
+            extra: The record's attributes other than the standard ones.
+            is_hidden: Returns whether a field with this name and value must not be exported.
+        """
+        record = self.record
+        handler = self.stock_handler
+        logged = record.msg if isinstance(record.msg, dict) else {}
+        if self.emitted is not None:
+            body = self.emitted.body
+        elif handler is not None and handler.formatter is not None:
+            body = handler.format(record)
+        else:
+            body = record.getMessage()
+        if logged and not record.args and body == str(logged):
+            return logged  # its fields are redacted one by one
+        if handler is not None and handler.formatter is not None:
+            body = _format_with_masks(handler, record, str(body), extra, is_hidden)
+        if isinstance(body, str):
+            replacements = dict(_find_replacements([extra, logged], is_hidden))
+            for text in sorted(replacements, key=len, reverse=True):  # one may contain another
+                body = _replace(body, text, replacements[text])
+        return body
+
+
+def _format_with_masks(
+    handler: logging.Handler,
+    record: logging.LogRecord,
+    body: str,
+    extra: Mapping[str, Any],
+    is_hidden: _IsHidden,
+) -> str:
+    """Format a record again with its hidden fields masked, which also covers shortened values."""
+    masks = {key: REDACTED for key, value in extra.items() if is_hidden(key, value)}
+    if not masks:
+        return body
+    masked = copy(record)
+    vars(masked).update(masks)
+    with suppress(Exception):  # a format such as `%(pin)d` needs the real value
+        return handler.format(masked)
+    return body
+
+
+def _find_replacements(
+    value: object, is_hidden: _IsHidden, depth: int = 0, *, hidden: bool = False
+) -> Iterator[tuple[str, str]]:
+    """Yield the ways in which a formatter may print private values, each with its redacted form."""
+    if isinstance(value, Mapping) and depth <= _MAX_DEPTH:
+        for key, item in value.items():
+            is_item_hidden = hidden or is_hidden(str(key), item)
+            yield from _find_replacements(item, is_hidden, depth + 1, hidden=is_item_hidden)
+    elif isinstance(value, list | tuple | set | frozenset) and depth <= _MAX_DEPTH:
+        for item in value:
+            yield from _find_replacements(item, is_hidden, depth + 1, hidden=hidden)
+    elif value is not None:
+        for text in [value] if isinstance(value, str) else [str(value), repr(value)]:
+            redacted = REDACTED if hidden else redact_text(text)
+            if text and redacted != text:
+                yield from zip(_escaped_forms(text), _escaped_forms(redacted), strict=True)
+
+
+def _escaped_forms(text: str) -> list[str]:
+    quoted = [repr(text), ascii(text), json.dumps(text), json.dumps(text, ensure_ascii=False)]
+    return [text, *[form[1:-1] for form in quoted]]
+
+
+def _replace(body: str, text: str, replacement: str) -> str:
+    if len(text) >= _MIN_SUBSTRING_LENGTH:
+        return body.replace(text, replacement)
+    return re.sub(rf"(?<![^\W_]){re.escape(text)}(?![^\W_])", lambda _: replacement, body)

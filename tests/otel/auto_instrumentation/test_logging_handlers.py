@@ -1,0 +1,344 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The level, filters and formatter of OpenTelemetry's `LoggingHandler` apply to the export."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+
+import pytest
+
+from tests.support.exporting import run_script
+
+pytestmark = pytest.mark.thorough
+
+HANDLER_MODULES = ["opentelemetry.sdk._logs", "opentelemetry.instrumentation.logging.handler"]
+ADDRESS = "ann@shop.example"
+
+PRELUDE = """
+import contextlib, gc, importlib, json, logging, sys, weakref
+from logging.handlers import MemoryHandler, QueueHandler, QueueListener
+from queue import Queue
+import heliograph
+from heliograph import otel
+from opentelemetry import trace
+
+LoggingHandler = importlib.import_module(sys.argv[1]).LoggingHandler
+ADDRESS = "ann@shop.example"
+
+class Redacting(logging.Formatter):
+    def format(self, record):
+        return super().format(record).replace(ADDRESS, "[hidden]")
+
+def scrub(record):
+    record.msg = record.getMessage().replace(ADDRESS, "[hidden]")
+    record.args = None
+    return True
+
+def handler(*, level=0, filter=None, formatter=None, cls=LoggingHandler, **options):
+    created = cls(level, **options)
+    if filter:
+        created.addFilter(filter)
+    created.setFormatter(formatter)
+    return created
+
+def logger(name, *handlers):
+    log = logging.getLogger(name)
+    log.setLevel("DEBUG")
+    log.handlers = [*handlers, logging.StreamHandler(sys.stderr)]
+    return log
+
+def configure():
+    options = {"exit_timeout": 60, "disabled_hooks": ["instrumentations"]}
+    return otel.configure(auto_instrument=True, **options)
+"""
+
+
+def run(script, collector, module=HANDLER_MODULES[1]):
+    """Run a script, and return its result and the exported bodies of each logger."""
+    completed = run_script(PRELUDE + script, module, export_to=collector)
+    bodies = defaultdict(list)
+    for log in collector.logs:
+        if not log.source.scope.name.startswith("heliograph"):
+            bodies[log.source.scope.name].append(log.body)
+    return completed, bodies
+
+
+@pytest.mark.parametrize("module", HANDLER_MODULES)
+def test_handler_decides_what_is_exported_on_every_route(collector, module):
+    script = """
+class Subclass(LoggingHandler):
+    def emit(self, record):
+        record = logging.makeLogRecord(vars(record))
+        scrub(record)
+        super().emit(record)
+
+class OwnHandle(Subclass):
+    def handle(self, record):
+        self.emit(record)
+
+def patched():
+    created = handler()
+    created.emit = lambda record: scrub(record) and LoggingHandler.emit(created, record)
+    return created
+
+def copy_and_scrub(record):
+    copied = logging.makeLogRecord(vars(record)) if sys.version_info >= (3, 12) else record
+    scrub(copied)
+    return copied
+
+setups = {
+    "formatter": lambda: handler(formatter=Redacting()),
+    "filter": lambda: handler(filter=scrub),
+    "copy": lambda: handler(filter=copy_and_scrub),
+    "subclass": lambda: handler(cls=Subclass),
+    "handle": lambda: handler(cls=OwnHandle),
+    "patched": patched,
+    "reject": lambda: handler(filter=lambda record: not record.args and "@" not in record.msg),
+    "level": lambda: handler(level=logging.WARNING),
+    "plain": handler,
+}
+early = QueueListener(Queue(), handler(filter=scrub))
+configure()
+listeners = [early]
+loggers = [logger("queue.early", QueueHandler(early.queue))]
+for name, create in setups.items():
+    listeners.append(QueueListener(Queue(), create(), respect_handler_level=True))
+    loggers.append(logger(f"direct.{name}", create()))
+    loggers.append(logger(f"queue.{name}", QueueHandler(listeners[-1].queue)))
+    if name != "level":  # `MemoryHandler` ignores the level of its target
+        loggers.append(logger(f"memory.{name}", MemoryHandler(2, target=create())))
+loggers.append(logger("queue.unrelated", QueueHandler(Queue())))
+for log in loggers:
+    log.info("wrote to %s" if "plain" not in log.name else "wrote%.0s", ADDRESS)
+    log.warning("paid")
+for listener in listeners:
+    listener.start()
+    listener.stop()
+"""
+    completed, bodies = run(script, collector, module)
+
+    expected = {
+        "queue.early": ["wrote to [hidden]", "paid"],
+        "queue.unrelated": [f"wrote to {ADDRESS}", "paid"],
+        "direct.level": ["paid"],
+        "queue.level": ["paid"],
+    }
+    for route in ("direct", "queue", "memory"):
+        for name in ("formatter", "filter", "copy", "subclass", "handle", "patched"):
+            expected[f"{route}.{name}"] = ["wrote to [hidden]", "paid"]
+        expected[f"{route}.reject"] = ["paid"]
+        expected[f"{route}.plain"] = ["wrote", "paid"]
+    assert bodies == expected
+    assert completed.stderr.count("of your LoggingHandler") == 1
+
+
+@pytest.mark.parametrize("module", HANDLER_MODULES)
+def test_fields_are_redacted_in_the_attributes_and_in_the_formatted_body(collector, module):
+    script = r"""
+class Json(logging.Formatter):
+    def format(self, record):
+        names = "password", "api_key", "account", "link", "item"
+        return json.dumps({name: getattr(record, name) for name in names})
+
+class Subclass(LoggingHandler):
+    pass
+
+configure()
+queued = QueueHandler(Queue())
+queued.setFormatter(Json())
+listener = QueueListener(queued.queue, handler())
+listener.start()
+extra = {
+    "password": 'hunter"\né',
+    "api_key": "x7",
+    "account": {"token": "hunter3", "plan": "gold"},
+    "link": "https://ann:hunter4@shop.example/",
+    "item": "max7",
+}
+shortened = logging.Formatter("%(password).6s %(item)s")
+logger("stock", handler(formatter=Json())).info("", extra=extra)
+logger("subclass", handler(formatter=Json(), cls=Subclass)).info("", extra=extra)
+logger("queue", queued).info("", extra=extra)
+logger("shortened", handler(formatter=shortened)).info("", extra=extra)
+logger("dictionary", handler(filter=bool)).info({"message": "paid", **extra})
+listener.stop()
+"""
+    _, bodies = run(script, collector, module)
+
+    for name in ("stock", "subclass", "queue"):
+        (body,) = bodies[name]
+        assert json.loads(body) == {
+            "password": "***",
+            "api_key": "***",
+            "account": {"token": "***", "plan": "gold"},
+            "link": "https://***@shop.example/",
+            "item": "max7",
+        }
+    assert bodies["shortened"] == ["*** max7"]
+    assert bodies["dictionary"] == ["paid"]
+    assert "hunter" not in str(collector.logs)
+    assert [
+        log.attributes["item"] for log in collector.logs if log.source.scope.name in bodies
+    ] == ["max7"] * 5
+
+
+def test_queued_record_keeps_its_trace_and_the_fields_that_the_handler_passes(collector):
+    script = """
+class Value:
+    pass
+
+def drop_user(record):
+    del record.user
+    return True
+
+configure()
+listener = QueueListener(Queue(), handler(level=20, filter=drop_user), respect_handler_level=True)
+log = logger("shop", QueueHandler(listener.queue))
+value = Value()
+with trace.get_tracer("shop").start_as_current_span("pay"):
+    with heliograph.bind(user=ADDRESS, tenant="acme"):
+        log.info("paid")
+with heliograph.bind(cart=value):
+    log.debug("rejected", extra={"item": value})
+listener.start()
+listener.stop()
+logger("other").info("replaces the cached bound fields")
+reference = weakref.ref(value)
+del value
+gc.collect()
+assert reference() is None, "a rejected record stays in memory"
+"""
+    _, bodies = run(script, collector)
+
+    (paid,) = [log for log in collector.logs if log.source.scope.name == "shop"]
+    assert bodies["shop"] == ["paid"]
+    assert paid.attributes["tenant"] == "acme"
+    assert "user" not in paid.attributes
+    assert paid.span_id == collector.span("pay").span_id
+
+
+def test_each_record_is_exported_once_with_several_handlers_and_a_frozen_clock(collector):
+    script = """
+def freeze(record):
+    record.created = 1e9
+    return True
+
+configure()
+listener = QueueListener(Queue(), handler(filter=scrub), handler(filter=scrub))
+log = logger("shop", handler(filter=scrub), QueueHandler(listener.queue))
+log.addFilter(freeze)
+queued = logger("queued", QueueHandler(listener.queue))
+queued.addFilter(freeze)
+for _ in range(3):
+    log.info("paid")
+    queued.info("paid")
+listener.start()
+listener.stop()
+"""
+    _, bodies = run(script, collector)
+
+    assert bodies == {"shop": ["paid"] * 3, "queued": ["paid"] * 3}
+
+
+def test_exception_is_exported_as_the_handler_passes_it(collector):
+    script = """
+def drop_exception(record):
+    copied = logging.makeLogRecord(vars(record) | {"exc_info": None})
+    LoggingHandler.emit(removing, copied)
+
+configure()
+removing = handler()
+removing.emit = drop_exception
+error = json.JSONDecodeError(ADDRESS, "", 0)
+try:
+    raise error
+except ValueError:
+    logger("removed", removing).exception("failed")
+    logger("kept", handler(filter=bool)).exception("failed")
+"""
+    run(script, collector)
+
+    attributes = {log.source.scope.name: log.attributes for log in collector.logs}
+    assert ADDRESS not in str(attributes["removed"])
+    assert attributes["kept"]["exception.type"] == "json.decoder.JSONDecodeError"
+
+
+def test_handler_of_another_provider_applies_too(collector):
+    script = """
+from heliograph.otel.recording.sdk_names import SdkLoggerProvider
+
+configure()
+log = logger("shop", handler(formatter=Redacting(), logger_provider=SdkLoggerProvider()))
+log.info("wrote to %s", ADDRESS, extra={"item": "tea", "password": "hunter2"})
+"""
+    _, bodies = run(script, collector)
+
+    assert bodies == {"shop": ["wrote to [hidden]"]}
+    assert "tea" in str(collector.logs)
+    assert "hunter2" not in str(collector.logs)
+
+
+@pytest.mark.parametrize("enqueue", [False, True])
+def test_loguru_patcher_filter_and_level_apply_to_intercepted_records(collector, enqueue):
+    script = f"""
+def set_up():
+    from loguru import logger as loguru_logger
+
+    class Intercept(logging.Handler):
+        def emit(self, record):
+            loguru_logger.bind(password="hunter2").log(record.levelname, record.getMessage())
+
+    def patch(record):
+        record["message"] = record["message"].replace(ADDRESS, "[hidden]")
+
+    sink = dict(sink=handler(), level="INFO", format="{{message}}", enqueue={enqueue})
+    sink["filter"] = lambda record: "prompt" not in record["message"]
+    loguru_logger.configure(handlers=[sink], patcher=patch)
+    return logger("shop", Intercept()), loguru_logger
+
+log, loguru_logger = set_up()
+configure()
+log.debug("below the level")
+log.info("prompt")
+log.info("wrote to %s", ADDRESS)
+loguru_logger.info("direct")
+loguru_logger.remove()
+"""
+    _, bodies = run(script, collector)
+
+    assert bodies == {"__main__": ["wrote to [hidden]", "direct"]}
+    assert "hunter2" not in str(collector.logs)
+
+
+def test_record_is_withheld_and_counted_if_a_filter_or_formatter_raises(collector):
+    script = """
+class Failing(logging.Formatter):
+    def format(self, record):
+        raise ValueError
+
+bridge = configure()
+console = logging.StreamHandler()
+console.addFilter(Failing().format)
+memory = MemoryHandler(10, target=handler(formatter=Failing()))
+loggers = [
+    logger("formatter", handler(formatter=Failing())),
+    logger("filter", handler(filter=Failing().format)),
+    logger("console", logging.StreamHandler(), console),
+]
+for log in loggers:
+    with contextlib.suppress(ValueError):
+        log.info(ADDRESS)
+        sys.exit("the exception must still reach the application")
+logger("memory", memory).info(ADDRESS)
+with contextlib.suppress(ValueError):
+    memory.flush()
+memory.buffer.clear()
+logger("shop").info("paid")
+print(bridge.flush(60).status, bridge.flush(60).status, bridge.health().signals["logs"].dropped)
+"""
+    completed, bodies = run(script, collector)
+
+    assert bodies == {"shop": ["paid"]}
+    assert completed.stdout.strip() == "failed ok {'withheld': 4}"
+    assert completed.stderr.count("raised an exception") == 1
