@@ -19,8 +19,6 @@ from typing import Any
 import anyio
 import pytest
 import trio
-import trustme
-import uvloop
 
 from heliograph.catalog import Catalog, load
 from heliograph.partisan import Tls
@@ -49,7 +47,7 @@ def run_in_real_time(loop: str, main: Main) -> Any:
     if loop == "trio":
         return trio.run(main_with_timeout)
     if loop == "uvloop":
-        return uvloop.run(main_with_timeout())
+        return pytest.importorskip("uvloop").run(main_with_timeout())
     return asyncio.run(main_with_timeout())
 
 
@@ -84,7 +82,8 @@ def issue_certificate(tmp_path: Path) -> IssueCertificate:
     Certificates with the same `authority` label are signed by the same CA. Issuing another one for
     the same name overwrites the file, as a renewal does.
     """
-    authorities: dict[str, trustme.CA] = {}
+    trustme = pytest.importorskip("trustme")
+    authorities: dict[str, Any] = {}
 
     def issue(
         name: str, *, authority: str = "ours", bind: bool = False, **validity: datetime
