@@ -18,9 +18,9 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the script runs on Debian"),
 ]
 
-DEFAULT_STAGES = ["test", "types-newest", "docs", "coverage", "slow", "counts"]
-RELEASE_STAGES = ["types-all", "suites", "oldest", "newest", "forky", "forky-processes"]
-RELEASE_STAGES += ["wheel-cache", "without-gil", "windows-tests"]
+DEFAULT_STAGES = ["test", "types-newest", "docs", "coverage", "slow", "engines", "counts"]
+RELEASE_STAGES = ["newest-python", "types-all", "suites", "oldest", "newest", "forky"]
+RELEASE_STAGES += ["forky-processes", "wheel-cache", "without-gil", "windows-tests"]
 
 
 def run_ci(root, scripts, *arguments, schema="schema.json"):
@@ -31,7 +31,7 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     directory = root / ".ci"
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
-    commands = ["apt-get", "dpkg-query", "make", "victoria-metrics", "vmalert"]
+    commands = ["apt-get", "dpkg-query", "engines", "make", "victoria-metrics", "vmalert"]
     commands += ["counts", "test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
     for name, script in (dict.fromkeys(commands, "") | {"sudo": 'exec "$@"'} | scripts).items():
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")
