@@ -338,6 +338,19 @@ def test_catalog_that_has_grown_without_a_new_version_counts_as_newer(caplog):
     assert "restart" in caplog.text
 
 
+def test_sensitive_keys_of_another_version_are_withheld_as_bound_fields():
+    declare_model()
+    fields = {
+        "owner": {"sensitivity": "sensitive"},
+        "home": {"sensitivity": "sensitive", "key": "region"},
+        "region": {"context": "local"},
+        "size": {},
+    }
+    heliograph.declare(model() | {"fields": fields})
+
+    assert record.policy.sensitive_context == {"user", "owner"}
+
+
 def test_module_replaces_a_pickled_catalog(caplog):
     declare_model("2.0.0")
     pickled = send(Span("model.fit"))

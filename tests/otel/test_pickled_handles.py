@@ -45,6 +45,7 @@ fields:
   origin: {type: string, brief: Origin, context: local, attribute: url.original}
 events:
   mill.filled: {brief: Filled, metadata: [grain, buyer, recipe, link]}
+  mill.swept: {brief: Swept}
   mill.packed: {deprecated: {renamed_to: mill.filled}}
 spans:
   mill.grind: {brief: Grinding, metadata: [grain, buyer, recipe, link], exceptions: class}
@@ -113,7 +114,8 @@ def export(collector: FakeCollector, **options: Any) -> Any:
 
 def emit() -> None:
     metadata = {"grain": "oat", "lot": 7, "buyer": SECRET, "recipe": SECRET, "link": URL}
-    with heliograph.bind(user=SECRET, shift=SECRET, origin=URL):
+    with heliograph.bind(user=SECRET, shift=SECRET, origin=URL, buyer=SECRET):
+        heliograph.execute("mill.swept", {})  # it only has the bound fields
         heliograph.execute("mill.filled", {}, metadata)
         with suppress(ValueError), heliograph.span("mill.grind", metadata):
             raise ValueError(SECRET)
@@ -388,6 +390,16 @@ def test_worker_withholds_what_either_version_withholds(order, stricter, sources
         shown = shown.replace(f"{key}={SECRET}", "").replace(f'"{key}":"{SECRET}"', "")
     assert shown.count("oat") == 6
     assert SECRET not in shown
+
+
+def test_other_version_redacts_a_bound_url_that_no_metric_uses(collector):
+    pickled = pickle_of(STRICT)
+    import_module(STRICT.replace(", attribute: url.original", ""))
+    with export(collector):
+        pickle.loads(pickled)
+        emit()
+
+    assert collector.span("mill.grind").attributes["mill.origin"].endswith("token=***")
 
 
 def test_url_is_withheld_if_only_the_other_version_knows_its_route(collector):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compares two versions of an embedded catalog."""
+"""Compares the versions of an embedded catalog that meet in one process."""
 
 from __future__ import annotations
 
@@ -20,6 +20,18 @@ def is_newer(catalog: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
     if version != other_version:
         return version > other_version
     return any(catalog[section].keys() - other[section].keys() for section in _SECTIONS)
+
+
+def sensitive_keys(catalog: Mapping[str, Any]) -> set[str]:
+    """Return the keys of a catalog's sensitive fields, except those of public context fields."""
+    sensitive: set[str] = set()
+    public_context: set[str] = set()
+    for name, field in catalog["fields"].items():
+        if field.get("sensitivity") == "sensitive":
+            sensitive.add(field.get("key", name))
+        elif field.get("context"):
+            public_context.add(field.get("key", name))
+    return sensitive - public_context
 
 
 def _precedence(version: object) -> tuple[list[int], bool, list[tuple[int, int, str]]]:

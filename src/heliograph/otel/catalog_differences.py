@@ -41,10 +41,11 @@ def withhold_unrecognized_urls(document: Document, replaced_events: Container[st
             and (key in tags or name not in replaced_events)
         ]:
             metadata[name] = keys
-    context = [
+    context = [  # spans and log records already redact these, whichever catalog declares the URL
         field.key
         for field in document.fields.values()
         if field.context
+        and field.key in tags
         and field.attribute not in URL_ATTRIBUTES
         and not URL_ATTRIBUTES.isdisjoint(policy.context_attributes.get(field.key, ()))
     ]
