@@ -40,7 +40,11 @@ spans:
 """
 ADDRESS = "ann@mail.example"
 
-UNDECLARED = ["undeclared-configure", "undeclared-instrument"]
+# These load the installed catalogs.
+UNDECLARED = [
+    pytest.param("undeclared-configure", marks=pytest.mark.medium),
+    pytest.param("undeclared-instrument", marks=pytest.mark.medium),
+]
 DECLARED = ["declared-configure", "declared-instrument"]
 STANDALONE = ["standalone"]
 
@@ -78,11 +82,12 @@ def setup(request):
 @pytest.fixture
 def scrubbed(setup, application, monkeypatch, tmp_path):
     """A function that starts an export with a processor, which calls `change` in `on_start`."""
-    catalog = Catalog([] if setup in UNDECLARED else [load_text(MAIL)])
+    is_undeclared = setup.startswith("undeclared")
+    catalog = Catalog([] if is_undeclared else [load_text(MAIL)])
     monkeypatch.chdir(tmp_path)  # away from the catalogs in pyproject.toml
     telemetry = Telemetry()
     options = {"telemetry": telemetry, "signals": ["traces"]}
-    if setup in UNDECLARED:
+    if is_undeclared:
         options["undeclared"] = "export"
     provider = application.tracer_provider
 
