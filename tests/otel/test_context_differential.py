@@ -15,6 +15,7 @@ from opentelemetry import baggage, context, trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, DEFAULT_ON
 
+from heliograph.otel.auto_instrumentation.api_spans import UnsampledApiSpan
 from heliograph.otel.propagation.propagator import OtelPropagator
 from heliograph.otel.spans import SpanBridge
 from tests.support.bakery import bakery_catalog
@@ -269,6 +270,41 @@ def test_library_span_that_outlives_extract_stays_current():
             worker.observe()
 
     assert run(scenario) == ["request+sender"]
+
+
+async def close_a_stream_in_another_task(worker):
+    async def stream():
+        with worker.span():
+            yield
+
+    with extract():
+        words = stream()
+        await anext(words)
+        await asyncio.ensure_future(words.aclose())
+    worker.observe()
+
+
+def test_extract_is_restored_if_another_task_has_ended_its_span(span):
+    assert run(close_a_stream_in_another_task, span) == ["nothing"]
+
+
+@pytest.mark.parametrize("is_sampled", [True, False])
+def test_extract_is_restored_if_another_task_has_ended_a_library_span(is_sampled):
+    def library_span():
+        ids = trace.SpanContext(0xAB, 0xEF, is_remote=False)
+        started = TRACER.start_span("chat") if is_sampled else UnsampledApiSpan(ids)
+        return trace.use_span(started, end_on_exit=True)
+
+    assert run(close_a_stream_in_another_task, library_span) == ["nothing"]
+
+
+def test_extract_is_restored_if_a_span_was_left_behind_on_a_library_span(span):
+    @contextmanager
+    def nested_spans():
+        with TRACER.start_as_current_span("chat"), span():
+            yield
+
+    assert run(close_a_stream_in_another_task, nested_spans) == ["nothing"]
 
 
 @pytest.mark.parametrize("headers", MESSAGES)

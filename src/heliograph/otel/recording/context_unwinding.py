@@ -98,7 +98,7 @@ class ContextBlock:
             return False
         span = get_current_span(context)
         ids = span.get_span_context()
-        return ids.is_valid and not ids.is_remote and getattr(span, "end_time", None) is None
+        return ids.is_valid and not ids.is_remote and not _has_ended(span)
 
     def _hand_over(self, attached: Context) -> None:
         """Make the outermost open span restore the previous context, unless it is not ours."""
@@ -110,6 +110,16 @@ class ContextBlock:
                     twin.token = self._token
                 return
             span = get_current_span(span.previous)
+
+
+def _has_ended(span: Any) -> bool:
+    # Unsampled spans have no end time. A library's has a flag instead, and an event's can only be
+    # current after its end if it was left behind.
+    return (
+        getattr(span, "end_time", None) is not None
+        or getattr(span, "has_ended", False)
+        or getattr(span, "left_behind", False)
+    )
 
 
 def unwind_context(span: ContextSpan) -> None:
