@@ -74,9 +74,7 @@ def test_missing_pinned_dependency_fails(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_unsupported_version_is_not_ok(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        installation, "version", lambda name: "1.0" if name == "click" else version(name)
-    )
+    monkeypatch.setattr(installation, "installed_version", {"click": "1.0"}.get)
 
     (click,) = [finding for finding in versions() if finding.subject == "click"]
 

@@ -34,9 +34,13 @@ def examine(
 
 
 def _check_libraries() -> Iterator[Finding]:
-    """Report installed libraries whose auto-instrumentation package is missing."""
+    """Report installed libraries whose auto-instrumentation package is missing or broken."""
     try:
         from heliograph.otel.auto_instrumentation import missing_instrumentations
+        from heliograph.otel.auto_instrumentation.broken_instrumentations import suggest_fix
+        from heliograph.otel.auto_instrumentation.instrumentations import (
+            find_broken_instrumentations,
+        )
     except ImportError:  # without the extra, nothing is exported
         return
     for library, package in missing_instrumentations.missing_installed_packages():
@@ -44,6 +48,9 @@ def _check_libraries() -> Iterator[Finding]:
         yield Finding(
             "library", library, "absent", text, f'pip install "heliograph[otel]" {package}'
         )
+    for entry, failure in find_broken_instrumentations():
+        text = f"its instrumentation fails to load: {one_line(failure)}"
+        yield Finding("library", entry.name, "failed", text, suggest_fix(entry))
 
 
 def _check_gateway(file: str, timeout: float) -> Iterator[Finding]:

@@ -10,9 +10,10 @@ import platform
 import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping
-from importlib.metadata import PackageNotFoundError, metadata, requires, version
+from importlib.metadata import metadata, requires, version
 from typing import Final
 
+from heliograph._util.distributions import installed_version
 from heliograph.apps.doctor.findings import Finding
 
 _DISTRIBUTION: Final = "heliograph"
@@ -43,7 +44,7 @@ def versions() -> Iterator[Finding]:
         for requirement in _expand_extra(by_extra, extra):
             by_package.setdefault(_parse(requirement)["name"].lower(), []).append(requirement)
     for name, requirements in sorted(by_package.items()):
-        if (installed := _installed_version(name)) is not None:
+        if (installed := installed_version(name)) is not None:
             yield _check_package(name, installed, requirements)
 
 
@@ -52,7 +53,7 @@ def _check_package(name: str, installed: str, requirements: Iterable[str]) -> Fi
     # downgrades the API to install an instrumentation.
     for requirement in requires(name) or ():
         pin = _PIN.fullmatch(requirement)
-        if pin is None or (actual := _installed_version(pin["name"])) == pin["version"]:
+        if pin is None or (actual := installed_version(pin["name"])) == pin["version"]:
             continue
         mismatch = "which is not installed" if actual is None else f"not {actual}"
         text = f"{installed} needs {pin['name']} {pin['version']}, {mismatch}"
@@ -120,18 +121,11 @@ def _parse(requirement: str) -> re.Match[str]:
     return parsed
 
 
-def _installed_version(name: str) -> str | None:
-    try:
-        return version(name)
-    except PackageNotFoundError:
-        return None
-
-
 def _describe_unsatisfied(requirement: str) -> str | None:
     """Describe a missing or incompatible requirement, or return None if it is satisfied."""
     parsed = _parse(requirement)
     name = parsed["name"]
-    installed = _installed_version(name)
+    installed = installed_version(name)
     if installed is None:
         return name
     for bound in _BOUND.finditer(parsed["bounds"]):

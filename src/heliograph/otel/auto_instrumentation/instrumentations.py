@@ -8,7 +8,8 @@ import logging
 import os
 import re
 import sys
-from collections.abc import Callable
+import warnings
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial, wraps
 from importlib.metadata import EntryPoint, entry_points
@@ -16,7 +17,12 @@ from importlib.util import find_spec
 from inspect import signature
 from typing import Any, Final
 
+from heliograph._util.distributions import distribution_name
 from heliograph.otel.auto_instrumentation.async_engines import wrap_async_engines_on_import
+from heliograph.otel.auto_instrumentation.broken_instrumentations import (
+    is_library_absent,
+    suggest_fix,
+)
 from heliograph.otel.auto_instrumentation.cancelled_calls import end_spans_of_cancelled_calls
 from heliograph.otel.auto_instrumentation.missing_instrumentations import (
     LIBRARIES,
@@ -67,15 +73,14 @@ def instrument_installed(*, transport_spans: bool = True) -> None:
     others are still enabled. With `transport_spans`, web frameworks create a span for each ASGI
     message.
     """
-    excluded = os.environ.get("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "").split(",")
-    disabled = _REDUNDANT_INSTRUMENTATIONS | {name.strip() for name in excluded}
-    if "*" in disabled:
+    entries = _find_enabled_entries()
+    if not entries:
         return
     may_defer, may_scan = is_enabled("import_hook"), is_enabled("existing_objects")
     existing = _find_existing_instances() if may_scan else []
     may_have_wrapped_functions = False
-    for entry in entry_points(group="opentelemetry_instrumentor"):
-        if entry.name in disabled or (may_defer and _defer(entry, transport_spans)):
+    for entry in entries:
+        if may_defer and _defer(entry, transport_spans):
             continue
         if not entry.module.startswith("heliograph."):  # ours only patch methods
             may_have_wrapped_functions = True
@@ -89,6 +94,26 @@ def instrument_installed(*, transport_spans: bool = True) -> None:
             _enable(entry, existing, transport_spans)
     if may_have_wrapped_functions:
         _rebind_wrapped_functions()
+
+
+def find_broken_instrumentations() -> Iterator[tuple[EntryPoint, Exception]]:
+    """Load the instrumentations without enabling them, and yield each broken one with its error."""
+    for entry in _find_enabled_entries():
+        try:
+            with warnings.catch_warnings(action="ignore"):
+                entry.load()
+        except Exception as failure:  # noqa: BLE001 - the package may raise anything
+            if not is_library_absent(entry, _libraries_of(entry), failure):
+                yield entry, failure
+
+
+def _find_enabled_entries() -> list[EntryPoint]:
+    excluded = os.environ.get("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "").split(",")
+    disabled = _REDUNDANT_INSTRUMENTATIONS | {name.strip() for name in excluded}
+    if "*" in disabled:
+        return []
+    installed = entry_points(group="opentelemetry_instrumentor")
+    return [entry for entry in installed if entry.name not in disabled]
 
 
 def _defer(entry: EntryPoint, transport_spans: bool) -> bool:
@@ -168,18 +193,20 @@ def _before_django_middleware(enable: Callable[[], None], handlers: Any) -> None
 
 def _enable(entry: EntryPoint, existing: list[Any], transport_spans: bool) -> None:
     """Load and enable an instrumentation, and log any failure."""
-    package = entry.dist.name if entry.dist else entry.name
-    instrumentor = None
     try:
         instrumentor = entry.load()()
+    except Exception as failure:  # noqa: BLE001 - the package may raise anything
+        is_absent = is_library_absent(entry, _libraries_of(entry), failure)
+        level = logging.DEBUG if is_absent else logging.WARNING
+        reason = str(failure) if isinstance(failure, ImportError) else repr(failure)
+        _log.log(level, "%s is not instrumented: %s; %s", entry.name, reason, suggest_fix(entry))
+        return
+    package = distribution_name(entry.dist) or entry.name
+    try:
         _instrument(entry.name, package, instrumentor, existing, transport_spans)
     except ImportError as failure:
-        # A standalone instrumentation fails to load if its library is not installed, which is
-        # normal. A later ImportError means that the library is incomplete, such as SQLAlchemy
-        # 2.1 without greenlet.
-        absent = instrumentor is None and package != entry.name
-        level = logging.DEBUG if absent else logging.WARNING
-        _log.log(level, "%s is not instrumented: %s", entry.name, failure)
+        # The library is incomplete, such as SQLAlchemy 2.1 without greenlet.
+        _log.warning("%s is not instrumented: %s", entry.name, failure)
     except Exception as failure:  # noqa: BLE001 - the package may raise anything
         _log.warning("%s could not be instrumented: %r", entry.name, failure)
     asgi = globals_of(sys.modules.get(f"{_MODULE_PREFIX}asgi"))

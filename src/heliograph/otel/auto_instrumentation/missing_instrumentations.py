@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import logging
 import os
-import re
 import sys
 from collections.abc import Container, Iterator
-from importlib.metadata import PackageNotFoundError, distributions, packages_distributions, version
+from importlib.metadata import Distribution, distributions
 from importlib.util import find_spec
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
+from heliograph._util.distributions import distribution_name, installed_version, normalize_name
 from heliograph._util.lazy_patterns import lazy_pattern
 
 _log: Final = logging.getLogger("heliograph.otel")
@@ -170,22 +170,27 @@ def missing_installed_packages() -> Iterator[tuple[str, str]]:
 
     Dependencies of other packages are skipped, because the application may not use them directly.
     """
-    required = {
-        _normalize_name(requirement)
-        for distribution in distributions()
-        for requirement in distribution.requires or ()
-        if "extra ==" not in requirement
-    }
-    installed = packages_distributions()
+    required: set[str] = set()
+    # `packages_distributions` would fail as a whole if one distribution has no metadata.
+    installed: dict[str, set[str]] = {}
+    for distribution in distributions():
+        if (package := distribution_name(distribution)) is None:
+            continue
+        requirements = distribution.requires or ()
+        required.update(normalize_name(line) for line in requirements if "extra ==" not in line)
+        for module in _top_level_modules(distribution):
+            installed.setdefault(module, set()).add(normalize_name(package))
     for library, name in LIBRARIES.items():
-        packages = set(map(_normalize_name, installed.get(library.partition(".")[0], ())))
+        packages = installed.get(library.partition(".")[0])
         if packages and packages.isdisjoint(required) and not _is_instrumented(library, installed):
             yield library, _PACKAGE_PREFIX + name
 
 
-def _normalize_name(requirement: str) -> str:
-    """Return the normalized package name at the start of a requirement."""
-    return re.sub(r"[-_.]+", "-", re.match(r"[\w.-]*", requirement)[0]).lower()  # type: ignore[index] # always matches
+def _top_level_modules(distribution: Distribution) -> set[str]:
+    if declared := (distribution.read_text("top_level.txt") or "").split():
+        return set(declared)
+    files = distribution.files or ()
+    return {file.parts[0].removesuffix(".py") for file in files if file.suffix == ".py"}
 
 
 def _is_instrumented(library: str, present: Container[str]) -> bool:
@@ -193,10 +198,7 @@ def _is_instrumented(library: str, present: Container[str]) -> bool:
         return True  # newer versions have built-in telemetry
     if any(other in present for other in _COVERED_BY.get(library, ())):
         return True
-    try:
-        return bool(version(_PACKAGE_PREFIX + LIBRARIES[library]))
-    except PackageNotFoundError:
-        return False
+    return installed_version(_PACKAGE_PREFIX + LIBRARIES[library]) is not None
 
 
 def _imported_libraries() -> set[str]:
