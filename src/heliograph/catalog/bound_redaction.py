@@ -13,6 +13,7 @@ The rules are:
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
 from heliograph._core.declared_catalogs import bridges
@@ -80,7 +81,7 @@ class BoundRules:
             *((key, field.attribute) for key, field in self.declared.items()),
         ]
         self._url_attributes: dict[str, list[str]] = {}
-        for key, attribute in attributes:
+        for key, attribute in dict.fromkeys(attributes):
             if attribute is not None and attribute in _URL_AND_ROUTE_ATTRIBUTES:
                 self._url_attributes.setdefault(key, []).append(attribute)
 
@@ -188,15 +189,22 @@ def redact_url_fields(values: _Fields, url_fields: Sequence[tuple[str, str]]) ->
 
 
 def _redact_url_value(value: object, attribute: str, route: object) -> object:
-    def redact(url: str | list[object]) -> object | None:
-        return redacted_urls({HTTP_ROUTE: route, attribute: url}).get(attribute)
-
     try:
-        if isinstance(value, list | tuple):
-            return redact(list(value)) or value
+        route_text = str(route)
         if isinstance(value, str):
-            return redact(value) or value
+            return _redacted_text(value, attribute, route_text) or value
+        if isinstance(value, list | tuple):
+            return redacted_urls({HTTP_ROUTE: route, attribute: list(value)}).get(attribute, value)
         # An output may use either form of a URL object, and only one of them may hide a password.
-        return redact(str(value)) or (str(value) if redact(repr(value)) else value)
+        text = str(value)
+        if redacted := _redacted_text(text, attribute, route_text):
+            return redacted
+        return text if _redacted_text(repr(value), attribute, route_text) else value
     except Exception:  # noqa: BLE001 - the value's methods can raise anything
         return REDACTED
+
+
+@lru_cache(16)  # a bound URL is redacted for a log line, and then again for its export
+def _redacted_text(url: str, attribute: str, route: str) -> str | None:
+    """Return the redacted form of a URL, or None if it has no secret."""
+    return redacted_urls({HTTP_ROUTE: route, attribute: url}).get(attribute)
