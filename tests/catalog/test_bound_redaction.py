@@ -172,6 +172,17 @@ def test_bound_route_identifies_the_secret_in_a_bound_url():
     assert line == {"origin": "https://depot.example/join/***", "route": "/join/{token}"}
 
 
+def test_bound_route_identifies_the_secret_in_an_events_url():
+    make_known("loaded", DEPOT)
+    heliograph.declare_policy({"url_metadata": {"mail.sent": {"link": "url.path"}}})
+    output = io.StringIO()
+
+    with heliograph.bind(route="/join/{token}"):
+        Console(output)("mail.sent", {}, {"link": "/join/hunter2"})
+
+    assert "link=/join/***" in output.getvalue()
+
+
 def test_field_bound_under_a_url_attribute_is_redacted_without_a_catalog():
     assert masked({"url.full": URL}) == {"url.full": REDACTED_URL}
 

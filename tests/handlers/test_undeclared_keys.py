@@ -197,6 +197,14 @@ def test_standalone_module_of_an_early_release_declares_its_keys():
     assert written("mill.job.stop", {}, metadata) == {"task": "grind", "email": "***"}
 
 
+def test_event_that_is_renamed_to_itself_does_not_hang_an_import():
+    events = {"mill.booked": {"deprecated": {"renamed_to": "mill.booked"}}}
+
+    derived = derived_declarations({"fields": {}, "events": events, "spans": {}})
+
+    assert derived["declared_metadata"] == {"mill.booked": []}
+
+
 @pytest.mark.parametrize("name", ["mill", "modboss", "partisan", "heliograph"])
 def test_module_and_file_declare_the_same_metadata_keys(name):
     document = load_text(MILL) if name == "mill" else load(name).documents[-1]

@@ -80,10 +80,10 @@ class BoundRules:
             *((key, name) for key, names in policy.context_attributes.items() for name in names),
             *((key, field.attribute) for key, field in self.declared.items()),
         ]
-        self._url_attributes: dict[str, list[str]] = {}
+        self._url_fields: dict[str, list[tuple[str, str]]] = {}
         for key, attribute in dict.fromkeys(attributes):
             if attribute is not None and attribute in _URL_AND_ROUTE_ATTRIBUTES:
-                self._url_attributes.setdefault(key, []).append(attribute)
+                self._url_fields.setdefault(key, []).append((key, attribute))
 
         # The last result of `masked` is cached, because a request's log lines share their fields.
         self._last_masked: tuple[_Fields, _Fields] = (EMPTY, EMPTY)
@@ -103,8 +103,8 @@ class BoundRules:
     def visible(self, fields: _Fields, *, exported: bool = True) -> _Fields:
         """Return the fields that are not `withheld`, with their URLs redacted."""
         withheld = self.withheld(fields, exported=exported)
-        if not self._url_attributes.keys().isdisjoint(fields):
-            fields = redact_url_fields(fields, self.url_fields(fields))
+        if url_fields := self.url_fields(fields):
+            fields = redact_url_fields(fields, url_fields)
         if withheld:
             return {name: value for name, value in fields.items() if name not in withheld}
         return fields
@@ -116,16 +116,19 @@ class BoundRules:
         """
         cached_fields, masked = self._last_masked
         if fields is not cached_fields:
-            visible = self.visible(fields)
-            masked = {name: visible.get(name, REDACTED) for name in fields}
+            masked = visible = self.visible(fields)
+            if len(visible) < len(fields):
+                masked = {name: visible.get(name, REDACTED) for name in fields}
             self._last_masked = (fields, masked)
         return masked
 
     def url_fields(self, names: Iterable[str]) -> list[tuple[str, str]]:
         """Return the name and attribute of each bound field that holds a URL or a route."""
-        return [
-            (name, attribute) for name in names for attribute in self._url_attributes.get(name, ())
-        ]
+        url_fields = []
+        for name in names:
+            if name in self._url_fields:
+                url_fields += self._url_fields[name]
+        return url_fields
 
 
 class BoundRedactor:
@@ -178,13 +181,15 @@ def redact_url_fields(values: _Fields, url_fields: Sequence[tuple[str, str]]) ->
         values: Bound fields, or an event's metadata.
         url_fields: The key and attribute of each field that holds a URL or a route.
     """
-    present = [(key, attribute) for key, attribute in url_fields if values.get(key) is not None]
-    route = next((values[key] for key, attribute in present if attribute == HTTP_ROUTE), "")
-    redacted = dict(values)
+    route: object = ""
+    for key, attribute in url_fields:
+        if attribute == HTTP_ROUTE and route == "":
+            route = values.get(key) or ""
+    redacted = {**values}
     # Each key is redacted separately, because two keys may have the same attribute.
-    for key, attribute in present:
-        if attribute != HTTP_ROUTE:
-            redacted[key] = _redact_url_value(redacted[key], attribute, route)
+    for key, attribute in url_fields:
+        if attribute != HTTP_ROUTE and (value := redacted.get(key)) is not None:
+            redacted[key] = _redact_url_value(value, attribute, route)
     return redacted
 
 
