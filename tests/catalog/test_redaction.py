@@ -188,6 +188,7 @@ TEXTS_WITH_SECRETS = [
     ("User(password=Secret('a b'), n=1)", "User(password=***, n=1)"),
     ("auth=('ada', 'x') n=1", "auth=*** n=1"),
     ("password=a,b;c'd(e) n=1", "password=*** n=1"),
+    ("redis://ann:x@cache", "redis://***@cache"),
     ("PWD=a;UID=ada", "PWD=***;UID=ada"),
     ("{'password': 'truncat", "{'password': ***"),
     ("user[password]=x user%5Bpassword%5D=y", "user[password]=*** user%5Bpassword%5D=***"),
