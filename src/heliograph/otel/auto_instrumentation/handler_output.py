@@ -16,6 +16,7 @@ from copy import copy
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from heliograph.catalog.redaction import REDACTED, redact_text
+from heliograph.plain import DICT_TYPES
 
 if TYPE_CHECKING:
     from heliograph.otel.recording.sdk_names import LogRecord
@@ -52,7 +53,7 @@ class HandlerOutput(NamedTuple):
         """
         record = self.record
         handler = self.stock_handler
-        logged = record.msg if isinstance(record.msg, dict) else {}
+        logged = record.msg if isinstance(record.msg, DICT_TYPES) else {}
         if self.emitted is not None:
             body = self.emitted.body
         elif handler is not None and handler.formatter is not None:
