@@ -21,6 +21,7 @@ from heliograph.otel.auto_instrumentation.providers import (
     LibraryMetrics,
     create_provider,
 )
+from heliograph.otel.auto_instrumentation.scrubbers import scrubbers
 from heliograph.otel.auto_instrumentation.shared_instruments import flush_nothing
 from heliograph.otel.auto_instrumentation.taken_over_providers import (
     stop_launcher_export,
@@ -178,6 +179,7 @@ class GlobalProviders:
             self.installed[signal] = existing
             return finish
         if is_launched and stop_launcher_export(signal, existing):
+            scrubbers.note_bypassed_provider(signal)
             return None
         _log.warning(
             "The application has already set its own %s provider, %s.%s, which receives "

@@ -35,8 +35,8 @@ from heliograph.otel.auto_instrumentation.logging_routes import (
     routes_through,
     with_registration,
 )
+from heliograph.otel.auto_instrumentation.scrubbers import scrubbers, warn_once
 from heliograph.otel.process.hooks import process_hooks
-from heliograph.otel.process.scrubbers import scrubbers, warn_once
 
 if TYPE_CHECKING:
     from heliograph.otel.recording.sdk_names import LogRecord
@@ -89,16 +89,15 @@ _NOT_DELEGATED.claim()
 
 
 class _Dispatch:
-    """One call of `Logger.callHandlers`."""
+    """One call of `Logger.callHandlers`. It has no `__init__`, which would slow every record."""
 
+    record: logging.LogRecord
     delegation = _NOT_DELEGATED
+    has_failed = False
     is_accepted = False
     is_withheld = False
     emitted: Sequence[LogRecord] = ()
     """What handlers have emitted through the logs API, outside a `LoggingHandler`'s `handle`."""
-
-    def __init__(self, record: logging.LogRecord) -> None:
-        self.record = record
 
     def delegate(self, handler_id: int | None = None) -> None:
         if self.delegation is _NOT_DELEGATED and not self.is_withheld:
@@ -156,7 +155,8 @@ def _with_export(call_handlers: Callable[..., None]) -> Callable[..., None]:
             call_handlers(self, record)
             return
         outer = _state.dispatch, _state.emitted
-        dispatch = _Dispatch(record)
+        dispatch = _Dispatch()
+        dispatch.record = record
         handlers = handlers_of(self)
         if scrubbers.required:
             _plan_in_worker(dispatch, self, handlers)
@@ -165,16 +165,15 @@ def _with_export(call_handlers: Callable[..., None]) -> Callable[..., None]:
                 _plan(dispatch, handlers)
                 break
         _state.dispatch, _state.emitted = dispatch, None
-        has_failed = False
         try:
             call_handlers(self, record)
         except Exception:
-            has_failed = True
+            dispatch.has_failed = True
             raise
         finally:
             _state.dispatch = None  # the processors that the export calls are not handlers
             try:
-                _finish(dispatch, handlers, has_failed=has_failed)
+                _finish(dispatch, handlers)
             finally:
                 _state.dispatch, _state.emitted = outer
 
@@ -203,10 +202,10 @@ def _plan_in_worker(
         dispatch.is_withheld = scrubbers.lacks_filters(logger, level)
 
 
-def _finish(dispatch: _Dispatch, handlers: list[logging.Handler], *, has_failed: bool) -> None:
+def _finish(dispatch: _Dispatch, handlers: list[logging.Handler]) -> None:
     record = dispatch.record
     delegation = dispatch.delegation
-    if has_failed:
+    if dispatch.has_failed:
         if delegation is _NOT_DELEGATED or delegation.claim():
             _withhold_after_failure(record)
     elif delegation is not _NOT_DELEGATED:

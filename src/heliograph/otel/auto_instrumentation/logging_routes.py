@@ -24,8 +24,7 @@ Route: TypeAlias = tuple[logging.Handler, ...]
 _MAX_CACHED_CLASSES: Final = 256
 
 
-@lru_cache(_MAX_CACHED_CLASSES)
-def kind_of(cls: type) -> Kind | None:
+def _find_kind(cls: type) -> Kind | None:
     """Return the part that a class of handlers can play in a route, if any."""
     # Classes are recognized by name, because importing their modules would slow down the startup.
     for base in cls.__mro__:
@@ -39,6 +38,9 @@ def kind_of(cls: type) -> Kind | None:
     return "loguru" if any(map(_uses_loguru, filter(isfunction, members))) else None
 
 
+kind_of: Final[Callable[[type], Kind | None]] = lru_cache(_MAX_CACHED_CLASSES)(_find_kind)
+
+
 def _uses_loguru(function: Any) -> bool:
     values = list(function.__globals__.values())
     for cell in function.__closure__ or ():
@@ -50,7 +52,8 @@ def _uses_loguru(function: Any) -> bool:
 
 def is_customized(handler: logging.Handler) -> bool:
     """Return whether a handler in a route runs code other than Python's and OpenTelemetry's."""
-    methods = _stock_methods(type(handler))
+    cls: type = type(handler)
+    methods = _stock_methods(cls)
     return methods is None or not methods.isdisjoint(vars(handler))
 
 
@@ -184,7 +187,8 @@ def _otel_handlers(handlers: Iterable[logging.Handler]) -> list[logging.Handler]
 
 
 def _subclasses(base: type) -> list[type]:
-    return [base, *[cls for child in base.__subclasses__() for cls in _subclasses(child)]]
+    children: list[type] = base.__subclasses__()
+    return [base, *[cls for child in children for cls in _subclasses(child)]]
 
 
 def _find_instances(classes: list[type]) -> list[Any]:

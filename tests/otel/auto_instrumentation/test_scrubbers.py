@@ -11,7 +11,7 @@ from opentelemetry.sdk.trace import SpanProcessor, SynchronousMultiSpanProcessor
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from heliograph.otel.process.scrubber_names import of_processor
+from heliograph.otel.auto_instrumentation.scrubber_names import of_processor
 from tests.support.exporting import run_script
 from tests.support.processes import BIN
 
@@ -282,6 +282,29 @@ if __name__ == "__main__":
         add_processors()
 """
     assert "ScrubSpans doesn't apply to the workers" in run(script).stderr
+
+
+@pytest.mark.slow
+def test_spans_are_withheld_if_the_launchers_scrubber_cannot_be_taken_over(run, collector):
+    script = """
+from heliograph._entry_points import create_instrumentor
+from opentelemetry.sdk.resources import Resource
+
+provider = TracerProvider(resource=Resource({"telemetry.auto.version": "1"}))
+trace.set_tracer_provider(provider)
+create_instrumentor()  # as the launcher does once it has set its providers
+provider.add_span_processor(ScrubSpans())
+del provider._tracers  # as if the SDK had renamed it
+configure()
+with heliograph.span("kiosk.pay", {"to": ADDRESS}):
+    pass
+report()
+"""
+    completed = run(script)
+
+    assert collector.spans == []
+    assert completed.stdout.strip() == "failed 1 0"
+    assert "ScrubSpans" in completed.stderr
 
 
 class Renamed(SimpleSpanProcessor):

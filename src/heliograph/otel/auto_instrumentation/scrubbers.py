@@ -18,7 +18,7 @@ from queue import Queue, SimpleQueue
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from heliograph.otel.auto_instrumentation.logging_routes import all_loggers, kind_of
-from heliograph.otel.process.scrubber_names import (
+from heliograph.otel.auto_instrumentation.scrubber_names import (
     Scrubber,
     of_handlers,
     of_indirect_handlers,
@@ -26,6 +26,7 @@ from heliograph.otel.process.scrubber_names import (
     of_own_provider,
     of_processor,
 )
+from heliograph.otel.process.spawn import exchange_scrubbers_through
 
 if TYPE_CHECKING:
     from heliograph.otel.settings.configuration import Signal
@@ -55,13 +56,9 @@ class ProcessScrubbers(NamedTuple):
     queued_below: float = 0
 
 
-UNKNOWN: Final = ProcessScrubbers(
-    {
-        signal: Counter([Scrubber("", "unknown setup (restart the parent, which is older)")])
-        for signal in _PROCESSED_SIGNALS
-    },
-    {},
-    {},
+_UNLISTED: Final = Scrubber("", "unlisted")
+_UNKNOWN: Final = ProcessScrubbers(
+    {signal: Counter([_UNLISTED]) for signal in _PROCESSED_SIGNALS}, {}, {}
 )
 """Stands in for a parent that was started before an upgrade, and doesn't list its scrubbers."""
 
@@ -71,10 +68,13 @@ class _Scrubbers:
 
     Attributes:
         required: Those of the ancestors whose export this process has inherited.
+        may_withhold: False until there is a reason to check each span and log record.
     """
 
     def __init__(self) -> None:
         self.required: Sequence[ProcessScrubbers] = ()
+        self.may_withhold: bool = False
+        self._bypassed: set[Signal] = set()
         self._added: dict[Signal, Counter[Scrubber]] = {
             signal: Counter() for signal in _PROCESSED_SIGNALS
         }
@@ -92,15 +92,21 @@ class _Scrubbers:
                 f"running, which export {signal} without it. Add it before you start them"
             )
 
+    def note_bypassed_provider(self, signal: Signal) -> None:
+        """Record that a global provider was shut down, so that its processors see nothing."""
+        self._bypassed.add(signal)
+        self.may_withhold = True
+
     def note_configure(self) -> None:
         """Record that the application has set up this process's export itself."""
         self._is_configured = True
         self.required = ()
 
-    def inherit(self, required: Sequence[ProcessScrubbers]) -> None:
+    def inherit(self, required: Sequence[ProcessScrubbers] | None) -> None:
         """Require the ancestors' scrubbers, unless the main module has called `configure`."""
         if not self._is_configured:
-            self.required = required
+            self.required = [_UNKNOWN] if required is None else required
+            self.may_withhold |= bool(self.required)
             self._matched.clear()
 
     def for_child(self) -> list[ProcessScrubbers]:
@@ -124,12 +130,23 @@ class _Scrubbers:
         return self._added[signal] + of_own_provider(signal)
 
     def lacks_processors(self, signal: Signal) -> bool:
-        """Return whether a required processor is missing, and warn if so."""
+        """Return whether a processor that may scrub doesn't see a signal, and warn if so."""
+        if signal in self._bypassed and (bypassed := of_own_provider(signal)):
+            warn_once(
+                f"heliograph withholds {signal}, because it can't pass them to what may scrub "
+                f"them: {_format(bypassed)}. Start the application without opentelemetry-instrument"
+            )
+            return True
         if not self.required or signal in self._matched:
             return False
         needed = _union(ancestor.processors[signal] for ancestor in self.required)
         missing = needed - self._processors(signal)
-        if missing:
+        if _UNLISTED in missing:
+            warn_once(
+                f"This worker withholds {signal}, because its parent runs an older heliograph, "
+                "which doesn't list its scrubbers. To export them, restart the parent"
+            )
+        elif missing:
             _warn_of_missing(signal, "processor", missing)
         else:
             self._matched.add(signal)  # processors can't be removed
@@ -158,6 +175,7 @@ class _Scrubbers:
 
 
 scrubbers: Final = _Scrubbers()
+exchange_scrubbers_through(scrubbers)
 
 
 def _applying_to(logger: str, process: ProcessScrubbers) -> Counter[Scrubber]:

@@ -12,14 +12,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.events import OTEL_DROPPED
-from heliograph.otel.process.scrubbers import scrubbers
+from heliograph.otel.auto_instrumentation.scrubbers import scrubbers
 
 if TYPE_CHECKING:
-    from heliograph.otel.delivery.export_queues import Queue
     from heliograph.otel.settings.configuration import Signal
-
-WITHHELD: Final = "withheld"
-"""The reason under which withheld items are counted."""
 
 # A processor may receive a copy of a span, so spans are marked by their IDs. A mark is removed when
 # its span reaches the queue, so only open spans and those that sampling discards count here.
@@ -30,6 +26,7 @@ _FAILURE_MARK: Final = "heliograph_is_withheld"
 
 def withhold_span(span: Any) -> None:
     """Keep a span from being exported."""
+    scrubbers.may_withhold = True
     context = span.context
     _failed_spans[context.trace_id, context.span_id] = True
     if len(_failed_spans) > _MAX_FAILED_SPANS:
@@ -38,15 +35,14 @@ def withhold_span(span: Any) -> None:
 
 def withhold_log_record(item: Any) -> None:
     """Keep the log record that a processor has received from being exported."""
+    scrubbers.may_withhold = True
     setattr(item.log_record, _FAILURE_MARK, True)
 
 
 def is_log_record_withheld(item: Any) -> bool:
     """Return whether a log record that has passed the processors must not be exported."""
     record = item.log_record
-    if hasattr(record, _FAILURE_MARK) or (
-        scrubbers.required and scrubbers.lacks_processors("logs")
-    ):
+    if hasattr(record, _FAILURE_MARK) or scrubbers.lacks_processors("logs"):
         # The report has no application data, and withholding it would cause another report.
         return bool(record.event_name != OTEL_DROPPED.name)
     return False
@@ -57,16 +53,18 @@ def _is_span_withheld(span: Any) -> bool:
         context = span.context
         if _failed_spans.pop((context.trace_id, context.span_id), False):
             return True
-    return bool(scrubbers.required) and scrubbers.lacks_processors("traces")
+    return scrubbers.lacks_processors("traces")
 
 
-def guard(signal: Signal, put: Callable[[Any], None], queue: Queue) -> Callable[[Any], None]:
-    """Wrap `put`, so that withheld items are counted among the drops of `queue` instead."""
+def guard(
+    signal: Signal, put: Callable[[Any], None], count: Callable[[], None]
+) -> Callable[[Any], None]:
+    """Wrap `put`, so that it calls `count` instead for an item that is withheld."""
     is_withheld = _is_span_withheld if signal == "traces" else is_log_record_withheld
 
     def put_unless_withheld(item: Any) -> None:
-        if is_withheld(item):
-            queue.drop(WITHHELD, 1)
+        if scrubbers.may_withhold and is_withheld(item):
+            count()
         else:
             put(item)
 
