@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from heliograph import default
 from heliograph._core import declared_catalogs
+from heliograph._core.module_policy import CATALOG_VARIABLE
 from heliograph.catalog import Catalog
 from heliograph.catalog.find import with_embedded
 
@@ -207,5 +208,5 @@ def _find_origin() -> SourceLine:
 
 def _is_dispatch_module(namespace: Mapping[str, Any]) -> bool:
     """Return whether these are the globals of a module that only passes events on."""
-    is_standalone = declared_catalogs.is_catalog(namespace.get(declared_catalogs.CATALOG_VARIABLE))
+    is_standalone = declared_catalogs.is_catalog(namespace.get(CATALOG_VARIABLE))
     return is_standalone or namespace.get("__name__", "").startswith(_DISPATCH_MODULES)
