@@ -17,7 +17,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.bound_redaction import BoundRedactor, is_masked_binding, shared_redactor
 from heliograph.handlers import Console, LogLine, add_context
 from tests.support.catalog_sources import SOURCES, make_known
-from tests.support.exporting import exporting
+from tests.support.exporting import exporting, run_script
 
 pytestmark = pytest.mark.telemetry_lenient(reason="emits the events of its own catalogs")
 
@@ -216,3 +216,24 @@ def test_masked_copy_is_told_apart_from_a_records_own_field(name, value, expecte
     make_known("loaded", DEPOT)
 
     assert is_masked_binding(name, value, FIELDS) is expected
+
+
+LOGGING_SCRIPT = f"""
+import logging, heliograph
+from heliograph import otel
+
+otel.configure(catalogs="depot.yaml", signals=["logs"], auto_instrument=True, exit_timeout=60)
+with heliograph.bind({FIELDS!r}):
+    logging.getLogger("depot").warning("sent")
+"""
+
+
+@pytest.mark.thorough
+def test_exported_logging_record_has_the_url_under_its_declared_attribute(collector, tmp_path):
+    Path("depot.yaml").write_text(DEPOT)
+
+    run_script(LOGGING_SCRIPT, export_to=collector, cwd=tmp_path)
+
+    [log] = [log for log in collector.logs if log.body == "sent"]
+    fields = {key: value for key, value in log.attributes.items() if not key.startswith("code.")}
+    assert fields == {"url.full": REDACTED_URL, "gate": "north"}
