@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
+from importlib.metadata import version
 
 import pytest
 
@@ -12,7 +13,10 @@ from tests.support.exporting import run_script
 
 pytestmark = pytest.mark.thorough
 
-HANDLER_MODULES = ["opentelemetry.sdk._logs", "opentelemetry.instrumentation.logging.handler"]
+INSTRUMENTATION_MODULE = "opentelemetry.instrumentation.logging.handler"
+HANDLER_MODULES = [INSTRUMENTATION_MODULE]
+if tuple(map(int, version("opentelemetry-sdk").split(".")[:2])) < (1, 46):  # which removed its own
+    HANDLER_MODULES.append("opentelemetry.sdk._logs")
 ADDRESS = "ann@shop.example"
 
 PRELUDE = """
@@ -54,7 +58,7 @@ def configure():
 """
 
 
-def run(script, collector, module=HANDLER_MODULES[1]):
+def run(script, collector, module=INSTRUMENTATION_MODULE):
     """Run a script, and return its result and the exported bodies of each logger."""
     completed = run_script(PRELUDE + script, module, export_to=collector)
     bodies = defaultdict(list)
@@ -203,7 +207,8 @@ with heliograph.bind(cart=value):
     log.debug("rejected", extra={"item": value})
 listener.start()
 listener.stop()
-logger("other").info("replaces the cached bound fields")
+with heliograph.bind(cart=1):
+    logger("other").info("replaces the cached bound fields")
 reference = weakref.ref(value)
 del value
 gc.collect()

@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 # its span reaches the queue, so only open spans and those that sampling discards count here.
 _MAX_FAILED_SPANS: Final = 100_000
 _failed_spans: Final[OrderedDict[tuple[int, int], bool]] = OrderedDict()
-_FAILURE_MARK: Final = "heliograph_is_withheld"
+# Log records have slots since SDK 1.46, so they are marked by their addresses, which the reference
+# reserves. A mark only lasts from the processor to the queue, unless no bridge is connected.
+_MAX_FAILED_RECORDS: Final = 1_000
+_failed_records: Final[OrderedDict[int, object]] = OrderedDict()
 
 
 def withhold_span(span: Any) -> None:
@@ -36,19 +39,27 @@ def withhold_span(span: Any) -> None:
 def withhold_log_record(item: Any) -> None:
     """Keep the log record that a processor has received from being exported."""
     scrubbers.may_withhold = True
-    setattr(item.log_record, _FAILURE_MARK, True)
+    _failed_records[id(item.log_record)] = item.log_record
+    if len(_failed_records) > _MAX_FAILED_RECORDS:
+        _failed_records.popitem(last=False)
 
 
 def is_log_record_withheld(item: Any) -> bool:
     """Return whether a log record that has passed the processors must not be exported."""
     record = item.log_record
-    if hasattr(record, _FAILURE_MARK) or scrubbers.lacks_processors("logs"):
+    if id(record) in _failed_records or scrubbers.lacks_processors("logs"):
         # The report has no application data, and withholding it would cause another report.
         return bool(record.event_name != OTEL_DROPPED.name)
     return False
 
 
-def _is_span_withheld(span: Any) -> bool:
+def _take_log_decision(item: Any) -> bool:
+    is_withheld = is_log_record_withheld(item)
+    _failed_records.pop(id(item.log_record), None)
+    return is_withheld
+
+
+def _take_span_decision(span: Any) -> bool:
     if _failed_spans:
         context = span.context
         if _failed_spans.pop((context.trace_id, context.span_id), False):
@@ -60,7 +71,7 @@ def guard(
     signal: Signal, put: Callable[[Any], None], count: Callable[[], None]
 ) -> Callable[[Any], None]:
     """Wrap `put`, so that it calls `count` instead for an item that is withheld."""
-    is_withheld = _is_span_withheld if signal == "traces" else is_log_record_withheld
+    is_withheld = _take_span_decision if signal == "traces" else _take_log_decision
 
     def put_unless_withheld(item: Any) -> None:
         if scrubbers.may_withhold and is_withheld(item):
