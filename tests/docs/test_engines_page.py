@@ -68,3 +68,16 @@ def test_job_environment_has_no_credentials(project, collector):
     )
 
     assert completed.stdout == "{'OTEL_RESOURCE_ATTRIBUTES': 'team=data'}\n"
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "variables", [{"OTEL_SDK_DISABLED": "true"}, {"OTEL_LOGS_EXPORTER": "none"}], ids=str
+)
+def test_task_runs_while_logs_are_turned_off(variables, project, collector):
+    script = "import tasks, telemetry; telemetry.TracedTask(tasks.load)(7)"
+
+    completed = run_script(script, cwd=project, export_to=collector, **variables)
+
+    assert "No consent" in completed.stderr
+    assert collector.logs == []
