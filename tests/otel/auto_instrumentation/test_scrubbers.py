@@ -168,13 +168,16 @@ def test_worker_withholds_only_the_loggers_and_levels_that_lack_a_filter(run, co
 class Redacting(logging.Formatter):
     pass
 
+class Relay(logging.Handler):
+    pass
+
 def filter_console():
     console = logging.StreamHandler()
     console.addFilter(scrub)
     logging.getLogger("console").addHandler(console)
 
 def work():
-    for name in "own", "own.child", "console.child", "formatted", "other":
+    for name in "own", "own.child", "console.child", "formatted", "relayed", "other":
         logging.getLogger(name).warning(name)
     logging.getLogger("level").warning("level warning")
     logging.getLogger("level").error("level error")
@@ -187,6 +190,8 @@ if __name__ == "__main__":
     filter_console()
     logging.getLogger("own").addFilter(scrub)
     logging.getLogger("level").addHandler(LoggingHandler(logging.ERROR))
+    behind_relay = LoggingHandler()
+    logging.getLogger("relayed").addHandler(Relay())
     formatted = LoggingHandler()
     formatted.setFormatter(Redacting())
     logging.getLogger("formatted").addHandler(formatted)
@@ -195,7 +200,7 @@ if __name__ == "__main__":
     completed = run(script)
 
     assert bodies(collector) == ["console.repeated [hidden]", "level error", "other", "own.child"]
-    assert completed.stdout.strip() == "failed 0 4"
+    assert completed.stdout.strip() == "failed 0 5"
 
 
 @pytest.mark.slow
@@ -337,6 +342,15 @@ def names_of(processor):
 @pytest.mark.parametrize("cls", [SimpleSpanProcessor, Renamed])
 def test_processor_with_only_opentelemetrys_hooks_is_exempt(cls):
     assert names_of(cls(InMemorySpanExporter())) == []
+
+
+def test_composite_whose_parts_cannot_be_read_is_reported(caplog):
+    class Unreadable(SynchronousMultiSpanProcessor):
+        def __init__(self):
+            pass
+
+    assert names_of(Unreadable()) == [Unreadable.__qualname__]
+    assert "can't be listed" in caplog.text
 
 
 def test_every_other_processor_may_scrub():

@@ -130,18 +130,21 @@ class _KnownHandlers:
         for listener in self._find_listeners():
             if listener.queue is queue:
                 yield from routes_through(listener.handlers, route)
-        for handler in self._unattached():
+        for handler in self.unattached():
             yield (*route, handler)
 
     def indirect(self) -> list[logging.Handler]:
         """Return the handlers that may receive records from another process."""
-        return [*self._listened(), *self._unattached()] if self._handlers else []
+        return [*self._listened(), *self.unattached()] if self._handlers else []
 
     def _listened(self) -> list[logging.Handler]:
         listeners = self._find_listeners()
         return _otel_handlers(handler for listener in listeners for handler in listener.handlers)
 
-    def _unattached(self) -> list[logging.Handler]:
+    def unattached(self) -> list[logging.Handler]:
+        """Return the handlers that belong to no logger and no listener."""
+        if not self._handlers:
+            return []
         listened = self._listened()
         alive = [handler for known in self._handlers if (handler := known()) is not None]
         handlers = [handler for handler in alive if handler not in listened]

@@ -4,9 +4,10 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections import Counter
 from collections.abc import Iterable
-from functools import partial
+from functools import cache, partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -68,7 +69,21 @@ def _of_parts(composite: object) -> Counter[Scrubber]:
         if parts is not None:
             processors = parts if isinstance(parts, tuple | list) else [parts]
             return sum(map(of_processor, processors), Counter())
-    return Counter([_identify(composite)])
+    scrubber = _identify(composite)
+    if any(base.__module__.startswith(f"{_OTEL}sdk.") for base in type(composite).__mro__):
+        _warn_unreadable(scrubber.name)
+        # Another process's instance may have other parts, so it must not match.
+        scrubber = scrubber._replace(module=f"process {os.getpid()}")
+    return Counter([scrubber])
+
+
+@cache
+def _warn_unreadable(name: str) -> None:
+    logging.getLogger("heliograph.otel").warning(
+        "The processors in %s can't be listed with this version of opentelemetry-sdk, so spawned "
+        "workers withhold its signal. Upgrade heliograph, or call otel.configure in the workers",
+        name,
+    )
 
 
 def of_own_provider(signal: Signal) -> Counter[Scrubber]:
@@ -94,6 +109,9 @@ def of_handlers(logger: logging.Logger) -> Counter[Scrubber]:
     for handler in handlers:
         if id(handler) not in on_routes:
             names += _of_callables(getattr(handler, "filters", ()))
+            is_custom = type(handler).__module__ not in {"logging", "logging.handlers"}
+            if is_custom and known_handlers.unattached():  # it may pass on a scrubbed copy
+                names[_identify(handler)] += 1
     if (factory := logging.getLogRecordFactory()) is not logging.LogRecord:
         names += _of_callables([factory])
     return names
