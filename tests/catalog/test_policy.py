@@ -256,13 +256,15 @@ CONSUMERS = {
 }
 
 
+# `tests/privacy` crosses the sources with the outputs. Here, each consumer gets one catalog from
+# the code and one that it has to discover, and each other source is tried with one consumer.
 @pytest.mark.parametrize("order", ["catalog first", "consumer first"])
-@pytest.mark.parametrize("consumer", CONSUMERS)
 @pytest.mark.parametrize(
-    "supply",
+    ("supply", "consumer"),
     [
-        pytest.param(name, marks=() if name == "typed module" else pytest.mark.medium)
-        for name in SUPPLIES
+        pytest.param(supply, consumer, marks=() if supply == "typed module" else pytest.mark.medium)
+        for supply in SUPPLIES
+        for consumer in (CONSUMERS if supply in {"typed module", "environment"} else ["Console"])
     ],
 )
 def test_known_catalog_protects_its_fields(supply, consumer, order, monkeypatch):
@@ -280,7 +282,7 @@ def test_known_catalog_protects_its_fields(supply, consumer, order, monkeypatch)
     assert_redacted(output.getvalue())
 
 
-@pytest.mark.parametrize("consumer", CONSUMERS)
+@pytest.mark.parametrize("consumer", ["export", "Console"])
 def test_module_that_was_imported_before_heliograph_protects_its_fields(consumer, monkeypatch):
     by_module_imported_before_heliograph(monkeypatch)
     output = io.StringIO()
