@@ -84,8 +84,8 @@ ACCEPTED = [
         "Extra keys are a common way to debug, so only events with a sensitive field mask them.",
     ),
     Accepted(
-        "processor: *",
-        f"{_HANDLERS}|{_SNAPSHOTS}",
+        "processor: * of an event's *",
+        f"Console|JsonLines|LogLine|{_SNAPSHOTS}",
         "Handlers receive events directly, and OpenTelemetry's processors only see the export.",
     ),
     Accepted(

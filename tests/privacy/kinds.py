@@ -151,11 +151,11 @@ _ALL_KINDS: Sequence[Kind] = [
     Kind("library: URL password in a span", Route.SPANS, lambda _, c: _library_span({"url.full": c.url})),
     Kind("library: URL password in a log record", Route.LOGS, lambda _, c: _library_record({"url.full": c.url})),
     # What the application's processors scrub
-    Kind("processor: on_start of an event's span", Route.SPANS, lambda v, c: _end(v.span("check", remark=c.sentence))),
+    Kind("processor: on_start of an event's span", Route.SPANS | PRINTED | Route.HANDLER_FAILURES, lambda v, c: _end(v.span("check", remark=c.sentence))),
     Kind("processor: on_start of a library's span", Route.SPANS, lambda _, c: _library_span({"vault.remark": c.sentence})),
-    Kind("processor: _on_ending of an event's span", Route.SPANS, lambda v, c: _end(v.span("check", detail=c.sentence))),
-    Kind("processor: body of an event's record", Route.LOGS, lambda v, c: v.execute("noted", {"remark": c.sentence})),
-    Kind("processor: attribute of an event's record", Route.LOGS, lambda v, c: v.execute("noted", {"detail": c.sentence})),
+    Kind("processor: _on_ending of an event's span", Route.SPANS | PRINTED | Route.HANDLER_FAILURES, lambda v, c: _end(v.span("check", detail=c.sentence))),
+    Kind("processor: body of an event's record", Route.LOGS | PRINTED | Route.HANDLER_FAILURES, lambda v, c: v.execute("noted", {"remark": c.sentence})),
+    Kind("processor: attribute of an event's record", Route.LOGS | PRINTED | Route.HANDLER_FAILURES, lambda v, c: v.execute("noted", {"detail": c.sentence})),
     Kind("processor: attribute of a library's record", Route.LOGS, lambda _, c: _library_record({"vault.detail": c.sentence})),
     Kind("processor: body of a logging record", Route.LOGS, lambda _, c: _log.warning("remark %s", c.sentence)),
     # What the application's logging setup scrubs
