@@ -106,13 +106,6 @@ ACCEPTED = [
         lambda run: run.has_own_providers,
     ),
     Accepted(
-        "LoggingHandler: behind a custom handler",
-        "OTLP logs|console exporter|disk buffer|page",
-        "A worker must match its parent's filters and known routes to a `LoggingHandler`. Where"
-        " any other handler sends its records can't be seen in advance.",
-        lambda run: run.lacks == "filters",
-    ),
-    Accepted(
         "LoggingHandler: * secret extra",
         "page",
         "The page reads from those providers, and can't recognize a secret without its name.",
