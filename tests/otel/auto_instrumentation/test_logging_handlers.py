@@ -316,6 +316,79 @@ loguru_logger.remove()
     assert "hunter2" not in str(collector.logs)
 
 
+def test_plain_handler_that_has_left_its_logger_only_decides_where_it_is_reused(collector):
+    script = """
+from loguru import logger as loguru_logger
+
+class Intercept(logging.Handler):
+    def emit(self, record):
+        loguru_logger.log(record.levelname, record.getMessage())
+
+removed = handler()
+logging.root.addHandler(removed)  # as opentelemetry-instrument does
+configure()
+logging.root.handlers = []
+intercepted = logger("intercepted", Intercept())
+queue = QueueHandler(Queue())
+queue.setFormatter(Redacting())
+queued = logger("queued", queue)
+intercepted.info("paid")
+queued.info("paid")
+
+loguru_logger.add(removed, level="WARNING", format="{message}")
+intercepted.info("below the level")
+intercepted.warning("refunded")
+"""
+    _, bodies = run(script, collector)
+
+    assert bodies == {"intercepted": ["paid"], "queued": ["paid"], "__main__": ["refunded"]}
+
+
+def test_loggers_are_not_searched_for_each_queued_record(collector):
+    script = """
+class Counted(logging.Logger):
+    reads = 0
+
+    def __getattribute__(self, name):
+        Counted.reads += name == "handlers"
+        return super().__getattribute__(name)
+
+logging.setLoggerClass(Counted)
+logging.getLogger("unrelated")
+logging.setLoggerClass(logging.Logger)
+configure()
+late = handler(filter=scrub)
+queued = logger("queued", QueueHandler(Queue()))
+for _ in range(200):
+    queued.info("may reach the handler")
+logger("shop", late)
+for number in range(300):
+    queued.info("%d", number)
+print(Counted.reads)
+"""
+    completed, bodies = run(script, collector)
+
+    assert int(completed.stdout) < 20
+    assert bodies["queued"][-200:] == [str(number) for number in range(100, 300)]
+
+
+def test_field_without_a_repr_does_not_lose_the_record(collector):
+    script = """
+class Detached:
+    def __str__(self):
+        return "order 7"
+
+    def __repr__(self):
+        raise RuntimeError
+
+configure()
+logger("shop", handler(filter=scrub)).info("paid", extra={"order": Detached()})
+"""
+    _, bodies = run(script, collector)
+
+    assert bodies["shop"] == ["paid"]
+
+
 def test_record_is_withheld_and_counted_if_a_filter_or_formatter_raises(collector):
     script = """
 class Failing(logging.Formatter):

@@ -204,8 +204,15 @@ if __name__ == "__main__":
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("method", ["spawn", "fork"])
-def test_worker_leaves_queued_records_to_the_handler_in_its_parent(run, collector, method):
+@pytest.mark.parametrize(
+    ("method", "setup"),
+    [
+        ("spawn", "addFilter(scrub)"),
+        ("fork", "addFilter(scrub)"),
+        ("spawn", "setFormatter(logging.Formatter('%(message).6s [hidden]'))"),
+    ],
+)
+def test_worker_leaves_queued_records_to_the_handler_in_its_parent(run, collector, method, setup):
     if method not in multiprocessing.get_all_start_methods():
         pytest.skip(f"{sys.platform} has no {method}")
     script = f"""
@@ -216,7 +223,7 @@ def work(queue):
 if __name__ == "__main__":
     configure()
     handler = LoggingHandler()
-    handler.addFilter(scrub)
+    handler.{setup}
     listener = QueueListener(multiprocessing.get_context({method!r}).Queue(), handler)
     spawn(work, listener.queue, method={method!r})
     listener.start()

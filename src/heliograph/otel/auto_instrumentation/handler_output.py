@@ -101,10 +101,16 @@ def _find_replacements(
         for item in value:
             yield from _find_replacements(item, is_hidden, depth + 1, hidden=hidden)
     elif value is not None:
-        for text in [value] if isinstance(value, str) else [str(value), repr(value)]:
+        for text in [value] if isinstance(value, str) else _printed_forms(value):
             redacted = REDACTED if hidden else redact_text(text)
             if text and redacted != text:
                 yield from zip(_escaped_forms(text), _escaped_forms(redacted), strict=True)
+
+
+def _printed_forms(value: object) -> Iterator[str]:
+    for convert in (str, repr):
+        with suppress(Exception):  # a formatter can't have printed this form either
+            yield convert(value)
 
 
 def _escaped_forms(text: str) -> list[str]:

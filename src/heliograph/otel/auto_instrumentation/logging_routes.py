@@ -3,7 +3,9 @@
 
 A route is the sequence of handlers from a logger to a `LoggingHandler`. Neither a queue nor loguru
 reveals where its records go, so a `LoggingHandler` that belongs to no logger and no `QueueListener`
-is assumed to be behind each of them.
+is assumed to be behind each of them. The exception is a plain handler that a logger had when the
+export started: an application that replaces the root logger's handlers often removes the one from
+`opentelemetry-instrument`, which stays alive but never receives another record.
 """
 
 from __future__ import annotations
@@ -16,12 +18,14 @@ from contextlib import suppress
 from functools import lru_cache, wraps
 from inspect import isfunction
 from typing import Any, Final, Literal, TypeAlias
-from weakref import ref
+from weakref import WeakSet, ref
 
 Kind: TypeAlias = Literal["otel", "queue", "memory", "loguru"]
 Route: TypeAlias = tuple[logging.Handler, ...]
 
 _MAX_CACHED_CLASSES: Final = 256
+# While a handler belongs to no logger, all loggers are searched at doubling intervals up to this.
+_MAX_LOOKUPS_PER_SEARCH: Final = 256
 
 
 def _find_kind(cls: type) -> Kind | None:
@@ -108,6 +112,9 @@ class _KnownHandlers:
     def __init__(self) -> None:
         self._handlers: list[ref[logging.Handler]] = []
         self._listeners: list[ref[Any]] | None = None
+        self._initially_attached: WeakSet[logging.Handler] = WeakSet()
+        self._owners: list[logging.Logger] = []
+        self._failed_lookups = 0
 
     def find_existing(self) -> None:
         """Find the handlers that were created while `Handler.__init__` wasn't patched."""
@@ -115,12 +122,14 @@ class _KnownHandlers:
             classes = [cls for cls in _subclasses(logging.Handler) if _is_otel(cls)]
             for handler in _find_instances(classes):
                 self.add(handler)
+            self._initially_attached.update(_attached_to(all_loggers()))
 
     def add(self, handler: logging.Handler) -> None:
         if not any(known() is handler for known in self._handlers):
             self._handlers[:] = [known for known in self._handlers if known() is not None]
             self._handlers.append(ref(handler))
         self._listeners = None  # a new handler may come with a new listener
+        self._failed_lookups = 0
 
     def routes_behind(self, route: Route) -> Iterator[Route]:
         """Yield the ways in which a route to a queue or to loguru may continue."""
@@ -147,11 +156,21 @@ class _KnownHandlers:
             return []
         listened = self._listened()
         alive = [handler for known in self._handlers if (handler := known()) is not None]
-        handlers = [handler for handler in alive if handler not in listened]
-        if not handlers:
-            return []
-        attached = _otel_handlers(each for logger in all_loggers() for each in logger.handlers)
-        return [handler for handler in handlers if handler not in attached]
+        placed = [*listened, *_attached_to(self._owners)]
+        handlers = [each for each in alive if each not in placed and not self._is_unused(each)]
+        failed = self._failed_lookups = self._failed_lookups + 1 if handlers else 0
+        if handlers and (failed.bit_count() == 1 or failed % _MAX_LOOKUPS_PER_SEARCH == 0):
+            self._owners = [logger for logger in all_loggers() if _attached_to([logger])]
+            attached = _attached_to(self._owners)
+            return [handler for handler in handlers if handler not in attached]
+        return handlers
+
+    def _is_unused(self, handler: logging.Handler) -> bool:
+        """Return whether a handler without a logger or listener was removed, rather than moved."""
+        if handler not in self._initially_attached or may_change(handler, logging.NOTSET):
+            return False
+        # Only its `repr` lists loguru's sinks.
+        return "LoggingHandler" not in repr(getattr(sys.modules.get("loguru"), "logger", None))
 
     def _find_listeners(self) -> list[Any]:
         references = self._listeners
@@ -189,6 +208,10 @@ def _otel_handlers(handlers: Iterable[logging.Handler]) -> list[logging.Handler]
     return [target for target in targets if kind_of(type(target)) == "otel"]
 
 
+def _attached_to(loggers: Iterable[logging.Logger]) -> list[logging.Handler]:
+    return _otel_handlers(handler for logger in loggers for handler in logger.handlers)
+
+
 def _subclasses(base: type) -> list[type]:
     children: list[type] = base.__subclasses__()
     return [base, *[cls for child in children for cls in _subclasses(child)]]
@@ -196,4 +219,5 @@ def _subclasses(base: type) -> list[type]:
 
 def _find_instances(classes: list[type]) -> list[Any]:
     """Search the heap, because `logging` has no public list of its handlers or listeners."""
-    return [referrer for referrer in gc.get_referrers(*classes) if type(referrer) in classes]
+    referrers = gc.get_referrers(*classes) if classes else []
+    return [referrer for referrer in referrers if type(referrer) in classes]

@@ -15,6 +15,7 @@ from heliograph.otel.auto_instrumentation.logging_routes import (
     handlers_of,
     is_customized,
     known_handlers,
+    may_change,
     routes_through,
 )
 from heliograph.otel.process.bridge_registry import registry
@@ -117,9 +118,12 @@ def of_handlers(logger: logging.Logger) -> Counter[Scrubber]:
     return names
 
 
-def of_indirect_handlers() -> Counter[Scrubber]:
-    """Name the settings of each `LoggingHandler` that may be behind a queue."""
-    return sum(map(_of_route_handler, known_handlers.indirect()), Counter())
+def queued_below() -> float:
+    """Return the level below which a `LoggingHandler` behind a queue may change records."""
+    handlers = known_handlers.indirect()
+    if any(may_change(handler, handler.level) for handler in handlers):
+        return inf
+    return max((handler.level for handler in handlers), default=0)
 
 
 def _of_route_handler(handler: logging.Handler) -> Counter[Scrubber]:

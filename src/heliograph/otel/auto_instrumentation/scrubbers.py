@@ -21,10 +21,10 @@ from heliograph.otel.auto_instrumentation.logging_routes import all_loggers, kin
 from heliograph.otel.auto_instrumentation.scrubber_names import (
     Scrubber,
     of_handlers,
-    of_indirect_handlers,
     of_logger,
     of_own_provider,
     of_processor,
+    queued_below,
 )
 from heliograph.otel.process.spawn import exchange_scrubbers_through
 
@@ -121,7 +121,7 @@ class _Scrubbers:
                 for logger in loggers
                 if logger.handlers or not logger.propagate or logger is logging.root
             },
-            max((scrubber.below for scrubber in of_indirect_handlers()), default=0),
+            queued_below(),
         )
         named = [*own.processors.values(), *own.of_loggers.values(), *own.of_handlers.values()]
         return [*self.required, own] if any(named) or own.queued_below else [*self.required]
