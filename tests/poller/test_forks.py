@@ -223,6 +223,42 @@ def test_restart_without_fork_hooks_forgets_the_parents_runs():
     assert not fork_guard._runs
 
 
+LATE_HOOKS_APP = """
+import asyncio, os, threading, time
+from heliograph._util.forks import locks
+from heliograph.poller import Poller, fork_guard
+from loguru import logger
+
+locks._PAUSE_TIMEOUT_S, locks._ACQUIRE_TIMEOUT_S = 20, 40
+lock, started = threading.Lock(), threading.Event()
+
+async def measure():
+    with lock:
+        await asyncio.to_thread(started.set)
+        while not fork_guard._forks:
+            await asyncio.sleep(0.001)
+        await asyncio.to_thread(logger.info, "measured")
+
+poller = Poller(period=1000, jitter=0)
+poller.add("mill.queue", measure)
+with poller:
+    started.wait()
+    if (pid := os.fork()) == 0:
+        os._exit(lock.locked())
+    print("exit code", os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+"""
+
+
+@pytest.mark.thorough
+def test_fork_waits_before_libraries_that_are_imported_later_acquire_their_locks():
+    pytest.importorskip("loguru")
+
+    output = run_python("-c", LATE_HOOKS_APP, PYTHONWARNINGS="ignore")
+
+    assert "exit code 0" in output
+    assert "still running" not in output
+
+
 GEVENT_APP = """
 from gevent import monkey
 monkey.patch_all()

@@ -12,13 +12,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 import time
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from threading import get_native_id
 from typing import Final
 
-from heliograph._util.forks.locks import acquire_before_other_hooks, pause_during_fork
+from heliograph._util.forks.locks import pause_before_other_hooks, pause_during_fork
+
+with suppress(RuntimeError):  # the main thread has exited, so thread pools are unavailable
+    import concurrent.futures.thread  # noqa: F401 - `to_thread` would add its fork hook mid-run
 
 _POLL_INTERVAL_S: Final = 0.002
 
@@ -53,10 +58,12 @@ _runs: Final[set[GuardedRun]] = set()
 # The threads that are forking, each with the run on whose behalf it does so, as in `to_thread`.
 _forks: Final[dict[int, GuardedRun | None]] = {}
 _current_run: Final[ContextVar[GuardedRun | None]] = ContextVar("heliograph_run", default=None)
+_module_count = 0
 
 
 async def begin_run(name: str, *, is_async: bool) -> GuardedRun:
     """Wait until no fork is in progress, and register a run of a measurement."""
+    _precede_new_hooks()
     run = GuardedRun(name, get_native_id() if is_async else None)
     while True:
         _runs.add(run)
@@ -64,6 +71,18 @@ async def begin_run(name: str, *, is_async: bool) -> GuardedRun:
             return run
         run.end()
         await asyncio.sleep(_POLL_INTERVAL_S)
+
+
+def _precede_new_hooks() -> None:
+    """Make a fork wait before it runs the hooks of the modules that have been imported so far.
+
+    Those of `logging`, Loguru and thread pools acquire locks that a run may need in order to
+    finish. Hooks can't be removed, so ours is only registered again after an import.
+    """
+    global _module_count  # noqa: PLW0603 - fork hooks are process-wide
+    if len(sys.modules) > _module_count:
+        _module_count = len(sys.modules)
+        pause_before_other_hooks()
 
 
 def _pause(timeout: float) -> None:
@@ -104,5 +123,3 @@ def _restart() -> None:
 
 
 pause_during_fork(_pause, _resume, _restart)
-# The fork hook of `logging` acquires a lock that a measurement may need in order to finish.
-acquire_before_other_hooks()
