@@ -134,6 +134,16 @@ def test_undeclared_key_is_masked_even_if_that_name_is_also_bound():
         assert written("mill.ordered", {}, {"email": EMAIL}) == {"email": "***"}
 
 
+@pytest.mark.parametrize("source", SOURCES)
+def test_sensitive_context_field_is_omitted_if_it_is_passed_as_metadata(source):
+    user = "  user: {type: string, brief: User, context: local, sensitivity: sensitive}\n"
+    make_known(source, MILL.replace("events:", f"{user}events:"))
+    heliograph.declare_policy({"sensitive_context": ["task"]})  # as another catalog may
+
+    metadata = {"task": "grind", "user": EMAIL, "debug": 1}
+    assert written("mill.swept", {}, metadata) == {"task": "grind", "debug": 1}
+
+
 def test_masked_result_keeps_its_type():
     make_known("loaded", MILL)
     output = io.StringIO()
