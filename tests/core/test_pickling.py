@@ -254,6 +254,7 @@ def test_each_part_of_the_policy_is_sent_unless_it_is_local():
         **dict.fromkeys(
             ["sensitive_context", "sensitive_attributes", "unexported_bindings"], ("a",)
         ),
+        "sensitive_bindings": ["d"],
         "unexported_context": {"other": ["b"]},
         "context_attributes": {"c": ["url.full"]},
         "expected": {"model.fit": ["KeyError"]},
@@ -348,7 +349,7 @@ def test_sensitive_keys_of_another_version_are_withheld_as_bound_fields():
     }
     heliograph.declare(model() | {"fields": fields})
 
-    assert record.policy.sensitive_context == {"user", "owner"}
+    assert record.policy.sensitive_bindings == {"owner"}
 
 
 def test_module_replaces_a_pickled_catalog(caplog):

@@ -392,6 +392,32 @@ def test_worker_withholds_what_either_version_withholds(order, stricter, sources
     assert SECRET not in shown
 
 
+SHOP = """\
+catalog: shop
+version: 1.0.0
+brief: A shop
+fields:
+  buyer: {type: string, brief: Kind of buyer, context: local}
+events:
+  shop.opened: {brief: Opened}
+metrics:
+  shop.openings: {brief: Openings, instrument: counter, event: shop.opened, tags: [buyer]}
+"""
+
+
+@pytest.mark.parametrize(("name", "tags"), [("shop", {"shop.buyer": "baker"}), ("mill", {})])
+def test_sensitive_key_only_removes_a_bound_tag_from_its_own_catalog(name, tags, collector):
+    pickled = pickle_of(STRICT)
+    import_module(SHOP.replace("shop", name))
+
+    with export(collector), heliograph.bind(buyer="baker"):
+        pickle.loads(pickled)
+        heliograph.execute(f"{name}.opened", {})
+
+    assert [point.attributes for point in collector.metric(f"{name}.openings").points] == [tags]
+    assert collector.log(f"{name}.opened").attributes == {}
+
+
 def test_other_version_redacts_a_bound_url_that_no_metric_uses(collector):
     pickled = pickle_of(STRICT)
     import_module(STRICT.replace(", attribute: url.original", ""))

@@ -27,6 +27,7 @@ _LOCAL_PARTS: Final = frozenset({"unreadable", "locations"})
 _GLOBAL_PARTS: Final = frozenset(
     {
         "sensitive_context",
+        "sensitive_bindings",
         "sensitive_attributes",
         "unexported_context",
         "unexported_bindings",

@@ -55,6 +55,7 @@ class BoundRules:
 
         self._sensitive = sensitive_keys([*exported, *own]).union(
             policy.sensitive_context,
+            policy.sensitive_bindings,
             policy.sensitive_attributes,
             (
                 key
