@@ -76,7 +76,10 @@ def test_displaced_catalog_still_protects_its_sensitive_fields(
     )
     package(site, "displaced_pkg", {"shop.yaml": library})
     register(site, "displaced_pkg:shop.yaml")
-    application = SHOP.replace("shop", name, 1) + "events: {shop.paid: {brief: X}}\n"
+    application = SHOP.replace("shop", name, 1) + (
+        "fields: {method: {type: string, brief: X}}\n"
+        "events: {shop.paid: {brief: X, metadata: [method]}}\n"
+    )
     (site / "app.yaml").write_text(application)
     monkeypatch.setenv("HELIOGRAPH_CATALOGS", "app.yaml")
 

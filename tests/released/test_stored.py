@@ -95,7 +95,10 @@ def test_snapshots_of_a_device_are_read_and_served(written: Path) -> None:
 
 
 @with_own_file("events.jsonl")
-def test_json_lines_are_appended_in_the_released_format(written: Path) -> None:
+def test_json_lines_are_appended_in_the_released_format(
+    written: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(written)  # the project's example catalog has an event with the same name
     path = written / "events.jsonl"
     before = [json.loads(line) for line in path.read_text("utf-8").splitlines()]
     with JsonLines(path) as lines:
