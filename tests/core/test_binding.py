@@ -22,7 +22,13 @@ import pytest
 
 import heliograph
 from heliograph import Telemetry
-from heliograph._core.context import MAX_BOUND_FIELDS, SavedBindings, Scope, bound_as_baggage
+from heliograph._core.context import (
+    MAX_BOUND_FIELDS,
+    SavedBindings,
+    Scope,
+    bound_as_baggage,
+    with_bound,
+)
 from heliograph.otel.recording.handled_request import HandledRequest
 
 Seen = list[Mapping[str, Any]]
@@ -702,3 +708,10 @@ def test_new_scope_discards_the_fields_of_all_scopes_that_ended_elsewhere() -> N
     connection.run(Scope)
 
     assert connection.run(heliograph.bound) == {}
+
+
+def test_metadata_that_is_not_a_mapping_gets_no_bound_fields() -> None:
+    metadata: Any = object()
+
+    with heliograph.bind(tenant="acme"):
+        assert with_bound(metadata) is metadata

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 from opentelemetry import metrics, trace
+from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 
@@ -119,3 +120,15 @@ def test_initialize_only_claims_providers_that_the_launcher_created(attributes, 
     _entry_points.create_instrumentor()
 
     assert (provider in launcher.launcher_providers) == bool(attributes)
+
+
+def test_sdk_provider_without_a_readable_resource_stays_the_applications(monkeypatch, caplog):
+    provider = MeterProvider(shutdown_on_exit=False)
+    del provider._sdk_config
+    monkeypatch.setitem(metrics.get_meter_provider.__globals__, "_METER_PROVIDER", provider)
+    monkeypatch.setattr(launcher, "launcher_providers", [])
+
+    _entry_points.create_instrumentor()
+
+    assert provider not in launcher.launcher_providers
+    assert "_sdk_config" in caplog.text
