@@ -18,9 +18,9 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the script runs on Debian"),
 ]
 
-DEFAULT_STAGES = ["test", "types-newest", "docs", "coverage", "slow", "engines", "counts"]
-RELEASE_STAGES = ["newest-python", "types-all", "suites", "oldest", "newest", "forky"]
-RELEASE_STAGES += ["forky-processes", "wheel-cache", "without-gil", "windows-tests"]
+DEFAULT_STAGES = ["test", "docs", "medium", "slow", "engines", "counts"]
+RELEASE_STAGES = ["newest-python", "types-newest", "types-all", "suites", "oldest", "newest"]
+RELEASE_STAGES += ["forky", "forky-processes", "wheel-cache", "without-gil", "windows-tests"]
 
 
 def run_ci(root, scripts, *arguments, schema="schema.json"):
@@ -77,6 +77,12 @@ def test_run_ends_with_the_skipped_stages(tmp_path, scripts, exit_code, skipped)
 
     assert result.returncode == exit_code
     assert sorted(skipped_stages(result)) == sorted(skipped)
+
+
+def test_full_run_adds_coverage_and_omits_no_slow_test(tmp_path):
+    result = run_ci(tmp_path, {"make": 'echo "make $*"'}, "--full")
+
+    assert {"make coverage", "make slow"} <= set(result.stdout.splitlines())
 
 
 def test_failure_of_make_test_is_repeated_in_the_summary(tmp_path):
