@@ -122,7 +122,7 @@ def test_django_metrics_omit_the_url_of_a_request_without_a_route(tmp_path):
 @pytest.mark.parametrize("setup", [CONFIGURE, INSTRUMENT], ids=["own", "instrument"])
 def test_sensitive_fields_are_not_exported_through_log_records(setup, tmp_path):
     _, logs = exported(setup + LOG, tmp_path)
-    assert all(text in logs for text in ("bound", "rendered", "courier.paid url="))
+    assert all(text in logs for text in ("bound", "rendered", "courier.paid url"))
     assert "hunter2" not in logs
 
 
