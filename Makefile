@@ -29,14 +29,13 @@ PINS   := -c constraints.txt
 # fixtures are only set up once.
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist worksteal
 QUICK  := -m "not (medium or thorough or slow)"
-MEDIUM := -m "(medium or thorough) and not slow"
 PYTEST_WITH_COVERAGE := COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml" $(PYTEST) -p tests.support.untraced_children
 
 # Without cached bytecode, every process that a test starts would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: help demo test test-all unit scenarios matrix format generated docs bench counts clean lint types types-all layers \
-    types-newest generated-check medium slow coverage suites oldest newest test-on simulate load soak outage sharing release
+    types-newest generated-check slow coverage suites oldest newest test-on simulate load soak outage sharing release
 
 ##@ Everyday targets
 
@@ -73,7 +72,7 @@ docs: $(DEV) ## build the site in docs/_build/html
 # Coverage is measured while `make test` runs the quick tests, so that they run only once.
 test-all: export WITH_COVERAGE := yes
 # The slower tests wait for servers that may take a while to start.
-test-all medium slow coverage: export HELIOGRAPH_TEST_TIMEOUT ?= 120
+test-all slow coverage: export HELIOGRAPH_TEST_TIMEOUT ?= 120
 test-all: $(DEV) ## run `make test` and every slower check
 	@MAKE="$(MAKE)" scripts/run-steps $@ test types-newest types-all slow suites coverage oldest newest docs
 
@@ -108,9 +107,6 @@ types-all: $(DEV) ## run mypy for macOS and Windows, and check the public types 
 	$(call mypy_for,win32) --follow-imports silent --exclude '$(POSIX_ONLY)'
 	PATH="$(abspath $(BIN)):$$PATH" PYRIGHT_PYTHON_IGNORE_WARNINGS=1 pyright --verifytypes heliograph --ignoreexternal
 
-medium: $(DEV) ## run the tests marked `medium` or `thorough`, without measuring coverage
-	@$(PYTEST) --durations 10 $(MEDIUM)
-
 slow: $(DEV) ## run the tests marked `slow`; ARGS="tests/partisan"
 	@$(PYTEST) --durations 20 -m slow $(ARGS)
 
@@ -120,7 +116,7 @@ suites: $(SUITES)/.made ## run OpenTelemetry's instrumentation tests with our pr
 
 coverage: $(DEV) ## measure the coverage of all but the slow tests, and enforce scripts/full-coverage.txt
 	@$(if $(WITH_COVERAGE),,$(MAKE) --no-print-directory unit WITH_COVERAGE=yes)
-	@$(PYTEST_WITH_COVERAGE) --durations 10 $(MEDIUM)
+	@$(PYTEST_WITH_COVERAGE) --durations 10 -m "(medium or thorough) and not slow"
 	@$(BIN)/coverage combine -q
 	$(BIN)/coverage report
 	$(BIN)/coverage report --fail-under=100 --include="$$(grep '^src' scripts/full-coverage.txt | paste -sd, -)"

@@ -65,7 +65,6 @@ def test_registry_conforms_to_the_official_schema(any_catalog: Document) -> None
             jsonschema.validate(yaml.safe_load(text), schema)
 
 
-@pytest.mark.medium
 def test_manifest_conforms_to_the_official_schema(any_catalog: Document) -> None:
     schema = official("definition-manifest.v2.json")
     # Weaver derives this part from the fields of its own type, but reads and writes a plain string.
