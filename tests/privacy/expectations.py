@@ -94,12 +94,6 @@ ACCEPTED = [
         "The body of an event's record repeats its attributes, so a processor must scrub both.",
     ),
     Accepted(
-        "processor: _on_ending *",
-        "OTLP spans|page",
-        "Before 1.46, the SDK's spans are read-only in this hook, so the scrubber has no effect.",
-        lambda run: run.has_own_providers and _SDK_VERSION < (1, 46),
-    ),
-    Accepted(
         "library: *|logging: extra *|LoggingHandler: * secret extra",
         "OTLP spans|OTLP logs",
         "Libraries and log handlers call the application's own providers, bypassing heliograph.",
@@ -127,6 +121,15 @@ ACCEPTED = [
         ),
     ),
 ]
+if _SDK_VERSION < (1, 46):
+    ACCEPTED.append(
+        Accepted(
+            "processor: _on_ending *",
+            "OTLP spans|page",
+            "The SDK's spans are read-only in this hook, so the scrubber has no effect.",
+            lambda run: run.has_own_providers,
+        )
+    )
 ABSENT = [
     Absent(
         "*",
