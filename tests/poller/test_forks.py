@@ -162,17 +162,25 @@ def test_event_loop_that_forks_does_not_wait_for_its_coroutines(poller, caplog):
     assert not caplog.records
 
 
-def test_measurement_does_not_start_during_a_fork(poller, telemetry, in_thread):
+def test_measurement_does_not_start_during_a_fork(poller, telemetry, in_thread, monkeypatch):
     started, forks_at_start = threading.Event(), []
     other = Poller(period=1000, telemetry=telemetry)
     other.add("mill.other", lambda: forks_at_start.append(len(fork_guard._forks)))
     tasks = []
+    other_is_due = asyncio.Event()
+
+    async def announce_and_begin(name, **options):
+        if name == "mill.other":
+            other_is_due.set()
+        return await fork_guard.begin_run(name, **options)
+
+    monkeypatch.setattr("heliograph.poller.runner.begin_run", announce_and_begin)
 
     async def measure() -> None:
         started.set()
         wait_for_a_fork()
         tasks.append(asyncio.create_task(other.poll_async()))
-        await asyncio.sleep(0.02)
+        await other_is_due.wait()
 
     async def poll_both() -> dict[str, Any]:
         return await poller.poll_async() | await tasks[0]
