@@ -34,7 +34,7 @@ class BoundRules:
     Args:
         policy: The declarations of all known catalogs.
         exported: The catalogs of the running bridges.
-        own: The catalogs that the consumer was given.
+        documents: The catalogs that the consumer was given.
 
     Attributes:
         declared: The consumer's own context fields by key. The first declaration of a key wins.
@@ -42,18 +42,18 @@ class BoundRules:
     """
 
     def __init__(
-        self, policy: Policy, exported: Sequence[Document], own: Sequence[Document]
+        self, policy: Policy, exported: Sequence[Document], documents: Sequence[Document]
     ) -> None:
         self._policy = policy
         self.declared: dict[str, FieldSpec] = {}
         catalog_by_key: dict[str, str] = {}
-        for document in own:
+        for document in documents:
             for field in document.fields.values():
                 if field.context:
                     self.declared.setdefault(field.key, field)
                     catalog_by_key.setdefault(field.key, document.name)
 
-        self._sensitive = sensitive_keys([*exported, *own]).union(
+        self._sensitive = sensitive_keys([*exported, *documents]).union(
             policy.sensitive_context,
             policy.sensitive_bindings,
             policy.sensitive_attributes,
@@ -151,14 +151,14 @@ class BoundRedactor:
     def rules(self) -> BoundRules:
         """Return the current rules, which are the same object until a catalog changes them."""
         policy = record.policy
-        own = self._documents
+        documents = self._documents
         running: list[Any] = bridges
         catalogs = [bridge.catalog for bridge in running]
-        inputs = [policy, own, catalogs]
+        inputs = [policy, documents, catalogs]
         cache = self._cache
         if cache is None or cache[0] != inputs:
             exported = [document for catalog in catalogs for document in catalog.documents]
-            cache = self._cache = (inputs, BoundRules(policy, exported, own))
+            cache = self._cache = (inputs, BoundRules(policy, exported, documents))
         _, rules = cache
         return rules
 

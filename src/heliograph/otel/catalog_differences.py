@@ -89,7 +89,7 @@ def _settings_of(definition: Definition) -> dict[str, object]:
     """Return what determines a metric's data. Definitions themselves are compared by identity."""
     settings = {field.name: getattr(definition, field.name) for field in fields(definition)}
     del settings["description"], settings["scope"]
-    # The functions that count the spans in flight are created anew for each definition.
+    # Each definition has separate functions that count the spans in flight.
     return {name: value for name, value in settings.items() if not callable(value)}
 
 

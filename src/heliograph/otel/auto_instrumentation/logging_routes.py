@@ -157,7 +157,9 @@ class _KnownHandlers:
         listened = self._listened()
         alive = [handler for known in self._handlers if (handler := known()) is not None]
         placed = [*listened, *_attached_to(self._owners)]
-        handlers = [each for each in alive if each not in placed and not self._is_unused(each)]
+        handlers = [
+            handler for handler in alive if handler not in placed and not self._is_unused(handler)
+        ]
         failed = self._failed_lookups = self._failed_lookups + 1 if handlers else 0
         if handlers and (failed.bit_count() == 1 or failed % _MAX_LOOKUPS_PER_SEARCH == 0):
             self._owners = [logger for logger in all_loggers() if _attached_to([logger])]
@@ -176,8 +178,8 @@ class _KnownHandlers:
         references = self._listeners
         if references is None:
             base = getattr(sys.modules.get("logging.handlers"), "QueueListener", None)
-            found = [] if base is None else _find_instances(_subclasses(base))
-            references = self._listeners = [ref(listener) for listener in found]
+            instances = [] if base is None else _find_instances(_subclasses(base))
+            references = self._listeners = [ref(listener) for listener in instances]
         listeners = [reference() for reference in references]
         return [listener for listener in listeners if hasattr(listener, "handlers")]
 

@@ -119,7 +119,8 @@ def cover_django_requests() -> None:
     if not _needs_patch(middleware):
         return
     try:
-        span_key, exception_key = middleware._environ_span_key, middleware._environ_exception_key
+        span_key = middleware._environ_span_key
+        exception_key = middleware._environ_exception_key
     except AttributeError:
         # Redacting a path depends on its route, which can be recorded without any private name.
         _wrap_get_response(middleware, _respond_with_route)

@@ -113,7 +113,7 @@ class _Scrubbers:
         """Return what a spawned child has to match."""
         self._has_spawned = True
         loggers = all_loggers()
-        own = ProcessScrubbers(
+        local = ProcessScrubbers(
             {signal: self._processors(signal) for signal in _PROCESSED_SIGNALS},
             {logger.name: of_logger(logger) for logger in loggers if logger.filters},
             {
@@ -123,8 +123,12 @@ class _Scrubbers:
             },
             queued_below(),
         )
-        named = [*own.processors.values(), *own.of_loggers.values(), *own.of_handlers.values()]
-        return [*self.required, own] if any(named) or own.queued_below else [*self.required]
+        named = [
+            *local.processors.values(),
+            *local.of_loggers.values(),
+            *local.of_handlers.values(),
+        ]
+        return [*self.required, local] if any(named) or local.queued_below else [*self.required]
 
     def _processors(self, signal: Signal) -> Counter[Scrubber]:
         return self._added[signal] + of_own_provider(signal)
