@@ -16,6 +16,7 @@ from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.model import (
     ERROR_TYPE,
     UNDER_WAY,
+    WALL_TIME,
     Alert,
     Condition,
     Document,
@@ -23,6 +24,7 @@ from heliograph.catalog.model import (
     EventSpec,
     FieldSpec,
     MetricSpec,
+    Schedule,
     SpanSpec,
     Use,
 )
@@ -68,7 +70,9 @@ def serialize_catalog(document: Document) -> Values:
         },
         **sections,
         "metrics": {
-            name: _serialize_metric(metric, document) for name, metric in document.metrics.items()
+            name: _serialize_metric(metric, document)
+            for name, metric in document.metrics.items()
+            if metric.measurement != WALL_TIME  # implied by a schedule
         },
     }
 
@@ -150,6 +154,7 @@ def _serialize_span(span: SpanSpec, document: Document) -> Values:
         span_name=span.span_name,
         metadata=shared,
         expected=list(span.expected),
+        schedule=[_serialize_schedule(schedule) for schedule in span.schedules],
         exceptions=_exception_detail(span.exception),
         erlang=_omit_empty(
             ended_by=[_serialize_ending(ending) for ending in span.erlang.ended_by],
@@ -166,6 +171,17 @@ def _serialize_span(span: SpanSpec, document: Document) -> Values:
         if stage:
             values[event.kind] = stage
     return values
+
+
+def _serialize_schedule(schedule: Schedule) -> Values:
+    return _omit_empty(
+        every=schedule.every,
+        grace=schedule.grace,
+        keep={condition.field.name: condition.values[0] for condition in schedule.keep},
+        retired={label: list(names) for label, names in schedule.retired},
+        severity=schedule.severity,
+        labels=dict(schedule.labels),
+    )
 
 
 def _exception_detail(event: EventSpec) -> str | None:

@@ -16,6 +16,7 @@ from heliograph.catalog.model import (
     STANDARD_MEASUREMENTS,
     STANDARD_METADATA,
     UNDER_WAY,
+    WALL_TIME,
     Document,
     EventSpec,
     FieldSpec,
@@ -125,6 +126,7 @@ def _plan_metric(metric: MetricSpec) -> MetricPlan:
         description=metric.brief,
         unit=metric.unit,
         measurement_key=None if metric.measurement is None else metric.measurement.key,
+        records_time=metric.measurement == WALL_TIME,
         counts_events=metric.instrument == "counter",
         divisor=_find_divisor(metric),
         buckets=buckets,
@@ -173,7 +175,11 @@ def _find_missing_value(metric: MetricSpec, event: EventSpec) -> tuple[FieldSpec
         if field.name in STANDARD_METADATA and event.kind != "point":
             return field, "split the metric by error.type instead"
     measurement = metric.measurement
-    if measurement is None or measurement == UNDER_WAY or metric.instrument == "counter":
+    if (
+        measurement is None
+        or measurement in (UNDER_WAY, WALL_TIME)
+        or metric.instrument == "counter"
+    ):
         return None
     if event.kind == "start" and measurement.name not in STANDARD_MEASUREMENTS:
         return measurement, "list the field under `stop`, and measure that event"

@@ -38,6 +38,7 @@ _CHART_COUNT: Final = 3
 # These IDs are beyond those of the metrics' panels.
 _PROBLEMS_ID: Final = 20_001
 _SUBJECTS_ID: Final = 20_002
+_JOBS_ID: Final = 20_003
 _FIRST_STAT_ID: Final = 20_011
 _FIRST_CHART_ID: Final = 20_021
 
@@ -52,6 +53,8 @@ def build_panels(queries: Queries) -> Iterator[Json]:
     scores = checks.problem_scores(queries)
     lists = [{"id": _PROBLEMS_ID, **tables.build_problems(scores)}]
     stats = [_build_status(scores), _build_process_count(queries)]
+    if queries.jobs:
+        lists.append({"id": _JOBS_ID, **tables.build_jobs(queries)})
     if queries.subject_metrics:
         scores = checks.subject_scores(queries)
         lists.append({"id": _SUBJECTS_ID, **tables.build_subjects(queries, scores)})
@@ -161,7 +164,7 @@ def _build_charts(queries: Queries) -> Iterator[Json]:
             chart["fieldConfig"]["overrides"] = colors
             yield chart
 
-    for metric in sorted(queries.metrics, key=lambda metric: not metric.alerts):
+    for metric in sorted(queries.declared, key=lambda metric: not metric.alerts):
         if metric not in queries.operations and not details.unit_label(metric):
             yield _build_total(metric, queries)
 

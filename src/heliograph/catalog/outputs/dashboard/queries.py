@@ -12,10 +12,11 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from heliograph.catalog.exported import otel_instrument
-from heliograph.catalog.model import Document, MetricSpec
+from heliograph.catalog.model import WALL_TIME, Document, MetricSpec
 from heliograph.catalog.outputs import prometheus
 from heliograph.catalog.outputs.alert_conditions import ALIVE_LOOKBACK
 from heliograph.catalog.outputs.prometheus import increase_from_zero, selector, sum_by
+from heliograph.catalog.outputs.schedules import Job, find_jobs
 from heliograph.catalog.prometheus_names import label_name, metric_names
 from heliograph.catalog.units import conversion
 
@@ -37,6 +38,7 @@ class Queries:
     """Builds the queries for one catalog.
 
     Attributes:
+        declared: The metrics other than those that a schedule implies.
         subject: The labels that together identify what can fail, such as a device.
         subject_metrics: The metrics that have all of those labels.
         operations: The histograms whose rate, error ratio and latency the overview shows.
@@ -45,10 +47,14 @@ class Queries:
     def __init__(self, document: Document) -> None:
         self.document = document
         self.metrics: list[MetricSpec] = list(document.metrics.values())
+        self.jobs: list[Job] = list(find_jobs(document))
+        self.declared: list[MetricSpec] = [
+            metric for metric in self.metrics if metric.measurement != WALL_TIME
+        ]
         self.subject: list[str] = self._find_subject()
         self.subject_metrics: list[MetricSpec] = [
             metric
-            for metric in self.metrics
+            for metric in self.declared
             if self.subject and self.subject_labels(metric) == self.subject
         ]
         self.operations: list[MetricSpec] = self._find_operations()
@@ -57,14 +63,17 @@ class Queries:
         """Return the labels of the declared subject, or else the one that most metrics have."""
         labels = {
             tag.name: label_name(tag.attribute)
-            for metric in self.metrics
+            for metric in self.declared
             for tag in metric.tags
             if tag.attribute and label_name(tag.attribute) not in _RESERVED_VARIABLES
         }
         if declared := [labels[name] for name in self.document.subject if name in labels]:
             return declared
         uses = Counter(
-            labels[tag.name] for metric in self.metrics for tag in metric.tags if tag.name in labels
+            labels[tag.name]
+            for metric in self.declared
+            for tag in metric.tags
+            if tag.name in labels
         )
         del uses[ERROR_LABEL]
         return [label for label, _ in uses.most_common(1)]
@@ -113,6 +122,11 @@ class Queries:
     ) -> str:
         """Return one selector for several metrics that have `labels`, without their buckets."""
         return f"{{{self._matchers(labels)}, {name_matcher(metrics, suffix)}}}"
+
+    def job_states(self, state: str) -> str:
+        """Return a selector for one of the series that the rules record for every job."""
+        names = "|".join(dict.fromkeys(job.name_of(state) for job in self.jobs))
+        return f'{{{self._matchers(())}, __name__=~"{names}"}}'
 
     def reporting(
         self, metrics: Sequence[MetricSpec], by: Sequence[str], window: str = ALIVE_LOOKBACK

@@ -3,11 +3,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
 from heliograph.catalog.exported import otel_instrument
+from heliograph.catalog.outputs.alert_conditions import SERVICE_LABELS
 from heliograph.catalog.outputs.dashboard.checks import State
 from heliograph.catalog.outputs.dashboard.details import aggregation, unit_label
 from heliograph.catalog.outputs.dashboard.panels import (
@@ -115,6 +117,28 @@ def build_subjects(queries: Queries, scores: Sequence[str]) -> Json:
         "description": "Worst first. Click a name to filter every metric that has these tags.",
         **table,
     }
+
+
+def build_jobs(queries: Queries) -> Json:
+    """Return the table with a row for each scheduled job of each service."""
+    tags = dict.fromkeys(label for job in queries.jobs for label in job.labels)
+
+    def rows(state: str) -> str:
+        query = (
+            f'label_replace({queries.job_states(state)}, "Job", "$1", "__name__", "job:(.*):.*")'
+        )
+        for column, labels in (("Job", ("Job", *tags)), ("Service", SERVICE_LABELS)):
+            query = f"label_join({query}, {json.dumps([column, ' ', *labels])[1:-1]})"
+        return f"max by (Job, Service) ({query})"
+
+    score = f"1 + {State.WARNING.value:g} * ({rows('deadline')} < bool time())"
+    states = ("last_success", "last_failure", "deadline")
+    columns: dict[str, Json] = {"Job": {}, "Service": {}}
+    for index, state in enumerate(states, 1):
+        style = {"displayName": humanize(state), "unit": "dateTimeFromNow", "noValue": "Never"}
+        columns[f"Value #Q{index}"] = style
+    times_ms = [f"1000 * {rows(state)}" for state in states]
+    return {"title": "Scheduled jobs", **_build_table([score], times_ms, columns)}
 
 
 def subject_noun(queries: Queries) -> str:
