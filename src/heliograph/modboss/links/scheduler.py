@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs a link's jobs one at a time, in FIFO order, independently of the callers that await them.
+"""Runs a link's jobs one at a time, independently of the callers that await them.
 
 A job is a request, a read-modify-write, a connect or a disconnect. The invariants are:
 
+*   Jobs start in FIFO order, except that a poll's request is followed by the oldest job that isn't
+    a poll. Otherwise, a write would wait for the timeouts of all queued polls. No poll overtakes
+    any job, and at most one job overtakes the queued polls between two of them.
 *   A caller only awaits its job's result. Its cancellation never changes the state.
 *   Every job that starts ends in `finish`, whether or not its caller is still waiting.
 *   A request is only sent directly after `begin_request`, which stops a job that has no caller.
@@ -24,7 +27,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
-from contextvars import Context, copy_context
+from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, Final
@@ -54,6 +57,9 @@ PREPARING: Final = State.PREPARING
 IN_FLIGHT: Final = State.IN_FLIGHT
 DELEGATED: Final = State.DELEGATED
 
+polling_task: Final = ContextVar[asyncio.Task[Any] | None]("heliograph_polling_task", default=None)
+"""The task whose jobs are polls. A flag would also mark the tasks that its callbacks start."""
+
 
 @dataclass(slots=True, eq=False)
 class Job:
@@ -64,6 +70,7 @@ class Job:
     result: asyncio.Future[Any]
     """What the caller awaits. It is done early if the caller is canceled or the link closes."""
     context: Context
+    is_poll: bool
     queued_since_ns: int | None = None
     """When the job joined the queue, or None once it has started."""
     waited_ns: int = 0
@@ -103,6 +110,8 @@ class Scheduler:
         self._delegates = delegates
         self._current: Job | None = None
         self._queue: deque[Job] = deque()
+        self._calls: deque[Job] = deque()  # the jobs in `_queue` that aren't polls
+        self._last_was_poll = False
 
     # -- Starting ---------------------------------------------------------------------------------
 
@@ -114,22 +123,28 @@ class Scheduler:
             result.on_cancel = self._cancel_client
         else:
             result = asyncio.Future(loop=self.loop)
-        job = Job(start, result, copy_context())
+        task = polling_task.get()
+        is_poll = task is not None and task is asyncio.current_task()
+        job = Job(start, result, copy_context(), is_poll)
         if self.state is IDLE:
             self._start(job)
         else:
             job.queued_since_ns = time.monotonic_ns()
             self._queue.append(job)
+            if not is_poll:
+                self._calls.append(job)
         return job
 
     def _start(self, job: Job) -> None:
         self.state = PREPARING
         self._current = job
+        self._last_was_poll = job.is_poll
         self.call(job.start, job)
 
     def _start_next(self) -> None:
         while self._queue:
-            job = self._queue.popleft()
+            job = self._calls[0] if self._last_was_poll and self._calls else self._queue[0]
+            self._dequeue(job)
             if not job.result.done():
                 assert job.queued_since_ns is not None
                 job.waited_ns = time.monotonic_ns() - job.queued_since_ns
@@ -138,6 +153,11 @@ class Scheduler:
                 return
         self.state = IDLE
         self._on_idle()
+
+    def _dequeue(self, job: Job) -> None:
+        self._queue.remove(job)
+        if not job.is_poll:
+            self._calls.remove(job)
 
     # -- The current job --------------------------------------------------------------------------
 
@@ -223,10 +243,11 @@ class Scheduler:
     def withdraw(self, job: Job) -> None:
         """Remove a job from the queue, which would otherwise grow while a client is stuck."""
         if job in self._queue:
-            self._queue.remove(job)
+            self._dequeue(job)
 
     def fail_queued(self, fault: LinkError) -> None:
         """Fail every job that has not started."""
+        self._calls.clear()
         while self._queue:
             result = self._queue.popleft().result
             if not result.done():
