@@ -3,9 +3,27 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from heliograph.catalog.exported import otel_instrument
-from heliograph.catalog.model import Alert, MetricSpec
+from heliograph.catalog.model import Alert, MetricSpec, Schedule, SpanSpec
 from heliograph.catalog.units import seconds
+
+SCHEDULE_HOLD: Final = "5m"
+"""The `for` of a job's alert, which lets its reports arrive after an outage of the database."""
+
+
+def summarize_schedule(span: SpanSpec) -> str:
+    """Return the summary of a scheduled span's alert."""
+    return f"{span.name} has not succeeded on schedule"
+
+
+def describe_schedule(schedule: Schedule) -> str:
+    """Return when a job's alert fires."""
+    return (
+        f"no success within {schedule.every} + {schedule.grace} of the last one, "
+        f"or within {schedule.grace} of a start, for {SCHEDULE_HOLD}"
+    )
 
 
 def describe_condition(metric: MetricSpec, alert: Alert) -> str:

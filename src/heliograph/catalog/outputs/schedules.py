@@ -6,28 +6,35 @@ Recording rules therefore copy each job's state forward by reading their own pre
 
 *   `last_success` and `last_failure` are the latest times that any process has reported.
 *   `unfinished_since` is the first start after the last success, so a retry doesn't postpone it.
-*   `deadline` is when the next success is overdue. Until a service reports the job, it has no
-    service labels, and counts from the first evaluation.
+*   `deadline` is when the next success is overdue. A job that no service has reported has one
+    without service labels, which counts from the first evaluation.
+
+An evaluator may add or overwrite labels on what it records, as vmalert does with its external
+labels. A recorded series would then no longer match the metrics that it came from. The rules
+therefore identify a service by one label of their own, and derive the usual ones from it.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from heliograph.catalog.alert_descriptions import SCHEDULE_HOLD, summarize_schedule
 from heliograph.catalog.model import Document, MetricSpec, Schedule, SpanSpec
 from heliograph.catalog.outputs.alert_conditions import SERVICE_LABELS
 from heliograph.catalog.outputs.prometheus import selector
 from heliograph.catalog.prometheus_names import label_name
 from heliograph.catalog.units import seconds
 
-HOLD: Final = "5m"
-"""Lets a job's reports arrive after an outage of the database."""
+HOLD: Final = SCHEDULE_HOLD
 
 REASONS: Final = ("has not started", "is still running, or was killed", "has failed")
 """What each value of `Job.condition` means."""
 
+# The values of `SERVICE_LABELS`, joined by semicolons.
+_SERVICE_KEY: Final = "heliograph_service"
 # Data may arrive this late, and the rules may pause for this long without forgetting a job.
 _LOOKBACK: Final = "1d"
 # A time from a clock that is further ahead would postpone the deadline for good.
@@ -45,72 +52,119 @@ class Job(NamedTuple):
     @property
     def labels(self) -> dict[str, str]:
         """The labels that tell this job from the span's others."""
-        keep = self.schedule.keep
-        return {label_name(each.field.attribute or ""): str(each.values[0]) for each in keep}
+        return {
+            label_name(condition.field.attribute or ""): str(condition.values[0])
+            for condition in self.schedule.keep
+        }
 
     @property
     def summary(self) -> str:
         """The title of the job's alert."""
-        return f"{self.span.name} has not succeeded on schedule"
+        return summarize_schedule(self.span)
 
     def name_of(self, state: str) -> str:
         """Return the name of a recorded series."""
         return f"job:{label_name(self.span.name)}:{state}"
 
-    def series(self, state: str, *matchers: str) -> str:
-        """Return a selector for a recorded series."""
-        matchers_text = self._matchers(*matchers)
-        return self.name_of(state) + (f"{{{matchers_text}}}" if matchers_text else "")
-
-    def _matchers(self, *others: str) -> str:
-        tests = [(label, "=", value) for label, value in self.labels.items()]
-        tests += [(label, "!=", each) for label, names in self.schedule.retired for each in names]
-        own = [label + sign + json.dumps(value, ensure_ascii=False) for label, sign, value in tests]
-        return ", ".join([*own, *others])
-
     def recording_rules(self) -> dict[str, str]:
         """Return the query of each recorded series, in the order of evaluation."""
-
-        def reported(metric: MetricSpec, *matchers: str) -> str:
-            latest = f"last_over_time({selector(metric, self._matchers(*matchers))}[{_LOOKBACK}])"
-            return f"{latest} < time() + {_MAX_CLOCK_ERROR_S}"
-
-        def previous(state: str, *matchers: str) -> str:
-            return f"last_over_time({self.series(state, *matchers)}[{_LOOKBACK}])"
-
-        def latest(state: str, outcome: str) -> str:
-            return f"max {by} ({reported(self.last_end, outcome)}\nor {previous(state)})"
-
-        by = f"by ({', '.join([*SERVICE_LABELS, *self.labels])})"
-        every_s, grace_s = int(seconds(self.schedule.every)), int(seconds(self.schedule.grace))
-        success, unfinished = self.series("last_success"), self.series("unfinished_since")
-        starts = (previous("unfinished_since"), f"max {by} ({reported(self.last_start)})")
+        every_s = int(seconds(self.schedule.every))
+        grace_s = int(seconds(self.schedule.grace))
+        success = self._current("last_success")
+        unfinished = self._current("unfinished_since")
+        starts = (self._previous("unfinished_since"), self._reported(self.last_start))
+        first_start = "\nor ".join(f"{start} unless {start} <= {success}" for start in starts)
         # vmalert writes its results later, so `unfinished_since` can outlast a success.
-        due = f"{unfinished} > {success} < {success} + {every_s}"
-        # An evaluator may add the other service labels to everything that it records.
-        first = previous("deadline", 'job=""', 'service_name=""')
-        return {
-            "last_success": latest("last_success", 'error_type=""'),
-            "last_failure": latest("last_failure", 'error_type!=""'),
-            "unfinished_since": "\nor ".join(
-                f"{each} unless {each} <= {success}" for each in starts
-            ),
-            "deadline": f"({due}\nor {success} + {every_s} or {unfinished}) + {grace_s}\n"
-            f"or (max({first}) or vector(time() + {every_s + grace_s}))\n"
-            f"unless on () ({success} or {unfinished})",
+        early_start = f"{unfinished} > {success} < {success} + {every_s}"
+        due = f"{early_start}\nor {success} + {every_s}\nor {unfinished}"
+
+        # Without a success, this deadline lasts until a service's own alert has taken over.
+        remembered = self._previous("deadline", f'{_SERVICE_KEY}=""')
+        initial = f"max({remembered}) or vector(time() + {every_s + grace_s})"
+        has_alerted = f"{unfinished} < time() - {grace_s + int(seconds(HOLD))}"
+        unreported = f"({initial})\nunless on () ({success} or {has_alerted})"
+        queries = {
+            "last_success": self._latest_end("last_success", 'error_type=""'),
+            "last_failure": self._latest_end("last_failure", 'error_type!=""'),
+            "unfinished_since": first_start,
+            "deadline": f"({due}) + {grace_s}\nor {unreported}",
         }
+        return {state: _restore_service_labels(query) for state, query in queries.items()}
 
     def condition(self) -> str:
         """Return the condition that the job is overdue. Its value is an index of `REASONS`."""
-        overdue = f"0 * ({self.series('deadline')} < time())"
-        unfinished = self.series("unfinished_since")
-        failed = f"{self.series('last_failure')} >= {unfinished}"
-        return f"{overdue} + 2 and {failed}\nor {overdue} + 1 and {unfinished}\nor {overdue}"
+        overdue = f"0 * ({self._current('deadline')} < time())"
+        unfinished = self._current("unfinished_since")
+        failed = f"{self._current('last_failure')} >= {unfinished}"
+        reason = f"{overdue} + 2 and {failed}\nor {overdue} + 1 and {unfinished}\nor {overdue}"
+        return f"max without ({_SERVICE_KEY}) ({_restore_service_labels(reason)})"
+
+    def _latest_end(self, state: str, outcome: str) -> str:
+        # `or` drops a series whose labels it already has, so the previous one gets another label.
+        reported = self._reported(self.last_end, outcome)
+        previous = f'label_replace({self._previous(state)}, "is_previous", "true", "", "")'
+        return self._by_service(f"{reported}\nor {previous}")
+
+    def _reported(self, metric: MetricSpec, *matchers: str) -> str:
+        """Return a query for the latest time that each service has exported."""
+        active = [
+            f"{label}!={_quote(value)}"
+            for label, values in self.schedule.retired
+            for value in values
+        ]
+        series = selector(metric, self._matchers(*active, *matchers))
+        times = f"last_over_time({series}[{_LOOKBACK}]) < time() + {_MAX_CLOCK_ERROR_S}"
+        arguments = ", ".join(map(_quote, (_SERVICE_KEY, ";", *SERVICE_LABELS)))
+        return self._by_service(f"label_join({times}, {arguments})")
+
+    def _current(self, state: str) -> str:
+        return self._by_service(self._recorded(state))
+
+    def _previous(self, state: str, *matchers: str) -> str:
+        return self._by_service(f"last_over_time({self._recorded(state, *matchers)}[{_LOOKBACK}])")
+
+    def _recorded(self, state: str, *matchers: str) -> str:
+        active = [
+            f"{_SERVICE_KEY}!~{_quote(_key_pattern(label, '|'.join(map(_escape, values))))}"
+            for label, values in self.schedule.retired
+        ]
+        all_matchers = self._matchers(*active, *matchers)
+        return self.name_of(state) + (f"{{{all_matchers}}}" if all_matchers else "")
+
+    def _matchers(self, *others: str) -> str:
+        job = [f"{label}={_quote(value)}" for label, value in self.labels.items()]
+        return ", ".join([*job, *others])
+
+    def _by_service(self, query: str) -> str:
+        return f"max by ({', '.join([_SERVICE_KEY, *self.labels])}) ({query})"
 
 
 def find_jobs(document: Document) -> Iterator[Job]:
     """Yield the jobs of a catalog's scheduled spans."""
     for span in document.spans.values():
         for schedule in span.schedules:
-            metrics = [document.metrics[f"{span.name}.last_{each}"] for each in ("start", "end")]
-            yield Job(span, schedule, *metrics)
+            metrics = document.metrics
+            yield Job(
+                span, schedule, metrics[f"{span.name}.last_start"], metrics[f"{span.name}.last_end"]
+            )
+
+
+def _restore_service_labels(query: str) -> str:
+    for label in SERVICE_LABELS:
+        arguments = ", ".join(map(_quote, (label, "$1", _SERVICE_KEY, _key_pattern(label, ".*"))))
+        query = f"label_replace({query},\n{arguments})"
+    return query
+
+
+def _key_pattern(label: str, value_pattern: str) -> str:
+    """Return a regular expression for a service's key that captures one label's value."""
+    return ";".join(f"({value_pattern})" if part == label else ".*" for part in SERVICE_LABELS)
+
+
+def _escape(text: str) -> str:
+    """Escape text for RE2, which rejects some of the escapes that `re.escape` writes."""
+    return re.sub(r"[\\.+*?()|\[\]{}^$]", r"\\\g<0>", text)
+
+
+def _quote(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False)
