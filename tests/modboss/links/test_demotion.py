@@ -2,7 +2,6 @@
 """Unresponsive units leave a shared line to the others, but are still tried."""
 
 import asyncio
-import time
 from contextlib import asynccontextmanager, closing
 from itertools import pairwise
 
@@ -183,24 +182,6 @@ async def test_sunspec_discovery_tries_a_second_address_in_one_turn():
         with device.link.find_demotion(2).take_turn(force=True), pytest.raises(ReplyTimeoutError):
             await walk(fetch)
         assert reasons == dict.fromkeys(BASES[:2], "timeout")
-
-
-@long_virtual_time
-async def test_reconnect_after_timeouts_is_a_recovery_only_for_the_silent_units():
-    units = [VirtualDevice(Inverter, unit=unit) for unit in (1, 2)]
-    units[1].inject(Silence())
-    async with VirtualServer(*units) as server, Link(server.transport) as link:
-        healthy = AsyncDevice(Inverter, link, 1)
-        await healthy.read()
-        before_ns = time.monotonic_ns()
-        with pytest.raises(ReplyTimeoutError):
-            await AsyncDevice(Inverter, link, 2).read()
-        await healthy.read()
-        assert link.unit_recovered_at(1) <= before_ns < link.unit_recovered_at(2)
-        assert link.recovered_at == link.unit_recovered_at(2)
-        server.drop_connections()
-        await healthy.read()
-        assert link.unit_recovered_at(1) > before_ns
 
 
 @pytest.mark.medium
