@@ -91,7 +91,7 @@ def check_problems(store, outcomes):
 def check_subjects(victoriametrics, outcomes):
     """Yield a message for each notification whose device or peer isn't first in its table.
 
-    That table combines all services, so this needs `extra_label` to select a situation.
+    That table lists all services, so this needs `extra_label` to select a situation.
     """
     for outcome in outcomes:
         notification = outcome.situation.title_pattern and _find_notification(outcome)

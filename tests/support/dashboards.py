@@ -12,6 +12,7 @@ from heliograph.catalog.outputs import grafana
 class Row(NamedTuple):
     state: str
     cells: dict
+    score: float
 
     def __str__(self):
         return " | ".join([self.state, *map(str, self.cells.values())])
@@ -51,8 +52,22 @@ def panel_query(document, metric, window_s):
 
 
 def tables(document):
-    """Return the table of problems, followed by that of the subjects if there is one."""
+    """Return the table of problems, followed by those of the jobs and the subjects, if any."""
     return [panel for panel in overview_panels(document).values() if panel["type"] == "table"]
+
+
+def count_rows(stat, table, results):
+    """Return the number that a panel shows for the results of the table that it summarizes."""
+    assert [target["panelId"] for target in stat["targets"]] == [table["id"]]
+    *sum_steps, row_filter = stat["transformations"]
+    assert sum_steps == table["transformations"][: len(sum_steps)]
+    [condition] = row_filter["options"]["filters"]
+    assert (condition["fieldName"], condition["config"]["id"]) == ("State", "equal")
+    is_included = row_filter["options"]["type"] == "include"
+    return sum(
+        (row.score == condition["config"]["options"]["value"]) == is_included
+        for row in read_table(table, results)
+    )
 
 
 def query_table(table, run_query, **filters):
@@ -92,6 +107,7 @@ def read_table(table, results):
         Row(
             next(item["result"]["text"] for item in ranges if row["State"] >= item["from"]),
             {column.get("displayName", name): row.get(name) for name, column in columns.items()},
+            row["State"],
         )
         for row in sorted(
             merged.values(), key=lambda row: row[order["field"]], reverse=order["desc"]

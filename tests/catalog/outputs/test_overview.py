@@ -10,8 +10,9 @@ from functools import partial
 
 import pytest
 
-from heliograph.catalog import load_text
+from heliograph.catalog import load, load_text
 from tests.support.dashboards import (
+    count_rows,
     detail_targets,
     expand_variables,
     overview_panels,
@@ -91,6 +92,17 @@ def pumps(store, document, **filters):
     return [(row.state, row.cells["Pump"]) for row in show(store, tables(document)[1], **filters)]
 
 
+def alert_state(name, minutes=MINUTES, **labels):
+    """Return the series that a rule evaluator writes for a firing alert."""
+    state = {"__name__": "ALERTS", "alertname": name, "alertstate": "firing", "job": "east"}
+    return state | labels, dict.fromkeys(minutes, 1)
+
+
+def uptime(minutes=MINUTES, job="east"):
+    labels = {"__name__": "heliograph_service_uptime_seconds", "job": job}
+    return labels, {minute: 7200 + 60 * minute for minute in minutes}
+
+
 def chart_values(store, document, title):
     [target] = overview_panels(document)[title]["targets"]
     return [value for _, value in store.query(expand_variables(target["expr"]), NOW)]
@@ -145,6 +157,150 @@ def test_silent_service_is_listed_while_another_reports(store):
     )
 
 
+def test_silent_service_keeps_its_cause_and_hides_the_effect(store):
+    pump = {"catalog": "farm", "farm_line": "a", "farm_pump": "1"}
+    labels, failures = runs("1", error_type="OSError")
+    store.write(
+        [
+            uptime(range(15)),
+            heat("1", hot_from=0, minutes=range(15)),
+            (labels, {minute: failures[minute] for minute in range(15)}),
+            alert_state("FarmHeatHigh", alert_role="cause", **pump),
+            alert_state("FarmRunFailing", alert_role="effect", **pump),
+            alert_state("HeliographServiceDown", range(20, 31)),
+            heat("1", job="west"),
+        ]
+    )
+    document = farm(run=FAILING | EFFECT, heat=HOT | CAUSE)
+
+    assert problems(store, document) == [
+        "Warning | Hot | line=a pump=1 | east",
+        "No data | A service has stopped reporting these metrics |  | east",
+        REST_IS_OK,
+    ]
+    assert pumps(store, document) == [("Warning", "1"), ("OK", "1")]
+
+
+def test_problem_is_not_pending_again_after_a_silence(store):
+    minutes = [*range(10), *range(27, 31)]
+    fired = alert_state("FarmHeatHigh", farm_line="a", farm_pump="1")
+    store.write([uptime(minutes), heat("1", hot_from=0, minutes=minutes), fired])
+
+    assert problems(store, farm(heat=HOT)) == ["Warning | Hot | line=a pump=1 | east", REST_IS_OK]
+
+
+def test_recovery_shows_before_the_rules_have_noticed_it(store):
+    store.write([uptime(), heat("1"), alert_state("FarmHeatHigh", farm_line="a", farm_pump="1")])
+
+    assert problems(store, farm(heat=HOT)) == [REST_IS_OK]
+
+
+def test_subjects_with_the_same_name_have_a_row_per_service(store):
+    store.write(
+        [
+            heat("1", hot_from=10),
+            heat("1", job="", service_name="west"),
+            heat("1", minutes=range(20), job="north"),
+            runs("1", cluster="spare"),
+            runs("1", per_minute=0, cluster="idle"),
+        ]
+    )
+
+    rows = show(store, tables(farm(heat=HOT))[1])
+
+    assert len(rows) == 5
+    assert {row.cells["Service"]: (row.state, row.cells["Heat"]) for row in rows} == {
+        "east": ("Warning", 90),
+        "west": ("OK", 20),
+        "north": ("No data", None),
+        "spare east": ("OK", None),
+        "idle east": ("No data", None),
+    }
+
+
+def test_problem_count_includes_a_failed_query(store):
+    store.write([heat("1", hot_from=10), heat("2", hot_from=10), heat("3", job="west")])
+    panels = overview_panels(farm(heat=HOT))
+
+    def count(results):
+        return count_rows(panels["Problem count"], panels["Problems"], results)
+
+    run_query = partial(store.query, minute=NOW)
+    healthy = query_table(panels["Problems"], run_query, job="west")
+    assert count(query_table(panels["Problems"], run_query)) == 2
+    assert count(healthy) == 0
+    assert count(healthy | {"Q2": []}) == 1
+
+
+def test_live_gateways_are_added_up_across_sites(store):
+    def gateway(site, instance, count, minutes=MINUTES):
+        labels = {"__name__": "gateway_living_count", "job": site, "instance": instance}
+        return labels, dict.fromkeys(minutes, count)
+
+    document = load("gateway").documents[0]
+    assert chart_values(store, document, "Number of live gateways") == [0]
+
+    pair = [gateway("pair", "a", 2), gateway("pair", "b", 2)]
+    store.write([*pair, gateway("single", "c", 1), gateway("silent", "d", 1, range(20))])
+
+    assert chart_values(store, document, "Number of live gateways") == [3]
+
+
+JOBS = """
+catalog: mill
+version: 1.0.0
+brief: Scheduled jobs
+fields: {task: {type: string, brief: Task, values: [dump, mail, scan, sort]}}
+spans:
+  mill.job:
+    brief: A job
+    metadata: [task]
+    schedule:
+      - {keep: {task: dump}, every: 1d, severity: critical}
+      - {keep: {task: mail}, every: 1d}
+      - {keep: {task: scan}, every: 1d, severity: info}
+      - {keep: {task: sort}, every: 1d, severity: critical}
+"""
+
+
+def deadline(store, task, minute):
+    labels = {"__name__": "job:mill_job:deadline", "job": "east", "mill_task": task}
+    labels["heliograph_service"] = ";;east;"
+    return labels, dict.fromkeys(MINUTES, store.start_s + 60 * minute)
+
+
+def test_overdue_jobs_have_their_severity_in_both_tables(store):
+    overdue = [deadline(store, task, 10) for task in ("dump", "mail", "scan")]
+    store.write([*overdue, deadline(store, "sort", 600)])
+    document = load_text(JOBS)
+    table = tables(document)[1]
+    results = query_table(table, partial(store.query, minute=NOW))
+
+    assert [(row.state, row.cells["Job"]) for row in read_table(table, results)] == [
+        ("Critical", "mill_job dump"),
+        ("Warning", "mill_job mail"),
+        ("Info", "mill_job scan"),
+        ("OK", "mill_job sort"),
+    ]
+    states = [row.state for row in show(store, tables(document)[0])]
+    assert states == ["Critical", "Warning", "Info", "OK"]
+    assert read_table(table, results | {"Q3": []})[-1].state == "Unknown"
+
+
+def test_jobs_are_unknown_without_the_rule_file(store):
+    assert problems(store, load_text(JOBS))[0].startswith("Unknown | Schedules need")
+
+
+def test_service_with_jobs_is_only_silent_if_it_is_down(store):
+    last_start = {"__name__": "mill_job_last_start_seconds", "job": "east", "mill_task": "dump"}
+    store.write([deadline(store, "dump", 600), (last_start, {5: store.start_s})])
+    assert problems(store, load_text(JOBS)) == [REST_IS_OK]
+
+    store.write([alert_state("HeliographServiceDown")])
+
+    assert problems(store, load_text(JOBS))[0].startswith("No data | A service has stopped")
+
+
 def test_silence_is_not_repeated_if_an_alert_reports_it(store):
     store.write([heat("1"), heat("2", minutes=range(15), job="west")])
     document = farm(heat={"below": 5, "summary": "Cold"})
@@ -159,7 +315,7 @@ def test_reading_stays_current_for_an_hour(store):
     document = replace(farm(), metrics={metric.name: metric})
 
     assert problems(store, document) == [REST_IS_OK]
-    assert list(map(str, show(store, tables(document)[1]))) == ["OK | a | 1 | 20.0"]
+    assert list(map(str, show(store, tables(document)[1]))) == ["OK | a | 1 | east | 20.0"]
 
 
 def test_worst_of_300_subjects_come_first(store):

@@ -13,6 +13,7 @@ from typing import Final
 
 from heliograph.catalog.exported import otel_instrument
 from heliograph.catalog.model import Document, MetricSpec
+from heliograph.catalog.outputs.alert_conditions import SERVICE_LABELS, fires_when_absent
 from heliograph.catalog.outputs.alerts import subject_names
 from heliograph.catalog.outputs.dashboard.panels import (
     GRID_COLUMNS,
@@ -150,7 +151,8 @@ def _build_panels(metric: MetricSpec, queries: Queries) -> Iterator[Json]:
         yield unitless
         return
     yield build_panel(metric, queries)
-    if metric in queries.operations or (metric.instrument == "histogram" and metric.error_type):
+    counts_failures = otel_instrument(metric) == "histogram" and metric.error_type
+    if queries.is_operation(metric) or counts_failures:
         rate = f"{queries.increase(metric, queries.labels(metric), WINDOW)} / {WINDOW_S}"
         title = _fit_title(humanize(short_name(metric)), " rate")
         lines = {_build_legend(metric) or metric.name: rate}
@@ -171,12 +173,17 @@ def build_panel(metric: MetricSpec, queries: Queries, *matchers: str, total: boo
     instrument = otel_instrument(metric)
     is_count = instrument == "counter" and _may_be_rare(metric, queries.document)
     is_rate = instrument == "counter" and not is_count
+    is_headcount = total and _counts_survivors(metric)
     if is_count:
         lines = {legend or metric.name: queries.count(metric, by, "$__interval", WINDOW)}
     elif is_rate:
         lines = {legend or metric.name: f"{queries.increase(metric, by, WINDOW)} / {WINDOW_S}"}
     elif instrument == "updowncounter":
         lines = {legend or metric.name: sum_by(by, queries.series(metric))}
+    elif is_headcount:
+        # The minimum would ignore a service that is down, because that has no series.
+        counts = f"min by ({', '.join(SERVICE_LABELS)}) ({queries.series(metric)})"
+        lines = {"all services": f"sum({counts}) or vector(0)"}
     elif instrument == "gauge" and total:
         lines = {aggregation(metric): f"{aggregation(metric)}({queries.series(metric)})"}
     elif instrument == "gauge":
@@ -194,14 +201,14 @@ def build_panel(metric: MetricSpec, queries: Queries, *matchers: str, total: boo
     defaults = panel["fieldConfig"]["defaults"]
     if is_count or aggregation(metric) == "sum":
         defaults["custom"]["axisSoftMax"] = 1  # a line of zeros would get an axis up to 100
-    if not is_level(metric):
+    if is_headcount or not is_level(metric):
         defaults["custom"]["axisSoftMin"] = 0
     if is_count:  # without a threshold line, because an alert has a different window
         defaults["custom"] |= {"drawStyle": "bars", "fillOpacity": 80, "showPoints": "never"}
         defaults["custom"]["stacking"] = {"mode": "normal"}
         panel["options"]["legend"]["calcs"] = ["sum"]
         panel["maxDataPoints"] = 60
-    elif metric.alert is not None and metric.alert.threshold:
+    elif metric.alert is not None and metric.alert.threshold and not is_headcount:
         defaults["custom"]["thresholdsStyle"] = {"mode": "line"}
         defaults["thresholds"] = _build_thresholds(metric, is_rate)
     return panel
@@ -218,6 +225,14 @@ def aggregation(metric: MetricSpec) -> str:
         return "min"
     counts_problems = alert.threshold == 0 and metric.unit.startswith("{")
     return "sum" if counts_problems else "max"
+
+
+def _counts_survivors(metric: MetricSpec) -> bool:
+    """Return whether a gauge counts something of which a service needs one, such as a gateway."""
+    alert = metric.alert
+    if alert is None or metric.instrument != "last_value" or metric.tags:
+        return False
+    return metric.unit.startswith("{") and alert.threshold == 1 and fires_when_absent(metric, alert)
 
 
 def _may_be_rare(metric: MetricSpec, document: Document) -> bool:

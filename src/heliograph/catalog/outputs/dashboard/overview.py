@@ -2,13 +2,13 @@
 """The first screen of a dashboard.
 
 On the left are the overall status, the current problems and the state of each subject. On the right
-are the rate, error ratio and latency of the catalog's operations.
+are the rate, error ratio and latency of the catalog's operations, and the gauges that have alerts.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import cycle, islice
+from itertools import cycle
 from typing import Final
 
 from heliograph.catalog.exported import otel_instrument
@@ -25,7 +25,7 @@ from heliograph.catalog.outputs.dashboard.panels import (
     build_override,
     build_target,
 )
-from heliograph.catalog.outputs.dashboard.queries import Queries, short_name
+from heliograph.catalog.outputs.dashboard.queries import Queries, is_level, short_name
 from heliograph.catalog.units import conversion
 
 HEIGHT: Final = 21
@@ -34,12 +34,17 @@ HEIGHT: Final = 21
 _STAT_HEIGHT: Final = 3
 _CHART_WIDTH: Final = 7
 _CHART_COUNT: Final = 3
+_MAX_EXTRA_GAUGES: Final = 2
 
 # These IDs are beyond those of the metrics' panels.
 _PROBLEMS_ID: Final = 20_001
 _SUBJECTS_ID: Final = 20_002
 _JOBS_ID: Final = 20_003
-_FIRST_STAT_ID: Final = 20_011
+_STATUS_ID: Final = 20_011
+_PROCESS_COUNT_ID: Final = 20_012
+_SUBJECT_COUNT_ID: Final = 20_013
+_HEALTHY_COUNT_ID: Final = 20_014
+_PROBLEM_COUNT_ID: Final = 20_015
 _FIRST_CHART_ID: Final = 20_021
 
 # An operation has the same color in every chart, and never one that suggests a state.
@@ -52,18 +57,18 @@ def build_panels(queries: Queries) -> Iterator[Json]:
         return
     scores = checks.problem_scores(queries)
     lists = [{"id": _PROBLEMS_ID, **tables.build_problems(scores)}]
-    stats = [_build_status(scores), _build_process_count(queries)]
+    stats = [_build_status(scores), _build_problem_count(scores), _build_process_count(queries)]
     if queries.jobs:
         lists.append({"id": _JOBS_ID, **tables.build_jobs(queries)})
     if queries.subject_metrics:
         scores = checks.subject_scores(queries)
         lists.append({"id": _SUBJECTS_ID, **tables.build_subjects(queries, scores)})
         stats += _build_subject_counts(queries, scores)
-    charts = list(islice(_build_charts(queries), _CHART_COUNT))
+    charts = _build_charts(queries)
 
     left = GRID_COLUMNS - _CHART_WIDTH
-    for panel_id, (panel, x, width) in enumerate(_divide(stats, 0, left), _FIRST_STAT_ID):
-        yield {"id": panel_id, **panel, "gridPos": {"x": x, "y": 0, "w": width, "h": _STAT_HEIGHT}}
+    for panel, x, width in _divide(stats, 0, left):
+        yield {**panel, "gridPos": {"x": x, "y": 0, "w": width, "h": _STAT_HEIGHT}}
     for panel, y, height in _divide(lists, _STAT_HEIGHT, HEIGHT):
         yield {**panel, "gridPos": {"x": 0, "y": y, "w": left, "h": height}}
     for panel_id, (panel, y, height) in enumerate(_divide(charts, 0, HEIGHT), _FIRST_CHART_ID):
@@ -79,9 +84,10 @@ def _divide(panels: list[Json], start: int, end: int) -> Iterator[tuple[Json, in
         start += size
 
 
-def _build_stat(title: str, calculation: str, fields: str = "") -> Json:
+def _build_stat(panel_id: int, title: str, calculation: str, fields: str = "") -> Json:
     defaults = {"color": {"mode": "fixed", "fixedColor": "gray"}, "noValue": "No data"}
     return {
+        "id": panel_id,
         "type": "stat",
         "title": title,
         "fieldConfig": {"defaults": defaults, "overrides": []},
@@ -94,11 +100,13 @@ def _build_stat(title: str, calculation: str, fields: str = "") -> Json:
     }
 
 
-def _summarize_table(title: str, calculation: str, table_id: int, scores: Sequence[str]) -> Json:
+def _summarize_table(
+    panel_id: int, title: str, calculation: str, table_id: int, scores: Sequence[str]
+) -> Json:
     """Return a panel that reduces a table's states to one value, without repeating its queries."""
     source = {"type": "datasource", "uid": "-- Dashboard --"}
     return {
-        **_build_stat(title, calculation, "/^State$/"),
+        **_build_stat(panel_id, title, calculation, "/^State$/"),
         "datasource": source,
         "targets": [{"refId": "A", "panelId": table_id, "datasource": source}],
         "transformations": tables.add_up(scores),
@@ -106,17 +114,29 @@ def _summarize_table(title: str, calculation: str, table_id: int, scores: Sequen
 
 
 def _build_status(scores: Sequence[str]) -> Json:
-    panel = _summarize_table("Status", "max", _PROBLEMS_ID, scores)
-    panel["fieldConfig"]["defaults"]["mappings"] = tables.build_state_mappings(scores)
+    panel = _summarize_table(_STATUS_ID, "Status", "max", _PROBLEMS_ID, scores)
+    panel["fieldConfig"]["defaults"]["mappings"] = tables.build_state_mappings(len(scores))
     panel["options"]["colorMode"] = "background_solid"
     return panel
+
+
+def _build_problem_count(scores: Sequence[str]) -> Json:
+    """Count the rows that aren't OK, so that a failed query doesn't leave a zero."""
+    panel = _summarize_table(_PROBLEM_COUNT_ID, "Problem count", "count", _PROBLEMS_ID, scores)
+    panel["transformations"].append(_filter_ok_rows("exclude", scores))
+    return panel
+
+
+def _filter_ok_rows(action: str, scores: Sequence[str]) -> Json:
+    is_ok = {"fieldName": "State", "config": {"id": "equal", "options": {"value": len(scores)}}}
+    return tables.build_transformation("filterByValue", type=action, match="all", filters=[is_ok])
 
 
 def _build_process_count(queries: Queries) -> Json:
     processes = queries.reporting(queries.metrics, (*SERVICE_LABELS, *PROCESS_LABELS))
     target = build_target("A", f"count({processes}) or vector(0)", "processes")
     return {
-        **_build_stat("Processes reporting", "last"),
+        **_build_stat(_PROCESS_COUNT_ID, "Processes reporting", "last"),
         "description": "A process is counted for three minutes after its last export.",
         "datasource": dict(DATASOURCE),
         "targets": [target | {"instant": True, "range": False}],
@@ -124,17 +144,29 @@ def _build_process_count(queries: Queries) -> Json:
 
 
 def _build_subject_counts(queries: Queries, scores: Sequence[str]) -> list[Json]:
-    total = _summarize_table(f"{tables.subject_noun(queries)} count", "count", _SUBJECTS_ID, scores)
-    healthy = _summarize_table("Of these, OK", "count", _SUBJECTS_ID, scores)
-    is_ok = {"fieldName": "State", "config": {"id": "equal", "options": {"value": len(scores)}}}
-    healthy["transformations"].append(
-        tables.build_transformation("filterByValue", type="include", match="all", filters=[is_ok])
-    )
+    title = f"{tables.subject_noun(queries)} count"
+    total = _summarize_table(_SUBJECT_COUNT_ID, title, "count", _SUBJECTS_ID, scores)
+    healthy = _summarize_table(_HEALTHY_COUNT_ID, "Of these, OK", "count", _SUBJECTS_ID, scores)
+    healthy["transformations"].append(_filter_ok_rows("include", scores))
     return [total, healthy]
 
 
-def _build_charts(queries: Queries) -> Iterator[Json]:
-    """Yield the charts of the operations, followed by those that fill any remaining space."""
+def _build_charts(queries: Queries) -> list[Json]:
+    """Return the charts of the operations, or of other metrics instead, and of alerting gauges."""
+    charts = list(_build_operation_charts(queries))
+    others = [
+        metric
+        for metric in sorted(queries.declared, key=lambda metric: not metric.alerts)
+        if not queries.is_operation(metric) and not details.unit_label(metric)
+    ]
+    vacancies = _CHART_COUNT - len(charts)
+    gauges = [metric for metric in others[vacancies:] if is_level(metric) and metric.alerts]
+    gauges.sort(key=checks.highest_score, reverse=True)
+    metrics = [*others[:vacancies], *gauges[:_MAX_EXTRA_GAUGES]]
+    return [*charts, *(_build_total(metric, queries) for metric in metrics)]
+
+
+def _build_operation_charts(queries: Queries) -> Iterator[Json]:
     rates = {}
     error_ratios = {}
     latencies = {}
@@ -163,10 +195,6 @@ def _build_charts(queries: Queries) -> Iterator[Json]:
             chart["fieldConfig"]["defaults"]["custom"] = style
             chart["fieldConfig"]["overrides"] = colors
             yield chart
-
-    for metric in sorted(queries.declared, key=lambda metric: not metric.alerts):
-        if metric not in queries.operations and not details.unit_label(metric):
-            yield _build_total(metric, queries)
 
 
 def _build_total(metric: MetricSpec, queries: Queries) -> Json:

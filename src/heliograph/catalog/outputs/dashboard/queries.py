@@ -6,18 +6,19 @@ Each filter is a template variable that is named after its label.
 
 from __future__ import annotations
 
-import re
-from collections import Counter
+import json
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from heliograph.catalog.exported import otel_instrument
 from heliograph.catalog.model import WALL_TIME, Document, MetricSpec
 from heliograph.catalog.outputs import prometheus
-from heliograph.catalog.outputs.alert_conditions import ALIVE_LOOKBACK
+from heliograph.catalog.outputs.alert_conditions import ALIVE_LOOKBACK, SERVICE_LABELS
+from heliograph.catalog.outputs.dashboard.names import build_pattern, match_metrics
 from heliograph.catalog.outputs.prometheus import increase_from_zero, selector, sum_by
 from heliograph.catalog.outputs.schedules import Job, find_jobs
-from heliograph.catalog.prometheus_names import label_name, metric_names
+from heliograph.catalog.prometheus_names import label_name
 from heliograph.catalog.units import conversion
 
 SERVICE_FILTERS: Final = ("job", "service_name")
@@ -41,6 +42,8 @@ class Queries:
         declared: The metrics other than those that a schedule implies.
         subject: The labels that together identify what can fail, such as a device.
         subject_metrics: The metrics that have all of those labels.
+        row_labels: The labels of a row in the table of subjects, whose names are only unique
+            within a service.
         operations: The histograms whose rate, error ratio and latency the overview shows.
     """
 
@@ -57,7 +60,13 @@ class Queries:
             for metric in self.declared
             if self.subject and self.subject_labels(metric) == self.subject
         ]
+        self.row_labels: list[str] = list(dict.fromkeys([*SERVICE_LABELS, *self.subject]))
         self.operations: list[MetricSpec] = self._find_operations()
+        self._operation_names = {metric.name for metric in self.operations}
+        self._failure_counters: dict[str, list[MetricSpec]] = defaultdict(list)  # by first event
+        for metric in self.metrics:
+            if metric.instrument == "counter" and metric.error_type:
+                self._failure_counters[metric.events[0]].append(metric)
 
     def _find_subject(self) -> list[str]:
         """Return the labels of the declared subject, or else the one that most metrics have."""
@@ -82,6 +91,10 @@ class Queries:
         """Return the histograms of span durations, or else those of other events' durations."""
         timers = [metric for metric in self.metrics if _is_timer(metric)]
         return [metric for metric in timers if self.is_from_span(metric)] or timers
+
+    def is_operation(self, metric: MetricSpec) -> bool:
+        """Return whether a metric is one of `operations`."""
+        return metric.name in self._operation_names
 
     def is_from_span(self, metric: MetricSpec) -> bool:
         """Return whether a metric aggregates the events of a span."""
@@ -117,16 +130,18 @@ class Queries:
         """Return a selector for a metric."""
         return selector(metric, self._matchers(self.labels(metric), *matchers), suffix)
 
-    def any_series(
-        self, metrics: Iterable[MetricSpec], labels: Iterable[str], suffix: str = "(_count)?"
-    ) -> str:
+    def select(self, names: str, labels: Iterable[str]) -> str:
+        """Return a selector for the series that have `labels`, given matchers for their names."""
+        return f"{{{self._matchers(labels, names)}}}"
+
+    def any_series(self, metrics: Sequence[MetricSpec], labels: Iterable[str]) -> str:
         """Return one selector for several metrics that have `labels`, without their buckets."""
-        return f"{{{self._matchers(labels)}, {name_matcher(metrics, suffix)}}}"
+        return self.select(match_metrics(metrics), labels)
 
     def job_states(self, state: str) -> str:
         """Return a selector for one of the series that the rules record for every job."""
-        names = "|".join(dict.fromkeys(job.name_of(state) for job in self.jobs))
-        return f'{{{self._matchers(())}, __name__=~"{names}"}}'
+        names = dict.fromkeys(job.name_of(state).removesuffix(f":{state}") for job in self.jobs)
+        return self.select(f'__name__=~"{build_pattern(list(names))}:{state}"', ())
 
     def reporting(
         self, metrics: Sequence[MetricSpec], by: Sequence[str], window: str = ALIVE_LOOKBACK
@@ -139,6 +154,19 @@ class Queries:
             window = HISTORY  # a reading is only exported once
         series = self.any_series(metrics, by)
         return f"group by ({', '.join(by)}) (last_over_time({series}[{window}]))"
+
+    def counting(self, metrics: Sequence[MetricSpec], by: Sequence[str]) -> str:
+        """Return a query that is 1 for each group in which one of the counters recently changed."""
+        series = self.any_series(metrics, by)
+
+        def last_values(window: str) -> str:
+            # Operators ignore a metric's name, so it has to become a label.
+            values = f"last_over_time({series}{window})"
+            return f'label_replace({values}, "Metric", "$1", "__name__", "(.*)")'
+
+        now = last_values(f"[{RECENT}]")
+        earlier = last_values(f"[{prometheus.NEW_COUNTER_LOOKBACK}] offset {RECENT}")
+        return f"group by ({', '.join(by)}) ({now} > 0 unless {now} == {earlier})"
 
     def increase(self, metric: MetricSpec, by: Sequence[str], window: str, *matchers: str) -> str:
         """Return the extrapolated increase of a counter, or of a histogram's count."""
@@ -162,9 +190,9 @@ class Queries:
         """
         counters = [
             other
-            for other in self.metrics
-            if other.instrument == "counter"
-            and set(other.events) <= set(metric.events)
+            for event in metric.events
+            for other in self._failure_counters.get(event, ())
+            if set(other.events) <= set(metric.events)
             and self.subject_labels(other) == self.subject_labels(metric)
             and not (metric.keep or metric.drop)
         ]
@@ -186,14 +214,14 @@ class Queries:
         return prometheus.quantile(share, by, increase_of)
 
 
-def name_matcher(metrics: Iterable[MetricSpec], suffix: str = "(_count)?") -> str:
-    """Return a matcher for the names of several metrics. `suffix` is a regular expression."""
-    names = [
-        re.escape(name).replace("\\", r"\\")
-        for metric in metrics
-        for name in metric_names(metric.name, metric.unit, otel_instrument(metric))
-    ]
-    return f'__name__=~"({"|".join(names)}){suffix}"'
+def join_labels(query: str, target: str, separator: str, labels: Sequence[str]) -> str:
+    """Add the label `target` to a query's result, with the joined values of other labels."""
+    return f"label_join({query}, {', '.join(map(json.dumps, [target, separator, *labels]))})"
+
+
+def name_service(query: str) -> str:
+    """Add the label for a table's `Service` column to a query's result."""
+    return join_labels(query, "Service", " ", SERVICE_LABELS)
 
 
 def _is_timer(metric: MetricSpec) -> bool:

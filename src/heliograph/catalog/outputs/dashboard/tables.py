@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from heliograph.catalog.exported import otel_instrument
-from heliograph.catalog.outputs.alert_conditions import SERVICE_LABELS
-from heliograph.catalog.outputs.dashboard.checks import State
+from heliograph.catalog.outputs.dashboard.checks import State, job_score
 from heliograph.catalog.outputs.dashboard.details import aggregation, unit_label
 from heliograph.catalog.outputs.dashboard.panels import (
     DATASOURCE,
@@ -26,11 +25,16 @@ from heliograph.catalog.outputs.dashboard.queries import (
     SERVICE_FILTERS,
     Queries,
     is_level,
+    join_labels,
+    name_service,
     short_name,
 )
+from heliograph.catalog.outputs.schedules import Job
+from heliograph.catalog.prometheus_names import label_name
 from heliograph.catalog.units import seconds
 
-_MAX_COLUMNS: Final = 7  # apart from the state
+_MAX_COLUMNS: Final = 7  # apart from the state and the service
+_SERVICE_COLUMN: Final = MappingProxyType({"custom.wrapText": True, "custom.width": 150})
 _STATE_COLORS: Final = {
     State.CRITICAL: "dark-red",
     State.WARNING: "dark-orange",
@@ -61,10 +65,10 @@ def add_up(scores: Sequence[str]) -> list[Json]:
     ]
 
 
-def build_state_mappings(scores: Sequence[str]) -> list[Json]:
+def build_state_mappings(ok_score: int) -> list[Json]:
     """Return the text and the color for each sum of the scores. The first match applies."""
     styles = [(state.value, humanize(state.name), color) for state, color in _STATE_COLORS.items()]
-    styles += [(len(scores), "OK", "green"), (0, "Unknown", "gray")]
+    styles += [(ok_score, "OK", "green"), (0, "Unknown", "gray")]
     return [
         {"type": "range", "options": {"from": minimum, "result": {"text": text, "color": color}}}
         for minimum, text, color in styles
@@ -76,7 +80,7 @@ def build_problems(scores: Sequence[str]) -> Json:
     columns: dict[str, Json] = {
         "Problem": {"custom.wrapText": True},
         "Where": {"custom.wrapText": True},
-        "Service": {"custom.wrapText": True, "custom.width": 150},
+        "Service": dict(_SERVICE_COLUMN),
     }
     description = (
         "The catalog's alerts at the end of the time range, without the effects of a known cause. "
@@ -87,7 +91,7 @@ def build_problems(scores: Sequence[str]) -> Json:
 
 
 def build_subjects(queries: Queries, scores: Sequence[str]) -> Json:
-    """Return the table with a row for each subject."""
+    """Return the table with a row for each subject of each service."""
     subject = queries.subject
     parameters = [
         "${__url_time_range}",
@@ -100,6 +104,7 @@ def build_subjects(queries: Queries, scores: Sequence[str]) -> Json:
         for label in subject
     }
     columns[subject[0]]["custom.width"] = 220
+    columns["Service"] = dict(_SERVICE_COLUMN)
     values = list(islice(_find_columns(queries), max(0, _MAX_COLUMNS - len(subject))))
     for index, column in enumerate(values, len(scores)):
         columns[f"Value #Q{index}"] = {
@@ -108,8 +113,8 @@ def build_subjects(queries: Queries, scores: Sequence[str]) -> Json:
             "noValue": "-",
         }
     table = _build_table(
-        [_fill_labels(score, subject) for score in scores],
-        [_fill_labels(column.query, subject) for column in values],
+        [_label_rows(score, subject) for score in scores],
+        [_label_rows(column.query, subject) for column in values],
         columns,
     )
     return {
@@ -123,22 +128,26 @@ def build_jobs(queries: Queries) -> Json:
     """Return the table with a row for each scheduled job of each service."""
     tags = dict.fromkeys(label for job in queries.jobs for label in job.labels)
 
-    def rows(state: str) -> str:
-        query = (
-            f'label_replace({queries.job_states(state)}, "Job", "$1", "__name__", "job:(.*):.*")'
-        )
-        for column, labels in (("Job", ("Job", *tags)), ("Service", SERVICE_LABELS)):
-            query = f"label_join({query}, {json.dumps([column, ' ', *labels])[1:-1]})"
-        return f"max by (Job, Service) ({query})"
+    def label_rows(query: str) -> str:
+        with_job = join_labels(query, "Job", " ", ["Job", *tags])
+        return f"max by (Job, Service) ({name_service(with_job)})"
 
-    score = f"1 + {State.WARNING.value:g} * ({rows('deadline')} < bool time())"
-    states = ("last_success", "last_failure", "deadline")
-    columns: dict[str, Json] = {"Job": {}, "Service": {}}
-    for index, state in enumerate(states, 1):
+    def score(job: Job) -> str:
+        name = label_name(job.span.name)
+        return label_rows(f'label_replace({job_score(job, queries)}, "Job", "{name}", "Job", "")')
+
+    columns: dict[str, Json] = {"Job": {}, "Service": dict(_SERVICE_COLUMN)}
+    times_ms = []
+    for index, state in enumerate(("last_success", "last_failure", "deadline"), len(queries.jobs)):
         style = {"displayName": humanize(state), "unit": "dateTimeFromNow", "noValue": "Never"}
         columns[f"Value #Q{index}"] = style
-    times_ms = [f"1000 * {rows(state)}" for state in states]
-    return {"title": "Scheduled jobs", **_build_table([score], times_ms, columns)}
+        times = (
+            f'label_replace({queries.job_states(state)}, "Job", "$1", "__name__", "job:(.*):.*")'
+        )
+        times_ms.append(f"1000 * {label_rows(times)}")
+    # Each row gets its score from only one of the queries.
+    table = _build_table(list(map(score, queries.jobs)), times_ms, columns, ok_score=1)
+    return {"title": "Scheduled jobs", **table}
 
 
 def subject_noun(queries: Queries) -> str:
@@ -146,9 +155,11 @@ def subject_noun(queries: Queries) -> str:
     return humanize(queries.tag_name(queries.subject[-1]).removesuffix("_id").removesuffix("_name"))
 
 
-def _build_table(scores: Sequence[str], values: Sequence[str], columns: dict[str, Json]) -> Json:
+def _build_table(
+    scores: Sequence[str], values: Sequence[str], columns: dict[str, Json], ok_score: int = 0
+) -> Json:
     state = {
-        "mappings": build_state_mappings(scores),
+        "mappings": build_state_mappings(ok_score or len(scores)),
         "custom.cellOptions": {"type": "color-background", "mode": "basic"},
         "custom.width": 90,
         "custom.align": "center",
@@ -187,20 +198,20 @@ def _build_table(scores: Sequence[str], values: Sequence[str], columns: dict[str
     }
 
 
-def _fill_labels(query: str, subject: Sequence[str]) -> str:
+def _label_rows(query: str, subject: Sequence[str]) -> str:
     """Drop the series without the last tag, and fill in the others so that Grafana joins rows."""
     query = f"({query}) unless on ({subject[-1]}) vector(0)"
     for label in subject[:-1]:
         query = f'label_replace({query}, "{label}", "-", "{label}", "")'
-    return query
+    return f"max by ({', '.join([*subject, 'Service'])}) ({name_service(query)})"
 
 
 def _find_columns(queries: Queries) -> Iterator[_Column]:
     """Yield the columns of the subject's operations, and then of its metrics that have an alert."""
-    by = queries.subject
+    by = queries.row_labels
     metrics = [metric for metric in queries.subject_metrics if not unit_label(metric)]
-    operations = [metric for metric in metrics if metric in queries.operations]
-    alerting = [metric for metric in metrics if metric.alerts and metric not in operations]
+    operations = [metric for metric in metrics if queries.is_operation(metric)]
+    alerting = [metric for metric in metrics if metric.alerts and not queries.is_operation(metric)]
     for metric in [*operations, *alerting] or metrics:
         title = humanize(" ".join(short_name(metric).split(".")[-2:]))
         if is_level(metric):
@@ -214,7 +225,7 @@ def _find_columns(queries: Queries) -> Iterator[_Column]:
             count = queries.count(metric, by, RECENT, RECENT)
             yield _Column(title, f"{count} or {zero}", unit_id(metric))
         else:
-            if metric in operations or metric.name.endswith(".duration"):
+            if queries.is_operation(metric) or metric.name.endswith(".duration"):
                 rate = f"{queries.increase(metric, by, RECENT)} / {seconds(RECENT):g}"
                 yield _Column(f"{title} rate", rate, "ops")
                 if ratio := queries.error_ratio(metric, by, RECENT):
