@@ -36,6 +36,7 @@ from heliograph.catalog.model import (
     EventSpec,
     FieldSpec,
     MetricSpec,
+    Schedule,
     SpanSpec,
     Use,
 )
@@ -65,6 +66,7 @@ __all__ = [
     "LocatedError",
     "MetricSpec",
     "PatternError",
+    "Schedule",
     "SpanSpec",
     "UnknownCatalogError",
     "Use",

@@ -16,7 +16,6 @@ from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.model import (
     ERROR_TYPE,
     UNDER_WAY,
-    WALL_TIME,
     Alert,
     Condition,
     Document,
@@ -71,8 +70,7 @@ def serialize_catalog(document: Document) -> Values:
         **sections,
         "metrics": {
             name: _serialize_metric(metric, document)
-            for name, metric in document.metrics.items()
-            if metric.measurement != WALL_TIME  # implied by a schedule
+            for name, metric in document.declared_metrics.items()
         },
     }
 

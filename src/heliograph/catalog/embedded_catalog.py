@@ -3,7 +3,9 @@
 
 A library's module may be newer than the application's heliograph, which rejects a whole catalog
 for one unknown key, except under `policy`. The embedded grammar is therefore frozen at 0.4.0, and
-any other key moves to the same path under `policy.extensions`.
+any other key moves to the same path in the extensions of the release that added it. A reader drops
+a release's extensions as a whole if it doesn't know one of them, so a new key never joins those of
+an earlier release.
 
 A reader may ignore the extensions, so the rest must be valid and safe without them. In particular,
 a new privacy setting must also be written as the nearest stricter setting that 0.4.0 has.
@@ -15,7 +17,7 @@ from collections.abc import Container
 from typing import Final
 
 from heliograph.catalog.catalog_values import Values, serialize_catalog
-from heliograph.catalog.loading.module_format import EXTENSIONS
+from heliograph.catalog.loading.module_format import EXTENSIONS, LATER_EXTENSIONS
 from heliograph.catalog.model import Document
 from heliograph.catalog.policy import declarations_of, unexported_fields_of
 
@@ -73,9 +75,21 @@ def serialize_embedded(document: Document, *, typed: bool = False) -> Values:
     policy = declarations_of(document, compact=True)
     if typed:
         policy |= {**unexported_fields_of(document), "typed": True}
+    if schedules := _pop_schedules(values):
+        policy[LATER_EXTENSIONS] = [schedules]
     if extensions := pop_extensions(values):
         policy[EXTENSIONS] = extensions
     return {**values, "policy": policy}
+
+
+def _pop_schedules(values: Values) -> Values:
+    """Remove the keys that heliograph 0.5.0 would reject from a catalog, and return them."""
+    spans = {
+        name: {"schedule": span.pop("schedule")}
+        for name, span in values["spans"].items()
+        if "schedule" in span
+    }
+    return {"spans": spans} if spans else {}
 
 
 def pop_extensions(values: Values) -> Values:

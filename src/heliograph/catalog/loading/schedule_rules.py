@@ -3,39 +3,67 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
-from heliograph._util.files.problems import FileProblems, did_you_mean
+from heliograph._util.files.problems import FileProblems, did_you_mean, shorten
 from heliograph._util.files.scalar_shapes import ValidatedMapping, ValidatedValue
 from heliograph.catalog.loading.alert_rules import RESERVED_LABELS
-from heliograph.catalog.loading.entry_rules import check_field_value, one_or_many
-from heliograph.catalog.model import WALL_TIME, Condition, MetricSpec, Schedule, SpanSpec
+from heliograph.catalog.loading.entry_rules import (
+    LoaderState,
+    check_field_value,
+    item_location,
+    one_or_many,
+)
+from heliograph.catalog.model import (
+    ERROR_TYPE,
+    WALL_TIME,
+    Condition,
+    FieldSpec,
+    MetricSpec,
+    Schedule,
+    SpanSpec,
+)
 from heliograph.catalog.prometheus_names import label_name
 from heliograph.catalog.units import seconds
 
 _MIN_PERIOD_S: Final = 60
-# The upper bound covers a change to or from daylight saving time.
-_DEFAULT_GRACE_RANGE_S: Final = (300, 7200)
+_MIN_DEFAULT_GRACE_S: Final = 300
+_MAX_DEFAULT_GRACE_S: Final = 7200  # covers a change to or from daylight saving time
 
 
 def parse_schedules(
-    problems: FileProblems, value: ValidatedValue | None, span: SpanSpec
+    state: LoaderState, value: ValidatedValue | None, span: SpanSpec
 ) -> tuple[Schedule, ...]:
-    """Return a span's schedules, each of which must describe another job."""
+    """Return a span's valid schedules, each of which must describe another job.
+
+    If another catalog's field names the jobs, a new version of that catalog may have caused the
+    problems. They then only disable the schedules, as they would a metric.
+    """
+    problems = state.problems
+    initial_count = len(problems)
     schedules: list[Schedule] = []
+    kept_names: set[str] = set()
     for item in one_or_many(value):
         problem_count = len(problems)
         schedule = _parse_schedule(problems, item.value, span)
+        kept_names.update(item.value.entry("keep").members)
         if len(problems) > problem_count or item.value.invalid_keys:
             continue
+        where = item_location(item)
         if schedules and _list_tags(schedule) != _list_tags(schedules[0]):
-            problems.add("the schedules keep different fields", item.where, "use the same ones")
+            problems.add("the schedules keep different fields", where, "use the same ones")
         elif any(schedule.keep == other.keep for other in schedules):
-            problems.add("two schedules for one job", item.where, "tell them apart with 'keep'")
+            problems.add("two schedules for one job", where, "tell them apart with 'keep'")
         else:
             schedules.append(schedule)
+    foreign_names = kept_names - state.top.entry("fields").members.keys()
+    if state.imports and foreign_names and len(problems) > initial_count:
+        state.disabled_metrics[f"{span.name}.last_start"] = problems[initial_count:]
+        state.disabled_metrics[f"{span.name}.last_end"] = []
+        del problems[initial_count:]
+        return ()
     return tuple(schedules)
 
 
@@ -45,19 +73,21 @@ def _list_tags(schedule: Schedule) -> list[str]:
 
 def _parse_schedule(problems: FileProblems, entry: ValidatedMapping, span: SpanSpec) -> Schedule:
     for key in ("every", "grace"):
-        if seconds(entry.get(key, "1h")) < _MIN_PERIOD_S:
+        period = entry.get(key)
+        if period is not None and seconds(period) < _MIN_PERIOD_S:
             fix = "use at least 1m, because metrics are exported once a minute"
             problems.add(f"{key!r} is too short", entry.where_of(key), fix)
-    every = entry.get("every", "1d")
-    shortest, longest = _DEFAULT_GRACE_RANGE_S
+    every = entry.get("every", "")
+    default_grace_s = min(max(seconds(every) / 10, _MIN_DEFAULT_GRACE_S), _MAX_DEFAULT_GRACE_S)
+    minutes = int(default_grace_s // 60)
     keep = tuple(_parse_keep(problems, entry.entry("keep"), span))
-    reserved = RESERVED_LABELS | {label_name(each.field.attribute or "") for each in keep}
+    tag_labels = {label_name(condition.field.attribute or "") for condition in keep}
     for name, validated in entry.entry("labels").members.items():
-        if name in reserved:
+        if name in RESERVED_LABELS | tag_labels:
             problems.add(f"label {name!r} is reserved", validated.where, "use another name")
     return Schedule(
         every=every,
-        grace=entry.get("grace", f"{min(max(seconds(every) / 10, shortest), longest) // 60:g}m"),
+        grace=entry.get("grace", f"{minutes}m" if minutes % 60 else f"{minutes // 60}h"),
         keep=keep,
         retired=tuple(
             (label, tuple(item.value for item in one_or_many(values)))
@@ -71,27 +101,58 @@ def _parse_schedule(problems: FileProblems, entry: ValidatedMapping, span: SpanS
 def _parse_keep(
     problems: FileProblems, keep: ValidatedMapping, span: SpanSpec
 ) -> Iterator[Condition]:
-    shared = [use.field for use in span.start.metadata if use in span.exception.metadata]
-    usable = {
-        field.name: field
-        for field in shared
-        if field.type == "string" and not (field.sensitive or field.high_cardinality)
-        if field.attribute and label_name(field.attribute) not in RESERVED_LABELS
-    }
+    fields = {use.field.name: use.field for use in span.start.metadata}
     for name, validated in sorted(keep.members.items()):
-        if name in usable:
-            check_field_value(usable[name], validated.value, validated.where, problems)
-            yield Condition(usable[name], (validated.value,))
-        else:
-            hint = "use a public, low-cardinality string in the span's 'metadata'"
-            fix = did_you_mean(name, usable, hint)
-            problems.add(f"{name!r} can't name a job", validated.where, fix)
+        if name not in fields:
+            hint = "add the field to the span's 'metadata'"
+            message = f"span {shorten(span.name)!r} has no metadata {shorten(name)!r} at its start"
+            problems.add(message, validated.where, did_you_mean(name, fields, hint))
+        elif reason := _why_unusable(fields[name], span):
+            fix = "use a public string field with few values"
+            problems.add(f"{name!r} can't name a job, because {reason}", validated.where, fix)
+        elif validated.value is not None:
+            check_field_value(fields[name], validated.value, validated.where, problems)
+            yield Condition(fields[name], (validated.value,))
 
 
-def derive_metrics(span: SpanSpec) -> tuple[MetricSpec, MetricSpec]:
+def _why_unusable(field: FieldSpec, span: SpanSpec) -> str | None:
+    """Return why a field can't be a tag of the schedule's gauges, or None if it can."""
+    if field.sensitive:
+        return "it is sensitive"
+    if field.type != "string":
+        return f"it is of type {field.type}"
+    if field.high_cardinality:
+        return "it has high cardinality"
+    if field.attribute is None:
+        return "it has no attribute"
+    if label_name(field.attribute) in RESERVED_LABELS | {label_name(ERROR_TYPE)}:
+        return f"its attribute {field.attribute!r} is reserved"
+    # The gauges read a key, which may hold another field's value when the span ends.
+    for event in span.events:
+        bound = event.context if field.context else ()
+        for other in (*bound, *[use.field for use in event.metadata]):
+            if other.key == field.key and other != field:
+                return f"the field {other.name!r} has the same key"
+    return None
+
+
+def add_gauges(
+    problems: FileProblems, spans: Iterable[SpanSpec | None], metrics: dict[str, MetricSpec]
+) -> None:
+    """Add the gauges of the scheduled spans to a catalog's metrics."""
+    for span in spans:
+        if span is None or not span.schedules:
+            continue
+        for gauge in _derive_gauges(span):
+            if (other := metrics.setdefault(gauge.name, gauge)) is not gauge:
+                message = f"the schedule of {shorten(span.name)!r} needs this name"
+                problems.add(message, other.where, "rename the metric")
+
+
+def _derive_gauges(span: SpanSpec) -> tuple[MetricSpec, MetricSpec]:
     """Return the gauges for the times at which a scheduled span last started and ended."""
     keep = tuple(
-        Condition(column[0].field, tuple(dict.fromkeys(each.values[0] for each in column)))
+        Condition(column[0].field, tuple(dict.fromkeys(job.values[0] for job in column)))
         for column in zip(*(schedule.keep for schedule in span.schedules), strict=True)
     )
     start = MetricSpec(
