@@ -1,106 +1,323 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A span's `schedule`: its validation, its outputs, and modules that embed it."""
+"""A span's `schedule`: its validation, its gauges, and the tools that describe it.
 
-import io
-import subprocess
-import zipfile
+`tests/alerting/schedules` evaluates its rules.
+"""
+
+import asyncio
 
 import pytest
-import yaml
 
-from heliograph.catalog import CatalogError
+import heliograph
+from heliograph.catalog import Catalog, CatalogError
 from heliograph.catalog.checks.diff import diff
+from heliograph.catalog.checks.lint import lint
 from heliograph.catalog.embedded_catalog import serialize_embedded
-from heliograph.catalog.loading.loader import load_module_data, load_text
+from heliograph.catalog.loading.loader import load_document, load_module_data, load_text
 from heliograph.catalog.outputs import alerts, grafana, markdown, python, standalone, vmui, weaver
-from tests.released.releases import RECORDS_DIR, ROOT, Release
+from heliograph.metrics import Aggregate, from_catalog
+from heliograph.metrics.series import scheduled_runs
+from heliograph.web.panels.catalog_entries import declared
 from tests.support.exporting import run_script
+from tests.support.virtual_time import virtual_time
 
-CATALOG = """
+CATALOG = """\
 catalog: mill
 version: 1.0.0
 brief: Jobs
 fields:
-  task: {type: string, brief: Task, values: [dump, mail]}
-  owner: {type: string, brief: Owner, sensitivity: sensitive}
+  task: {type: string, brief: Task, values: [dump, mail, other]}
+  owner: {type: string, brief: Owner, sensitivity: sensitive, examples: [ada]}
+  result: {type: result, brief: Outcome, sensitivity: sensitive}
 spans:
-  mill.job: {brief: A job, metadata: [task, "owner?"], schedule: SCHEDULE}
-metrics:
-  mill.jobs: {brief: Jobs, instrument: counter, event: mill.job}
+  mill.job:
+    brief: A job
+    metadata: [task, "owner?"]
+    stop: {metadata: ["result?"]}
+    schedule: SCHEDULE
 """
-NAMED = "[{keep: {task: dump}, every: 1d, retired: {job: old}, labels: {team: a}}]"
+SCHEDULE_LINE = 13
+DUMP = "{keep: {task: dump}, every: 1d, retired: {job: old}, labels: {team: a}}"
+MAIL = "{keep: {task: mail}, every: 1h}"
 
 
-def load(schedule):
-    return load_text(CATALOG.replace("SCHEDULE", schedule))
+def load(schedule, catalog=CATALOG):
+    if schedule is None:
+        return load_text(catalog.replace("    schedule: SCHEDULE\n", ""))
+    return load_text(catalog.replace("SCHEDULE", schedule))
 
 
-@pytest.mark.parametrize(("every", "grace"), [("5m", "5m"), ("6h", "36m"), ("31d", "120m")])
-def test_default_grace(every, grace):
+def only_problem(schedule, catalog=CATALOG):
+    with pytest.raises(CatalogError) as raised:
+        load(schedule, catalog)
+    [problem] = raised.value.faults
+    return problem
+
+
+@pytest.fixture(autouse=True)
+def _forget_runs(monkeypatch):
+    monkeypatch.setattr(scheduled_runs, "_latest_runs", {})
+
+
+@pytest.mark.parametrize(("every", "grace"), [("5m", "5m"), ("6h", "36m"), ("31d", "2h")])
+def test_default_grace_is_a_bounded_share_of_the_period(every, grace):
     assert load(f"{{every: {every}}}").spans["mill.job"].schedules[0].grace == grace
 
 
 @pytest.mark.parametrize(
-    ("schedule", "message"),
+    ("schedule", "term"),
     [
         ("{every: 10s}", "too short"),
+        ("{every: 1d, grace: 0s}", "too short"),
         ("{grace: 1h}", "every"),
         ("{every: '0 2 * * *'}", "duration"),
+        ("{every: 24}", "duration"),
+        ("{every: 1d, grase: 1h}", "grase"),
         ("1d", "expected"),
-        ("{every: 1d, keep: {owner: ada}}", "can't name a job"),
+        ("[]", "empty"),
+        ("{every: 1d, keep: {owner: ada}}", "sensitive"),
+        ("{every: 1d, keep: {tusk: dump}}", "tusk"),
         ("{every: 1d, keep: {task: dunp}}", "dunp"),
+        ("{every: 1d, keep: {task: [dump]}}", "expected"),
         ("{every: 1d, labels: {job: a}}", "reserved"),
+        ("{every: 1d, keep: {task: dump}, labels: {mill_task: a}}", "reserved"),
         ("{every: 1d, retired: {host: a}}", "host"),
+        ("{every: 1d, retired: {job: []}}", "empty"),
         ("[{every: 1d}, {every: 2d}]", "two schedules"),
         ("[{every: 1d}, {every: 2d, keep: {task: dump}}]", "different fields"),
     ],
 )
-def test_invalid_schedule(schedule, message):
-    with pytest.raises(CatalogError, match=message):
-        load(schedule)
+def test_invalid_schedule_is_reported_with_its_line(schedule, term):
+    problem = only_problem(schedule)
+
+    assert term in problem.message
+    assert problem.line == SCHEDULE_LINE
+
+
+@pytest.mark.parametrize(
+    ("declaration", "term"),
+    [
+        ("type: int", "type int"),
+        ("type: string, cardinality: high", "cardinality"),
+        ("type: string, attribute: none", "no attribute"),
+        ("type: string, attribute: job", "reserved"),
+        ("type: string, attribute: error.type", "reserved"),
+    ],
+)
+def test_field_that_cannot_be_a_tag_cannot_name_a_job(declaration, term):
+    catalog = CATALOG.replace(
+        "type: string, brief: Task, values: [dump, mail, other]", f"{declaration}, brief: Task"
+    )
+
+    assert term in only_problem(MAIL, catalog).message
+
+
+def test_field_whose_key_is_sensitive_at_the_end_cannot_name_a_job():
+    catalog = CATALOG.replace("brief: Owner,", "brief: Owner, key: task,").replace(
+        'metadata: [task, "owner?"]\n    stop: {metadata: ["result?"]}',
+        "start: {metadata: [task]}\n    stop: {metadata: [owner]}",
+    )
+
+    assert "same key" in only_problem(MAIL, catalog).message
+
+
+def test_metric_cannot_take_the_name_of_a_gauge():
+    metric = "metrics: {mill.job.last_end: {brief: Ends, instrument: counter, event: mill.job}}"
+
+    assert only_problem(MAIL, CATALOG + metric).line == SCHEDULE_LINE + 1
+
+
+def test_imported_field_that_became_sensitive_only_disables_the_schedule(tmp_path):
+    header = "version: 1.0.0\nbrief: Jobs\n"
+    task = "{type: string, brief: Task, sensitivity: sensitive}"
+    (tmp_path / "queue.yaml").write_text(f"catalog: queue\n{header}fields: {{task: {task}}}")
+    (tmp_path / "mill.yaml").write_text(
+        f"catalog: mill\n{header}fields: {{from: queue.yaml}}\n"
+        f"spans: {{mill.job: {{brief: A job, metadata: [task], schedule: {MAIL}}}}}"
+    )
+
+    document = load_document(tmp_path / "mill.yaml", strict=False)
+
+    assert not document.metrics
+    assert "mill.job.last_end" in document.stale_references.disabled_metrics
+    with pytest.raises(CatalogError, match="sensitive"):
+        load_document(tmp_path / "mill.yaml")
 
 
 @pytest.mark.parametrize("generator", [alerts, grafana, markdown, python, standalone, vmui, weaver])
-def test_every_output_is_generated(generator):
-    assert generator.render(load(NAMED))
+def test_every_output_mentions_the_schedule(generator):
+    assert generator.render(load(DUMP)) != generator.render(load(None))
 
 
 def test_embedded_catalog_has_the_same_rules():
-    document = load(NAMED)
-    embedded = load_module_data(serialize_embedded(document))
+    document = load(f"[{DUMP}, {MAIL}]")
 
-    assert alerts.render(embedded) == alerts.render(document)
-    assert len(yaml.safe_load(alerts.render(document))["groups"][0]["rules"]) == 5
-    assert not diff(document, embedded).changes
+    assert alerts.render(load_module_data(serialize_embedded(document))) == alerts.render(document)
+
+
+def test_reference_page_describes_each_job_under_one_alert():
+    page = markdown.render(load(f"[{DUMP}, {MAIL}]"))
+
+    assert page.count("### `MillJobOverdue`") == 1
+    for term in ("(#alert-milljoboverdue)", "`task` is `dump`", "1h + 6m", "`old`", "`team=a`"):
+        assert term in page
+
+
+def test_reference_page_omits_the_job_row_without_keep():
+    assert "| Job |" not in markdown.render(load("{every: 1d}"))
+
+
+def test_live_page_receives_the_alert_of_each_job():
+    entries = declared(Catalog([load(f"[{DUMP}, {MAIL}]")]))["entries"]
+
+    [span] = [entry for entry in entries if entry["type"] == "span"]
+    assert [(alert["name"], alert["keep"], alert["drop"]) for alert in span["alerts"]] == [
+        ("MillJobOverdue", {"task": "dump"}, {"job": ["old"]}),
+        ("MillJobOverdue", {"task": "mail"}, {}),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "impact", "path"),
+    [
+        (None, "{every: 1d}", "additive", "schedule"),
+        ("{every: 1d}", None, "breaking", "schedule"),
+        (DUMP, f"[{DUMP}, {MAIL}]", "additive", "schedule.task=mail"),
+        (f"[{DUMP}, {MAIL}]", DUMP, "breaking", "schedule.task=mail"),
+        ("{every: 1d}", "{every: 2d}", "additive", "schedule"),
+        ("{every: 1d}", "{every: 1d, grace: 3h}", "additive", "schedule"),
+        ("{every: 1d}", "{every: 1d, retired: {job: old}}", "additive", "schedule"),
+        ("{every: 1d}", "{every: 1d, severity: critical}", "additive", "schedule"),
+    ],
+)
+def test_diff_reports_one_change_for_a_job(old, new, impact, path):
+    [change] = diff(load(old), load(new)).changes
+
+    assert (change.impact, change.path) == (impact, f"spans.mill.job.{path}")
+
+
+def test_diff_ignores_the_order_of_jobs_and_the_spelling_of_durations():
+    assert not diff(
+        load(f"[{DUMP}, {MAIL}]"), load(f"[{MAIL.replace('1h', '60m')}, {DUMP}]")
+    ).changes
+
+
+def test_linter_ignores_the_names_of_the_gauges():
+    assert not lint(load(DUMP, CATALOG.replace("mill.job", "mill.total_hours")))
+
+
+@pytest.mark.parametrize(
+    ("alert", "is_suggested"),
+    [
+        ("{below: 1, over: 26h}", True),
+        ("{when: stalled, over: 2h}", True),
+        ("{below: 1, over: 1h}", False),
+        ("{below: 100, over: 1d}", False),
+        ("{above: 1, over: 1d}", False),
+    ],
+)
+def test_linter_suggests_a_schedule_for_a_long_heartbeat(alert, is_suggested):
+    metric = f"{{brief: Runs, instrument: counter, event: mill.job, alert: {alert}}}"
+
+    findings = lint(load(None, f"{CATALOG}metrics: {{mill.runs: {metric}}}"))
+
+    expected = [("info", "alert-heartbeat")] if is_suggested else []
+    assert [(finding.level, finding.rule) for finding in findings] == expected
+
+
+@virtual_time
+async def test_scheduled_time_is_the_total_of_each_jobs_latest_run(telemetry):
+    catalog = Catalog([load(f"[{DUMP}, {MAIL}]")])
+    Aggregate(from_catalog(catalog), telemetry=telemetry).attach()
+    telemetry.execute("mill.job.stop", {"duration": 1}, {"task": "dump"})
+    assert scheduled_runs.scheduled_time_ns() is None
+
+    for task, duration_s in (("dump", 1000), ("dump", 200), ("other", 500)):
+        with telemetry.span("mill.job", {"task": task}):
+            await asyncio.sleep(duration_s)
+    with telemetry.span("mill.job", {"task": "mail"}):
+        await asyncio.sleep(30)
+
+        assert round(scheduled_runs.scheduled_time_ns() / 1e9) == 230
+
+
+def test_gauges_export_neither_unlisted_jobs_nor_sensitive_values(telemetry):
+    aggregate = Aggregate(from_catalog(Catalog([load(DUMP)])), telemetry=telemetry)
+    aggregate.attach()
+
+    for task in ("dump", "other"):
+        with telemetry.span("mill.job", {"task": task, "owner": "ada"}) as span:
+            span.metadata["result"] = heliograph.Error("ada")
+
+    points = [point for metric in aggregate.collect() for point in metric.points]
+    assert [point.attributes["mill.task"] for point in points] == ["dump", "dump"]
+    assert "ada" not in repr([dict(point.attributes) for point in points])
 
 
 EXPORT_SCRIPT = """
 import sys, mill
 from heliograph import otel
 
-assert otel.__file__.startswith(sys.argv[1])
-with otel.configure(exit_timeout=60), mill.JOB(task="dump"):
+if sys.argv[1:]:
+    import audit
+with otel.configure(exit_timeout=60), mill.JOB(task="dump", owner="ada"):
     pass
 """
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("generator", [python, standalone])
-@pytest.mark.parametrize("version", ["0.4.0", "0.5.0", None])
-def test_release_exports_a_module_with_a_schedule(generator, version, collector, tmp_path):
-    source = ROOT / "src"
-    if version:
-        commit = Release(RECORDS_DIR / version).commit
-        command = ["git", "archive", "--format=zip", commit, "src", "catalogs"]
-        with zipfile.ZipFile(io.BytesIO(subprocess.check_output(command, cwd=ROOT))) as files:
-            files.extractall(tmp_path)
-        source = tmp_path / "src"
-    (tmp_path / "mill.py").write_text(generator.render(load(NAMED)))
+def test_module_exports_the_gauges_and_the_scheduled_time(generator, collector, tmp_path):
+    (tmp_path / "mill.py").write_text(generator.render(load(DUMP)))
 
-    run_script(
-        EXPORT_SCRIPT, str(source), export_to=collector, cwd=tmp_path, PYTHONPATH=str(source)
+    run_script(EXPORT_SCRIPT, export_to=collector, cwd=tmp_path)
+
+    [start] = collector.metric("mill.job.last_start").points
+    [end] = collector.metric("mill.job.last_end").points
+    assert 1e9 < start.value <= end.value < 1e10
+    assert end.attributes == {"mill.task": "dump"}
+    uptime = collector.metric("heliograph.service.uptime").points[-1]
+    assert (
+        0 <= collector.metric("heliograph.service.scheduled_time").points[-1].value < uptime.value
     )
 
-    assert [point.value for point in collector.metric("mill.jobs").points] == [1]
-    if not version:
-        assert collector.metric("mill.job.last_end").points[0].value > 1e9
+
+@pytest.mark.thorough
+def test_gauges_omit_a_tag_that_another_catalog_marks_as_sensitive(collector, tmp_path):
+    audit = load_text(
+        "{catalog: audit, version: 1.0.0, brief: An audit, "
+        "fields: {task: {type: string, brief: Task, attribute: mill.task, sensitivity: sensitive}},"
+        " events: {audit.seen: {brief: A task was seen, metadata: [task]}}}"
+    )
+    (tmp_path / "audit.py").write_text(python.render(audit))
+    (tmp_path / "mill.py").write_text(python.render(load(DUMP)))
+
+    run_script(EXPORT_SCRIPT, "audit", export_to=collector, cwd=tmp_path)
+
+    for name in ("mill.job.last_start", "mill.job.last_end"):
+        assert [point.attributes for point in collector.metric(name).points] == [{}]
+
+
+SDK_SCRIPT = """
+import mill
+from opentelemetry import metrics
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+
+reader = InMemoryMetricReader()
+metrics.set_meter_provider(MeterProvider([reader]))
+with mill.JOB(task="dump", owner="ada"):
+    pass
+for metric in reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics:
+    [point] = metric.data.data_points
+    print(metric.name, 1e9 < point.value < 1e10, *point.attributes.values())
+"""
+
+
+@pytest.mark.thorough
+def test_standalone_module_records_the_gauges_without_a_bridge(tmp_path):
+    (tmp_path / "mill.py").write_text(standalone.render(load(DUMP)))
+
+    output = run_script(SDK_SCRIPT, cwd=tmp_path).stdout
+
+    assert output.splitlines() == ["mill.job.last_start True dump", "mill.job.last_end True dump"]

@@ -77,6 +77,7 @@ RULES: Final = _collect_rules(
         "warning",
         "An alert misses a single burst, although its `for` doesn't exceed its window",
     ),
+    Rule("alert-heartbeat", "info", "A heartbeat of over an hour could be a `schedule`"),
     Rule("alert-fraction", "warning", "An alert compares a count with a fraction"),
     Rule(
         "alert-window",

@@ -97,7 +97,7 @@ def _series_names(metric: MetricSpec) -> list[str]:
 def lint_metrics(document: Document) -> Iterator[RawFinding]:
     """Yield the findings about a catalog's metrics and their alerts."""
     yield from find_metric_collisions(document.metrics.values())
-    for metric in document.metrics.values():
+    for metric in document.declared_metrics.values():
         yield from _lint_metric_name(document, metric)
         yield from _lint_metric_unit(metric)
         yield from _lint_metric_parts(document, metric)

@@ -35,12 +35,13 @@ function fieldTable(title, fields) {
   return [h("h4", {}, title), h("table", {}, h("thead", {}, h("tr", {}, headings)), h("tbody", {}, fields.map(fieldRow)))];
 }
 
-function alertSummary({ name, condition, drop, summary, note }) {
+function alertSummary({ name, condition, keep = {}, drop, summary, note }) {
+  const job = Object.entries(keep).map(([key, value]) => `if ${key} is ${JSON.stringify(value)}`);
   const exclusions = Object.entries(drop).map(([tag, values]) => `unless ${tag} is ${values.map((value) => JSON.stringify(value)).join(" or ")}`);
   return [
     h("h4", {}, "Alert"),
     h("p", {}, h("code", {}, name), ": ", prose(summary)),
-    h("p", {}, `Condition: ${[condition, ...exclusions].join(", ")}.`),
+    h("p", {}, `Condition: ${[condition, ...job, ...exclusions].join(", ")}.`),
     note ? h("p", {}, prose(note)) : null,
   ];
 }
@@ -64,6 +65,7 @@ const DESCRIBE_BY_TYPE = {
   span: (span, links) => ({
     facts: [`${span.kind} span`],
     sections: [
+      ...(span.alerts ?? []).map(alertSummary),
       links("Events", "event", (event) => span.events.includes(event.name)),
       links("Derived metrics", "metric", (metric) => metric.events.some((name) => span.events.includes(name))),
     ],
