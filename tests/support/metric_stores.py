@@ -110,12 +110,12 @@ class MetricStore:
         results = self._results("/api/v1/query", query=query, time=time_s, **parameters)
         return [(result["metric"], float(result["value"][1])) for result in results]
 
-    def query_range(self, query, first_minute, last_minute):
+    def query_range(self, query, first_minute, last_minute, step_s=60):
         """Return the labels of each series, and its values by minute."""
         start_s = self.start_s + first_minute * 60
         end_s = self.start_s + last_minute * 60
         results = self._results(
-            "/api/v1/query_range", query=query, start=start_s, end=end_s, step=60, nocache=1
+            "/api/v1/query_range", query=query, start=start_s, end=end_s, step=step_s, nocache=1
         )
         return [
             (
@@ -127,7 +127,7 @@ class MetricStore:
 
 
 @contextmanager
-def run_store(executable, directory):
+def run_store(executable, directory, *extra_options):
     """Start one of `STORES` with its default limits, and yield a `MetricStore`."""
     address = f"127.0.0.1:{free_port()}"
     if executable.name == "prometheus":
@@ -146,7 +146,7 @@ def run_store(executable, directory):
             f"-httpListenAddr={address}",
         ]
     store = MetricStore(executable.name, f"http://{address}")
-    command = [executable, *options]
+    command = [executable, *options, *extra_options]
     with subprocess.Popen(command, cwd=directory, stderr=subprocess.DEVNULL) as process:
         try:
             wait_until(store.is_ready, process=process)
