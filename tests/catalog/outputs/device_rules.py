@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Keeps the handwritten device rules in step with the generated ones.
+
+After editing a condition or the generator, run `python -m tests.catalog.outputs.device_rules`.
+"""
+
+import re
+import textwrap
+
+from heliograph.catalog.outputs.silence import SilenceClause
+from heliograph.catalog.units import seconds
+from tests.support.processes import REPOSITORY
+
+DEVICE_RULES = REPOSITORY / "catalogs" / "devices" / "alerts.yaml"
+
+_INDENT = " " * 6
+_RULE = re.compile(
+    r"- alert: (?P<name>\w+)\n(?: +#.*\n)* +expr: \|-\n"
+    r"(?P<query>(?: {6}.*\n)+) +for: (?P<hold>\w+)"
+)
+
+
+def with_current_clauses(text):
+    """Return the rule file with a new clause after each condition."""
+
+    def replace_clause(rule):
+        condition = textwrap.dedent(rule["query"]).partition("\n#")[0].strip()
+        tags = ("gateway_device_name", "gateway_device_mapping")
+        if "gateway_device_status" in condition:
+            tags += ("gateway_device_state",)
+        clause = SilenceClause(rule["name"], tags, int(seconds(rule["hold"])))
+        query = textwrap.indent(clause.extend_with_all_labels(condition), _INDENT)
+        return rule[0].replace(rule["query"], query + "\n")
+
+    updated, count = _RULE.subn(replace_clause, text)
+    assert count == text.count("- alert:"), "each `expr` must be a `|-` block, followed by `for`"
+    return updated
+
+
+if __name__ == "__main__":
+    DEVICE_RULES.write_text(with_current_clauses(DEVICE_RULES.read_text("utf-8")), "utf-8")
