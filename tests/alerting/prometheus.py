@@ -92,6 +92,7 @@ def firing_alerts(promtool, rule_files, series):
         {"alertname": rule["alert"], "eval_time": f"{minute}m"}
         for group in groups
         for rule in group["rules"]
+        if "alert" in rule
         for minute in range(END_MINUTE)
     ]
     test = {"interval": f"{SCRAPE_INTERVAL_S}s", "input_series": series, "alert_rule_test": checks}
