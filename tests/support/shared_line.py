@@ -18,6 +18,7 @@ from pymodbus.framer import FramerRTU
 
 READ_REGISTERS = 3
 WRITE_REGISTER = 6
+PATH_UNAVAILABLE = 10
 TARGET_FAILED = 11
 EXCEPTION_FLAG = 0x80
 
@@ -56,7 +57,8 @@ class SharedLine:
         ignored_addresses: The start addresses of requests that every unit ignores.
         registers: The written values, by unit and address.
         latency_s: How long a unit takes to respond.
-        converter_timeout_s: If set, a request to a dead unit gets exception 11 after this time.
+        converter_timeout_s: If set, a request to a dead unit gets an exception after this time.
+        converter_exception: The code of that exception.
     """
 
     def __init__(self, latency_s: float = 0.03, converter_timeout_s: float | None = None) -> None:
@@ -68,6 +70,7 @@ class SharedLine:
         self.on_request: Callable[[Request], object] = lambda _request: None
         self.latency_s = latency_s
         self.converter_timeout_s = converter_timeout_s
+        self.converter_exception = TARGET_FAILED
 
     def value(self, unit: int, address: int) -> int:
         return self.registers.get((unit, address), initial_value(unit, address))
@@ -128,7 +131,7 @@ class SharedLine:
             if self.converter_timeout_s is None:
                 return None
             await asyncio.sleep(self.converter_timeout_s)
-            return bytes([unit, function | EXCEPTION_FLAG, TARGET_FAILED])
+            return bytes([unit, function | EXCEPTION_FLAG, self.converter_exception])
         if request.is_write:
             self.registers[unit, address] = number
             response = frame

@@ -21,6 +21,7 @@ from heliograph.apps.gateway.write_state import (
     SetPoint,
     Write,
 )
+from heliograph.modboss.links.restarts import Restart
 
 INITIAL = 5000
 SAFE = 4000
@@ -69,7 +70,7 @@ class Simulation:
         self.now = START
         self.point = None
         self.gateway = "g1"
-        self.reconnected = False
+        self.restart = Restart.NONE
         self.checked_at = -math.inf
         self.owes_safe_value = False
         self.gave_up = False
@@ -113,14 +114,14 @@ class Simulation:
     def device_restarts(self):
         self.register.pending.clear()
         self.register.value = INITIAL
-        self.reconnected = True
+        self.restart = Restart.ASSUMED
 
     def gateway_restarts(self):
         if self.point is not None:
             self.point = SetPoint.from_message(json.loads(json.dumps(self.point.to_message())))
         self.now += self.rng.choice([0, 2, 30])
         self.checked_at = -math.inf
-        self.reconnected = True
+        self.restart = Restart.UNOBSERVED
 
     def gateway_fails_over(self):
         self.gateway_restarts()
@@ -135,11 +136,11 @@ class Simulation:
             return
         self.checked_at = self.now
         step = write_state.check(
-            point, self.rule, current, self.now, gateway=self.gateway, reconnected=self.reconnected
+            point, self.rule, current, self.now, gateway=self.gateway, restart=self.restart
         )
         self.point = step.point
         if step.point.matches(current):
-            self.reconnected = False
+            self.restart = Restart.NONE
         if step.action is Action.GIVE_UP:
             self.gave_up = True
             if not point.reverted:
@@ -204,8 +205,8 @@ def leased(value, current=INITIAL, rule=LEASE):
     return write_state.plan_write(None, write, rule, current, START).point
 
 
-def check(point, current, seconds, rule=LEASE):
-    return write_state.check(point, rule, current, START + seconds, gateway="g1", reconnected=False)
+def check(point, current, seconds, rule=LEASE, restart=Restart.NONE):
+    return write_state.check(point, rule, current, START + seconds, gateway="g1", restart=restart)
 
 
 def test_rounded_value_is_leased_until_another_client_changes_it():
@@ -222,10 +223,14 @@ def test_value_that_is_limited_after_it_was_applied_stays_leased():
     assert step.point.phase(START + 10) is Phase.LEASED
 
 
-@pytest.mark.parametrize("current", [INITIAL, SAFE])
-def test_lease_outlasts_its_rewrites(current):
+@pytest.mark.parametrize(
+    ("current", "restart"),
+    [(INITIAL, Restart.NONE), (SAFE, Restart.NONE), (FOREIGN_VALUE, Restart.ASSUMED)],
+)
+def test_lease_outlasts_its_rewrites(current, restart):
     point = replace(check(leased(3000), 3000, 10).point, rewrites=write_state.MAX_REWRITES)
-    assert check(point, current, 20) == write_state.Step(point)
+    step = check(point, current, 20, restart=restart)
+    assert (step.point, step.action) == (point, Action.REFUSE)
     assert check(point, current, 60).action is Action.REVERT
 
 
@@ -243,7 +248,7 @@ def test_safe_value_that_the_device_ignores_is_rewritten_a_limited_number_of_tim
         assert step.action is Action.RESTORE
         point = step.point
     step = check(point, 3000, 100)
-    assert (step.action, step.adjustment) == (Action.NONE, Adjustment.RESET)
+    assert (step.action, step.adjustment) == (Action.ABANDON, Adjustment.RESET)
 
 
 def test_record_of_an_earlier_release_is_a_settled_lease():

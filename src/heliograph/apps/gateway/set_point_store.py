@@ -28,6 +28,7 @@ from heliograph.apps.gateway.exception_codes import (
     DEVICE_FAILURE,
     RefusedError,
 )
+from heliograph.apps.gateway.write_reports import report_abandonment
 from heliograph.apps.gateway.write_state import Plan, SetPoint
 from heliograph.store.clock_correction import uptime
 
@@ -66,6 +67,8 @@ class SetPointStore:
         self._save_failed = False
         self._boot_time = time.time() - uptime()
         """The system's boot time on the wall clock. A change reveals that the clock was stepped."""
+        self._abandoned: list[tuple[SetPoint | None, str]] = []
+        """The stored leases that this gateway can't end, each with the reason."""
         self._load()
 
     def __iter__(self) -> Iterator[SetPoint]:
@@ -235,6 +238,12 @@ class SetPointStore:
             self._save_failed = True
             self._dirty = True
 
+    def report_abandoned_leases(self) -> None:
+        """Emit the events for the leases that loading gave up, when no handler was attached yet."""
+        for point, reason in self._abandoned:
+            report_abandonment(point, reason)
+        self._abandoned.clear()
+
     def _load(self) -> None:
         try:
             document: Any = parse_json(read_bytes(self._path))
@@ -244,6 +253,7 @@ class SetPointStore:
         except (OSError, ValueError, TypeError, KeyError) as error:
             text = "can't load leases from %s; starting without them: %s"
             _log.warning(text, self._path, error)
+            self._abandoned.append((None, f"{self._path} is unreadable"))
             return
         points = []
         for record in records:
@@ -253,6 +263,7 @@ class SetPointStore:
                 _log.warning(
                     "can't load a lease from %s; starting without it: %s", self._path, error
                 )
+                self._abandoned.append((None, f"{self._path} has an invalid record"))
         # A timestamp in the future means that the clock was set back while the gateway was down.
         offset_s = min(0.0, time.time() - max((point.at for point in points), default=0.0))
         for point in points:
@@ -267,3 +278,4 @@ class SetPointStore:
                     point.value,
                     point.safe,
                 )
+                self._abandoned.append((point, "the device is no longer configured"))

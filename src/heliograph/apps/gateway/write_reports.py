@@ -10,6 +10,7 @@ from heliograph.apps.gateway.config.written_values import (
     format_value,
 )
 from heliograph.apps.gateway.events import (
+    WRITE_ABANDONED,
     WRITE_ADJUSTED,
     WRITE_DONE,
     WRITE_DROPPED,
@@ -73,6 +74,16 @@ def report_revert(point: SetPoint, current: Any) -> None:
 def report_overrule(point: SetPoint, current: Any) -> None:
     """Emit `gateway.write.overruled` for a value that another client changed to `current`."""
     WRITE_OVERRULED.execute({}, _event_metadata(point, point.value, current))
+
+
+def report_abandonment(point: SetPoint | None, reason: str) -> None:
+    """Emit `gateway.write.abandoned`. `point` is None if the lease's record is unreadable."""
+    if point is None:
+        WRITE_ABANDONED.execute({}, {"reason": reason})
+    else:
+        leased = point.replaced if point.reverted else point.value
+        metadata = _event_metadata(point, leased, point.safe)
+        WRITE_ABANDONED.execute({}, {**metadata, "reason": reason})
 
 
 def _event_metadata(point: SetPoint, old: Any, new: Any) -> WriteRevertedMetadata:

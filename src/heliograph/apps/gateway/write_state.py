@@ -12,11 +12,12 @@ it, or not allow reading it at all. The gateway therefore follows these rules:
     but never with `repeats`, `timer` or a write-only register.
 4.  Once a leased write may have reached the device, the lease ends only when the safe value has
     been written, or when the settled value is neither the leased one (as the device rounded it),
-    the previous one nor the safe one. A reload that removes the value tries to write the safe
-    value, and reports a failure.
+    the previous one nor the safe one, and no restart explains it (see `modboss.links.restarts`).
+    A reload that removes the value tries to write the safe value. Giving up is always reported.
 5.  Read-back waits for the device to settle, without delaying the client's response or a watchdog's
     repeats. A rounded or self-resetting value is reported, and is not an error.
-6.  Write-only command registers can be written.
+6.  Write-only registers can be written. Since they may be commands, only a confirmed value is
+    restored: during its lease, once per outage, and within `MAX_REWRITES` and the daily limit.
 7.  `allow` applies to the device that declares it (see `serving.modbus_server`).
 
 They assume that a device applies writes in order, and within `SETTLING_TIME_S`.
@@ -51,6 +52,7 @@ from typing import Any, Final
 from heliograph.apps.gateway.config.alarm_limits import to_finite_float
 from heliograph.apps.gateway.config.gateway_config import WriteRule
 from heliograph.apps.gateway.exception_codes import BUSY, RefusedError
+from heliograph.modboss.links.restarts import Restart
 
 SETTLING_TIME_S: Final = 10.0
 """How long a device may take to apply a write. Slow inverters are reported to take a few."""
@@ -69,6 +71,7 @@ _MAX_READ_BACK_DELAY_S: Final = 60.0
 _INDEFINITE_S: Final = 1e9
 """How long the safe value is rewritten to a device with a watchdog: in effect, until replaced."""
 _SECONDS_PER_DAY: Final = 86400
+_OUTDATED_COPY: Final = "another gateway wrote it, and may have changed it since"
 
 
 class Phase(enum.Enum):
@@ -96,6 +99,10 @@ class Action(enum.Enum):
     """Write the safe value, and call `mark_reverted` once the device has confirmed it."""
     GIVE_UP = enum.auto()
     """Report that another client has overwritten the value."""
+    ABANDON = enum.auto()
+    """Report that the device has ignored every write of the safe value."""
+    REFUSE = enum.auto()
+    """Report that a lost value may not be restored. The lease still ends in the safe value."""
 
 
 class Adjustment(enum.Enum):
@@ -132,6 +139,7 @@ class SetPoint:
             because it held that value before or earlier writes were still settling.
         applied: Whether a reading has shown the write, although the device may still adjust it.
         rewrites: How many times the gateway has restored `value` since the client wrote it.
+        unconfirmed: Whether every write of `value` has failed, although one may have arrived.
     """
 
     device: str
@@ -152,6 +160,7 @@ class SetPoint:
     ambiguous: bool = False
     applied: bool = False
     rewrites: int = 0
+    unconfirmed: bool = False
 
     @classmethod
     def from_message(cls, message: Mapping[str, Any]) -> SetPoint:
@@ -197,6 +206,10 @@ class SetPoint:
         if self.reverted:
             return Phase.REVERTED
         return Phase.LEASED if now < self.until else Phase.EXPIRED
+
+    def count_writes(self, now: float) -> int:
+        """Return the number of writes today."""
+        return self.writes if self.day == now // _SECONDS_PER_DAY else 0
 
     def matches(self, current: Any) -> bool:
         """Return whether `current` is the value, as written or as the device rounded it."""
@@ -264,6 +277,8 @@ class Step:
     point: SetPoint
     action: Action = Action.NONE
     adjustment: Adjustment | None = None
+    refusal: str | None = None
+    """The reason for `Action.REFUSE`."""
 
 
 # -- Writes by clients ----------------------------------------------------------------------------
@@ -302,7 +317,7 @@ def plan_write(
     renewal = same_value and resets_device_timer and (current is None or point.matches(current))
     changes = not (unchanged or duplicate or renewal)
 
-    writes = point.writes if point.day == today else 0
+    writes = point.count_writes(now)
     feeds_watchdog = rule.repeats and same_value and point.is_fallback(current)
     if changes and not feeds_watchdog:
         writes += 1
@@ -324,6 +339,7 @@ def plan_write(
         day=today,
         writes=writes,
         rewrites=0,
+        unconfirmed=False,
         at=_next_version(point, now),
     )
     return Plan(point, required=resets_device_timer or not unchanged, changes=changes)
@@ -353,6 +369,15 @@ def roll_back(point: SetPoint | None, attempted: SetPoint, now: float) -> SetPoi
     return replace(point, at=_next_version(attempted, now))
 
 
+def mark_failed(point: SetPoint | None, attempted: SetPoint, now: float) -> SetPoint:
+    """Note that a write failed although it may have reached the device, which was at `point`."""
+    if point is not None and point.phase(now) is Phase.LEASED and point.value == attempted.value:
+        unconfirmed = point.unconfirmed
+    else:
+        unconfirmed = True
+    return replace(attempted, unconfirmed=unconfirmed, at=_next_version(attempted))
+
+
 def mark_sent(point: SetPoint, now: float) -> SetPoint:
     """Restart the settling time after a change was sent, since the request may have been slow."""
     if not point.settling:
@@ -364,12 +389,15 @@ def _start_change(
     point: SetPoint, value: Any, current: Any, now: float, *, readable: bool
 ) -> SetPoint:
     """Return the state in which `value` is on its way to a device that holds `current`."""
-    holds_earlier_write = point.in_flight or point.matches(current)
+    held = current
+    if held is None:  # without a reading, assume that the previous write still applies
+        held = point.value if point.rounded is None else point.rounded
+    holds_earlier_write = point.in_flight or point.matches(held)
     same_value = point.value == value
     if same_value and holds_earlier_write:
         replaced = point.replaced
     else:
-        replaced = point.value if point.in_flight else current
+        replaced = point.value if point.in_flight else held
     return replace(
         point,
         value=value,
@@ -470,7 +498,8 @@ def check(
     now: float,
     *,
     gateway: str,
-    reconnected: bool,
+    restart: Restart,
+    readable: bool = True,
 ) -> Step:
     """Decide what to do about a periodic reading.
 
@@ -480,8 +509,9 @@ def check(
         current: The device's value, or None if it is unknown.
         now: When the reading started.
         gateway: The name of the gateway that is checking.
-        reconnected: Whether the device has been unreachable since the last write or matching
-            reading. That is taken for a restart, after which a device has its default value.
+        restart: Whether the device has restarted since the last write or matching reading, in
+            which case it may have a default value that the lease has never seen.
+        readable: False for a write-only value.
     """
     step = settle(point, current, now)
     phase = point.phase(now)
@@ -496,13 +526,20 @@ def check(
     elif not step.point.settling and step.adjustment is None:
         return Step(replace(step.point, until=0.0))
 
-    policy = _repair_policy(point, rule, gateway, reconnected=reconnected)
-    if policy.assumes_restart and policy.may_restore and _is_first_outcome_unexpected(point, step):
-        # This is either rounding or the default after a restart. A second write tells them apart,
+    policy = _repair_policy(point, rule, gateway, restart)
+    if not (readable or policy.repeats):
+        return _check_write_only(step.point, rule, now, policy, restart)
+    if _is_outcome_unexpected(point, step):
+        # This is either rounding or the default after a restart. Another write tells them apart,
         # so discard the reading instead of recording it as the rounded value.
-        return _restore(point, now, repeats=policy.repeats)
+        if policy.assumes_restart and policy.refusal is None:
+            return _restore(point, now, repeats=policy.repeats)
+        if restart is Restart.UNDECIDED:
+            step = Step(point)
     if step.point.settling or current is None or step.point.matches(current):
         return replace(step, action=Action.REPEAT if policy.repeats else Action.NONE)
+    if restart is Restart.UNDECIDED and not step.point.is_fallback(current):
+        return step  # a later check can tell a restart from another client's change
     return _handle_different_value(step, current, now, policy)
 
 
@@ -514,29 +551,49 @@ class _RepairPolicy:
         repeats: Whether the device has a watchdog.
         responsible: Whether this gateway's copy of the value is known to be current.
         assumes_restart: Whether to blame a restart of the device, rather than another client.
-        may_restore: Whether this gateway may write the value again.
+        refusal: Why this gateway may not write the value again, or None if it may.
     """
 
     repeats: bool
     responsible: bool
     assumes_restart: bool
-    may_restore: bool
+    refusal: str | None
 
 
 def _repair_policy(
-    point: SetPoint, rule: WriteRule | None, gateway: str, *, reconnected: bool
+    point: SetPoint, rule: WriteRule | None, gateway: str, restart: Restart
 ) -> _RepairPolicy:
     # During a lease, only the gateway that wrote the value corrects it, because another one may
     # have a stale value after a network partition. Any gateway feeds a watchdog, though.
     repeats = rule is not None and rule.repeats
     responsible = point.reverted or point.gateway == gateway
-    has_rewrites_left = rule is not None and point.rewrites < MAX_REWRITES
-    return _RepairPolicy(
-        repeats=repeats,
-        responsible=responsible,
-        assumes_restart=responsible and reconnected,
-        may_restore=repeats or (responsible and has_rewrites_left),
-    )
+    if repeats:
+        refusal = None
+    elif rule is None:
+        refusal = "it no longer has a write rule"
+    elif not responsible:
+        refusal = _OUTDATED_COPY
+    elif point.rewrites >= MAX_REWRITES:
+        refusal = f"it has been restored {MAX_REWRITES} times already"
+    else:
+        refusal = None
+    assumes_restart = restart is Restart.ASSUMED or (responsible and restart is Restart.UNOBSERVED)
+    return _RepairPolicy(repeats, responsible, assumes_restart, refusal)
+
+
+def _check_write_only(
+    point: SetPoint, rule: WriteRule | None, now: float, policy: _RepairPolicy, restart: Restart
+) -> Step:
+    """Restore a write-only value after an outage that the gateway has seen. It may be a command."""
+    if restart is not Restart.ASSUMED or point.phase(now) is not Phase.LEASED or point.unconfirmed:
+        return Step(point)
+    refusal = policy.refusal
+    max_per_day = None if rule is None else rule.max_per_day
+    if max_per_day is not None and point.count_writes(now) >= max_per_day:
+        refusal = f"it has reached its daily write limit of {max_per_day}"
+    if refusal is not None:
+        return Step(point, Action.REFUSE, refusal=refusal)
+    return _restore(point, now, repeats=False, readable=False)
 
 
 def _is_revert_due(point: SetPoint, rule: WriteRule | None, now: float) -> bool:
@@ -554,36 +611,40 @@ def _correct_rounding(step: Step, current: Any) -> Step:
     return Step(corrected, adjustment=Adjustment.ROUNDED)
 
 
-def _is_first_outcome_unexpected(point: SetPoint, step: Step) -> bool:
-    """Return whether `step` settled `point` on an unfamiliar value before it was ever restored."""
+def _is_outcome_unexpected(point: SetPoint, step: Step) -> bool:
+    """Return whether `step` settled `point` on an unfamiliar value, with rewrites to spare."""
     is_unfamiliar = step.adjustment in {Adjustment.ROUNDED, Adjustment.CHANGED}
-    return point.settling and is_unfamiliar and not point.rewrites
+    return point.settling and is_unfamiliar and point.rewrites < MAX_REWRITES
 
 
 def _handle_different_value(step: Step, current: Any, now: float, policy: _RepairPolicy) -> Step:
     """Restore, keep or give up a value that has settled, but that the device doesn't hold."""
     point = step.point
-    fell_back = point.is_fallback(current)
+    is_lost = point.is_fallback(current) or policy.assumes_restart
     # Without a watchdog, the safe value is only rewritten if it never took effect.
     worth_restoring = not point.reverted or policy.repeats or step.adjustment is Adjustment.RESET
-    if (fell_back or policy.assumes_restart) and policy.may_restore and worth_restoring:
+    if is_lost and policy.refusal is None and worth_restoring:
         return _restore(point, now, repeats=policy.repeats)
-    if not point.reverted and (fell_back or not policy.responsible):
-        return step  # the lease continues, so that it still ends in the safe value
+    if not point.reverted and (is_lost or not policy.responsible):
+        return replace(step, action=Action.REFUSE, refusal=policy.refusal or _OUTDATED_COPY)
+    ended = replace(point, until=0.0, at=_next_version(point, now))
+    if step.adjustment is Adjustment.RESET:
+        return Step(ended, Action.ABANDON, step.adjustment)
     # Another client wrote the value, or another gateway during a partition. Only that writer may
     # revert it, so give up the lease.
-    ended = replace(point, until=0.0, at=_next_version(point, now))
-    return Step(ended, Action.NONE if step.adjustment else Action.GIVE_UP, step.adjustment)
+    return Step(ended, Action.GIVE_UP, step.adjustment)
 
 
-def _restore(point: SetPoint, now: float, *, repeats: bool) -> Step:
+def _restore(point: SetPoint, now: float, *, repeats: bool, readable: bool = True) -> Step:
+    writes = point.count_writes(now)
     restoring = replace(
         point,
-        settles_at=now + SETTLING_TIME_S,
+        settles_at=now + SETTLING_TIME_S if readable else 0.0,
         ambiguous=False,
         applied=False,
         rewrites=point.rewrites + 1,
-        writes=point.writes if repeats else point.writes + 1,
+        day=int(now // _SECONDS_PER_DAY),
+        writes=writes if repeats else writes + 1,
         at=_next_version(point, now),
     )
     return Step(restoring, Action.RESTORE)
@@ -617,5 +678,6 @@ def mark_reverted(
         until=watch_until,
         reverted=True,
         rewrites=0,
+        unconfirmed=False,
         at=_next_version(point, now),
     )

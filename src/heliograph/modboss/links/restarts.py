@@ -3,7 +3,7 @@
 
 Modbus doesn't report restarts. A link assumes one in these cases, and in no others:
 
-1.  The connection broke or was refused. This applies to every unit.
+1.  The connection was reset, or connecting failed. This applies to every unit.
 2.  Three consecutive requests to the unit went unanswered. Fewer may just be lost frames.
 3.  The whole line was silent: three consecutive requests to at least two units went unanswered, and
     each of these units answered its next request. This applies to every unit, because the requests
@@ -19,6 +19,8 @@ from __future__ import annotations
 import enum
 import time
 from typing import Final
+
+from heliograph.modboss.links.client_interface import End
 
 _MIN_UNANSWERED_REQUESTS: Final = 3
 _MIN_SILENT_UNITS: Final = 2
@@ -36,7 +38,8 @@ class Restart(enum.Enum):
     UNDECIDED = enum.auto()
     """The unit has yet to respond, or other units have yet to show whether the line was down."""
     UNOBSERVED = enum.auto()
-    """The link has seen no outage, but the period started before it first connected."""
+    """The link has seen no outage, but could have missed one: it had not connected yet, or the
+    device had closed the connection, which it may do when it restarts or when it is idle."""
 
 
 class RestartDetector:
@@ -46,7 +49,7 @@ class RestartDetector:
     """
 
     def __init__(self) -> None:
-        self._first_connected_at = 0
+        self._observed_since = 0
         self._line_recovered_at = 0
         self._unit_recovered_at: dict[int, int] = {}
         self._responsive_units: set[int] = set()
@@ -59,12 +62,13 @@ class RestartDetector:
         """The units whose next requests decide whether the line's latest silence was an outage."""
         self._silence_ended_at = 0
 
-    def record_connect(self, connected_at: int, *, after_failure: bool) -> None:
-        """Record a new connection, and whether the previous one broke or an attempt failed."""
-        self._first_connected_at = self._first_connected_at or connected_at
-        if after_failure:
+    def record_connect(self, connected_at: int, previous_end: End | None, attempts: int) -> None:
+        """Record a new connection, how the previous one ended, and how many attempts it took."""
+        if previous_end == "reset" or attempts > 1:
             self._line_recovered_at = connected_at
             self._responsive_units.clear()
+        elif previous_end in {None, "ended"}:
+            self._observed_since = connected_at
 
     def record_unanswered(self, unit_id: int) -> None:
         """Record a request that got no valid response from its unit."""
@@ -104,8 +108,8 @@ class RestartDetector:
         return max(self._line_recovered_at, self._unit_recovered_at.get(unit_id, 0))
 
     def recovered_at(self, unit_id: int) -> int:
-        """Return the end of a unit's latest outage, or else the time of the first connect."""
-        return self._outage_ended_at(unit_id) or self._first_connected_at
+        """Return the end of a unit's latest outage, or of the latest unobserved period."""
+        return max(self._outage_ended_at(unit_id), self._observed_since)
 
     def detect(self, unit_id: int, since_ns: int) -> Restart:
         """Return whether a unit has restarted after `since_ns`."""
@@ -115,4 +119,4 @@ class RestartDetector:
             return Restart.ASSUMED
         if self._silence_ended_at > since_ns and self._is_line_undecided():
             return Restart.UNDECIDED
-        return Restart.UNOBSERVED if self._first_connected_at > since_ns else Restart.NONE
+        return Restart.UNOBSERVED if self._observed_since > since_ns else Restart.NONE

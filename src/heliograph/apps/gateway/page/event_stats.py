@@ -34,7 +34,8 @@ _REQUEST_EVENTS: Final = tuple(
     f"modboss.{kind}_callback.{end}" for kind in ("read", "write") for end in ("stop", "exception")
 )
 _WRITE_EVENTS: Final = tuple(
-    f"gateway.write.{kind}" for kind in ("done", "adjusted", "refused", "reverted", "overruled")
+    f"gateway.write.{kind}"
+    for kind in ("done", "adjusted", "refused", "reverted", "overruled", "abandoned")
 )
 
 
@@ -235,6 +236,8 @@ class EventStats:
     def _on_write(
         self, event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
     ) -> None:
+        if "device" not in metadata:  # a lease whose record is unreadable
+            return
         write = {
             "at": to_ms(time.time()),
             "device": metadata["device"],
@@ -244,7 +247,7 @@ class EventStats:
             "writer": metadata["writer"],
             "reason": metadata.get("reason", ""),
         }
-        if event == "gateway.write.refused":
+        if event in {"gateway.write.refused", "gateway.write.abandoned"}:
             write["refused"] = write["reason"]
             write["reason"] = ""
         elif event == "gateway.write.reverted":

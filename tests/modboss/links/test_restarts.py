@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Which outages a link takes for a unit's restart."""
+
+import asyncio
+import time
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+from heliograph.modboss import DeviceError, Link, transport_from_url
+from heliograph.modboss.links.restarts import Restart, RestartDetector
+from tests.support.shared_line import PATH_UNAVAILABLE, TARGET_FAILED, SharedLine
+from tests.support.virtual_time import virtual_time
+
+UNITS = (1, 2, 3, 4)
+
+
+@asynccontextmanager
+async def link_to_line(over="tcp"):
+    line = SharedLine()
+    async with line.serve(over) as url, Link(transport_from_url(url)) as link:
+        await read(link, *UNITS)
+        yield link, line
+
+
+async def read(link, *units):
+    for unit in units:
+        with suppress(DeviceError):
+            await link.unit(unit).read("holding_register", 0, 1)
+
+
+async def lose_requests(link, line, *units):
+    line.dead.update(units)
+    await read(link, *units)
+    line.dead.clear()
+
+
+def restarted_units(link, since_ns):
+    restarts = {unit: link.detect_restart(unit, since_ns) for unit in UNITS}
+    assert set(restarts.values()) <= {Restart.ASSUMED, Restart.NONE}
+    units = {unit for unit in UNITS if restarts[unit] is Restart.ASSUMED}
+    assert units == {unit for unit in UNITS if link.unit_recovered_at(unit) > since_ns}
+    return units
+
+
+@pytest.mark.parametrize(
+    ("over", "exception"),
+    [("tcp", None), ("rtu", None), ("tcp", PATH_UNAVAILABLE), ("tcp", TARGET_FAILED)],
+)
+@pytest.mark.parametrize(
+    ("unanswered", "restarted"),
+    [((2, 2), set()), ((2, 3), set()), ((2, 2, 2), {2}), ((2, 3, 2), set(UNITS))],
+)
+@virtual_time
+async def test_three_unanswered_requests_are_a_restart(over, exception, unanswered, restarted):
+    async with link_to_line(over) as (link, line):
+        if exception is not None:
+            line.converter_timeout_s = 1
+            line.converter_exception = exception
+        since_ns = time.monotonic_ns()
+        await lose_requests(link, line, *unanswered)
+        assert link.detect_restart(2, since_ns) is Restart.UNDECIDED
+        await read(link, *UNITS)
+        assert restarted_units(link, since_ns) == restarted
+        assert restarted_units(link, time.monotonic_ns()) == set()
+
+
+@virtual_time
+async def test_silent_line_is_no_outage_if_a_unit_stays_silent():
+    async with link_to_line() as (link, line):
+        since_ns = time.monotonic_ns()
+        await lose_requests(link, line, 2, 3, 4)
+        await read(link, 1, 2, 3)
+        assert link.detect_restart(1, since_ns) is Restart.UNDECIDED
+        await lose_requests(link, line, 4)
+        await read(link, 4)
+        assert restarted_units(link, since_ns) == set()
+        assert link.recovered_at > since_ns, "the timeouts caused a reconnect"
+
+
+@virtual_time
+async def test_silent_line_is_no_outage_if_a_unit_is_not_tried_again():
+    async with link_to_line() as (link, line):
+        since_ns = time.monotonic_ns()
+        await lose_requests(link, line, 2, 3, 4)
+        await read(link, 1, 2, 3)
+        await asyncio.sleep(60)
+        assert link.detect_restart(1, since_ns) is Restart.NONE
+        await read(link, 4)
+        assert restarted_units(link, since_ns) == set()
+
+
+@virtual_time
+async def test_unit_that_was_already_silent_does_not_hide_a_power_cut():
+    async with link_to_line() as (link, line):
+        await lose_requests(link, line, 4)
+        await read(link, 1)
+        since_ns = time.monotonic_ns()
+        await lose_requests(link, line, 2, 3, 4, 2)
+        line.dead.add(4)
+        await read(link, 1, 4, 2, 3)
+        assert link.detect_restart(1, since_ns) is Restart.ASSUMED
+
+
+@virtual_time
+async def test_units_that_return_together_do_not_make_a_power_cut():
+    async with link_to_line() as (link, line):
+        since_ns = time.monotonic_ns()
+        for _ in range(2):
+            await lose_requests(link, line, 2, 3)
+            await read(link, 1)
+        await lose_requests(link, line, 2, 3, 2, 3)
+        await read(link, *UNITS)
+        assert restarted_units(link, since_ns) == {2, 3}
+
+
+@pytest.mark.parametrize(
+    ("previous_end", "attempts", "restart"),
+    [
+        ("reset", 1, Restart.ASSUMED),
+        ("closed", 2, Restart.ASSUMED),
+        (None, 1, Restart.UNOBSERVED),
+        ("ended", 1, Restart.UNOBSERVED),
+        ("closed", 1, Restart.NONE),
+        ("silence", 1, Restart.NONE),
+        ("corrupt", 1, Restart.NONE),
+    ],
+)
+def test_only_a_failed_connection_is_an_outage(previous_end, attempts, restart):
+    detector = RestartDetector()
+    detector.record_connect(200, previous_end, attempts)
+    detector.record_response(1)
+    assert detector.detect(1, 100) is restart
+    assert detector.detect(1, 300) is Restart.NONE
