@@ -46,6 +46,7 @@ from heliograph.erlang.tags import (
     NIL,
     PID,
     PORT,
+    RECORD,
     SMALL_ATOM,
     SMALL_ATOM_UTF8,
     SMALL_BIG,
@@ -63,6 +64,7 @@ from heliograph.erlang.terms import (
     ImproperList,
     Pid,
     Port,
+    Record,
     Reference,
     Term,
     term_map,
@@ -400,6 +402,28 @@ class _TermReader:
             raise DecodeError("malformed fun", pos)
         return Fun(module, index, unique, data[pos:end]), after
 
+    def read_record(self, data: bytes, pos: int, depth_left: int) -> Decoded:
+        if not depth_left:
+            raise self.too_deep(pos)
+        field_count = _u32(data, pos + 1)[0]
+        flags = data[pos + 5]
+        if flags > 1:
+            raise DecodeError(f"the flags of a record are 0 or 1, not {flags}", pos + 5)
+        if self.counts:
+            self.count(2 * field_count, pos)
+        module, after = _read_plain_atom(data, pos + 6)
+        name, after = _read_plain_atom(data, after)
+        # All field names come before the first value.
+        field_names = []
+        for _ in range(field_count):
+            field_name, after = _read_plain_atom(data, after)
+            field_names.append(field_name)
+        fields = []
+        for field_name in field_names:
+            term, after = _READERS[data[after]](self, data, after, depth_left - 1)
+            fields.append((field_name, term))
+        return Record(module, name, tuple(fields), exported=bool(flags)), after
+
     def read_string(self, data: bytes, pos: int, _depth_left: int) -> Decoded:
         after = pos + 3 + _u16(data, pos + 1)[0]
         if self.counts:
@@ -534,6 +558,7 @@ _BY_TAG: Final[dict[int, ReadFunction]] = {
     LARGE_TUPLE: _TermReader.read_nested,
     LIST: _TermReader.read_nested,
     MAP: _TermReader.read_nested,
+    RECORD: _TermReader.read_record,
     STRING: _TermReader.read_string,
     NEW_FUN: _TermReader.read_fun,
     ATOM: _read_any_atom,

@@ -38,6 +38,7 @@ from heliograph.erlang.tags import (
     NEW_PORT,
     NEWER_REFERENCE,
     NIL,
+    RECORD,
     SMALL_ATOM_UTF8,
     SMALL_BIG,
     SMALL_INTEGER,
@@ -53,6 +54,7 @@ from heliograph.erlang.terms import (
     ImproperList,
     Pid,
     Port,
+    Record,
     Reference,
     Term,
     TermMap,
@@ -343,6 +345,8 @@ def _write_uncommon(term: Any, add: Add, depth_left: int) -> None:
             add(_encode_special(term))
         except StructError:
             raise EncodeError(f"a number is too large for the format: {term!r}") from None
+    elif isinstance(term, Record):
+        _write_record(term, add, depth_left)
     elif isinstance(term, Atom):
         add(_encode_atom(term))
     elif isinstance(term, int):
@@ -362,6 +366,19 @@ def _write_uncommon(term: Any, add: Add, depth_left: int) -> None:
             f"cannot write {type(term).__qualname__} as an Erlang term: {term!r:.200}. Use str,"
             " bytes, numbers, True, False, None, lists, tuples and dicts"
         )
+
+
+def _write_record(record: Record, add: Add, depth_left: int) -> None:
+    if not depth_left:
+        raise _too_deep()
+    add(_tag_u32(RECORD, len(record.fields)))
+    add(b"\x01" if record.exported else b"\x00")
+    add(_encode_atom(record.module))
+    add(_encode_atom(record.name))
+    for name, _ in record.fields:
+        add(_encode_atom(name))
+    for _, value in record.fields:
+        _write(value, add, depth_left - 1)
 
 
 def _encode_special(term: Pid | Reference | Port | Export | BitString | Fun) -> bytes:

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Erlang term order, which `orddict` and `ordsets` use for sorting.
 
-number < atom < reference < fun < port < pid < tuple < map < list < bit string. Terms of the same
-type are ordered as the Erlang reference manual specifies under "Term Comparisons".
+number < atom < reference < fun < port < pid < tuple < native record < map < list < bit string.
+Terms of the same type are ordered as the Erlang reference manual specifies under "Term
+Comparisons".
 """
 
 from __future__ import annotations
@@ -18,13 +19,14 @@ from heliograph.erlang.terms import (
     ImproperList,
     Pid,
     Port,
+    Record,
     Reference,
     Term,
 )
 
 __all__ = ["compare", "order_key"]
 
-_NUMBER, _ATOM, _REFERENCE, _FUN, _PORT, _PID, _TUPLE, _MAP, _LIST, _BITS = range(10)
+_NUMBER, _ATOM, _REFERENCE, _FUN, _PORT, _PID, _TUPLE, _RECORD, _MAP, _LIST, _BITS = range(11)
 
 
 def compare(a: Term, b: Term) -> int:
@@ -65,6 +67,8 @@ def _rank(term: Term) -> int:
         return _FUN
     if isinstance(term, Port):
         return _PORT
+    if isinstance(term, Record):
+        return _RECORD
     raise TypeError(f"{type(term).__qualname__} is not an Erlang term: {term!r}")
 
 
@@ -86,6 +90,8 @@ def _compare(a: Any, b: Any, as_map_key: bool) -> int:
         return _sign(_bit_string_key(a), _bit_string_key(b))
     if rank == _MAP:
         return _sign(len(a), len(b)) or _compare_maps(a, b, as_map_key)
+    if rank == _RECORD:
+        return _compare(_record_key(a), _record_key(b), as_map_key)
     tail: Term = []
     other_tail: Term = []
     if rank == _TUPLE:
@@ -134,6 +140,13 @@ def _compare_keys(a: tuple[Term, Term], b: tuple[Term, Term]) -> int:
 
 
 _pair_key: Final = cmp_to_key(_compare_keys)
+
+
+def _record_key(record: Record) -> tuple[Term, ...]:
+    """Return a tuple that has the record's order: all field names are compared before any value."""
+    names = tuple(name for name, _ in record.fields)
+    values = tuple(value for _, value in record.fields)
+    return record.module, record.name, record.exported, names, values
 
 
 def _bit_string_key(term: bytes | bytearray | memoryview | BitString) -> tuple[bytes, int]:

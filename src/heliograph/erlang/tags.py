@@ -8,6 +8,7 @@ from typing import Final
 VERSION: Final = 131
 COMPRESSED: Final = 80
 
+RECORD: Final = 67
 NEW_FLOAT: Final = 70
 BIT_BINARY: Final = 77
 NEW_PID: Final = 88

@@ -11,6 +11,7 @@
 | proper list, `"string"`             | `list`; a string is a list of code points      |
 | improper list                       | `ImproperList`                                 |
 | map                                 | `dict`, or `TermMap` if the keys require it    |
+| native record (OTP 29)              | `Record`                                       |
 | pid, reference, port                | `Pid`, `Reference`, `Port`                     |
 | `fun module:name/arity`; other funs | `Export`; `Fun`, which is opaque               |
 
@@ -32,6 +33,7 @@ __all__ = [
     "ImproperList",
     "Pid",
     "Port",
+    "Record",
     "Reference",
     "Term",
     "TermMap",
@@ -149,6 +151,21 @@ class Fun:
     unique: int
     data: bytes
     """The encoded fun, starting at its tag."""
+
+
+@value
+class Record:
+    """A native record: `#shop:order{id = 7}`. A traditional record is a `tuple` instead.
+
+    Only send one to a node that can decode it, which takes Erlang/OTP 29 or heliograph 0.6.
+    """
+
+    module: Atom
+    name: Atom
+    fields: tuple[tuple[Atom, Term], ...]
+    """The name and value of each field, in the order of the record's definition."""
+    exported: bool = False
+    """Whether modules other than `module` may access the fields."""
 
 
 class TermMap(Mapping[Term, Term]):
@@ -273,7 +290,9 @@ def _write_canonical(term: Term, add: Callable[[bytes], None]) -> None:
         add(term.exact())
     elif isinstance(term, Mapping):
         add(_canonical_map([(exact(key), exact(value)) for key, value in term.items()]))
-    elif isinstance(term, ImproperList | BitString | Pid | Reference | Port | Export | Fun):
+    elif isinstance(
+        term, ImproperList | BitString | Record | Pid | Reference | Port | Export | Fun
+    ):
         add(b"%b{" % type(term).__name__.encode())
         for field in fields(term):
             _write_canonical(getattr(term, field.name), add)

@@ -25,6 +25,7 @@ from heliograph.erlang.terms import (
     ImproperList,
     Pid,
     Port,
+    Record,
     Reference,
     Term,
     term_map,
@@ -465,6 +466,8 @@ class _Writer:
             self._write_sequence("[", term.elements, "|")
             self.write(term.tail)
             self._add("]")
+        elif isinstance(term, Record):
+            self._write_record(term)
         else:
             self._add(_format_other(term))
 
@@ -486,6 +489,15 @@ class _Writer:
             self.write(value)
             separator = ","
         self._add("}" if term else "#{}")
+
+    def _write_record(self, record: Record) -> None:
+        self._add(f"#{_format_atom(record.module)}:{_format_atom(record.name)}{{")
+        separator = ""
+        for name, value in record.fields:
+            self._add(f"{separator}{_format_atom(name)} = ")
+            self.write(value)
+            separator = ","
+        self._add("}")
 
     def _write_binary(self, data: bytes) -> None:
         if not data:
