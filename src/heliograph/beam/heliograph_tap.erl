@@ -327,6 +327,7 @@ scalar(Value) when is_number(Value); is_atom(Value); is_pid(Value); is_reference
 scalar(_) -> ?ABSENT.
 
 %% Subtracts a term's estimated size from a byte budget. Stops early, with a negative result, if it doesn't fit.
+%% A type that this module can't measure, such as a native record, may have any size, so it never fits.
 subtract_size(_, Budget) when Budget < 0 -> Budget;
 subtract_size([Head | Tail], Budget) when is_integer(Head), Head >= 0, Head < 1 bsl 58 ->
     subtract_size(Tail, Budget - 16);
@@ -339,8 +340,10 @@ subtract_size(Term, Budget) when is_map(Term), 32 * map_size(Term) =< Budget ->
 subtract_size(Term, Budget) when is_function(Term) ->
     subtract_size(element(2, erlang:fun_info(Term, env)), Budget - 64);
 subtract_size(Term, Budget) when is_integer(Term), Term < 1 bsl 1024, Term > -(1 bsl 1024) -> Budget;
-subtract_size(Term, _) when is_tuple(Term); is_map(Term); is_integer(Term) -> -1;
-subtract_size(_, Budget) -> Budget.
+subtract_size([], Budget) -> Budget;
+subtract_size(Term, Budget) when is_atom(Term); is_float(Term); is_pid(Term); is_reference(Term); is_port(Term) ->
+    Budget;
+subtract_size(_, _) -> -1.
 
 %% Truncates a binary, and copies a sub-binary that would otherwise keep a much larger binary in memory.
 copy_text(Text) when byte_size(Text) > ?MAX_TEXT_BYTES ->
