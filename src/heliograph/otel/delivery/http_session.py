@@ -60,7 +60,7 @@ class SessionClient:
         except Exception as failure:  # noqa: BLE001 - such as a failure to refresh a token
             raise ConnectionError(f"the credential provider failed: {failure!r}") from None
         # The session has already decoded the body, so the original encoding and length don't apply.
-        relevant = {"content-type", "retry-after"}
+        relevant = {"content-type", "date", "retry-after"}
         return HTTPResponse(
             BytesIO(response.content),
             {name: value for name, value in response.headers.items() if name.lower() in relevant},
