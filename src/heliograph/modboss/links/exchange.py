@@ -36,6 +36,7 @@ from heliograph.modboss.links.late_responses import (
     signature_of,
 )
 from heliograph.modboss.links.ports_and_sockets import open_connection, release_without_loop
+from heliograph.modboss.links.serial_activity import SerialActivity
 from heliograph.modboss.timing import TURNAROUND_DELAY_S
 from heliograph.modboss.transports import Serial, Transport, Udp, character_time
 
@@ -77,6 +78,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         requests: The number of requests sent.
         responses: The number of requests that got a response. A broadcast counts as one.
         echo: Detects whether the line echoes transmitted bytes.
+        activity: Tracks whether a unit is transmitting, or None if this is not a serial port.
     """
 
     def __init__(
@@ -93,6 +95,9 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self.echo: EchoFilter = EchoFilter(
             echoes=getattr(transport, "local_echo", False) or None,
             is_rtu=transport.framing == "rtu",
+        )
+        self.activity: SerialActivity | None = (
+            SerialActivity(transport) if isinstance(transport, Serial) else None
         )
         self._endpoint = transport
         self._on_lost = lost
@@ -111,6 +116,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._on_done: OnDone | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
+        self._timeout_at = 0.0
         self._disconnected = asyncio.Event()
 
     # -- The connection ---------------------------------------------------------------------------
@@ -215,9 +221,13 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._on_done = on_done
         self._unmatched_bytes = b""
         self._sent_at = time.monotonic()
+        timeout_at = self._sent_at + self.timeout
+        if self.activity is not None:  # the port is still transmitting the request
+            timeout_at += character_time(self._endpoint) * len(frame)
         # All requests share one timer, which is only rescheduled when it fires before the deadline.
-        if self._timer is None or self._sent_at + self.timeout < self._timer_at:
-            self._set_timer()
+        if self._timer is None or timeout_at < self._timer_at:
+            self._set_timer(timeout_at)
+        self._timeout_at = timeout_at
 
     async def _exchange(self, frame: bytes) -> bytes:
         """Send a request frame and return the response PDU."""
@@ -283,6 +293,9 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
                     break
             buffer = buffer[consumed:]
         self._buffer = buffer if len(buffer) <= _MAX_BUFFERED_BYTES else b""
+        if self.activity is not None:
+            expects_response = self._on_done is not None or bool(self._late)
+            self.activity.record_bytes(buffer if expects_response else b"")
 
     def _handle_frame(self, frame: Frame, raw: bytes) -> None:
         """Complete the in-flight request if the frame is its response."""
@@ -341,17 +354,21 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._timer = None
         if self._on_done is None:
             return
-        if self.idle < self.timeout:
-            self._set_timer()
+        deadline = self._timeout_at
+        if self.activity is not None:  # a frame that has started may finish
+            frame_end = min(self.activity.silent_at, deadline + self.activity.max_frame_s)
+            deadline = max(deadline, frame_end)
+        if time.monotonic() < deadline:
+            self._set_timer(deadline)
             return
         if not isinstance(self._endpoint, Udp):
             self.echo.record_timeout()
         self._fail(self._diagnose_timeout())
 
-    def _set_timer(self) -> None:
+    def _set_timer(self, deadline: float) -> None:
         """Schedule `_on_timer` for the deadline of the in-flight request."""
         self._stop_timer()
-        self._timer_at = self._sent_at + self.timeout
+        self._timer_at = deadline
         # The delay is relative because the loop may have another clock: uvloop caches the time.
         delay_s = self._timer_at - time.monotonic()
         self._timer = self._loop.call_later(delay_s, self._on_timer)
