@@ -86,6 +86,35 @@ async def test_probe_is_a_read_that_the_unit_has_answered(kind: str) -> None:
     assert device.log == [(3, 10, 1), (6, 90, 1), (3, 10, 1), (6, 90, 0)]
 
 
+@every_client
+@pytest.mark.parametrize("sizes", [(4, 2, 1), (1, 2, 4), (1, 1, 2), (2, 2, 1)], ids=str)
+@virtual_time
+async def test_read_keeps_working_while_the_unit_ignores_the_others(
+    kind: str, sizes: tuple[int, int, int]
+) -> None:
+    working, *ignored = reads = [(10 * index, size) for index, size in enumerate(sizes, 1)]
+    fields = {
+        f"r{address}": holding_register(address, f"uint{16 * size}") for address, size in reads
+    }
+    device = StrictBusDevice("tcp", reads=reads)
+    async with (
+        device.serve(3) as transport,
+        open_client(kind, transport, 0) as client,
+        Link(client) as link,
+    ):
+        schema = type("Inverter", (Schema,), fields)
+        unit = AsyncDevice(schema, link).unit
+        for read in reads:
+            await unit.read("holding_register", *read)
+        device.reads = [working]
+        for _ in range(6):
+            for read in ignored:
+                with pytest.raises(ReplyTimeoutError):
+                    await unit.read("holding_register", *read)
+                await asyncio.sleep(2)
+            assert await unit.read("holding_register", *working) == list(range(10, 10 + sizes[0]))
+
+
 @virtual_time
 async def test_echo_probe_reads_a_gap_safe_register_if_one_is_known() -> None:
     device = StrictBusDevice("rtu", reads=READS)

@@ -79,6 +79,7 @@ class ProbeReads:
         # Both are ordered sets. A link can outlive many schemas, as in a gateway that reloads.
         self._schemas: WeakKeyDictionary[type[Schema], None] = WeakKeyDictionary()
         self._answered: dict[tuple[int, int, int], None] = {}
+        self._missed: set[tuple[int, int, int]] = set()
 
     def add_schema(self, schema: type[Schema]) -> None:
         """Add a schema that describes the unit. This may be called from any thread."""
@@ -86,13 +87,26 @@ class ProbeReads:
 
     def record_answered(self, read: tuple[int, int, int]) -> None:
         """Record the function code, address and count of a read that has returned values."""
+        self._answered.pop(read, None)  # keep the latest one last
         self._answered[read] = None
+        self._missed.discard(read)
         if len(self._answered) > _MAX_ANSWERED_READS:
-            del self._answered[next(iter(self._answered))]
+            oldest = next(iter(self._answered))
+            del self._answered[oldest]
+            self._missed.discard(oldest)
+
+    def record_missed(self, read: tuple[int, int, int]) -> None:
+        """Record that a request got no response. Only formerly answered reads are tracked."""
+        if read in self._answered:
+            self._missed.add(read)
+
+    def was_missed(self, read: Probe) -> bool:
+        """Return whether a formerly answered read got no response when it was last sent."""
+        return read in self._missed
 
     def list_answered(self) -> list[Probe]:
-        """Return the answered reads, whether or not they are safe to repeat."""
-        return [Probe(*read) for read in self._answered]
+        """Return the answered reads, the latest first, whether or not they are safe to repeat."""
+        return [Probe(*read) for read in reversed(self._answered)]
 
     def build_map(self) -> RegisterMap:
         """Combine the schemas. `keyrefs` takes a snapshot, so another thread may add one."""

@@ -4,7 +4,8 @@
 `late_responses` and `echo_filter` explain what a response can be confused with. A probe is one of:
 
 *   A *trusted* read, which is gap-safe, and which the unit has answered or is about to be sent. If
-    it times out, the unit is presumably offline, so the request fails after that one timeout.
+    it times out, the unit is presumably offline, so the request fails after that one timeout. A
+    unit may stop answering some of its reads, so those that it has missed since come last.
 *   A *guess*, which the unit may ignore. It is gap-safe if such a read would help, and otherwise
     derived from the request. If the unit has just responded, a failed guess fails no request.
 *   A *repeat* of the pending read. Each response replaces an outstanding one, until all that remain
@@ -240,31 +241,34 @@ class ProbePlan:
         return self._is_read and not self._stays_behind and not self._map.is_unsafe(self._repeat)
 
     def _list_trusted(self) -> list[Probe]:
-        """Return the trusted reads, starting with the one that rules out the most responses."""
-        reads = sorted(self._history.reads.list_answered(), key=lambda read: read.quantity)
+        """Return the trusted reads, by whether they still work and how much they rule out."""
+        reads = self._history.reads.list_answered()
         if self._is_read and self._repeat not in reads:
             reads.append(self._repeat)
         reads = [read for read in reads if self._map.is_safe(read)]
         if self._stays_behind:
             reads = [read for read in reads if self._makes_progress(read)]
 
-        def rank(read: Probe) -> tuple[int, bool]:
+        def rank(read: Probe) -> tuple[bool, int, bool]:
+            was_missed = self._history.reads.was_missed(read)
             remaining = self._count_remaining(read)
-            return remaining, remaining > 0 and read != self._repeat
+            return was_missed, remaining, remaining > 0 and read != self._repeat
 
         return sorted(reads, key=rank)
 
     def _choose_guess(self) -> Probe:
         self._is_guessing = True
         safe_reads = self._map.list_safe_reads(self._repeat)
-        guesses = [read for read in safe_reads if self._makes_progress(read)]
-        if not guesses:
-            guesses = self._invent_reads(self._repeat)
+        was_missed = self._history.reads.was_missed
+        known_reads = dict.fromkeys([*filter(was_missed, self._list_trusted()), *safe_reads])
+        guesses = [read for read in known_reads if self._makes_progress(read)]
+        if all(map(was_missed, guesses)):
+            invented = self._invent_reads(self._repeat)
             if safe_reads:
                 # The other function code comes last, since the schema doesn't call for it.
-                guesses = [*reversed(guesses), *self._invent_reads(safe_reads[0])]
-            harmless = [read for read in guesses if not self._map.is_unsafe(read)]
-            guesses = harmless or safe_reads or guesses
+                invented = [*reversed(invented), *self._invent_reads(safe_reads[0])]
+            harmless = [read for read in invented if not self._map.is_unsafe(read)]
+            guesses = [*guesses, *harmless] or safe_reads or invented
             guesses = [read for read in guesses if self._makes_progress(read)] or guesses
         return guesses[self._history.failed_guesses % len(guesses)]
 
@@ -327,6 +331,7 @@ class ProbePlan:
                 self._probes_left = min(self._probes_left, _MAX_EXTRA_PROBES)  # each takes long
                 return
             if fault.doubt:  # the probe was sent
+                self._history.reads.record_missed(probe)
                 self._record_failure()
                 if is_optional:
                     self._record_ignored_probe(fault)
@@ -371,7 +376,8 @@ class ProbePlan:
         self._history.failures = 0
         streak = self._history.streak
         streak.missed_total = self._late.missed_totals[self._unit_id]
-        streak.probes_until_guess = _PROBES_BETWEEN_GUESSES
+        # Each guess is one more outstanding response, so the repeats must get past all of them.
+        streak.probes_until_guess = max(_PROBES_BETWEEN_GUESSES, self._outstanding)
         if disconnected and not streak.has_disconnected:
             # The device may just close each connection after a response, which needs no pause.
             streak.has_disconnected = True
