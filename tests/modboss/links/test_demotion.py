@@ -58,7 +58,8 @@ async def test_demoted_unit_is_tried_every_two_minutes_until_it_responds(convert
             polling.add(dead.device, "limit", every=3600, retry=modboss.RetryPolicy())
             await asyncio.sleep(400)
             intervals = await measure_intervals(line, 2)
-            assert 90 < min(intervals) <= max(intervals) <= 120
+            assert sum(interval <= 90 for interval in intervals) <= 1, "only a wake-up is earlier"
+            assert max(intervals) <= 120
             assert dead.failure.reason == ("gateway_target" if converter_timeout_s else "timeout")
             line.dead.clear()
             await asyncio.sleep(120)
@@ -85,6 +86,52 @@ async def test_explicit_calls_are_sent_and_their_response_ends_the_demotion():
 
     assert line.value(2, 10) == 7
     assert events[-1].event == "modboss.unit.restored"
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("over", ["tcp", "rtu"])
+@pytest.mark.parametrize("converter_timeout_s", [None, 2.5])
+@long_virtual_time
+async def test_unit_that_misses_the_request_that_wakes_it_returns(over, converter_timeout_s):
+    async with polled_line(3, over=over) as (line, polling):
+        line.converter_timeout_s = converter_timeout_s
+        await asyncio.sleep(180)
+
+        def wake_up(request):
+            if request.unit == 2 and not request.is_executed:
+                line.dead.discard(2)
+                asyncio.get_running_loop().call_later(20, fall_asleep)
+
+        def fall_asleep():
+            if polling.groups[1].failure:
+                line.dead.add(2)
+
+        line.on_request = wake_up
+        await asyncio.sleep(300)
+        assert polling.groups[1].failure is None
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(("dead", "seconds", "wake_ups"), [(1, 1000, 3), (8, 7500, 1)])
+@virtual_time(timeout=10_000)
+async def test_wake_ups_are_rarer_on_a_crowded_line(dead, seconds, wake_ups):
+    async with polled_line(dead, every=100) as (line, _):
+        await asyncio.sleep(290)
+        intervals = await measure_intervals(line, 2, seconds - 290)
+    assert sum(interval < 7 for interval in intervals) == wake_ups
+
+
+@long_virtual_time
+async def test_write_is_not_repeated_to_wake_a_unit():
+    async with polled_line(1) as (line, polling):
+        await asyncio.sleep(100)
+        device = polling.groups[1].device
+        polling.remove(polling.groups[1])
+        await asyncio.sleep(300)
+        line.requests.clear()
+        with device.link.find_demotion(2).take_turn(), pytest.raises(ReplyTimeoutError):
+            await device.unit.write("holding_register", 10, 7)
+    assert [request.number for request in line.requests if request.unit == 2] == [7]
 
 
 @long_virtual_time
@@ -196,7 +243,8 @@ async def test_devices_that_share_an_async_pymodbus_client_take_turns():
             for unit in (1, 2, 3):
                 polling.add(AsyncDevice(Inverter, client, unit), "power", every=2)
             await asyncio.sleep(300)
-            assert min(await measure_intervals(line, 2, 250)) > 45
+            intervals = await measure_intervals(line, 2, 250)
+            assert sum(interval <= 45 for interval in intervals) <= 1, "only a wake-up is earlier"
             line.dead.clear()
             await asyncio.sleep(120)
             assert not any(group.failure for group in polling.groups)
