@@ -103,8 +103,9 @@ async def test_missing_response_times_out_and_next_request_succeeds(over: Over) 
         with pytest.raises(ReplyTimeoutError, match=r"no response within 0\.4 s") as raised:
             await unit.read("holding_register", 3, 2)
 
-        # On a serial line, the request first waits for the inter-frame delay of 2 ms.
-        assert time.monotonic() - started_at == pytest.approx(RESPONSE_TIMEOUT_S, abs=0.003)
+        # On a serial line, the request first waits for the inter-frame delay, and is transmitted.
+        expected_s = RESPONSE_TIMEOUT_S + {"rtu": 0.006, "ascii": 0.009}.get(over, 0)
+        assert time.monotonic() - started_at == pytest.approx(expected_s, abs=0.003)
         assert raised.value.reason == "timeout"
         assert isinstance(raised.value, TimeoutError)
         assert "device 1, function 3 at address 3 (2)" in str(raised.value)
