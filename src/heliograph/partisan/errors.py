@@ -31,6 +31,7 @@ __all__ = [
     "PartisanError",
     "QueueFullError",
     "RemoteError",
+    "RequestRejectedError",
     "StateError",
     "TermSyntaxError",
     "UnknownHandlerError",
@@ -60,7 +61,13 @@ class NameTakenError(LocalError, ValueError):
 
 
 class NodeClosedError(LocalError, RuntimeError):
-    """The node is not running: its `async with` block has not been entered, or has exited."""
+    """The node is not running: its `async with` block has not been entered, or has exited.
+
+    Attributes:
+        may_have_started: Always True, because a call or request may have been in flight.
+    """
+
+    may_have_started: bool = True
 
 
 class QueueFullError(LocalError, BlockingIOError):
@@ -72,7 +79,13 @@ class UnknownHandlerError(LocalError, LookupError):
 
 
 class UnknownNodeError(LocalError, LookupError):
-    """The cluster has no member with this name."""
+    """The cluster has no member with this name.
+
+    Attributes:
+        may_have_started: Always False, because nothing was sent.
+    """
+
+    may_have_started: bool = False
 
 
 class MismatchError(RemoteError, ValueError):
@@ -99,7 +112,13 @@ class JoinError(RemoteError, ConnectionError):
 
 
 class NotConnectedError(RemoteError, ConnectionError):
-    """The node is a member, but is currently disconnected."""
+    """The node is a member, but is currently disconnected.
+
+    Attributes:
+        may_have_started: False if a call or request was never sent, so that a retry is safe.
+    """
+
+    may_have_started: bool = True
 
 
 class CallError(RemoteError, RuntimeError):
@@ -108,19 +127,38 @@ class CallError(RemoteError, RuntimeError):
     Attributes:
         reason: The failure reason as a term, such as `Atom("undef")` for a missing function, or
             `Atom("shutdown")` if the node rejected the call because it is shutting down.
+        may_have_started: False if a heliograph node did not start the function, because it is
+            shutting down or doesn't serve it. Only then is a retry certain to be safe.
     """
+
+    may_have_started: bool = True
 
     def __init__(self, text: str, reason: object) -> None:
         super().__init__(text)
         self.text: str = text
         self.reason: object = reason
 
-    def __reduce__(self) -> tuple[type[CallError], tuple[str, object]]:
-        return type(self), (self.text, self.reason)
+    def __reduce__(self) -> tuple[type[CallError], tuple[str, object], dict[str, object]]:
+        return type(self), (self.text, self.reason), self.__dict__
 
 
 class NoReplyError(RemoteError, TimeoutError):
-    """A request or call timed out, or a message could not be queued within its timeout."""
+    """A request or call timed out, or a message could not be queued within its timeout.
+
+    Attributes:
+        may_have_started: False if a call or request was never sent, so that a retry is safe.
+    """
+
+    may_have_started: bool = True
+
+
+class RequestRejectedError(CallError, NoReplyError, NotConnectedError):
+    """A node rejected a request, because it is shutting down or has just closed the inbox.
+
+    The `reason` is `Atom("shutdown")`, and `may_have_started` is False.
+    """
+
+    may_have_started: bool = False
 
 
 class StateError(RemoteError, ValueError):

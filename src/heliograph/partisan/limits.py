@@ -97,7 +97,8 @@ class Limits:
         events: Capacity of each `Node.changes` stream. On overflow, the oldest changes are dropped
             and counted.
         closing: Graceful shutdown timeout of `Node.leave` and of the node's exit: seconds for
-            running calls to finish, and for peers to read and acknowledge pending messages.
+            running calls and requests to finish, for the application to read its inboxes, and for
+            peers to read and acknowledge pending messages.
         leaving: Default number of seconds that `Node.flush` and `Node.leave` wait for
             acknowledgments. A node that is leaving only waits that long while peers make progress.
         calls: Maximum number of remote calls served concurrently. Further calls are rejected with

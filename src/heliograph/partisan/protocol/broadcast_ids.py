@@ -7,15 +7,18 @@ that gap detection and tracing need is therefore part of the ID, and the payload
 ```text
 message   "hgm" | incarnation, 6 bytes | began | sequence | sent | previous | trace context
 evicted   "hge" | the same fields
+position  "hgp" | the same fields
+default   "hgd" | the same fields
 request   "hgr" | incarnation, 6 bytes | began | first | last | since
 ```
 
 Numbers have 8 bytes, and times are nanoseconds since the Unix epoch. The incarnation and `began`
 identify a stream: the messages of one sender on one topic.
 
-No message has an ID of the last two kinds, so other nodes ignore them. An `evicted` ID is announced
+No message has an ID of the other kinds, so other nodes ignore them. An `evicted` ID is announced
 to a neighbor that was disconnected when the message was sent, if the message is no longer cached. A
-`request` ID is grafted to make a neighbor announce a range of messages.
+`request` ID is grafted to make a neighbor announce a range of messages. An exiting node sends
+`position` and `default` IDs in `ignored_i_have` messages; see `read_positions`.
 
 A node that knows of a message but hasn't received it announces a hint: the message's ID with `?` as
 its trace context. The real ID would make a neighbor that has the message stop announcing it.
@@ -30,6 +33,8 @@ from heliograph.partisan.wire import Term
 
 MESSAGE: Final = b"hgm"
 EVICTED: Final = b"hge"
+POSITION: Final = b"hgp"
+DEFAULT_POSITION: Final = b"hgd"
 _REQUEST: Final = b"hgr"
 _LAYOUT: Final = Struct(">3s6sqqqq")
 MAX_CONTEXT_BYTES: Final = 512
@@ -87,6 +92,15 @@ def _has_layout(message_id: bytes, kinds: bytes | tuple[bytes, ...]) -> bool:
 def parse_stamp(message_id: Term) -> Stamp | None:
     """Parse a message ID. Return None if an Erlang node or an older version has assigned it."""
     if type(message_id) is bytes and _has_layout(message_id, (MESSAGE, EVICTED)):
+        stamp = Stamp._make(_LAYOUT.unpack_from(message_id))
+        if stamp.sequence > 0:
+            return stamp
+    return None
+
+
+def parse_position(message_id: Term) -> Stamp | None:
+    """Parse the ID of an `ignored_i_have`. Return None if it refers to a message."""
+    if type(message_id) is bytes and _has_layout(message_id, (POSITION, DEFAULT_POSITION)):
         stamp = Stamp._make(_LAYOUT.unpack_from(message_id))
         if stamp.sequence > 0:
             return stamp

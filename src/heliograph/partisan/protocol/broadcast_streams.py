@@ -196,6 +196,12 @@ class Stream:
         return max(self._first_expected, self._last_reported + 1)
 
     @property
+    def first_missing(self) -> int:
+        """The first message that is still awaited, or else the next one that will be sent."""
+        holes = self._received.holes(self._first_awaited, self.head.sequence)
+        return holes[0].start if holes else self.head.sequence + 1
+
+    @property
     def is_complete(self) -> bool:
         """Whether no expected message is missing, and no gap remains to be reported."""
         if self._unreported_count:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler
+from heliograph.partisan.protocol.read_positions import ReadPositions
 from heliograph.partisan.wire import Atom, ListenAddr, Term
 from heliograph.partisan.wire.messages import UNDEFINED, Message
 
@@ -194,6 +195,13 @@ class PingAll:
 
 
 @dataclass(frozen=True, slots=True)
+class SharePositions:
+    """Tell the neighbors which broadcasts this node has read, because it is about to stop."""
+
+    positions: ReadPositions
+
+
+@dataclass(frozen=True, slots=True)
 class AddHandler:
     """Register a broadcast handler."""
 
@@ -244,6 +252,7 @@ Input: TypeAlias = (
     | EndProcess
     | PingAll
     | AddHandler
+    | SharePositions
     | Broadcast
     | Relay
     | Request

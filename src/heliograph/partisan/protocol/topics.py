@@ -22,14 +22,17 @@ from typing import Any, Final, NamedTuple
 
 from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler, key_of
 from heliograph.partisan.protocol.broadcast_ids import (
+    DEFAULT_POSITION,
     EVICTED,
     MESSAGE,
+    POSITION,
     RepairRequest,
     Stamp,
     parse_stamp,
 )
 from heliograph.partisan.protocol.broadcast_streams import Missed, Stream
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+from heliograph.partisan.protocol.read_positions import ReadPositions
 from heliograph.partisan.wire import Atom, Term, decode, encode
 
 _STREAM_LIFETIME_NS: Final = 3_600 * 1_000_000_000
@@ -243,6 +246,30 @@ class Topic(BroadcastHandler):
                 if arrived >= absent_since:
                     yield evicted_stamp._replace(kind=EVICTED).pack()
 
+    def add_positions(self, positions: ReadPositions) -> None:
+        """Record the first message of each other node's stream that has not been received."""
+        for stream in self._streams.values():
+            if stream.head.incarnation != self._owner.incarnation:
+                positions.add(
+                    self.name, stream.head._replace(kind=POSITION, sequence=stream.first_missing)
+                )
+
+    def offer_unread(self, positions: ReadPositions) -> Iterator[Term]:
+        """Yield the IDs that make a neighbor resume where its previous incarnation stopped."""
+        first_unread = {}
+        for key, stream in self._streams.items():
+            head = stream.head
+            sequence = positions.first_unread(self.name, head)
+            if sequence is not None and sequence <= head.sequence:
+                first_unread[key] = sequence
+                # The neighbor now expects these messages, and reports any that it can't fetch.
+                yield Stamp(EVICTED, *key, sequence, head.began, 0).pack()
+        for entry in self._cache.values():
+            if (stamp := entry.stamp) is not None:
+                sequence = first_unread.get((stamp.incarnation, stamp.began))
+                if sequence is not None and stamp.sequence >= sequence:
+                    yield entry.id
+
     def find(self, request: RepairRequest) -> list[Term]:
         """Return the IDs of the cached messages that a neighbor has requested."""
         return [
@@ -430,6 +457,23 @@ class Topics:
             for name, topic in self._topics.items()
             if topic.touched >= changed_since
             for message_id in topic.offer(changed_since, absent_since)
+        ]
+
+    def positions(self, name: Atom) -> ReadPositions:
+        """Return how far this node has received a topic."""
+        positions = ReadPositions()
+        positions.add(name, Stamp(DEFAULT_POSITION, self.incarnation, self.started, 1, 0, 0))
+        if name in self._topics:
+            self._topics[name].add_positions(positions)
+        return positions
+
+    def offer_unread(self, positions: ReadPositions) -> list[tuple[Atom, Term]]:
+        """Return the topics and IDs that a neighbor's previous incarnation has not read."""
+        return [
+            (name, message_id)
+            for name, topic in self._topics.items()
+            if positions.has_topic(name)
+            for message_id in topic.offer_unread(positions)
         ]
 
     def find(self, name: Atom, request: RepairRequest) -> list[tuple[Atom, Term]]:

@@ -24,13 +24,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 
-from heliograph.partisan.errors import NoReplyError, NotConnectedError
+from heliograph.partisan.errors import NoReplyError, NotConnectedError, RequestRejectedError
 from heliograph.partisan.events import MESSAGE_DROPPED, MESSAGE_SEND, REQUEST
 from heliograph.partisan.local.inbox import Inbox
 from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
 from heliograph.partisan.services.messaging import Messaging, require_ack_support
-from heliograph.partisan.services.processes import PendingReply
+from heliograph.partisan.services.processes import PendingReply, request_rejected_error
 from heliograph.partisan.services.trace_context import context_pairs
 from heliograph.partisan.transport.framing import build_frame, encode_checked, registered_name
 from heliograph.partisan.transport.routes import Retained, Route, partition_key_error
@@ -162,19 +162,31 @@ class Sender:
     ) -> Term:
         runtime = self._messaging.running()
         runtime.scheduler.check_thread()
+        if node in self._messaging.draining_peers:
+            await runtime.loop.checkpoint()  # a retry loop must not block the event loop
+            raise request_rejected_error(node)
         processes = self._messaging.processes
         ref, caller = processes.borrow()
         tag = self._messaging.remote.new_reference(runtime.setup.random, alias=True)
         pending = PendingReply(node, tag, runtime.loop, seconds)
         processes.await_reply(ref, pending)
+        is_sent = False
         try:
             call = (_CALL, (caller, tag), message)
             await self.send(node, to, call, channel, None, ack=False, seconds=seconds)
+            is_sent = True
             return await pending.wait()
+        except RequestRejectedError:
+            raise
+        except NotConnectedError as error:
+            error.may_have_started = is_sent
+            raise
         except TimeoutError:
-            raise NoReplyError(
+            timeout = NoReplyError(
                 f"{node} sent no reply to {_target_name(_wire_target(to))!r} within {seconds:g} s"
-            ) from None
+            )
+            timeout.may_have_started = is_sent
+            raise timeout from None
         finally:
             processes.end(ref)
             if pending.answered:
@@ -208,7 +220,9 @@ class Sender:
         to, message = decode(encode((to, message)))  # type: ignore[misc] # a pair
         if ack and (name := registered_name(to)) is not None and name not in messaging.inboxes:
             messaging.reporter.local_name_unknown(name)
-        messaging.deliver(self._name, to, message)
+        arrival = messaging.deliver(self._name, to, message)
+        if ack and arrival is not None:
+            arrival.mark_unretained()
 
     # -- Messages to peers ------------------------------------------------------------------------
 

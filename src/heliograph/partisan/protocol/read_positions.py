@@ -1,0 +1,112 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Where an exiting node stopped reading broadcasts, so that its replacement can resume there.
+
+Just before it disconnects, a node sends its neighbors two kinds of ID for each subscribed topic:
+
+*   A `position` for each stream has the sequence number of the first unread message.
+*   A `default` covers the streams that the node has not heard of. It has the node's incarnation and
+    start time, and means that other nodes' streams that began after that time are entirely unread.
+
+Older versions ignore both. A neighbor keeps them until a node of that name connects, and then
+announces the unread messages to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from heliograph.partisan.protocol.broadcast_ids import DEFAULT_POSITION, Stamp
+from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+from heliograph.partisan.wire import Atom
+
+_MAX_POSITIONS: Final = 16_384
+"""Limit on the IDs of one node. Further ones are ignored."""
+
+
+class ReadPositions:
+    """The positions of one node."""
+
+    def __init__(self) -> None:
+        self._defaults: dict[Atom, Stamp] = {}
+        self._positions: dict[tuple[Atom, bytes, int], Stamp] = {}
+
+    def __iter__(self) -> Iterator[tuple[Atom, Stamp]]:
+        for (topic, _, _), stamp in self._positions.items():
+            yield topic, stamp
+        # These come last, because a default would also apply to a stream whose position was lost.
+        yield from self._defaults.items()
+
+    def add(self, topic: Atom, stamp: Stamp) -> None:
+        """Add a default or a position. Of two positions in one stream, the earlier applies."""
+        key = (topic, stamp.incarnation, stamp.began)
+        if stamp.kind == DEFAULT_POSITION:
+            if len(self._defaults) < _MAX_POSITIONS:
+                self._defaults[topic] = stamp
+        elif key in self._positions:
+            if stamp.sequence < self._positions[key].sequence:
+                self._positions[key] = stamp
+        elif len(self._positions) < _MAX_POSITIONS:
+            self._positions[key] = stamp
+
+    def inherit(self, previous: ReadPositions) -> None:
+        """Take over the positions of a previous incarnation in the streams that have none."""
+        for (topic, *stream), stamp in previous._positions.items():
+            if (topic, *stream) not in self._positions:
+                self.add(topic, stamp)
+
+    def has_topic(self, topic: Atom) -> bool:
+        """Return whether the node subscribed to a topic."""
+        return topic in self._defaults
+
+    def first_unread(self, topic: Atom, stream: Stamp) -> int | None:
+        """Return the first unread message of a subscribed topic's stream, or None if unknown."""
+        position = self._positions.get((topic, stream.incarnation, stream.began))
+        if position is not None:
+            return position.sequence
+        default = self._defaults[topic]
+        if stream.incarnation != default.incarnation and stream.began >= default.began:
+            return default.sequence
+        return None
+
+
+class _Resumption(NamedTuple):
+    positions: ReadPositions
+    ends_at: int
+
+
+class PeerPositions:
+    """The positions of the neighbors that have exited, until their replacements have resumed."""
+
+    def __init__(self, config: PlumtreeConfig) -> None:
+        self._config = config
+        self._exited: dict[Atom, ReadPositions] = {}
+        # A replacement that exits before it has learned of the streams has no positions in them.
+        self._resumed: dict[Atom, _Resumption] = {}
+
+    def add(self, peer: Atom, topic: Atom, stamp: Stamp, now: int) -> None:
+        """Record an ID from a neighbor that is exiting."""
+        if peer not in self._exited:
+            self._exited[peer] = ReadPositions()
+            if peer not in self.resuming_peers(now):
+                self._resumed.pop(peer, None)
+            if len(self._exited) > self._config.trees:
+                del self._exited[next(iter(self._exited))]
+        self._exited[peer].add(topic, stamp)
+
+    def resume(self, peer: Atom, now: int) -> ReadPositions | None:
+        """Return the positions for a neighbor that has connected, if it has left any."""
+        previous = self._resumed.pop(peer, None)
+        positions = self._exited.pop(peer, None)
+        if positions is None:
+            return None
+        if previous is not None:
+            positions.inherit(previous.positions)
+        self._resumed[peer] = _Resumption(positions, ends_at=now + self._config.gap_timeout)
+        if len(self._resumed) > self._config.trees:
+            del self._resumed[next(iter(self._resumed))]
+        return positions
+
+    def resuming_peers(self, now: int) -> list[Atom]:
+        """Return the neighbors that have only just been offered their unread messages."""
+        return [peer for peer, resumption in self._resumed.items() if now < resumption.ends_at]
