@@ -145,7 +145,7 @@ class DeliveryOracle:
             yield "dropped-without-cause", messages[0]
         unregistered = Counter()
         for node, log in self.logs.items():
-            unregistered[node.name] += log.dropped["unknown_name"]
+            unregistered[node.name] += log.dropped["unknown_name"] + log.dropped["closed"]
             if self._matched_drops[node] > log.dropped.total():
                 yield "drop-not-counted", node
         for message in self.messages:
@@ -162,6 +162,40 @@ class DeliveryOracle:
             missed = [message for message in self.messages if self._is_missed(node, message)]
             if missed and not node.inboxes[TOPIC].dropped:
                 yield "broadcast-lost-without-gap", f"{missed[0]} at {node}"
+
+    def check_exit(self, node):
+        """Check that a graceful exit has drained the inboxes, or has counted what remains."""
+        if node.host.crashed:
+            return
+        unread = [
+            message
+            for message in self.messages
+            if node in message.arrived and node not in message.read_by and not message.reported
+        ]
+        acknowledged = [message for message in unread if message.ack]
+        is_counted = len(acknowledged) <= self.logs[node].unread_count
+        self._check(is_counted, "unread-not-counted", acknowledged[:1])
+        if node.is_draining:
+            shutdown_s = sum(shutdown.ended_at - shutdown.started_at for shutdown in node.shutdowns)
+            has_waited = shutdown_s >= node.node.limits.closing
+            self._check(has_waited or not unread, "exit-abandons-inbox", unread[:1])
+
+    def lost_in_restarts(self, name):
+        """Return the broadcasts that no incarnation of a node has read or reported as missed."""
+        incarnations = [node for node in self.logs if node.name == name]
+        is_excused = (
+            "manager" in self._settings
+            or any(self.departed_until.values())
+            or any(node.host.crashed or node.inboxes[TOPIC].dropped for node in incarnations)
+        )
+        if is_excused:
+            return []
+        return [
+            message
+            for message in self.messages
+            if message.to is None and message.accepted and message.sender.name != name
+            if not message.sender.stopped and set(incarnations).isdisjoint(message.read_by)
+        ]
 
     def _may_vouch_for(self, sender, receiver):
         """Return whether a peer that lost a sender may tell a new node not to wait for it."""

@@ -23,6 +23,8 @@ class EventLog:
         self.forced_at = 0
         self.dropped = Counter()
         """The number of dropped messages, by reason."""
+        self.unread_count = 0
+        """The number of `ack=True` messages that it reported as unread when it stopped."""
         self._check = check
         self._open_sockets = set()
         self._totals = Counter()
@@ -49,6 +51,8 @@ class EventLog:
                 self.channel_up_at[peer, metadata["channel"]] = time.monotonic()
             case "message.forced":
                 self.forced_at = time.monotonic()
+            case "message.unread":
+                self.unread_count += measurements["count"]
             case "message.dropped":
                 self.dropped[metadata["reason"]] += measurements["count"]
             case _ if event.startswith(TOTALS):

@@ -118,18 +118,21 @@ class FaultyCluster(Simulation, ABC):
         await self.disrupt(node, reopen)
 
     async def do_restart(self, node="b", *, how="exit", seconds=1, move=False, blocking=False):
-        """Restart a node. With `blocking="start"`, the next step runs while it is joining."""
+        """Restart a node. With `blocking="start"`, the next step runs while it is joining.
+
+        Its consumers keep reading during the exit if `how` is "drain" or "leave".
+        """
         started = asyncio.Event()
 
         async def restart(previous):
             if how == "leave":
                 self.oracle.departed_until[node] = math.inf
                 await previous.leave(None)
-            elif how != "exit":
+            elif how in {"kill", "power"}:
                 self.network.crash(previous.host, silently=how == "power")
             if how == "power":
                 self.disturb_network(MAX_DETECTION_S)
-            await previous.stop()
+            await previous.stop(drain=how in {"drain", "leave"})
             await asyncio.sleep(seconds)
             await self.start_node(node, next(self.ports) if move else previous.port)
             started.set()

@@ -20,6 +20,7 @@ WORKLOADS = {
     "unacknowledged": ["send", "reset", "send", "broadcast"],
     "calls": ["call", "restart", "call", "monitor"],
     "shutdowns": ["call", "restart", "call", "send", "call", "leave", "call"],
+    "drains": ["pause", "send", "call", "broadcast", "restart", "call", "broadcast"],
     "monitors": ["monitor", "reset", "monitor"],
     "mixed": ["pause", "send", "chain", "broadcast", "call", "monitor", "send", "flush"],
 }
@@ -36,14 +37,14 @@ OPTIONS = {
         "scatter": [True],
     },
     "chain": {"channel": ["data"], "partition_key": [2], "inbox": ["logs"]},
-    "broadcast": {"count": [3, 20], "size": [20_000]},
+    "broadcast": {"count": [3, 20], "size": [20_000], "bursts": [3]},
     "call": {"count": [3, 12], "takes": [0.5, 8], "channel": ["data"], "request": [True]},
     "monitor": {"inbox": ["logs", None]},
     "flush": {"timeout": [0.5]},
     "pause": {"inbox": ["logs", "news"], "seconds": [0.5, 8], "after": [1, 5, 15]},
     "reopen": {"inbox": ["logs"], "seconds": [0, 5]},
     "restart": {
-        "how": ["kill", "kill", "power", "leave"],
+        "how": ["kill", "kill", "power", "leave", "drain"],
         "seconds": [0, 4, 12],
         "move": [True],
         "blocking": [True, "start"],
@@ -64,6 +65,13 @@ FAVORED_OPTIONS = {
     "restart": {"wait": [0.1], "blocking": [True, "start"]},
 }
 """Options that make steps interact, and are therefore drawn more often."""
+DRAIN_OPTIONS = {
+    "broadcast": {"count": [10], "bursts": [3]},
+    "call": {"takes": [0.5, 2, 4], "request": [True]},
+    "pause": {"inbox": ["jobs", "news"]},
+    "restart": {"how": ["drain", "drain", "exit", "leave"], "blocking": [False]},
+}
+"""Options that keep a node busy while it shuts down."""
 ACTIONS_WITH_PEER = {"send", "call", "monitor", "remove", "reset", "delay"}
 RARE_SEND_OPTIONS = {"timeout": [0.5], "cancel_after": DELAYS_S, "ack": [False], "causal": ["chat"]}
 
@@ -121,6 +129,8 @@ def generate_options(rng, workload, action, habits, variety):
         options |= draw_options(rng, 0.3, only=OPTIONS["reset"]["only"])
     if workload == "shutdowns" and action == "call":
         options |= draw_options(rng, 0.8, takes=[0.5, 2, 4])
+    if workload == "drains":
+        options |= draw_options(rng, 0.8, **DRAIN_OPTIONS.get(action, {}))
     if action == "send":
         options |= generate_send_mode(rng, workload)
         if options.get("bursts") == 15:  # keeps the scenario cheap

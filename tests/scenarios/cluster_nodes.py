@@ -94,6 +94,10 @@ class Incarnation:
         self.node.serve("test", "echo", self._echo)
         self.calls_started_at = {}
         """When each served call started, by its token."""
+        self.requests_started_at = {}
+        """When the application received each request, by its token."""
+        self.is_draining = False
+        """Whether it has begun to exit with its consumers still running."""
         self.shutdowns = []
         """Its calls of `leave()`, and its exit."""
         self.poller = Poller()
@@ -102,6 +106,7 @@ class Incarnation:
         self._settings = settings
         self._on_read = on_read
         self._consumers = {}
+        self._responders = []
         self._pauses = defaultdict(lambda: (0, 0))
         self._stop_requested = asyncio.Event()
 
@@ -117,17 +122,30 @@ class Incarnation:
         self._task = self.host.run(asyncio.create_task, self._run(started))
         await started.wait()
 
-    async def stop(self):
+    async def stop(self, *, drain=False):
+        """Exit the node's block. Without `drain`, the consumers are canceled first."""
         self.stopped_at = time.monotonic()
         self._stop_requested.set()
-        for consumer in self._consumers.values():
-            consumer.cancel()
+        self.is_draining = drain
+        if not drain:
+            self._cancel_consumers()
         if self.host.crashed:  # interrupt the graceful shutdown
             asyncio.get_running_loop().call_soon(self._task.cancel)
         with self._recording_shutdown():
             await asyncio.wait([self._task])
+        self._cancel_consumers()
+        for responder in self._responders:
+            responder.cancel()
         if not self._task.cancelled():
             self._task.result()
+
+    def _cancel_consumers(self):
+        for consumer in self._consumers.values():
+            consumer.cancel()
+
+    def started_at_of(self, token):
+        """Return when a call or request started here, or None."""
+        return self.calls_started_at.get(token, self.requests_started_at.get(token))
 
     async def leave(self, seconds):
         with self._recording_shutdown(seconds):
@@ -144,6 +162,10 @@ class Incarnation:
     async def _echo(self, seconds, token):
         self.calls_started_at[token] = time.monotonic()
         return await asyncio.sleep(seconds, token)
+
+    async def _respond(self, request):
+        seconds, token = request.message
+        request.reply(await asyncio.sleep(seconds, token))
 
     async def _run(self, started):
         for name in (*INBOXES, TOPIC):
@@ -170,7 +192,9 @@ class Incarnation:
         idle_since = time.monotonic()
         async for item in inbox:
             if isinstance(item, partisan.Request):
-                item.reply(item.message)
+                _, token = item.message
+                self.requests_started_at[token] = time.monotonic()
+                self._responders.append(self.host.run(asyncio.create_task, self._respond(item)))
             else:
                 self._on_read(self, inbox.name, item, idle_since)
             delay = self._settings.get("work", 0)

@@ -2,14 +2,15 @@
 """Faults of nodes, their configuration and their consumers, as opposed to deployments."""
 
 import asyncio
+from contextlib import suppress
 from functools import partial
 from random import Random
 
-from heliograph.partisan import HyParView, Node
+from heliograph.partisan import HyParView, Node, RemoteError, Request
 from heliograph.partisan.discovery import FileSource, ListSource
 from heliograph.partisan.faults import Fault, Faults
 from tests.alerting.simulation import FAULT_DURATION_S, FAULT_MINUTE, REPAIR_MINUTE, Process
-from tests.alerting.situations.cluster_app import RECEIVER, ClusterApp
+from tests.alerting.situations.cluster_app import ADDRESSES, RECEIVER, ClusterApp
 from tests.alerting.situations.expectations import fault, healthy
 
 B_UNREACHABLE = "unreachable.*peer=b@127.0.0.1 observer=[ac]@"
@@ -179,6 +180,42 @@ async def rolling_deploy_sigterm(world):
     await app.run_until_fault()
     for name in "abc":
         await app.restart(name, Process.terminate, gap_s=5)
+
+
+async def keep_worker_busy(process):
+    """Send the worker jobs, readings without acknowledgment, and requests."""
+    async with Node("a@127.0.0.1", listen=ADDRESSES["a"]) as node:
+        await node.wait_joined(timeout=None)
+        while True:
+            await asyncio.sleep(1)
+            await node.send(RECEIVER, "jobs", 1, ack=True)
+            with suppress(RemoteError):
+                await node.send(RECEIVER, "readings", 1)
+                await node.request(RECEIVER, "orders", 1)
+
+
+async def restart_worker_with_a_backlog(process, *, world):
+    async def consume(inbox):
+        async for message in inbox:
+            if isinstance(message, Request):
+                message.reply(1)
+            await asyncio.sleep(0.5)
+
+    for minute in (FAULT_MINUTE, None):
+        node = Node(RECEIVER, listen=ADDRESSES["b"])
+        async with asyncio.TaskGroup() as consumers, node:
+            for name in ("jobs", "readings", "orders"):
+                consumers.create_task(consume(node.register(name)))
+            await node.join("a@127.0.0.1", ADDRESSES["a"])
+            await (asyncio.Event().wait() if minute is None else world.until(minute))
+            for job in range(7):
+                await node.send(RECEIVER, "jobs", job, ack=True)
+
+
+@healthy
+async def restart_with_a_backlog(world):
+    world.start(keep_worker_busy, host="a")
+    world.start(partial(restart_worker_with_a_backlog, world=world), host="b")
 
 
 @healthy
