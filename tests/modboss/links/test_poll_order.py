@@ -27,7 +27,7 @@ class Charger(modboss.Schema):
 
 
 class SlowLine:
-    """Queues requests, each for another unit, on a line where a response takes a second."""
+    """Queues requests, each for another unit, on a line where a response takes 1.1 s."""
 
     def __init__(self, line, link, polling):
         self._line = line
@@ -54,8 +54,9 @@ class SlowLine:
 
 
 @asynccontextmanager
-async def slow_line(kind="built-in", on_cycle=None):
-    line = SharedLine(latency_s=1)
+async def slow_line(kind="built-in", on_cycle=None, dead=()):
+    line = SharedLine(latency_s=1.1)
+    line.dead.update(dead)
     async with (
         line.serve("tcp") as url,
         open_client(kind, modboss.transport_from_url(url)) as client,
@@ -79,6 +80,14 @@ async def test_poll_overtakes_no_write_or_explicit_read(first):
     async with slow_line() as line:
         await line.queue(first, "write", "read", "write", "poll", "poll")
         assert await line.wait_for_order() == [1, 2, 3, 4, 5, 6]
+
+
+@virtual_time
+async def test_calls_go_first_for_as_long_as_a_failed_poll_took():
+    async with slow_line(dead={1}) as line:
+        await line.queue("poll", "poll", "poll", *["write"] * 5)
+        # The timeout is three seconds, in which three writes start.
+        assert (await line.wait_for_order())[:8] == [1, 4, 5, 6, 2, 7, 3, 8]
 
 
 @virtual_time
@@ -126,6 +135,26 @@ async def test_busy_callers_do_not_starve_polling():
     assert all(len(line.executed(unit, READ_REGISTERS, POWER)) >= 19 for unit in range(1, 5))
 
 
+@virtual_time
+async def test_busy_caller_does_not_starve_polling_next_to_a_dead_unit():
+    line = SharedLine(latency_s=0.1)
+    line.dead.add(2)
+    async with (
+        line.serve("tcp") as url,
+        Link(modboss.transport_from_url(url), demotion=False) as link,
+        Polling(max_backoff=0) as polling,
+    ):
+        healthy, dead = (AsyncDevice(Charger, link, unit) for unit in (1, 2))
+        for device in (healthy, dead):
+            polling.add(device, "power", every=1)
+        for _ in range(200):
+            await healthy.write({"limit": 1})
+
+    times = [request.at for request in line.executed(1, READ_REGISTERS, POWER)]
+    assert len(times) > 5
+    assert max(later - earlier for earlier, later in pairwise(times)) < 7, "about two timeouts"
+
+
 @asynccontextmanager
 async def gateway_on_line(directory, line, unit_count, rule, over="tcp"):
     """Poll each unit every two seconds, and let proxy clients read and write."""
@@ -170,7 +199,7 @@ async def test_busy_proxy_clients_do_not_starve_polling(tmp_path):
 @pytest.mark.medium
 @pytest.mark.parametrize("over", ["tcp", "rtu"])
 @virtual_time
-async def test_eight_dead_neighbors_delay_neither_a_watchdog_nor_its_safe_value(tmp_path, over):
+async def test_eight_dead_neighbors_delay_a_watchdog_and_safe_by_at_most_15_s(tmp_path, over):
     line = SharedLine()
     async with gateway_on_line(tmp_path, line, 9, {"for": 60, "safe": 6, "repeats": True}, over):
         await call_proxy(PROXY_PORT, 1, WRITE_REGISTER, LIMIT, 10)

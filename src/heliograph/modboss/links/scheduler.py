@@ -3,9 +3,10 @@
 
 A job is a request, a read-modify-write, a connect or a disconnect. The invariants are:
 
-*   Jobs start in FIFO order, except that a poll's request is followed by the oldest job that isn't
-    a poll. Otherwise, a write would wait for the timeouts of all queued polls. No poll overtakes
-    any job, and at most one job overtakes the queued polls between two of them.
+*   Jobs start in FIFO order, except that a poll's request is followed by the oldest *call*, which
+    is any other job. Otherwise, a write would wait for the timeouts of all queued polls.
+*   After a poll's request has failed, calls go first for as long as it took, so that a read and the
+    write that follows it don't wait for one timeout each. Polls never overtake any job.
 *   A caller only awaits its job's result. Its cancellation never changes the state.
 *   Every job that starts ends in `finish`, whether or not its caller is still waiting.
 *   A request is only sent directly after `begin_request`, which stops a job that has no caller.
@@ -112,6 +113,8 @@ class Scheduler:
         self._queue: deque[Job] = deque()
         self._calls: deque[Job] = deque()  # the jobs in `_queue` that aren't polls
         self._last_was_poll = False
+        self._poll_started_at = 0.0
+        self._calls_first_until = 0.0
 
     # -- Starting ---------------------------------------------------------------------------------
 
@@ -139,11 +142,13 @@ class Scheduler:
         self.state = PREPARING
         self._current = job
         self._last_was_poll = job.is_poll
+        if job.is_poll:
+            self._poll_started_at = time.monotonic()
         self.call(job.start, job)
 
     def _start_next(self) -> None:
         while self._queue:
-            job = self._calls[0] if self._last_was_poll and self._calls else self._queue[0]
+            job = self._calls[0] if self._calls and self._calls_go_first() else self._queue[0]
             self._dequeue(job)
             if not job.result.done():
                 assert job.queued_since_ns is not None
@@ -153,6 +158,9 @@ class Scheduler:
                 return
         self.state = IDLE
         self._on_idle()
+
+    def _calls_go_first(self) -> bool:
+        return self._last_was_poll or time.monotonic() < self._calls_first_until
 
     def _dequeue(self, job: Job) -> None:
         self._queue.remove(job)
@@ -219,6 +227,9 @@ class Scheduler:
         assert self._current is not None
         result = self._current.result
         self._current = None
+        if self._last_was_poll and isinstance(outcome, BaseException):
+            now = time.monotonic()
+            self._calls_first_until = now + (now - self._poll_started_at)
         has_caller = not result.done()
         if has_caller and isinstance(outcome, BaseException):
             result.set_exception(outcome)
