@@ -34,7 +34,9 @@ WRITES = """\
 
 A client writes a set point, with 17 s between writes. The gateway also feeds a watchdog every 5 s,
 and ends one 60 s lease after another. A lost write is a set point that never reached its unit: the
-gateway rejects a write that other requests have held up for 30 s.
+gateway rejects a write that other requests have held up for 30 s. The threshold is the maximum for
+the watchdog's gap and for the delay of `safe`. It doesn't apply if proxy clients or leases also
+send requests to the dead units, because only polls let a write pass.
 """
 
 # The heading of each column, with its attribute of `Result` and its unit.
@@ -67,20 +69,42 @@ class Row:
         return self.case.min_polls.get(self.dead_count)
 
     @property
-    def met(self) -> bool:
+    def polls_met(self) -> bool:
         return all(result.night_polls >= (self.threshold or 0) for result in self.results)
+
+    @property
+    def delays_met(self) -> bool:
+        limit_s = self.case.max_delay_s
+        return limit_s is None or all(
+            delay_s is not None and delay_s <= limit_s
+            for result in self.results
+            for delay_s in (result.watchdog_gap_s, result.safe_delay_s)
+        )
+
+    @property
+    def met(self) -> bool:
+        return self.polls_met and self.delays_met
 
 
 def markdown(rows: Sequence[Row], transports: Sequence[str]) -> str:
     """Render the method and both tables."""
-    polls = [[*_cells(row, POLL_COLUMNS), *_threshold_cells(row)] for row in rows]
-    writes = [_cells(row, WRITE_COLUMNS) for row in rows]
+    polls = [
+        [*_cells(row, POLL_COLUMNS), *_threshold_cells(row.threshold, "%", met=row.polls_met)]
+        for row in rows
+    ]
+    writes = [
+        [
+            *_cells(row, WRITE_COLUMNS),
+            *_threshold_cells(row.case.max_delay_s, "s", met=row.delays_met),
+        ]
+        for row in rows
+    ]
     sections = [
         METHOD.format(transports=" / ".join(transports).upper()),
         POLLS,
         _table([*POLL_COLUMNS, "threshold", "result"], polls),
         WRITES,
-        _table(list(WRITE_COLUMNS), writes),
+        _table([*WRITE_COLUMNS, "threshold", "result"], writes),
     ]
     return "\n".join(sections)
 
@@ -97,10 +121,10 @@ def _cells(row: Row, columns: Mapping[str, tuple[str, str]]) -> list[str]:
     return cells
 
 
-def _threshold_cells(row: Row) -> list[str]:
-    if row.threshold is None:
+def _threshold_cells(threshold: int | None, unit: str, *, met: bool) -> list[str]:
+    if threshold is None:
         return ["-", "-"]
-    return [f"{row.threshold} %", "met" if row.met else "**missed**"]
+    return [f"{threshold} {unit}", "met" if met else "**missed**"]
 
 
 def _table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
