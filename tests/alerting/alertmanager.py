@@ -36,15 +36,42 @@ class Notification(NamedTuple):
     title: str = ""
 
 
-def _load_config():
+def load_config():
+    """Return the example's configuration."""
     config = yaml.safe_load((EXAMPLE / "alertmanager.yaml").read_text())
     config["templates"] = [str(EXAMPLE / name) for name in config["templates"]]
     return config
 
 
+def walk_routes(route):
+    """Yield a route and all routes below it."""
+    yield route
+    for child in route.get("routes", ()):
+        yield from walk_routes(child)
+
+
+def _split_team(config):
+    """Give each of the team's routes its own receiver, and return the routes by receiver.
+
+    The API only reveals a group's receiver, which then identifies the group's timers.
+    """
+    routes = list(walk_routes(config["route"]))
+    for parent in routes:
+        for child in parent.get("routes", ()):
+            for key in ("receiver", "group_wait", "group_interval"):
+                child.setdefault(key, parent[key])
+    team_routes = {}
+    for index, route in enumerate(routes):
+        if route["receiver"] == "team":
+            route["receiver"] = f"team{index}"
+            team_routes[route["receiver"]] = route
+            config["receivers"].append({"name": route["receiver"]})
+    return team_routes
+
+
 @contextmanager
-def _run_alertmanager(program, config):
-    """Run Alertmanager on loopback and without clustering, and provide the URL of its alerts."""
+def run_alertmanager(program, config):
+    """Run Alertmanager on loopback and without clustering, and provide its URL."""
     port = free_port()
     flags = [
         f"--web.listen-address=127.0.0.1:{port}",
@@ -55,12 +82,14 @@ def _run_alertmanager(program, config):
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "alertmanager.yaml").write_text(yaml.safe_dump(config))
         with run_server(Path(directory), port, program, *flags) as url:
-            yield f"{url}/api/v2/alerts"
+            yield url
 
 
-def _post(url, alerts):
-    body = json.dumps([alert | {"endsAt": _NEVER} for alert in alerts]).encode()
-    response = http_request(url, body=body, headers={"Content-Type": "application/json"})
+def post_alerts(url, alerts):
+    """Send alerts to Alertmanager. Without `endsAt`, they never expire."""
+    body = json.dumps([{"endsAt": _NEVER} | alert for alert in alerts]).encode()
+    headers = {"Content-Type": "application/json"}
+    response = http_request(f"{url}/api/v2/alerts", body=body, headers=headers)
     assert response.status == 200, response
 
 
@@ -68,15 +97,16 @@ def _wait_until_processed(url, marker):
     """Wait until a new alert is grouped and muted. Alertmanager processes alerts in order."""
     cause = {"cluster": marker, "alertname": "HeliographCauseKnown"}
     effect = {"cluster": marker, "alertname": "Marker", "alert_role": "effect"}
-    _post(url, [{"labels": cause}, {"labels": effect}])
-    muted_groups = f"{url}/groups?active=false&filter=cluster%3D{marker}"
+    post_alerts(url, [{"labels": cause}, {"labels": effect}])
+    muted_groups = f"{url}/api/v2/alerts/groups?active=false&filter=cluster%3D{marker}"
     wait_until(lambda: json.loads(http_get(muted_groups)))
 
 
-def _route(program, alerts):
-    """Return a timeline for each of the team's groups: its unmuted alerts, keyed by minute.
+def _route(program, alerts, prepare=None):
+    """Return the timeline and the route of each of the team's groups.
 
-    A minute is missing if none of the group's alerts fires, and empty if all of them are muted.
+    A timeline has the unmuted alerts, keyed by minute. A minute is missing if none of the group's
+    alerts fires, and empty if all of them are muted.
     """
     posted = [
         {
@@ -85,30 +115,30 @@ def _route(program, alerts):
         }
         for index, alert in enumerate(alerts)
     ]
-    with _run_alertmanager(program, _load_config()) as url:
+    config = load_config()
+    routes = _split_team(config)
+    with run_alertmanager(program, config) as url:
+        if prepare is not None:
+            prepare(url)
         _wait_until_processed(url, "first")  # alerts that arrive during startup have no order
-        _post(url, posted)
+        post_alerts(url, posted)
         _wait_until_processed(url, "last")
-        groups = json.loads(http_get(f"{url}/groups?receiver=team&filter=cluster%3D~.*@.*"))
+        query = "receiver=team.*&filter=cluster%3D~.*@.*"
+        groups = json.loads(http_get(f"{url}/api/v2/alerts/groups?{query}"))
     timelines = defaultdict(dict)
     for group in groups:
         mode, minute = group["labels"].pop("cluster").split("@")
-        timelines[mode, *sorted(group["labels"].items())][int(minute)] = [
+        receiver = group["receiver"]["name"]
+        timelines[receiver, mode, *sorted(group["labels"].items())][int(minute)] = [
             alerts[int(alert["annotations"]["index"])]
             for alert in group["alerts"]
-            if not alert["status"]["inhibitedBy"]
+            if alert["status"]["state"] != "suppressed"
         ]
-    return list(timelines.values())
+    return [(timeline, routes[receiver]) for (receiver, *_), timeline in timelines.items()]
 
 
 def _apply_timers(timeline, route):
     """Yield a notification for each flush of a group that finds a new alert."""
-    severities = {alert.labels["severity"] for alerts in timeline.values() for alert in alerts}
-    if "critical" in severities:
-        [critical] = [
-            child for child in route["routes"] if 'severity="critical"' in child["matchers"]
-        ]
-        route = route | critical
     flush_at = None
     notified = []
     for minute in range(max(timeline) + 1):
@@ -127,15 +157,14 @@ def _apply_timers(timeline, route):
 
 
 @contextmanager
-def _run_webhook():
-    """Provide the URL of a webhook in Slack's format, and the titles it receives, keyed by text."""
-    titles = {}
+def run_webhook():
+    """Provide the URL of a webhook, and the list of the messages that it receives."""
+    messages = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            [message] = json.loads(body)["attachments"]
-            titles[message["text"]] = message["title"]
+            messages.append(json.loads(body))
             self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\nok")
 
     class Server(HTTPServer):
@@ -144,9 +173,19 @@ def _run_webhook():
     with Server(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
-            yield f"http://127.0.0.1:{server.server_port}", titles
+            yield f"http://127.0.0.1:{server.server_port}", messages
         finally:
             server.shutdown()
+
+
+def slack_config(webhook_url, **settings):
+    """Return a receiver's entry. Unlike the generic webhook, Slack's renders the title."""
+    return {"api_url": webhook_url, "title": '{{ template "heliograph.title" . }}', **settings}
+
+
+def _titles_by_text(messages):
+    attachments = [message["attachments"][0] for message in messages]
+    return {attachment["text"]: attachment["title"] for attachment in attachments}
 
 
 def render_titles(program, groups):
@@ -158,13 +197,8 @@ def render_titles(program, groups):
     ]
     # A group may be flushed before it is complete, so the text includes its size.
     texts = [f"{index} {len(alerts)}" for index, alerts in enumerate(groups)]
-    with _run_webhook() as (webhook_url, titles):
-        # Unlike the generic webhook, the one in Slack's format renders templates.
-        webhook = {
-            "api_url": webhook_url,
-            "title": '{{ template "heliograph.title" . }}',
-            "text": "{{ .GroupLabels.group }} {{ len .Alerts }}",
-        }
+    with run_webhook() as (webhook_url, messages):
+        webhook = slack_config(webhook_url, text="{{ .GroupLabels.group }} {{ len .Alerts }}")
         config = {
             "route": {
                 "receiver": "team",
@@ -173,19 +207,28 @@ def render_titles(program, groups):
                 "group_interval": "1s",
             },
             "receivers": [{"name": "team", "slack_configs": [webhook]}],
-            "templates": _load_config()["templates"],
+            "templates": load_config()["templates"],
         }
-        with _run_alertmanager(program, config) as url:
-            _post(url, posted)
-            wait_until(lambda: all(text in titles for text in texts))
+        with run_alertmanager(program, config) as url:
+            post_alerts(url, posted)
+            wait_until(lambda: _titles_by_text(messages).keys() >= set(texts))
+    titles = _titles_by_text(messages)
     return [titles[text] for text in texts]
+
+
+def unmuted_alerts(program, alerts, *, prepare=None):
+    """Return the alerts that are routed to the team, and neither inhibited nor silenced.
+
+    `prepare` is called with Alertmanager's URL before the alerts arrive.
+    """
+    timelines = [timeline for timeline, _ in _route(program, alerts, prepare)]
+    return [alert for timeline in timelines for group in timeline.values() for alert in group]
 
 
 def notify(program, alerts):
     """Return the notifications that the team receives, in chronological order."""
-    route = _load_config()["route"]
     notifications = []
-    for timeline in _route(program, alerts):
+    for timeline, route in _route(program, alerts):
         notifications.extend(_apply_timers(timeline, route))
     notifications.sort(key=lambda notification: notification.minute)
     titles = render_titles(program, [notification.alerts for notification in notifications])

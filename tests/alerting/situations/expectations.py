@@ -12,6 +12,7 @@ class Situation(NamedTuple):
     title_pattern: str | None = None
     within_minutes: int = 0
     known_gap: str | None = None
+    exact_titles: tuple[str, ...] | None = None
 
     @property
     def name(self):
@@ -29,6 +30,16 @@ def fault(title_pattern, *, within_minutes=11, known_gap=None):
 
     def declare(script):
         script.situation = Situation(script, title_pattern, within_minutes, known_gap)
+        return script
+
+    return declare
+
+
+def notifies(*patterns):
+    """Expect one notification per regular expression, in order, which matches `severity: title`."""
+
+    def declare(script):
+        script.situation = Situation(script, exact_titles=patterns)
         return script
 
     return declare
