@@ -89,7 +89,7 @@ class Job(NamedTuple):
             "unfinished_since": first_start,
             "deadline": f"({due}) + {grace_s}\nor {unreported}",
         }
-        return {state: _restore_service_labels(query) for state, query in queries.items()}
+        return {state: restore_service_labels(query) for state, query in queries.items()}
 
     def condition(self) -> str:
         """Return the condition that the job is overdue. Its value is an index of `REASONS`."""
@@ -97,7 +97,7 @@ class Job(NamedTuple):
         unfinished = self._current("unfinished_since")
         failed = f"{self._current('last_failure')} >= {unfinished}"
         reason = f"{overdue} + 2 and {failed}\nor {overdue} + 1 and {unfinished}\nor {overdue}"
-        return f"max without ({_SERVICE_KEY}) ({_restore_service_labels(reason)})"
+        return f"max without ({_SERVICE_KEY}) ({restore_service_labels(reason)})"
 
     def _latest_end(self, state: str, outcome: str) -> str:
         # `or` drops a series whose labels it already has, so the previous one gets another label.
@@ -149,7 +149,8 @@ def find_jobs(document: Document) -> Iterator[Job]:
             )
 
 
-def _restore_service_labels(query: str) -> str:
+def restore_service_labels(query: str) -> str:
+    """Give recorded series the service labels of their metrics, which an evaluator may change."""
     for label in SERVICE_LABELS:
         arguments = ", ".join(map(_quote, (label, "$1", _SERVICE_KEY, _key_pattern(label, ".*"))))
         query = f"label_replace({query},\n{arguments})"
