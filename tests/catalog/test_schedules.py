@@ -19,6 +19,8 @@ from heliograph.metrics import Aggregate, from_catalog
 from heliograph.metrics.series import scheduled_runs
 from heliograph.web.panels.catalog_entries import declared
 from tests.support.exporting import run_script
+from tests.support.sdk_application import SdkApplication
+from tests.support.standalone import import_standalone, set_providers
 from tests.support.virtual_time import virtual_time
 
 CATALOG = """\
@@ -298,26 +300,17 @@ def test_gauges_omit_a_tag_that_another_catalog_marks_as_sensitive(collector, tm
         assert [point.attributes for point in collector.metric(name).points] == [{}]
 
 
-SDK_SCRIPT = """
-import mill
-from opentelemetry import metrics
-from opentelemetry.sdk.metrics import MeterProvider
-from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+def test_standalone_module_records_the_gauges_without_a_bridge(monkeypatch):
+    application = SdkApplication()
+    set_providers(application, monkeypatch)
+    mill = import_standalone(CATALOG.replace("SCHEDULE", DUMP))
 
-reader = InMemoryMetricReader()
-metrics.set_meter_provider(MeterProvider([reader]))
-with mill.JOB(task="dump", owner="ada"):
-    pass
-for metric in reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics:
-    [point] = metric.data.data_points
-    print(metric.name, 1e9 < point.value < 1e10, *point.attributes.values())
-"""
+    with mill.JOB(task="dump", owner="ada"):
+        pass
 
-
-@pytest.mark.thorough
-def test_standalone_module_records_the_gauges_without_a_bridge(tmp_path):
-    (tmp_path / "mill.py").write_text(standalone.render(load(DUMP)))
-
-    output = run_script(SDK_SCRIPT, cwd=tmp_path).stdout
-
-    assert output.splitlines() == ["mill.job.last_start True dump", "mill.job.last_end True dump"]
+    [scope] = application.reader.get_metrics_data().resource_metrics[0].scope_metrics
+    assert [metric.name for metric in scope.metrics] == ["mill.job.last_start", "mill.job.last_end"]
+    for metric in scope.metrics:
+        [point] = metric.data.data_points
+        assert 1e9 < point.value < 1e10
+        assert point.attributes == {"mill.task": "dump"}
