@@ -7,8 +7,9 @@ Each call has a register to itself, which identifies its request on the line.
 from __future__ import annotations
 
 import time
+from typing import NamedTuple
 
-from heliograph import modboss
+from heliograph import Ok, modboss
 from tests.scenarios.line_simulation import (
     TOLERANCE_S,
     UNITS,
@@ -31,6 +32,12 @@ Registers = type(
     {name: modboss.holding_register(ADDRESSES[name], "uint16", mode="rw") for name in ADDRESSES},
 )
 ACTIONS = ["switch_off", "switch_on", "read", "read", "write", "write", "restart"]
+
+
+class Call(NamedTuple):
+    unit: int
+    started_at: float
+    calls_ahead: int
 
 
 def generate(rng):
@@ -57,6 +64,10 @@ class ModbusLineSimulation(LineSimulation):
         self.devices = {}
         self.groups = {}
         self.restarts = []
+        self.calls = []
+        self.running_calls = 0
+        self.successful_polls = []
+        """The start and the end of each."""
 
     async def main(self):
         backoff = {key: value for key, value in self.settings.items() if key == "max_backoff"}
@@ -73,6 +84,7 @@ class ModbusLineSimulation(LineSimulation):
                 await self.check_night()
             await self.check_morning(FAST_ADDRESS)
         self.check_order()
+        self.check_turns()
         self.check_restarts()
         if backoff:
             self.check_max_backoff()
@@ -85,6 +97,11 @@ class ModbusLineSimulation(LineSimulation):
         )
         if "hourly_groups" in self.settings:
             self.polling.add(device, [f"r{HOURLY_ADDRESS}"], every=3600, group=f"hourly{unit}")
+
+    def on_event(self, event, measurements, metadata):
+        if event == "modboss.poll.cycle" and isinstance(metadata["outcome"], Ok):
+            now = time.monotonic()
+            self.successful_polls.append((now - measurements["cycle_time"] / 1e9, now))
 
     # -- Steps ------------------------------------------------------------------------------------
 
@@ -114,12 +131,16 @@ class ModbusLineSimulation(LineSimulation):
 
     async def check_call(self, unit, call):
         start = time.monotonic()
+        self.calls.append(Call(unit, start, self.running_calls))
+        self.running_calls += 1
         try:
             await call
         except modboss.DeviceError as error:
             self.check(self.working_since[unit] > start, "call-to-working-unit-fails", error)
             # If a probe has to precede the request, a dead unit only receives the probe.
             self.check(self.request_times(unit, start), "call-not-sent", error)
+        finally:
+            self.running_calls -= 1
 
     def check_cycle(self, update):
         self.check_values(update.device.unit.device_id, update.values)
@@ -134,6 +155,18 @@ class ModbusLineSimulation(LineSimulation):
         addresses = dict.fromkeys(request.address for request in self.line.requests)
         calls = [address for address in addresses if address in CALL_ADDRESSES]
         self.check(calls == sorted(calls), "calls-reordered", calls)
+
+    def check_turns(self):
+        """Check that no poll overtakes a call, which waits for one poll per earlier call."""
+        for call in self.calls:
+            # The unit's next request is no later than the call's own, or than its probe.
+            sent_at = min(self.request_times(call.unit, call.started_at), default=call.started_at)
+            is_overtaken = any(
+                call.started_at < start and end < sent_at for start, end in self.successful_polls
+            )
+            self.check(not is_overtaken, "poll-overtakes-call", call)
+            timeouts = sum(call.started_at < start < sent_at for start in self.timeout_starts)
+            self.check(timeouts <= 2 * call.calls_ahead + 1, "call-waits-for-polls", call)
 
     def check_restarts(self):
         for unit, restarted_at in self.restarts:

@@ -9,6 +9,9 @@ from tests.scenarios.scenario import Scenario, Step
 pytestmark = pytest.mark.medium
 
 MODBUS_SCENARIOS = {
+    "write is queued behind the polls of dead units": Scenario(
+        Step("switch_off", units=[2, 3, 4, 5, 6]), Step("write", wait=19, unit=1), every=2
+    ),
     "three units stay off": Scenario(Step("switch_off", units=[2, 5, 6]), night=True),
     "unit returns between two scheduled polls": Scenario(
         Step("switch_off"), Step("write", wait=45), max_backoff=10
