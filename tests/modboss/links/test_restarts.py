@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from heliograph.modboss import DeviceError, Link, transport_from_url
+from heliograph.modboss import DeviceError, GatewayPathError, Link, transport_from_url
 from heliograph.modboss.links.restarts import Restart, RestartDetector
 from tests.support.shared_line import PATH_UNAVAILABLE, TARGET_FAILED, SharedLine
 from tests.support.virtual_time import virtual_time
@@ -63,6 +63,22 @@ async def test_three_unanswered_requests_are_a_restart(over, exception, unanswer
         await read(link, *UNITS)
         assert restarted_units(link, since_ns) == restarted
         assert restarted_units(link, time.monotonic_ns()) == set()
+
+
+@virtual_time
+async def test_exception_10_for_a_probe_does_not_end_an_outage():
+    async with link_to_line("rtu") as (link, line):
+        since_ns = time.monotonic_ns()
+        await lose_requests(link, line, 2)
+        line.converter_timeout_s = 1
+        line.converter_exception = PATH_UNAVAILABLE
+        line.dead.add(2)
+        for address in (10, 20):
+            with pytest.raises(GatewayPathError):
+                await link.unit(2).read("holding_register", address, 1)
+        line.dead.clear()
+        await read(link, *UNITS)
+        assert restarted_units(link, since_ns) == {2}
 
 
 @virtual_time

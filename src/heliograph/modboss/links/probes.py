@@ -34,6 +34,7 @@ from typing import Final
 from heliograph.modboss.faults import (
     DesyncError,
     ExceptionReplyError,
+    GatewayPathError,
     GatewayTargetError,
     LinkError,
     LinkLostError,
@@ -341,6 +342,10 @@ class ProbePlan:
                 raise
             if self.has_responded and self._late.last_arrival_ns == last_arrival_ns:
                 self._record_ignored_guess(sent_at, disconnected=isinstance(fault, LinkLostError))
+        except GatewayPathError as fault:  # from the converter, so the unit has not responded
+            self._record_failure()
+            self._abandon_request(fault)
+            raise
         except ExceptionReplyError:
             self._refused.append(probe)
             self._record_response(probe)
@@ -394,7 +399,7 @@ class ProbePlan:
         self.must_pause = not isinstance(fault, ReplyTimeoutError | GatewayTargetError)
         self._late.expire_unconfirmed(self._unit_id)
 
-    def _abandon_request(self, fault: LinkError | GatewayTargetError) -> None:
+    def _abandon_request(self, fault: LinkError | ExceptionReplyError) -> None:
         """Turn a probe's error into that of the unsent request."""
         if self._is_write:
             self._history.blocked_writes += 1
