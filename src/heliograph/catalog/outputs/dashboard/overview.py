@@ -7,6 +7,7 @@ are the rate, error ratio and latency of the catalog's operations, and the gauge
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from itertools import cycle
 from typing import Final
@@ -18,6 +19,7 @@ from heliograph.catalog.outputs.dashboard import checks, details, tables
 from heliograph.catalog.outputs.dashboard.panels import (
     DATASOURCE,
     GRID_COLUMNS,
+    MIN_INTERVAL,
     WINDOW,
     WINDOW_S,
     Json,
@@ -57,7 +59,7 @@ def build_panels(queries: Queries) -> Iterator[Json]:
         return
     scores = checks.problem_scores(queries)
     lists = [{"id": _PROBLEMS_ID, **tables.build_problems(scores)}]
-    stats = [_build_status(scores), _build_problem_count(scores), _build_process_count(queries)]
+    stats = [_build_status(scores), _build_process_count(queries), _build_problem_count(scores)]
     if queries.jobs:
         lists.append({"id": _JOBS_ID, **tables.build_jobs(queries)})
     if queries.subject_metrics:
@@ -79,7 +81,7 @@ def build_panels(queries: Queries) -> Iterator[Json]:
 def _divide(panels: list[Json], start: int, end: int) -> Iterator[tuple[Json, int, int]]:
     """Yield each panel with the offset and size of its share of a range."""
     for index, panel in enumerate(panels):
-        size = (end - start) // (len(panels) - index)
+        size = math.ceil((end - start) / (len(panels) - index))
         yield panel, start, size
         start += size
 
@@ -163,7 +165,11 @@ def _build_charts(queries: Queries) -> list[Json]:
     gauges = [metric for metric in others[vacancies:] if is_level(metric) and metric.alerts]
     gauges.sort(key=checks.highest_score, reverse=True)
     metrics = [*others[:vacancies], *gauges[:_MAX_EXTRA_GAUGES]]
-    return [*charts, *(_build_total(metric, queries) for metric in metrics)]
+    totals = [_build_total(metric, queries) for metric in metrics]
+    if gauges:  # the charts are lower, and the first legend has the colors of all operations
+        for chart in (*charts[1:], *(total for total in totals if len(total["targets"]) == 1)):
+            chart["options"]["legend"]["showLegend"] = False
+    return [*charts, *totals]
 
 
 def _build_operation_charts(queries: Queries) -> Iterator[Json]:
@@ -200,6 +206,8 @@ def _build_operation_charts(queries: Queries) -> Iterator[Json]:
 def _build_total(metric: MetricSpec, queries: Queries) -> Json:
     """Return a chart that combines a metric's series, so that it stays legible in a large fleet."""
     chart = details.build_panel(metric, queries, total=True)
+    for target in chart["targets"]:
+        target["interval"] = MIN_INTERVAL  # shorter steps would cost more, and repeat each export
     if len(chart["targets"]) == 1:
         chart["fieldConfig"]["defaults"]["color"] = {"mode": "fixed", "fixedColor": "blue"}
     if otel_instrument(metric) == "counter" or details.aggregation(metric) == "sum":

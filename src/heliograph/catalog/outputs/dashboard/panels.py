@@ -20,7 +20,7 @@ WINDOW: Final = "$__rate_interval"
 WINDOW_S: Final = "($__rate_interval_ms / 1000)"
 # The default export interval. Grafana makes `$__rate_interval` at least four times a query's
 # minimum interval. Without one, it assumes 15 s, and the window holds too few samples for a rate.
-_MIN_INTERVAL: Final = "1m"
+MIN_INTERVAL: Final = "1m"
 
 # Grafana unit IDs by UCUM code, for raw values and for per-second rates.
 _UNITS: Final = MappingProxyType(
@@ -88,7 +88,7 @@ def build_target(ref_id: str, query: str, legend: str = "") -> Json:
         "legendFormat": legend,
         "editorMode": "code",
         "range": True,
-        **({"interval": _MIN_INTERVAL} if WINDOW in query else {}),
+        **({"interval": MIN_INTERVAL} if WINDOW in query else {}),
     }
 
 

@@ -139,7 +139,7 @@ def build_jobs(queries: Queries) -> Json:
     columns: dict[str, Json] = {"Job": {}, "Service": dict(_SERVICE_COLUMN)}
     times_ms = []
     for index, state in enumerate(("last_success", "last_failure", "deadline"), len(queries.jobs)):
-        style = {"displayName": humanize(state), "unit": "dateTimeFromNow", "noValue": "Never"}
+        style = {"displayName": humanize(state), "unit": "dateTimeFromNow", "noValue": "-"}
         columns[f"Value #Q{index}"] = style
         times = (
             f'label_replace({queries.job_states(state)}, "Job", "$1", "__name__", "job:(.*):.*")'
