@@ -218,6 +218,15 @@ def test_subjects_with_the_same_name_have_a_row_per_service(store):
     }
 
 
+def test_subject_has_the_worst_state_of_its_checks(store):
+    store.write([heat("1", hot_from=28), runs("1", error_type="OSError")])
+
+    assert pumps(store, farm(run=FAILING, heat=HOT)) == [("Warning", "1")]
+    assert pumps(store, farm(run=FAILING | {"for": "1h"}, heat=HOT | {"for": "0s"})) == [
+        ("Warning", "1")
+    ]
+
+
 def test_problem_count_includes_a_failed_query(store):
     store.write([heat("1", hot_from=10), heat("2", hot_from=10), heat("3", job="west")])
     panels = overview_panels(farm(heat=HOT))
