@@ -52,6 +52,8 @@ _APPENDED_METRICS: Final = (
     "partisan.message.process.failures",
     "partisan.discovery.isolations",
     "partisan.inbox.idle_time",
+    "heliograph.service.scheduled_time",
+    "partisan.message.unread",
 )
 
 
