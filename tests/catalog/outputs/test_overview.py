@@ -275,6 +275,7 @@ spans:
 def deadline(store, task, minute):
     labels = {"__name__": "job:mill_job:deadline", "job": "east", "mill_task": task}
     labels["heliograph_service"] = ";;east;"
+    labels["cluster"] = "central"  # an external label of the evaluator, which the metrics lack
     return labels, dict.fromkeys(MINUTES, store.start_s + 60 * minute)
 
 

@@ -17,7 +17,7 @@ from heliograph.catalog.outputs import prometheus
 from heliograph.catalog.outputs.alert_conditions import ALIVE_LOOKBACK, SERVICE_LABELS
 from heliograph.catalog.outputs.dashboard.names import build_pattern, match_metrics
 from heliograph.catalog.outputs.prometheus import increase_from_zero, selector, sum_by
-from heliograph.catalog.outputs.schedules import Job, find_jobs
+from heliograph.catalog.outputs.schedules import Job, find_jobs, restore_service_labels
 from heliograph.catalog.prometheus_names import label_name
 from heliograph.catalog.units import conversion
 
@@ -139,9 +139,10 @@ class Queries:
         return self.select(match_metrics(metrics), labels)
 
     def job_states(self, state: str) -> str:
-        """Return a selector for one of the series that the rules record for every job."""
+        """Return a query for one of the series that the rules record for every job."""
         names = dict.fromkeys(job.name_of(state).removesuffix(f":{state}") for job in self.jobs)
-        return self.select(f'__name__=~"{build_pattern(list(names))}:{state}"', ())
+        series = self.select(f'__name__=~"{build_pattern(list(names))}:{state}"', ())
+        return restore_service_labels(series)
 
     def reporting(
         self, metrics: Sequence[MetricSpec], by: Sequence[str], window: str = ALIVE_LOOKBACK
