@@ -56,11 +56,6 @@ def only_problem(schedule, catalog=CATALOG):
     return problem
 
 
-@pytest.fixture(autouse=True)
-def _forget_runs(monkeypatch):
-    monkeypatch.setattr(scheduled_runs, "_latest_runs", {})
-
-
 @pytest.mark.parametrize(("every", "grace"), [("5m", "5m"), ("6h", "36m"), ("31d", "2h")])
 def test_default_grace_is_a_bounded_share_of_the_period(every, grace):
     assert load(f"{{every: {every}}}").spans["mill.job"].schedules[0].grace == grace
