@@ -14,6 +14,7 @@ from heliograph.partisan import (
     NoReplyError,
     NotConnectedError,
     RequestRejectedError,
+    Static,
     UnknownNodeError,
 )
 from tests.partisan.node.support import assert_elapsed
@@ -146,6 +147,19 @@ async def test_node_accepts_calls_again_after_a_canceled_leave():
         await asyncio.sleep(0.1)
 
         assert await invoke(shop, worker.name, "call", 0) == await running
+
+
+@virtual_time
+async def test_static_peer_accepts_calls_again_after_it_has_rejoined():
+    async with Cluster(manager=Static([])) as nodes:
+        shop = await nodes.start("shop")
+        worker = await nodes.start("worker", join=shop)
+        await shop.sync_join(worker.name, worker.listen_addrs)
+        worker.serve("orders", "book", asyncio.sleep)
+        await worker.leave()
+        await worker.sync_join(shop.name, shop.listen_addrs)
+
+        assert await invoke(shop, worker.name, "call", 0) == "undefined"
 
 
 def test_rejection_is_caught_by_the_handlers_of_the_other_errors():
