@@ -3,7 +3,7 @@
 
 import pytest
 
-from tests.scenarios import gateway
+from tests.scenarios import gateway, gateway_line
 from tests.scenarios.scenario import Scenario, Step
 
 SCENARIOS = {
@@ -36,9 +36,19 @@ SCENARIOS = {
         Step("fault", wait=6, seconds=25),
     ),
 }
+OUTAGE_SCENARIOS = {
+    "converter reports a restart with exception 10": Scenario(Step("restart", exception=10)),
+    "power cut ends before a leased unit is tried": Scenario(Step("power_cut", unit=6), every=2),
+}
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_scenario_violates_no_invariant(name):
     assert gateway.run(SCENARIOS[name]) == {}
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("name", OUTAGE_SCENARIOS)
+def test_outage_scenario_violates_no_invariant(name):
+    assert gateway_line.run(OUTAGE_SCENARIOS[name]) == {}
