@@ -22,6 +22,7 @@ from tests.support.metric_stores import STALE
 
 # Below every latency threshold of the built-in rules.
 _NEGLIGIBLE_DURATION_S = 0.2
+_MINUTES = range(END_MINUTE)
 
 
 class Alert(NamedTuple):
@@ -73,18 +74,18 @@ def _parse_labels(text):
     return {key: json.loads(value) for key, value in re.findall(r'(\w+)=("(?:\\.|[^"\\])*")', text)}
 
 
-def as_samples(series):
+def as_samples(series, interval_s=SCRAPE_INTERVAL_S):
     """Convert one of promtool's input series for `MetricStore.write`."""
     name, _, labels = series["series"].partition("{")
     values = {
-        step * SCRAPE_INTERVAL_S / 60: STALE if word == "stale" else float(word)
+        step * interval_s / 60: STALE if word == "stale" else float(word)
         for step, word in enumerate(series["values"].split())
         if word != "_"
     }
     return {"__name__": name, **_parse_labels(labels)}, values
 
 
-def firing_alerts(promtool, rule_files, series):
+def firing_alerts(promtool, rule_files, series, minutes=_MINUTES, interval_s=SCRAPE_INTERVAL_S):
     """Return an `Alert` for each minute in which it fires. Rule files are evaluated in order."""
     groups = [group for path in rule_files for group in yaml.safe_load(path.read_text())["groups"]]
     # These checks expect no alert, so promtool prints each one that fires.
@@ -93,9 +94,9 @@ def firing_alerts(promtool, rule_files, series):
         for group in groups
         for rule in group["rules"]
         if "alert" in rule
-        for minute in range(END_MINUTE)
+        for minute in minutes
     ]
-    test = {"interval": f"{SCRAPE_INTERVAL_S}s", "input_series": series, "alert_rule_test": checks}
+    test = {"interval": f"{interval_s}s", "input_series": series, "alert_rule_test": checks}
     test_file = {
         "rule_files": [str(path) for path in rule_files],
         "group_eval_order": [group["name"] for group in groups],

@@ -47,8 +47,8 @@ _MAX_CLOCK_LAG_S: Final = 900
 # be shorter than `_MAX_CLOCK_LAG_S`, or a silence would revive an alert that had resolved.
 _RESTART_LOOKBACK: Final = "12m"
 
-# The shortest step at which the condition's recent results are sampled.
-_MIN_STEP_S: Final = 15
+# The shortest one in common use.
+_SCRAPE_INTERVAL_S: Final = 15
 
 # With a longer condition in it twice, a query could exceed VictoriaMetrics's limit of 16 KiB.
 _MAX_REPEATED_BYTES: Final = 6500
@@ -91,7 +91,9 @@ class SilenceClause(NamedTuple):
 
     def _append(self, condition: str, opening: str, closing: str = ")") -> str:
         # The condition of a firing alert has held for its `for` period, so no such step misses it.
-        step_s = max(min(self.hold_s, SETTLING_S), _MIN_STEP_S, self.settling_s // 10)
+        # A window also outlasts the last export, while a scraped gauge ends immediately.
+        min_step_s = min(self.max_age_s or _SCRAPE_INTERVAL_S, 60)
+        step_s = max(min(self.hold_s, SETTLING_S), min_step_s, self.settling_s // 10)
         recent_s = _MAX_CLOCK_LAG_S + self.settling_s + 2 * max(step_s, 60)
         one_line = condition.replace("\n", " ")
         held_recently = f"last_over_time(({one_line})[{recent_s}s:{step_s}s])"
