@@ -4,7 +4,6 @@
 import json
 import re
 import shlex
-import subprocess
 from collections import defaultdict
 from contextlib import ExitStack
 
@@ -13,7 +12,6 @@ import yaml
 
 from heliograph import catalog
 from heliograph.catalog.outputs import alerts as alert_rules
-from heliograph.catalog.units import seconds
 from tests.alerting.alertmanager import (
     EXAMPLE,
     load_config,
@@ -26,7 +24,7 @@ from tests.alerting.alertmanager import (
     walk_routes,
 )
 from tests.alerting.evaluation import RULE_FILES, evaluate, record
-from tests.alerting.prometheus import Alert, firing_alerts
+from tests.alerting.prometheus import firing_alerts
 from tests.alerting.situations import fleet
 from tests.alerting.situations.expectations import collect_situations
 from tests.incidents.backends import run_server
@@ -159,7 +157,7 @@ def silent_services():
 
 
 def rules_for(inputs):
-    """Return the groups of rules, without those that can't fire. A day of them takes minutes."""
+    """Return the rule groups without the rules for other metrics, which would take minutes."""
     metrics = {item["series"].partition("{")[0] for item in inputs}
     groups = [group for path in RULE_FILES for group in yaml.safe_load(path.read_text())["groups"]]
     for group in groups:
@@ -174,31 +172,12 @@ def rules_for(inputs):
 
 def firing_during_a_day(promtool, directory):
     """Return the silent services' alerts at `CHECKED_MINUTES` and `RETIRED_MINUTE`."""
-    # These checks expect no alert, so promtool prints each one that fires.
-    checks = [
-        {"expr": 'ALERTS{alertstate="firing", job!=""}', "eval_time": f"{minute * 60}s"}
-        for minute in (*CHECKED_MINUTES, RETIRED_MINUTE)
-    ]
     inputs = silent_services()
-    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": checks}
-    groups = rules_for(inputs)
-    (directory / "rules.json").write_text(json.dumps({"groups": groups}))
-    test_file = {
-        "rule_files": ["rules.json"],
-        "group_eval_order": [group["name"] for group in groups],
-        "tests": [test],
-    }
-    (directory / "test.json").write_text(json.dumps(test_file))
-    command = [promtool, "test", "rules", directory / "test.json"]
-    completed = subprocess.run(command, capture_output=True, text=True, check=False)
-    output = completed.stdout + completed.stderr
-    assert "err:" not in output, output[-2000:]
-    alerts = []
-    for time, samples in re.findall(r"time: (\w+).*\n.*\n(.*)", output):
-        for text in re.findall(r'\{__name__="ALERTS", (.*?)\} ', samples):
-            labels = dict(re.findall(r'(\w+)="(.*?)"', text))
-            alerts.append(Alert(int(seconds(time) / 60), labels, {}))
-    return alerts
+    rules = directory / "rules.json"
+    rules.write_text(json.dumps({"groups": rules_for(inputs)}))
+    minutes = (*CHECKED_MINUTES, RETIRED_MINUTE)
+    alerts = firing_alerts(promtool, [rules], inputs, minutes, interval_s=60)
+    return [alert for alert in alerts if "job" in alert.labels]  # all but the heartbeat
 
 
 def names_by_service(alerts):
