@@ -5,6 +5,8 @@ import cProfile
 import hashlib
 import json
 import pstats
+from collections import UserDict
+from dataclasses import replace
 from functools import cache, partial
 from itertools import cycle, islice
 
@@ -119,12 +121,16 @@ def test_victoriametrics_accepts_the_longest_queries(store, size, roles):
 def test_size_and_work_grow_linearly():
     def measure(size):
         document = build_catalog(size, ("cause", "cause", "effect"))
+        # Unlike with a dict, the profiler sees each item when one of these is copied or searched.
+        document = replace(
+            document, events=UserDict(document.events), metrics=UserDict(document.metrics)
+        )
         with cProfile.Profile() as profile:
             dashboard = grafana.render(document)
         return len(dashboard), pstats.Stats(profile).total_calls
 
-    small_size, small_calls = measure(50)
-    large_size, large_calls = measure(200)
+    small_size, small_calls = measure(33)
+    large_size, large_calls = measure(132)
 
     assert large_size / small_size < 4.4
     assert large_calls / small_calls < 4.4
