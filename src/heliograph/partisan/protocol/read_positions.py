@@ -17,7 +17,6 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from heliograph.partisan.protocol.broadcast_ids import DEFAULT_POSITION, Stamp
-from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.wire import Atom
 
 _MAX_POSITIONS: Final = 16_384
@@ -76,10 +75,16 @@ class _Resumption(NamedTuple):
 
 
 class PeerPositions:
-    """The positions of the neighbors that have exited, until their replacements have resumed."""
+    """The positions of the neighbors that have exited, until their replacements have resumed.
 
-    def __init__(self, config: PlumtreeConfig) -> None:
-        self._config = config
+    Args:
+        max_peers: The limit on neighbors, beyond which the oldest positions are evicted.
+        resume_ns: How long a replacement may take to fetch its messages.
+    """
+
+    def __init__(self, max_peers: int, resume_ns: int) -> None:
+        self._max_peers = max_peers
+        self._resume_ns = resume_ns
         self._exited: dict[Atom, ReadPositions] = {}
         # A replacement that exits before it has learned of the streams has no positions in them.
         self._resumed: dict[Atom, _Resumption] = {}
@@ -90,7 +95,7 @@ class PeerPositions:
             self._exited[peer] = ReadPositions()
             if peer not in self.resuming_peers(now):
                 self._resumed.pop(peer, None)
-            if len(self._exited) > self._config.trees:
+            if len(self._exited) > self._max_peers:
                 del self._exited[next(iter(self._exited))]
         self._exited[peer].add(topic, stamp)
 
@@ -102,8 +107,8 @@ class PeerPositions:
             return None
         if previous is not None:
             positions.inherit(previous.positions)
-        self._resumed[peer] = _Resumption(positions, ends_at=now + self._config.gap_timeout)
-        if len(self._resumed) > self._config.trees:
+        self._resumed[peer] = _Resumption(positions, ends_at=now + self._resume_ns)
+        if len(self._resumed) > self._max_peers:
             del self._resumed[next(iter(self._resumed))]
         return positions
 
