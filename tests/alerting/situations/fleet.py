@@ -66,6 +66,7 @@ async def site_loses_power(world):
 async def collector_fails_while_a_device_is_dead(world):
     store = await open_store(world)
     start_gateway(world, service="south", unit=1)
+    await asyncio.sleep(30)  # so that the sites' alerts start in different evaluations
     start_gateway(world, service="north", unit=2)
     await world.until(5)
     store.units[2].inject(Silence())
