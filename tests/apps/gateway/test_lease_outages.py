@@ -8,11 +8,12 @@ from contextlib import asynccontextmanager
 import pytest
 
 from heliograph.apps.gateway import owner
-from heliograph.modboss.virtual import ApplyAfter, Refuse, Silence
+from heliograph.modboss.virtual import ApplyAfter, Close, Refuse, Round, Silence
 from heliograph.testing import capture
 from tests.support.gateway import gateway_with_device, run_cluster, run_gateway, serve_device
 from tests.support.shared_line import PATH_UNAVAILABLE, TARGET_FAILED, WRITE_REGISTER, SharedLine
 from tests.support.virtual_time import virtual_time
+from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.medium
 long_virtual_time = virtual_time(timeout=4000)
@@ -153,6 +154,17 @@ async def test_lease_ends_in_the_safe_value_after_more_outages_than_restores(tmp
     assert kinds == ["done", "done", "done", "refused", "reverted"]
 
 
+@long_virtual_time
+async def test_rounding_device_that_closes_its_connections_gets_only_one_more_write(tmp_path):
+    async with gateway_with_pump(tmp_path, {"limit": lease(900)}) as (gateway, device):
+        device.inject(Round(4))
+        await gateway.write("pump", limit=13)
+        for _ in range(12):
+            device.inject(Close(), only="read", times=1)
+            await asyncio.sleep(7)
+        assert sum(bool(request.values) for request in device.requests) == 2
+
+
 # -- Write-only values ----------------------------------------------------------------------------
 
 
@@ -210,6 +222,39 @@ async def test_failed_command_is_only_rewritten_if_it_renews_a_confirmed_one(
         assert commands(line) == expected
 
 
+@long_virtual_time
+async def test_command_that_was_pending_when_the_gateway_crashed_is_not_sent_later(tmp_path):
+    path = tmp_path / "gateway.writes"
+    async with gateway_on_line(tmp_path, {"command": lease(900)}) as (gateway, line):
+        line.dead.add(1)
+        message = {"device": "unit1", "values": {"command": 20}, "writer": "operator", "reason": ""}
+        request = asyncio.create_task(gateway.send_command(message))
+        await async_wait_until(path.exists)
+        state_during_request = path.read_text()
+        assert "error" in await request
+        await gateway.stop()
+        path.write_text(state_during_request)
+        await gateway.start()
+        await restart(line, 30)
+        await asyncio.sleep(40)
+        assert commands(line) == []
+
+
+@long_virtual_time
+async def test_command_from_a_record_without_a_confirmation_only_ends_in_the_safe_value(tmp_path):
+    path = tmp_path / "gateway.writes"
+    async with gateway_on_line(tmp_path, {"command": lease(120)}) as (gateway, line):
+        await gateway.write("unit1", command=20)
+        await gateway.stop()
+        state = json.loads(path.read_text())
+        state["set_points"][0].pop("confirmed", None)  # 0.5.0 doesn't store it
+        path.write_text(json.dumps(state))
+        await gateway.start()
+        await restart(line, 30)
+        await asyncio.sleep(120)
+        assert commands(line) == [20, SAFE]
+
+
 @pytest.mark.parametrize(("fault", "attempts"), [(Silence(), 1), (Refuse(3), 2)])
 @long_virtual_time
 async def test_rewrite_of_a_command_is_only_retried_if_it_was_rejected(tmp_path, fault, attempts):
@@ -245,6 +290,24 @@ async def test_lease_of_a_removed_device_is_reported_as_abandoned(tmp_path, how)
                 gateway.reload()
             await asyncio.sleep(20)
     assert abandoned(events) == [("limit", "10", "6")]
+
+
+@pytest.mark.parametrize(("name", "address"), [("limit", LIMIT), ("command", COMMAND)])
+@long_virtual_time
+async def test_abandoned_value_is_not_restored_to_its_new_register(tmp_path, name, address):
+    async with gateway_on_line(tmp_path, {name: lease(900)}) as (gateway, line):
+        await gateway.write("unit1", **{name: 20})
+        await asyncio.sleep(20)
+        line.dead.add(1)
+        moved = DEVICE_FILE.replace(f"address: {address}", f"address: {address + 1}")
+        (tmp_path / "unit.yaml").write_text(moved)
+        with capture("gateway.write.abandoned") as events:
+            gateway.reload()
+            await restart(line, 40)
+            await asyncio.sleep(60)
+        writes = line.executed(1, WRITE_REGISTER, address + 1)
+    assert abandoned(events) == [(name, "20", "6")]
+    assert [request.number for request in writes] == [SAFE]
 
 
 @long_virtual_time

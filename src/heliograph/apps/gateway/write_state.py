@@ -29,6 +29,7 @@ device's current value, which is None if it is unknown, and returns the next sta
     any        a client writes                         plan_write      LEASED or IDLE
     any        that write didn't reach the device      roll_back       the one before
     LEASED     time passes                                             EXPIRED
+    LEASED     a reload failed to write `safe`         expire          EXPIRED
     LEASED     the device lost the value               check           LEASED, after a rewrite
     LEASED     another client changed the value        check           IDLE
     EXPIRED    the device confirmed the safe value     mark_reverted   REVERTED
@@ -139,7 +140,8 @@ class SetPoint:
             because it held that value before or earlier writes were still settling.
         applied: Whether a reading has shown the write, although the device may still adjust it.
         rewrites: How many times the gateway has restored `value` since the client wrote it.
-        unconfirmed: Whether every write of `value` has failed, although one may have arrived.
+        confirmed: Whether the device has confirmed a write of `value` during this lease. It is only
+            tracked for write-only values without a watchdog.
     """
 
     device: str
@@ -160,7 +162,7 @@ class SetPoint:
     ambiguous: bool = False
     applied: bool = False
     rewrites: int = 0
-    unconfirmed: bool = False
+    confirmed: bool = False
 
     @classmethod
     def from_message(cls, message: Mapping[str, Any]) -> SetPoint:
@@ -316,6 +318,7 @@ def plan_write(
     duplicate = same_value and point.in_flight and now < point.settles_at
     renewal = same_value and resets_device_timer and (current is None or point.matches(current))
     changes = not (unchanged or duplicate or renewal)
+    confirmed = point.confirmed and same_value and point.phase(now) is Phase.LEASED
 
     writes = point.count_writes(now)
     feeds_watchdog = rule.repeats and same_value and point.is_fallback(current)
@@ -339,7 +342,7 @@ def plan_write(
         day=today,
         writes=writes,
         rewrites=0,
-        unconfirmed=False,
+        confirmed=confirmed,
         at=_next_version(point, now),
     )
     return Plan(point, required=resets_device_timer or not unchanged, changes=changes)
@@ -369,13 +372,14 @@ def roll_back(point: SetPoint | None, attempted: SetPoint, now: float) -> SetPoi
     return replace(point, at=_next_version(attempted, now))
 
 
-def mark_failed(point: SetPoint | None, attempted: SetPoint, now: float) -> SetPoint:
-    """Note that a write failed although it may have reached the device, which was at `point`."""
-    if point is not None and point.phase(now) is Phase.LEASED and point.value == attempted.value:
-        unconfirmed = point.unconfirmed
-    else:
-        unconfirmed = True
-    return replace(attempted, unconfirmed=unconfirmed, at=_next_version(attempted))
+def mark_confirmed(point: SetPoint) -> SetPoint:
+    """Note that the device has confirmed a write-only value, which may therefore be restored."""
+    return replace(point, confirmed=True, at=_next_version(point))
+
+
+def expire(point: SetPoint, now: float) -> SetPoint:
+    """End a lease's term early, so that only the safe value is written from now on."""
+    return replace(point, until=min(point.until, now), at=_next_version(point, now))
 
 
 def mark_sent(point: SetPoint, now: float) -> SetPoint:
@@ -529,7 +533,7 @@ def check(
     policy = _repair_policy(point, rule, gateway, restart)
     if not (readable or policy.repeats):
         return _check_write_only(step.point, rule, now, policy, restart)
-    if _is_outcome_unexpected(point, step):
+    if _is_outcome_unexpected(point, step, restart):
         # This is either rounding or the default after a restart. Another write tells them apart,
         # so discard the reading instead of recording it as the rounded value.
         if policy.assumes_restart and policy.refusal is None:
@@ -585,7 +589,8 @@ def _check_write_only(
     point: SetPoint, rule: WriteRule | None, now: float, policy: _RepairPolicy, restart: Restart
 ) -> Step:
     """Restore a write-only value after an outage that the gateway has seen. It may be a command."""
-    if restart is not Restart.ASSUMED or point.phase(now) is not Phase.LEASED or point.unconfirmed:
+    is_restorable = point.confirmed and point.phase(now) is Phase.LEASED
+    if restart is not Restart.ASSUMED or not is_restorable:
         return Step(point)
     refusal = policy.refusal
     max_per_day = None if rule is None else rule.max_per_day
@@ -611,10 +616,12 @@ def _correct_rounding(step: Step, current: Any) -> Step:
     return Step(corrected, adjustment=Adjustment.ROUNDED)
 
 
-def _is_outcome_unexpected(point: SetPoint, step: Step) -> bool:
+def _is_outcome_unexpected(point: SetPoint, step: Step, restart: Restart) -> bool:
     """Return whether `step` settled `point` on an unfamiliar value, with rewrites to spare."""
     is_unfamiliar = step.adjustment in {Adjustment.ROUNDED, Adjustment.CHANGED}
-    return point.settling and is_unfamiliar and point.rewrites < MAX_REWRITES
+    # A device that rounds values and closes idle connections would otherwise use up all rewrites.
+    max_rewrites = 1 if restart is Restart.UNOBSERVED else MAX_REWRITES
+    return point.settling and is_unfamiliar and point.rewrites < max_rewrites
 
 
 def _handle_different_value(step: Step, current: Any, now: float, policy: _RepairPolicy) -> Step:
@@ -678,6 +685,6 @@ def mark_reverted(
         until=watch_until,
         reverted=True,
         rewrites=0,
-        unconfirmed=False,
+        confirmed=False,
         at=_next_version(point, now),
     )
