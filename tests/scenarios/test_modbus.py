@@ -96,6 +96,12 @@ SCENARIOS = {
         Step("set_bit", wait=2),
         on_refusal="split",
     ),
+    "device closes the connection after each response": Scenario(
+        Step("fault", fault="respond and close", times=12),
+        Step("read", names=["echo", "h0"]),
+        on_refusal="split",
+        pymodbus="sync",
+    ),
     "response resembles an echo": Scenario(resembles_echo=True, over="rtu"),
     "first response of every poll resembles an echo": Scenario(
         Step("poll", names=["echo"]),

@@ -115,7 +115,8 @@ def test_unresponsive_range_is_isolated_and_remembered(
 
     assert values == {f"n{address}": address for address in range(COUNT) if address not in silent}
     assert values.refused == {f"n{address}": reason for address in silent}
-    assert device.failed <= 18
+    # A closed connection costs no timeout, so each such read is repeated on a new one.
+    assert device.failed <= (36 if reason == "lost" else 18)
     again = read_split(device, refusals)
     assert (again, again.refused) == (values, values.refused)
     assert device.failed == 0

@@ -233,14 +233,19 @@ class Splitter:
         self.was_split = self._confirmed_responsive = True
         self.refused.update(dict.fromkeys(unanswered, no_response))
 
-    def _probe_responds(self, mappings: Sequence[Mapping]) -> Generator[Effect, Any, bool]:
-        """Read part of an unanswered batch once, and return whether the device sent values."""
+    def _probe_responds(
+        self, mappings: Sequence[Mapping], *, has_reconnected: bool = False
+    ) -> Generator[Effect, Any, bool]:
+        """Read part of an unanswered batch, and return whether the device sent values."""
         batch = batch_of(mappings)
         try:
             reply = yield from self._calls.request_with_retries(
                 batch, self._payload_of(batch), once=True
             )
         except DeviceError as error:
+            if error.reason == "lost" and not has_reconnected:
+                # The device may have closed the connection after its previous response.
+                return (yield from self._probe_responds(mappings, has_reconnected=True))
             if error.refusal or error.reason in NO_RESPONSE_REASONS:
                 return False
             raise
