@@ -255,6 +255,22 @@ def test_live_gateways_are_added_up_across_sites(store):
     assert chart_values(store, document, "Number of live gateways") == [3]
 
 
+def test_chart_of_problems_ends_with_its_data_instead_of_dropping_to_zero(store):
+    minutes = range(20)
+    site = {"job": "east", "instance": "a"}
+    living = {"__name__": "gateway_living_count", **site}
+    failing = {"__name__": "gateway_device_failing", "gateway_device_name": "meter", **site}
+    store.write([(living, dict.fromkeys(minutes, 1)), (failing, dict.fromkeys(minutes[10:], 1))])
+    [target] = overview_panels(load("gateway").documents[0])["Failing poll groups"]["targets"]
+
+    def values(minute):
+        return [value for _, value in store.query(expand_variables(target["expr"]), minute + 0.5)]
+
+    assert values(5) == [0]
+    assert {value for minute in range(11, 30) for value in values(minute)} == {1}
+    assert values(29) == []
+
+
 JOBS = """
 catalog: mill
 version: 1.0.0

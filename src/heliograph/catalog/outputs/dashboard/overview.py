@@ -210,7 +210,10 @@ def _build_total(metric: MetricSpec, queries: Queries) -> Json:
         target["interval"] = MIN_INTERVAL  # shorter steps would cost more, and repeat each export
     if len(chart["targets"]) == 1:
         chart["fieldConfig"]["defaults"]["color"] = {"mode": "fixed", "fixedColor": "blue"}
-    if otel_instrument(metric) == "counter" or details.aggregation(metric) == "sum":
-        # These have no series until their first event, which is a zero while a process reports.
+    # These have no series until their first event, which is a zero while a process reports.
+    if otel_instrument(metric) == "counter":
         chart["targets"][0]["expr"] += f" or 0 * {queries.reporting(queries.metrics, ())}"
+    elif details.aggregation(metric) == "sum":
+        # With a longer lookback than the gauge's, the start of a silence would be a zero too.
+        chart["targets"][0]["expr"] += f" or 0 * group({queries.any_series(queries.metrics, ())})"
     return chart
