@@ -263,12 +263,11 @@ def test_chart_of_problems_ends_with_its_data_instead_of_dropping_to_zero(store)
     store.write([(living, dict.fromkeys(minutes, 1)), (failing, dict.fromkeys(minutes[10:], 1))])
     [target] = overview_panels(load("gateway").documents[0])["Failing poll groups"]["targets"]
 
-    def values(minute):
-        return [value for _, value in store.query(expand_variables(target["expr"]), minute + 0.5)]
+    [(_, values)] = store.query_range(expand_variables(target["expr"]), 0.5, NOW)
 
-    assert values(5) == [0]
-    assert {value for minute in range(11, 30) for value in values(minute)} == {1}
-    assert values(29) == []
+    assert values[5.5] == 0
+    assert {value for minute, value in values.items() if minute > 10} == {1}
+    assert NOW not in values
 
 
 JOBS = """
