@@ -104,6 +104,24 @@ async def test_reasons_are_only_trusted_from_heliograph_nodes(is_erlang):
         await asyncio.gather(running, stopping)
 
 
+@pytest.mark.parametrize("reason", ["shutdown", "undef"])
+@virtual_time
+async def test_function_that_returns_the_form_of_a_rejection_has_started(reason):
+    async with cluster("shop", "worker") as (shop, worker):
+        worker.serve("orders", "book", lambda _: (Atom("badrpc"), Atom(reason)))
+
+        assert await may_have_started(invoke(shop, worker.name, "call"), CallError)
+
+
+@virtual_time
+async def test_function_whose_nested_request_is_rejected_has_started():
+    async with cluster("shop", "worker") as (shop, worker):
+        worker.register("orders").close()
+        worker.serve("orders", "book", lambda _: invoke(worker, worker.name, "request"))
+
+        assert await may_have_started(invoke(shop, worker.name, "call"), CallError)
+
+
 @calls_and_requests
 @pytest.mark.parametrize("leave", [True, False], ids=["leave", "exit"])
 @virtual_time
