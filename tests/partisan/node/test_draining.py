@@ -2,6 +2,7 @@
 """A shutdown lets the application read its inboxes and answer requests, and reports the rest."""
 
 import asyncio
+import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -24,7 +25,7 @@ from tests.partisan.node.support import assert_elapsed, receive_exactly
 from tests.support.cluster import cluster, make_node, wait_until_connected
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import virtual_time
-from tests.support.waiting import wait_until
+from tests.support.waiting import async_wait_until, wait_until
 
 DEFAULTS = {"limits": Limits(), "protocol": ProtocolConfig()}
 with_and_without_leave = pytest.mark.parametrize("leave", [True, False], ids=["leave", "exit"])
@@ -205,6 +206,67 @@ async def test_unread_messages_that_nobody_retains_count_as_dropped(telemetry_ev
     lost_count = 3 if sender_kind == "small window" else 5
     assert total(telemetry_events, "unread") == 5
     assert total(telemetry_events, "dropped", reason="unread") == lost_count
+
+
+@virtual_time
+async def test_unread_messages_beyond_the_retained_bytes_count_as_dropped(telemetry_events):
+    protocol = ProtocolConfig(delivery=DeliveryConfig(window_bytes=35_000))
+    async with cluster("shop", "worker", protocol=protocol) as nodes:
+        shop, worker = nodes
+        worker.register("jobs")
+        for _ in range(10):
+            await shop.send(worker.name, "jobs", bytes(10_000), ack=True)
+        assert await shop.flush() == 0
+
+        replacement = await nodes.restart(worker, join=shop)
+        jobs = replacement.register("jobs")
+        await asyncio.sleep(10)
+
+        assert len(jobs) == 3
+        assert total(telemetry_events, "dropped", reason="unread") == 7
+
+
+@virtual_time
+async def test_message_that_is_still_being_processed_at_the_exit_is_logged(caplog):
+    async with cluster("shop", "worker", **DEFAULTS) as nodes:
+        shop, worker = nodes
+        jobs = worker.register("jobs")
+        consumer = asyncio.create_task(read_by_iterating(jobs, lambda _: anyio.sleep_forever()))
+        await send_jobs(shop, worker, 1)
+
+        await nodes.stop(worker)
+
+        consumer.cancel()
+
+    (message,) = caplog.messages
+    assert "still processing" in message
+    assert "'jobs'" in message
+
+
+def test_keyboard_interrupt_during_the_drain_reports_unread_messages_on_trio(telemetry_events):
+    async def interrupt_once_closed(inbox):
+        await async_wait_until(lambda: inbox.closed)
+        signal.raise_signal(signal.SIGINT)
+
+    async def run_worker(tasks):
+        async with make_node("worker", limits=Limits(closing=WAIT_TIMEOUT_S)) as worker:
+            jobs = worker.register("jobs")
+            tasks.start_soon(read_by_iterating, jobs, lambda _: anyio.sleep_forever())
+            tasks.start_soon(interrupt_once_closed, jobs)
+            await send_jobs(worker, worker, 3)
+            await async_wait_until(lambda: len(jobs) == 2)
+
+    async def main():
+        async with anyio.create_task_group() as tasks:
+            with pytest.raises(KeyboardInterrupt):
+                await run_worker(tasks)
+            tasks.cancel_scope.cancel()
+
+    # This option makes Trio raise the interrupt in the main task, as it does while all tasks wait.
+    options = {"restrict_keyboard_interrupt_to_checkpoints": True}
+    anyio.run(main, backend="trio", backend_options=options)
+
+    assert total(telemetry_events, "dropped", reason="unread") == 2
 
 
 @with_and_without_leave

@@ -45,6 +45,11 @@ class InboxDrain:
                     return
                 await anyio.sleep(_POLL_INTERVAL_S)
 
+    def busy_names(self) -> list[str]:
+        """Return the names of the inboxes that are known to have a message in processing."""
+        busy = [inbox for inbox in self._unfinished() if inbox._consumers and self._is_busy(inbox)]
+        return sorted({str(inbox.name) for inbox in busy})
+
     def _unfinished(self) -> list[Inbox]:
         """Return the inboxes whose last message is still unread, or is being processed."""
         return [
