@@ -39,6 +39,8 @@ _SERVICE_KEY: Final = "heliograph_service"
 _LOOKBACK: Final = "1d"
 # A time from a clock that is further ahead would postpone the deadline for good.
 _MAX_CLOCK_ERROR_S: Final = 600
+# Past the cardinality limit, a failure loses its `error_type` too.
+_SUCCEEDED: Final = 'error_type="", otel_metric_overflow=""'
 
 
 class Job(NamedTuple):
@@ -84,7 +86,7 @@ class Job(NamedTuple):
         has_alerted = f"{unfinished} < time() - {grace_s + int(seconds(HOLD))}"
         unreported = f"({initial})\nunless on () ({success} or {has_alerted})"
         queries = {
-            "last_success": self._latest_end("last_success", 'error_type=""'),
+            "last_success": self._latest_end("last_success", _SUCCEEDED),
             "last_failure": self._latest_end("last_failure", 'error_type!=""'),
             "unfinished_since": first_start,
             "deadline": f"({due}) + {grace_s}\nor {unreported}",
