@@ -124,6 +124,11 @@ def test_metric_cannot_take_the_name_of_a_gauge():
     assert only_problem(MAIL, CATALOG + metric).line == SCHEDULE_LINE + 1
 
 
+def test_subject_needs_a_declared_metric():
+    """An earlier release would reject the subject, because it doesn't have the gauges."""
+    assert "no metric has" in only_problem(MAIL, CATALOG + "subject: [task]").message
+
+
 def test_imported_field_that_became_sensitive_only_disables_the_schedule(tmp_path):
     header = "version: 1.0.0\nbrief: Jobs\n"
     task = "{type: string, brief: Task, sensitivity: sensitive}"
