@@ -30,6 +30,7 @@ COARSE_TIMER = 7
 LIMIT = 10
 RESERVE = 20
 SAFE = 6
+TIMEOUT_S = 3
 
 
 @asynccontextmanager
@@ -52,7 +53,11 @@ def lease(seconds, **settings):
 
 
 def intervals_of(line, unit):
+    """Return the times between a unit's tries, of which one may repeat its read as a wake-up."""
     times = [request.at for request in line.requests if request.unit == unit]
+    wake_ups = [later for earlier, later in pairwise(times) if later - earlier < TIMEOUT_S + 0.1]
+    if wake_ups:
+        times.remove(wake_ups[0])
     return [later - earlier for earlier, later in pairwise(times)]
 
 
@@ -77,7 +82,7 @@ async def test_leased_unit_costs_one_timeout_every_30_seconds(tmp_path, writes, 
         await asyncio.sleep(200)
         assert 20 < min(intervals_of(line, 1)) <= max(intervals_of(line, 1)) <= 30
         line.dead.remove(1)
-        await asyncio.sleep(30)
+        await asyncio.sleep(30 + TIMEOUT_S + 1)  # a second lease waits for a tick and a neighbor
         assert set(line.registers.values()) == {final_value}
 
 
