@@ -294,6 +294,10 @@ def deadline(store, task, minute):
     return labels, dict.fromkeys(MINUTES, store.start_s + 60 * minute)
 
 
+def deadlines(store):
+    return [deadline(store, task, 600) for task in ("dump", "mail", "scan", "sort")]
+
+
 def test_overdue_jobs_have_their_severity_in_both_tables(store):
     overdue = [deadline(store, task, 10) for task in ("dump", "mail", "scan")]
     store.write([*overdue, deadline(store, "sort", 600)])
@@ -318,10 +322,25 @@ def test_jobs_are_unknown_without_the_rule_file(store):
 
 def test_service_with_jobs_is_only_silent_if_it_is_down(store):
     last_start = {"__name__": "mill_job_last_start_seconds", "job": "east", "mill_task": "dump"}
-    store.write([deadline(store, "dump", 600), (last_start, {5: store.start_s})])
+    store.write([*deadlines(store), (last_start, {5: store.start_s})])
     assert problems(store, load_text(JOBS)) == [REST_IS_OK]
 
     store.write([alert_state("HeliographServiceDown")])
+
+    assert problems(store, load_text(JOBS))[0].startswith("No data | A service has stopped")
+
+
+def test_job_that_the_rule_file_lacks_is_unknown(store):
+    store.write([deadline(store, task, 600) for task in ("dump", "mail", "scan")])
+
+    [unknown, _] = problems(store, load_text(JOBS))
+
+    assert unknown.startswith("Unknown | Schedules need")
+    assert "sort" in unknown
+
+
+def test_worker_with_jobs_stays_silent_after_its_metrics_have_expired(store):
+    store.write([*deadlines(store), alert_state("HeliographServiceDown", cluster="central")])
 
     assert problems(store, load_text(JOBS))[0].startswith("No data | A service has stopped")
 
