@@ -86,7 +86,7 @@ def test_faulty_job_fires_one_alert_until_it_succeeds(alerts_by_span, name, mode
         assert times[-1] == timeline.end - step_s
     else:
         assert fault.repair - step_s <= times[-1] <= fault.repair + lag_s
-    assert REASONS[int(overdue[0].value)] == fault.reason
+    assert REASONS[int(overdue[0].value)].startswith(fault.reason)
     assert {alert.labels.get("mill_task", "") for alert in overdue} == {fault.job.task}
     if timeline.dies_at is None:
         assert down_times == []

@@ -54,7 +54,7 @@ def request(url, body=None):
 
 @contextmanager
 def run_vmalert(executable, store, directory, replica, retired="{}"):
-    """Yield a function that waits until exactly the given services have an alert."""
+    """Yield a function that waits until exactly the given services have a firing alert."""
     rules = yaml.safe_load(alerts.render(load_text(CATALOG.replace("RETIRED", retired))))
     (directory / "rules.yaml").write_text(yaml.safe_dump(rules))
     address = f"127.0.0.1:{free_port()}"
@@ -104,9 +104,11 @@ def run_vmalert(executable, store, directory, replica, retired="{}"):
 
 
 def _is_for(alert, service):
-    # vmalert renames a label that its external labels overwrite.
     return (
-        alert["labels"]["service_name"] == service["service_name"]
+        # A pending alert would expire in Alertmanager, and be reported as resolved.
+        alert["state"] == "firing"
+        and alert["labels"]["service_name"] == service["service_name"]
+        # vmalert renames a label that its external labels overwrite.
         and alert["labels"].get("exported_cluster") == service.get("cluster")
         and alert["annotations"]["description"].startswith("A run has failed")
     )

@@ -29,8 +29,13 @@ from heliograph.catalog.prometheus_names import label_name
 from heliograph.catalog.units import seconds
 
 HOLD: Final = SCHEDULE_HOLD
+_HOLD_S: Final = int(seconds(HOLD))
 
-REASONS: Final = ("has not started", "is still running, or was killed", "has failed")
+REASONS: Final = (
+    "has not started, or was killed before it could report",
+    "is still running, or was killed",
+    "has failed",
+)
 """What each value of `Job.condition` means."""
 
 # The values of `SERVICE_LABELS`, joined by semicolons.
@@ -83,8 +88,9 @@ class Job(NamedTuple):
         # Without a success, this deadline lasts until a service's own alert has taken over.
         remembered = self._previous("deadline", f'{_SERVICE_KEY}=""')
         initial = f"max({remembered}) or vector(time() + {every_s + grace_s})"
-        has_alerted = f"{unfinished} < time() - {grace_s + int(seconds(HOLD))}"
-        unreported = f"({initial})\nunless on () ({success} or {has_alerted})"
+        has_succeeded = self._previous("last_success")  # even if the rules have just resumed
+        has_alerted = f"{unfinished} < time() - {grace_s + _HOLD_S}"
+        unreported = f"({initial})\nunless on () ({has_succeeded} or {has_alerted})"
         queries = {
             "last_success": self._latest_end("last_success", _SUCCEEDED),
             "last_failure": self._latest_end("last_failure", 'error_type!=""'),
@@ -93,9 +99,17 @@ class Job(NamedTuple):
         }
         return {state: restore_service_labels(query) for state, query in queries.items()}
 
-    def condition(self) -> str:
+    def firing_condition(self) -> str:
+        """Return the condition that the job has been overdue for `HOLD`.
+
+        A rule's `for` would start over when the evaluator restarts or `retired` changes, so that
+        Alertmanager would report every overdue job as resolved.
+        """
+        return self.condition(f"time() - {_HOLD_S}")
+
+    def condition(self, cutoff: str = "time()") -> str:
         """Return the condition that the job is overdue. Its value is an index of `REASONS`."""
-        overdue = f"0 * ({self._current('deadline')} < time())"
+        overdue = f"0 * ({self._current('deadline')} < {cutoff})"
         unfinished = self._current("unfinished_since")
         failed = f"{self._current('last_failure')} >= {unfinished}"
         reason = f"{overdue} + 2 and {failed}\nor {overdue} + 1 and {unfinished}\nor {overdue}"
