@@ -126,7 +126,10 @@ def make_read_only(directory):
         yield
 
 
-@fault("Exports keep failing: signal=traces service=shop$", within_minutes=15)
+# The error type is optional because this pattern also applies to the dashboard.
+@fault(
+    "Exports keep failing: signal=traces (error.type=http_401 )?service=shop$", within_minutes=15
+)
 async def collector_rejects_only_traces(world):
     def respond(signal):
         return UNAUTHORIZED if signal == "traces" and world.is_faulty else ACCEPTED
