@@ -5,6 +5,7 @@ import pytest
 
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
+from heliograph.web.page import live_page
 
 pytestmark = pytest.mark.slow
 
@@ -21,10 +22,18 @@ spans:
 """
 
 
-def test_scheduled_span_is_found_by_its_alert(chromium, tmp_path, monkeypatch):
+@pytest.fixture
+def mill_catalog(tmp_path, monkeypatch):
+    """Install the catalog, although the page only loads its catalogs once per process."""
     (tmp_path / "mill.yaml").write_text(CATALOG)
     monkeypatch.setenv("HELIOGRAPH_CATALOGS", str(tmp_path / "mill.yaml"))
+    live_page._load_catalogs.cache_clear()
+    yield
+    live_page._load_catalogs.cache_clear()
 
+
+@pytest.mark.usefixtures("mill_catalog")
+def test_scheduled_span_is_found_by_its_alert(chromium):
     with ReceivedPage(Address("127.0.0.1", 0)) as received, chromium.page(received.url) as page:
         page.wait("document.querySelectorAll('#entry-list button').length > 0")
         page.click("nav [href='#catalog']")
