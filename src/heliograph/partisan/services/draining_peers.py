@@ -21,16 +21,16 @@ from heliograph.partisan.wire.messages import Forward
 if TYPE_CHECKING:
     from heliograph.partisan.services.runtime import Runtime
 
-DRAINING: Final = 0
+DRAINING_REQUEST_ID: Final = 0
 """The request number that announces a drain."""
-SERVING: Final = 1
+SERVING_REQUEST_ID: Final = 1
 """The request number that revokes that notice, because `leave` was canceled."""
 _NOTICE_LIFETIME_S: Final = 30.0
 """Limits the damage of a lost revocation. Afterward, the draining node rejects calls itself."""
 
 
 def announce(runtime: Runtime, notice: int) -> None:
-    """Send `DRAINING` or `SERVING` to all connected heliograph nodes."""
+    """Send `DRAINING_REQUEST_ID` or `SERVING_REQUEST_ID` to all connected heliograph nodes."""
     frame = build_frame(encode(Forward(NAMES, (REFUSED, notice)).term()))
     for peer in runtime.membership.present_peers():
         link = runtime.routes.link_to(peer, MEMBERSHIP_CHANNEL)
