@@ -32,6 +32,7 @@ from itertools import count
 from threading import RLock, get_ident
 from typing import Any, Final, Self, TypeAlias
 
+from heliograph import Event, HandlerNotFoundError, Telemetry, default
 from heliograph._argument_checks import check_name
 from heliograph._core.context import with_bound
 from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
@@ -43,7 +44,6 @@ from heliograph.events import (
     StreamOverflowMeasurements,
     StreamOverflowMetadata,
 )
-from heliograph.telemetry import Event, HandlerNotFoundError, Telemetry, default
 
 # Filters an event's measurements and metadata before the reader sees them.
 _Guard: TypeAlias = Callable[

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.beam.event_names import atoms_of
 from heliograph.beam.span_rules import SpanRules
 from heliograph.beam.values import (
@@ -27,7 +28,6 @@ from heliograph.beam.values import (
 from heliograph.catalog import Catalog
 from heliograph.catalog.model import EventSpec, SpanSpec, Use
 from heliograph.erlang import Atom, Term
-from heliograph.spans import SPAN_CONTEXT
 
 __all__ = ["HEADERS", "Field", "Plan", "Route", "TapInstruction"]
 

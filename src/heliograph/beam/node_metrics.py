@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 
+from heliograph._core.spans import now
 from heliograph.beam.errors import RemoteCallError, UnreachableError
 from heliograph.erlang import Atom, Term, encode
-from heliograph.spans import now
 
 if TYPE_CHECKING:
     from heliograph.beam.connection_interface import BeamConnection

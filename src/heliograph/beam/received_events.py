@@ -17,11 +17,11 @@ from traceback import StackSummary
 from typing import Any, Final, NamedTuple
 
 from heliograph import Telemetry
+from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.beam.event_plan import HEADERS, Field, Plan, Route
 from heliograph.beam.values import NodeError, unknown_exception
 from heliograph.erlang import Atom, Term, decode
 from heliograph.erlang.errors import DecodeError
-from heliograph.spans import SPAN_CONTEXT
 
 __all__ = ["EventReceiver", "Process"]
 

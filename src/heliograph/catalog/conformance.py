@@ -17,11 +17,11 @@ from traceback import StackSummary
 from types import MappingProxyType
 from typing import Any, Final, Literal, TypeAlias, get_args
 
-from heliograph import telemetry as core
+import heliograph
+from heliograph import Error, Ok
 from heliograph._util.files.problems import did_you_mean, listing, nearest, shorten
 from heliograph.catalog.errors import ConformanceError, Violation
 from heliograph.catalog.model import EventSpec, FieldSpec, Use
-from heliograph.telemetry import Error, Ok
 
 Mode: TypeAlias = Literal["raise", "report", "sample"]
 """How `enforce` handles violations."""
@@ -230,9 +230,9 @@ def enforce(
     conformance: Conformance,
     mode: Mode,
     rate: float,
-    telemetry: core.Telemetry,
+    telemetry: heliograph.Telemetry,
     catalog_of: Callable[[str], str | None],
-) -> core.Observation:
+) -> heliograph.Observation:
     """Validate the events that `telemetry` emits until the observation is closed.
 
     See `Catalog.enforce`.
@@ -287,7 +287,9 @@ def enforce(
 class _Reporter:
     """Emits a violation event for each nonconforming event, and logs once per event name."""
 
-    def __init__(self, telemetry: core.Telemetry, catalog_of: Callable[[str], str | None]) -> None:
+    def __init__(
+        self, telemetry: heliograph.Telemetry, catalog_of: Callable[[str], str | None]
+    ) -> None:
         self._telemetry = telemetry
         self._catalog_of = catalog_of
         self._logged: set[str] = set()

@@ -23,7 +23,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from heliograph import telemetry as core
+import heliograph
 from heliograph._argument_checks import (
     COROUTINE,
     accepts_arguments,
@@ -52,7 +52,7 @@ from heliograph.catalog.errors import CatalogError, ConfigError, PatternError
 from heliograph.catalog.find import is_path, load, with_namespaces
 
 if TYPE_CHECKING:
-    from heliograph.typing import Handler, OnFailure
+    from heliograph._core.protocols import Handler, OnFailure
 
 _DOTTED: Final = r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*"
 _PATTERN: Final = Text("a pattern of event names", r"[a-z0-9_.*]+", "shop.order.*")
@@ -115,7 +115,9 @@ class Attachment:
 
     events: Mapping[str, tuple[str, ...]]
 
-    def __init__(self, events: Mapping[str, tuple[str, ...]], telemetry: core.Telemetry) -> None:
+    def __init__(
+        self, events: Mapping[str, tuple[str, ...]], telemetry: heliograph.Telemetry
+    ) -> None:
         self.events = events
         self._telemetry = telemetry
         self._closed = False
@@ -130,7 +132,7 @@ class Attachment:
         if not self._closed:
             self._closed = True
             for handler_id in self.events:
-                with suppress(core.HandlerNotFoundError):  # already detached
+                with suppress(heliograph.HandlerNotFoundError):  # already detached
                     self._telemetry.detach(handler_id)
 
     def __enter__(self) -> Self:
@@ -144,7 +146,7 @@ def attach_from_config(
     path: str | os.PathLike[str],
     *,
     catalog: Catalog | None = None,
-    telemetry: core.Telemetry | None = None,
+    telemetry: heliograph.Telemetry | None = None,
 ) -> Attachment:
     """Attach all the handlers in a config file, or none of them if there is an error.
 
@@ -213,13 +215,13 @@ class Handlers:
     def __contains__(self, handler: object) -> bool:
         return any(plan.handler is handler for plan in self._plans)
 
-    def attach(self, telemetry: core.Telemetry | None = None) -> Attachment:
+    def attach(self, telemetry: heliograph.Telemetry | None = None) -> Attachment:
         """Attach all the handlers, or none of them if there is an error.
 
         Raises:
             ConfigError: A handler ID is already in use, or a handler is a coroutine function.
         """
-        dispatcher = core.default() if telemetry is None else telemetry
+        dispatcher = heliograph.default() if telemetry is None else telemetry
         attached: dict[str, tuple[str, ...]] = {}
         try:
             for plan in self._plans:
@@ -243,7 +245,7 @@ class _Plan:
     where: Where
     catalog: Catalog
 
-    def attach(self, telemetry: core.Telemetry) -> None:
+    def attach(self, telemetry: heliograph.Telemetry) -> None:
         self.catalog.govern(telemetry)
         try:
             telemetry.attach_many(

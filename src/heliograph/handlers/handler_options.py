@@ -13,7 +13,7 @@ from heliograph._argument_checks import config_check
 from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:
-    from heliograph.typing import Handler
+    from heliograph._core.protocols import Handler
 
 _H = TypeVar("_H", bound="Handler")
 

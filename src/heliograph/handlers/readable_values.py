@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from heliograph import Error, Ok
 from heliograph.handlers.catalog_traits import Traits
 from heliograph.plain import Plain, rendered
-from heliograph.telemetry import Error, Ok
 
 # A measurement declared with the unit "{value}" takes its unit from this metadata key.
 _UNIT_KEY: Final = "unit"

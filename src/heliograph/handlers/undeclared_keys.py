@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from heliograph._core.policy import Policy
+from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._core.values import Error, Ok
 from heliograph.plain import rendered
-from heliograph.spans import SPAN_CONTEXT
 
 _log: Final = logging.getLogger("heliograph")
 

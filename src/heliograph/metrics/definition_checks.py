@@ -10,6 +10,7 @@ from math import isfinite
 from operator import attrgetter, itemgetter, methodcaller
 from typing import Any, Final, NoReturn
 
+from heliograph import EventNameError
 from heliograph._argument_checks import check_name
 from heliograph._util.files.problems import shorten
 from heliograph.catalog.metric_defaults import default_buckets
@@ -23,7 +24,6 @@ from heliograph.metrics.definitions import (
     Tag,
     Tagging,
 )
-from heliograph.telemetry import EventNameError
 
 # The metadata keys from which `error.type` is derived for events without a catalog.
 _DEFAULT_ERROR_SOURCES: Final = (("result", False), ("reason", False))

@@ -16,10 +16,9 @@ from contextvars import ContextVar
 from functools import partial, wraps
 from typing import Any, Final
 
+from heliograph import EMPTY, Error, Ok
 from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.client_interface import FUNCTIONS, OBJECTS
-from heliograph.spans import EMPTY
-from heliograph.values import Error, Ok
 
 SCHEMA: Final = "pymodbus"
 """The schema name in the events, since direct pymodbus requests have no schema."""

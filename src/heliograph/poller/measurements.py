@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from types import CoroutineType
 from typing import Any, Literal, NamedTuple, TypeAlias
 
+from heliograph import EMPTY, Event
 from heliograph._argument_checks import COROUTINE, code_flags
 from heliograph.poller.per_process import PerProcess
-from heliograph.telemetry import EMPTY, Event
 
 _Pair: TypeAlias = tuple[Mapping[str, Any], Mapping[str, Any]]
 Measured: TypeAlias = Mapping[str, Any] | _Pair | Sequence[Mapping[str, Any] | _Pair] | None

@@ -21,8 +21,10 @@ from collections.abc import Mapping
 from contextvars import Context
 from typing import Any, Final, Literal, Self, TypeAlias
 
+from heliograph import EMPTY, Event, Telemetry, default
 from heliograph._argument_checks import accepts_arguments, check_name
 from heliograph._core.policy import record
+from heliograph._core.spans import stacktrace
 from heliograph.events import (
     POLLER_FAILURE,
     POLLER_MEASUREMENT,
@@ -42,8 +44,6 @@ from heliograph.poller.measurements import (
 from heliograph.poller.per_process import PerProcess
 from heliograph.poller.schedule import MIN_RUN_GAP_NS, Clock, MonotonicClock, Schedule
 from heliograph.poller.session import THREAD_NAME, Session, run_and_close
-from heliograph.spans import stacktrace
-from heliograph.telemetry import EMPTY, Event, Telemetry, default
 
 _DEFAULT_GRACE_S: Final = 2.0
 

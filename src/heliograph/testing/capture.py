@@ -19,9 +19,10 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final, Literal, overload
 
+from heliograph import Telemetry, default
+from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._util.async_waiting import running, signal
 from heliograph.stream import Snapshot
-from heliograph.telemetry import SPAN_CONTEXT, Telemetry, default
 from heliograph.testing.event_matching import LISTED_NAMES, Expectation, listing, matcher
 
 __all__ = ["Captured", "CapturedSpan", "capture"]

@@ -9,7 +9,7 @@ from itertools import count
 from threading import Lock
 from typing import Final
 
-from heliograph.spans import set_sources
+from heliograph._core.spans import set_sources
 
 NEW_YEAR_2026_NS: Final = 1_767_225_600_000_000_000
 """2026-01-01T00:00:00Z in nanoseconds since the epoch, which is easy to recognize in output."""

@@ -34,9 +34,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from heliograph import default
 from heliograph._core.declared_catalogs import imported_catalogs
 from heliograph._core.policy import ALL_NAMESPACES, set_unreadable
-from heliograph.telemetry import default
 from heliograph.testing.capture import Captured, capture
 from heliograph.testing.clock import FrozenClock, frozen_clock
 from heliograph.testing.event_matching import matcher

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.catalog.model import (
     STANDARD_MEASUREMENTS,
     STANDARD_METADATA,
@@ -16,7 +17,6 @@ from heliograph.catalog.model import (
 )
 from heliograph.catalog.outputs.python_layout import is_name, python_type
 from heliograph.catalog.outputs.standalone_layout import INDENT, format_call
-from heliograph.spans import SPAN_CONTEXT
 
 _STANDARD_FIELDS: Final = frozenset({*STANDARD_MEASUREMENTS, *STANDARD_METADATA})
 # The names that the definitions may use and the runtime doesn't import, by module.

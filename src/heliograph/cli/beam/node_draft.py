@@ -148,7 +148,7 @@ class _EventSampler:
     def _record(
         self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
     ) -> None:
-        from heliograph.spans import SPAN_CONTEXT
+        from heliograph._core.spans import SPAN_CONTEXT
 
         related_events = _events_of(event, self._discovered)
         self._sampled.update(related_events)

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.metrics.definitions import Condition, Definition
 from heliograph.metrics.tag_values import matches_any
-from heliograph.spans import SPAN_CONTEXT
 
 
 class InFlightSpans:

@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from heliograph._core.spans import wall_clock
 from heliograph.metrics.definitions import Definition
-from heliograph.spans import wall_clock
 
 
 @dataclass(slots=True)

@@ -14,6 +14,7 @@ from collections.abc import Mapping as MappingOf
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
+from heliograph import EMPTY, Error, Ok
 from heliograph.modboss.engine.operation_events import Origin, build_request_metadata
 from heliograph.modboss.engine.queue_wait import callback_measurements
 from heliograph.modboss.engine.retrying import is_final
@@ -24,8 +25,6 @@ from heliograph.modboss.events import (
     ReadCallbackHandle,
     WriteCallbackHandle,
 )
-from heliograph.spans import EMPTY
-from heliograph.values import Error, Ok
 
 if TYPE_CHECKING:
     from heliograph.modboss.engine.batches import Batch

@@ -7,11 +7,11 @@ from collections.abc import Mapping as MappingOf
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
+from heliograph import EMPTY
 from heliograph.modboss.engine.refusals import Refusals
 from heliograph.modboss.engine.retrying import RetryPolicy
 from heliograph.modboss.errors import OptionError, shown
 from heliograph.modboss.object_types import OBJECT_TYPES, ObjectType
-from heliograph.spans import EMPTY
 
 if TYPE_CHECKING:
     from heliograph.modboss.engine.operation_events import Origin

@@ -7,6 +7,7 @@ import time
 from collections.abc import Generator, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from heliograph import EMPTY, Error, Ok
 from heliograph.modboss.engine.attempts import (
     NO_HANDLERS,
     Calls,
@@ -42,8 +43,6 @@ from heliograph.modboss.schemas.combined_values import CombinedCodec
 from heliograph.modboss.schemas.device_values import Reading
 from heliograph.modboss.schemas.field import Field
 from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
-from heliograph.spans import EMPTY
-from heliograph.values import Error, Ok
 
 if TYPE_CHECKING:
     from heliograph.modboss.engine.operation_options import Gaps, Options

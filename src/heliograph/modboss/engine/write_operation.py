@@ -7,6 +7,7 @@ from collections.abc import Generator, Iterable
 from collections.abc import Mapping as MappingOf
 from typing import TYPE_CHECKING, Any
 
+from heliograph import Error, Ok
 from heliograph.modboss.codecs.bits import BitChange
 from heliograph.modboss.engine.attempts import (
     NO_HANDLERS,
@@ -26,7 +27,6 @@ from heliograph.modboss.errors import DeviceError, OptionError, listed, shown
 from heliograph.modboss.events import WRITE, WRITE_CALLBACK
 from heliograph.modboss.object_types import OBJECT_TYPES, ObjectType
 from heliograph.modboss.schemas.field import Field
-from heliograph.values import Error, Ok
 
 if TYPE_CHECKING:
     from heliograph.modboss.schemas.mapping import Mapping

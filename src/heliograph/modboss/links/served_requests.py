@@ -7,13 +7,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
+from heliograph import EMPTY, Error, Ok
 from heliograph.modboss.events import SERVE
 from heliograph.modboss.faults import exception_reply
 from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.client_interface import FUNCTIONS, OBJECTS
 from heliograph.modboss.links.request_pdus import parse
-from heliograph.spans import EMPTY
-from heliograph.values import Error, Ok
 
 _SPAN: Final[Any] = SERVE
 

@@ -11,10 +11,10 @@ from decimal import Decimal
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
+from heliograph import EMPTY
 from heliograph.modboss.errors import ImpossibleValueError, shown
 from heliograph.modboss.events import VALUE_IGNORED
 from heliograph.plain import digits
-from heliograph.spans import EMPTY
 
 if TYPE_CHECKING:
     from heliograph.modboss.object_types import ObjectType

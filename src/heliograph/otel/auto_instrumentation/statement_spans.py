@@ -24,10 +24,10 @@ from opentelemetry.trace import (
     get_current_span,
 )
 
+from heliograph._core.spans import now
 from heliograph.otel.auto_instrumentation.api_spans import ApiTracer, UnsampledApiSpan
 from heliograph.otel.recording.current_span import CURRENT_CONTEXT, CURRENT_SPAN
 from heliograph.otel.recording.exceptions import message_of
-from heliograph.spans import now
 
 # SQLAlchemy never makes its span current. Asynchronous drivers run in the same context.
 _statement: ContextVar[Span | None] = ContextVar("heliograph_statement", default=None)

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from math import nan
 
-from heliograph import spans
+from heliograph._core import spans
 from heliograph.metrics.points import MetricPoints, NumberPoint
 
 

@@ -33,6 +33,7 @@ from opentelemetry.propagators.textmap import (
     default_setter,
 )
 
+from heliograph import EMPTY
 from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bound
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog import Catalog
@@ -41,7 +42,6 @@ from heliograph.catalog.model import Document
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap
 from heliograph.plain import unwrapped
-from heliograph.spans import EMPTY
 
 _log: Final = logging.getLogger("heliograph.otel")
 _NAME_SYMBOLS: Final = "!#$%&'*+.^_`|~-"  # allowed in an HTTP token, besides letters and digits
