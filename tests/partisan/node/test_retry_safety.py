@@ -190,7 +190,7 @@ def test_rejection_is_caught_by_the_handlers_of_the_other_errors():
 
 
 def load_retry_from_the_guide():
-    guide = (REPOSITORY / "docs/start/deploying.md").read_text(encoding="utf-8")
+    guide = (REPOSITORY / "docs/start/rolling-restarts.md").read_text(encoding="utf-8")
     [source] = re.findall(r"(?s)```python\n(import asyncio\n.*?)\n\n\ndef ", guide)
     namespace = {}
     exec(source, namespace)
