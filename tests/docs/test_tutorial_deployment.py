@@ -15,18 +15,8 @@ from tests.support.processes import REPOSITORY, run_python
 
 pytestmark = pytest.mark.slow
 
-PACKAGING = """
-[project]
-name = "shop"
-version = "1.0.0"
-
-[build-system]
-requires = ["hatchling"]
-build-backend = "hatchling.build"
-
-[tool.hatch.build.targets.wheel]
-only-include = ["shop", "export.py"]
-"""
+GUIDE = (REPOSITORY / "docs/start/deploying.md").read_text("utf-8")
+(PACKAGING,) = [block for language, block in CODE_BLOCK.findall(GUIDE) if language == "toml"]
 
 
 def write_shop(directory: Path) -> None:

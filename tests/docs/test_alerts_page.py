@@ -1,0 +1,40 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Prometheus and Alertmanager accept the configurations in the guide to alerts."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner
+from tests.support.processes import REPOSITORY
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def runner(tmp_path_factory):
+    runner = PageRunner(tmp_path_factory.mktemp("alerts"))
+    page = (REPOSITORY / "docs/start/alerts.md").read_text("utf-8")
+    for language, block in CODE_BLOCK.findall(page):
+        if language == "console":
+            runner.run_console_block(block)
+        elif name := FILE_NAME_COMMENT.match(block):
+            runner.write(name[1], block)
+    return runner
+
+
+def test_prometheus_loads_both_rule_files(runner, foreign_tool):
+    promtool = foreign_tool("promtool", "prometheus")
+
+    assert "2 rule files found" in runner.run_command(f"{promtool} check config prometheus.yaml")
+
+
+@pytest.mark.parametrize(
+    ("label", "receiver"),
+    [("alertname=HeliographServiceDown", "team"), ("alert_role=context", "nobody")],
+)
+def test_only_context_alerts_are_discarded(runner, foreign_tool, label, receiver):
+    amtool = foreign_tool("amtool", "prometheus-alertmanager")
+    command = f"{amtool} config routes test --config.file=alertmanager.yaml {label}"
+
+    assert runner.run_command(command).strip() == receiver
