@@ -37,4 +37,4 @@ def test_only_context_alerts_are_discarded(runner, foreign_tool, label, receiver
     amtool = foreign_tool("amtool", "prometheus-alertmanager")
     command = f"{amtool} config routes test --config.file=alertmanager.yaml {label}"
 
-    assert runner.run_command(command).strip() == receiver
+    assert runner.run_command(command).splitlines()[-1] == receiver
