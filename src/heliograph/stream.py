@@ -33,7 +33,7 @@ from threading import RLock, get_ident
 from typing import Any, Final, Self, TypeAlias
 
 from heliograph import Event, HandlerNotFoundError, Telemetry, default
-from heliograph._argument_checks import check_name
+from heliograph._argument_checks import NameOrHandle, check_name, resolve_events
 from heliograph._core.context import with_bound
 from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import record
@@ -284,7 +284,7 @@ class Stream:
 
     def __init__(
         self,
-        names: tuple[str, ...],
+        names: tuple[NameOrHandle, ...],
         capacity: int,
         name: str | None,
         telemetry: Telemetry,
@@ -295,7 +295,7 @@ class Stream:
         if capacity < 1:
             raise ValueError(f"capacity is {capacity}; the buffer must hold at least 1 snapshot")
         self.name: str = f"events-{next(_stream_ids)}" if name is None else name
-        self.events: tuple[str, ...] = tuple(dict.fromkeys(map(check_name, names)))
+        self.events: tuple[str, ...] = tuple(dict.fromkeys(map(check_name, resolve_events(names))))
         self.capacity: int = capacity
         self._reading = False
         self._reads = 0
@@ -380,7 +380,7 @@ class Stream:
 
 
 def events(
-    *names: str,
+    *names: NameOrHandle,
     capacity: int = 1024,
     name: str | None = None,
     telemetry: Telemetry | None = None,
@@ -395,7 +395,7 @@ def events(
     overflow starts, and again when the reader has caught up.
 
     Args:
-        *names: Exact event names. Duplicates are ignored.
+        *names: Exact event names, or handles of events or spans. Duplicates are ignored.
         capacity: Maximum number of buffered snapshots.
         name: Identifies the stream in overflow events and in its handler ID,
             `heliograph.stream:<name>`. Defaults to `events-1`, `events-2` and so on.
@@ -404,7 +404,7 @@ def events(
     Raises:
         EventNameError: An event name is malformed.
         HandlerExistsError: A stream with this name is already open, and both have event names.
-        TypeError: An event name is not a string, or `capacity` is not an integer.
+        TypeError: An event is neither a string nor a handle, or `capacity` is not an integer.
         ValueError: `capacity` is less than 1.
     """
     return Stream(names, capacity, name, default() if telemetry is None else telemetry)

@@ -380,10 +380,6 @@ class TestHandlers:
         with pytest.raises(TypeError, match=r"class Ignoring; .* such as Ignoring\(\)$"):
             telemetry.attach("h", "a.b", Ignoring)
 
-    def test_event_handle_is_rejected_as_a_name(self, telemetry: Telemetry) -> None:
-        with pytest.raises(TypeError, match=r"is not a string; use its name, 'a\.b'$"):
-            telemetry.attach("h", telemetry.event("a.b"), ignore)
-
     @pytest.mark.parametrize("policy", ["", "drop", None, "raise", "Detach"])
     def test_unknown_policy_is_rejected(self, telemetry: Telemetry, policy: Any) -> None:
         with pytest.raises(ValueError, match="must be 'detach', 'keep' or 'quarantine'") as caught:

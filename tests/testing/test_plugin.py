@@ -387,6 +387,38 @@ class TestLenient:
         )
 
     @pytest.mark.medium
+    def test_marker_does_not_exempt_a_handle_passed_to_execute(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(
+            """
+            import heliograph
+            import pytest
+
+            @pytest.mark.telemetry_lenient("a.b")
+            def test(): heliograph.execute(heliograph.Event("a.b"))
+            """
+        )
+
+        shop.runpytest("--telemetry-strict").assert_outcomes(failed=1)
+
+    @pytest.mark.medium
+    def test_marker_accepts_handles(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(
+            """
+            import pytest
+            from heliograph import Event, Span
+
+            @pytest.mark.telemetry_lenient(Event("a.b"))
+            @pytest.mark.telemetry_lenient(Span("a.c"))
+            @pytest.mark.parametrize("name", ["a.b", "a.other"])
+            def test(name):
+                with Span("a.c")():
+                    Event(name).execute({})
+            """
+        )
+
+        shop.runpytest("--telemetry-strict").assert_outcomes(passed=1, failed=1)
+
+    @pytest.mark.medium
     def test_marker_applies_to_classes_modules_and_running_tests(
         self, shop: pytest.Pytester
     ) -> None:

@@ -10,12 +10,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, TypeAlias
 
+from heliograph._argument_checks import SPAN_STAGES
+
 _Data: TypeAlias = Mapping[str, Any]
 
 CATALOG_VARIABLE: Final = "_CATALOG"
 """The global variable in which a standalone module embeds its catalog."""
 
-_SPAN_STAGES: Final = ("start", "stop", "exception")
 _EXCEPTION_KEYS: Final = ("kind", "reason", "stacktrace")
 
 
@@ -42,8 +43,8 @@ def _declared_keys(catalog: _Data, part: str) -> dict[str, list[str]]:
     keys = {name: keys_of([_resolve_alias(catalog["events"], name)]) for name in catalog["events"]}
     for name in catalog["spans"]:
         span = _resolve_alias(catalog["spans"], name)
-        shared = keys_of([span, *(span.get(stage, {}) for stage in _SPAN_STAGES)])
-        keys.update({f"{name}.{stage}": shared for stage in _SPAN_STAGES})
+        shared = keys_of([span, *(span.get(stage, {}) for stage in SPAN_STAGES)])
+        keys.update({f"{name}.{stage}": shared for stage in SPAN_STAGES})
         if part == "metadata":
             keys[f"{name}.exception"] = [*shared, *_EXCEPTION_KEYS]
     return keys

@@ -14,6 +14,7 @@ from hashlib import sha256
 from operator import getitem
 from typing import Any, Final, TypeAlias
 
+from heliograph._argument_checks import SPAN_STAGES
 from heliograph._core import declared_catalogs
 from heliograph._core.declared_catalogs import PICKLED, declare, declares, is_typed
 from heliograph._core.policy import Policy, declare_policy, record
@@ -21,7 +22,6 @@ from heliograph._core.policy import Policy, declare_policy, record
 _Catalog: TypeAlias = Mapping[str, Any]
 
 _MAX_CACHED_EVENTS: Final = 1024
-_SPAN_STAGES: Final = ("start", "stop", "exception")
 # The parts of a policy that describe the sender's files, and those that apply to all events.
 _LOCAL_PARTS: Final = frozenset({"unreadable", "locations"})
 _GLOBAL_PARTS: Final = frozenset(
@@ -93,7 +93,7 @@ class _Declarations:
         owners = [source for source in self._sources if declares(source.catalog, event)]
         if not owners:  # the catalog is built in or standalone, or only another version has it
             span, _, stage = event.rpartition(".")
-            names = set(_names_of_span(span)) if stage in _SPAN_STAGES else {event}
+            names = set(_names_of_span(span)) if stage in SPAN_STAGES else {event}
             return [_Call(declare_policy, _select_policy(self._policy, names))]
         return [self._declare(source) for source in self._with_related(owners[0])]
 
@@ -144,7 +144,7 @@ def _copy_for_pickle(catalog: _Catalog, policy: Policy) -> _Catalog:
 
 def _names_of_span(span: str) -> Iterator[str]:
     yield span
-    yield from (f"{span}.{stage}" for stage in _SPAN_STAGES)
+    yield from (f"{span}.{stage}" for stage in SPAN_STAGES)
 
 
 def _select_policy(policy: Policy, names: Collection[str]) -> dict[str, Any]:

@@ -8,13 +8,13 @@ from inspect import Parameter, signature
 from itertools import pairwise
 from math import isfinite
 from operator import attrgetter, itemgetter, methodcaller
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, TypeAlias
 
 from heliograph import EventNameError
-from heliograph._argument_checks import check_name
+from heliograph._argument_checks import NameOrHandle, check_name, resolve_events
 from heliograph._util.files.problems import shorten
 from heliograph.catalog.metric_defaults import default_buckets
-from heliograph.catalog.model import ERROR_TYPE, Instrument
+from heliograph.catalog.model import ERROR_TYPE, SPAN_ENDINGS, Instrument
 from heliograph.catalog.units import conversion, intended_ucum_code, same_family
 from heliograph.metrics.definitions import (
     Condition,
@@ -25,6 +25,8 @@ from heliograph.metrics.definitions import (
     Tagging,
 )
 
+Events: TypeAlias = NameOrHandle | Iterable[NameOrHandle]
+
 # The metadata keys from which `error.type` is derived for events without a catalog.
 _DEFAULT_ERROR_SOURCES: Final = (("result", False), ("reason", False))
 
@@ -32,9 +34,7 @@ _DEFAULT_ERROR_SOURCES: Final = (("result", False), ("reason", False))
 class DefinitionBuilder:
     """Validates the arguments of one definition, and builds it."""
 
-    def __init__(
-        self, name: Any, instrument: Instrument, event: str | Iterable[str] | None
-    ) -> None:
+    def __init__(self, name: Any, instrument: Instrument, event: Events | None) -> None:
         self.label: str = _short_repr(name)
         self.name: str = name
         self.instrument: Instrument = instrument
@@ -71,18 +71,17 @@ class DefinitionBuilder:
             self.fail(f"cardinality_limit is {_short_repr(value)}", "expected a positive integer")
         return value
 
-    def _validate_events(self, event: str | Iterable[str] | None, default: str) -> tuple[str, ...]:
+    def _validate_events(self, event: Events | None, default: str) -> tuple[str, ...]:
         if event is None:
             if not default:
                 self.fail("no event", "add event=..., or start the name with the event's name")
             event = default
         return self._event_names(event)
 
-    def _event_names(self, names: str | Iterable[str]) -> tuple[str, ...]:
+    def _event_names(self, names: Events) -> tuple[str, ...]:
         try:
-            events = (names,) if isinstance(names, str) else tuple(names)
-            for event in events:
-                check_name(event)
+            # As in a catalog, a span is measured when it ends, so that it only counts once.
+            events = tuple(map(check_name, resolve_events(names, SPAN_ENDINGS)))
         except (TypeError, EventNameError) as failure:
             self.fail(str(failure), "pass an event name or a list of them", failure)
         if not events:
@@ -92,7 +91,7 @@ class DefinitionBuilder:
         return events
 
     def ended_by(
-        self, names: str | Iterable[str] | None, tags: Any, tag_values: Tagging | None
+        self, names: Events | None, tags: Any, tag_values: Tagging | None
     ) -> tuple[str, ...]:
         if names is None:
             return ()

@@ -16,14 +16,14 @@ from typing import Literal
 
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.units import is_count
-from heliograph.metrics.definition_checks import DefinitionBuilder
+from heliograph.metrics.definition_checks import DefinitionBuilder, Events
 from heliograph.metrics.definitions import Definition, EventFilter, Measure, Tagging
 
 
 def counter(
     name: str,
     *,
-    event: str | Iterable[str] | None = None,
+    event: Events | None = None,
     measurement: str | Measure | None = None,
     unit: str = "{event}",
     tags: Iterable[str] | Mapping[str, str] | Tagging = (),
@@ -37,7 +37,8 @@ def counter(
 
     Args:
         name: The metric's dotted name.
-        event: One or more event names. Defaults to the metric's name without its last segment.
+        event: One or more event names or handles. A span's handle stands for its `stop` and
+            `exception` events. Defaults to the metric's name without its last segment.
         measurement: If given, only events that carry this measurement are counted.
         unit: A UCUM annotation such as `{request}`, or `1`.
         tags: The metadata keys that split the metric into series, a mapping from those keys to
@@ -75,7 +76,7 @@ def counter(
 def sum(  # noqa: A001 - the established name; callers write metrics.sum
     name: str,
     *,
-    event: str | Iterable[str] | None = None,
+    event: Events | None = None,
     measurement: str | Measure | None = None,
     unit: str | None = None,
     measurement_unit: str | None = None,
@@ -123,7 +124,7 @@ def sum(  # noqa: A001 - the established name; callers write metrics.sum
 def last_value(
     name: str,
     *,
-    event: str | Iterable[str] | None = None,
+    event: Events | None = None,
     measurement: str | Measure | None = None,
     unit: str | None = None,
     measurement_unit: str | None = None,
@@ -132,7 +133,7 @@ def last_value(
     keep: EventFilter | None = None,
     drop: EventFilter | None = None,
     cardinality_limit: int = CARDINALITY_LIMIT,
-    ended_by: str | Iterable[str] | None = None,
+    ended_by: Events | None = None,
     readings: bool = False,
     description: str = "",
 ) -> Definition:
@@ -168,7 +169,7 @@ def last_value(
 def histogram(
     name: str,
     *,
-    event: str | Iterable[str] | None = None,
+    event: Events | None = None,
     measurement: str | Measure | None = None,
     unit: str | None = None,
     measurement_unit: str | None = None,
@@ -207,7 +208,7 @@ def histogram(
 def summary(
     name: str,
     *,
-    event: str | Iterable[str] | None = None,
+    event: Events | None = None,
     measurement: str | Measure | None = None,
     unit: str | None = None,
     measurement_unit: str | None = None,

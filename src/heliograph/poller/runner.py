@@ -22,7 +22,7 @@ from contextvars import Context
 from typing import Any, Final, Literal, Self, TypeAlias
 
 from heliograph import EMPTY, Event, Telemetry, default
-from heliograph._argument_checks import accepts_arguments, check_name
+from heliograph._argument_checks import EventHandle, accepts_arguments, check_name, resolve_event
 from heliograph._core.policy import record
 from heliograph._core.spans import stacktrace
 from heliograph.events import (
@@ -119,18 +119,18 @@ class Poller:
         self._clock: Clock = MonotonicClock() if clock is None else clock
         self._measurements: dict[str, Measurement] = {}
         self._measurement_event: Event[PollerMeasurementMeasurements, PollerMeasurementMetadata]
-        self._measurement_event = self._telemetry.event(POLLER_MEASUREMENT.name)
+        self._measurement_event = self._telemetry.event(POLLER_MEASUREMENT)
         self._failure_event: Event[PollerFailureMeasurements, PollerFailureMetadata]
-        self._failure_event = self._telemetry.event(POLLER_FAILURE.name)
+        self._failure_event = self._telemetry.event(POLLER_FAILURE)
         self._session: PerProcess[Session] = PerProcess()
         self._task: asyncio.Task[None] | None = None
 
     def add(
         self,
-        name: str,
+        name: str | EventHandle,
         measure: Measure,
         *,
-        event: str | None = None,
+        event: str | EventHandle | None = None,
         metadata: Mapping[str, Any] = EMPTY,
         period: float | None = None,
         timeout: float | None = None,
@@ -145,9 +145,9 @@ class Poller:
         context, and don't inherit that of the caller.
 
         Args:
-            name: A dotted name, like an event name, that is unique within this poller.
+            name: A dotted name or an event's handle, which must be unique within this poller.
             measure: A function or coroutine function that takes no arguments.
-            event: Name of the event to emit with the result. Defaults to `name`.
+            event: Name or handle of the event to emit with the result. Defaults to `name`.
             metadata: Metadata to add to each event.
             period: Interval between runs in seconds. Defaults to the poller's period.
             timeout: Seconds after which a run fails, or `math.inf` for no limit. Defaults to the
@@ -161,7 +161,7 @@ class Poller:
             ValueError: The name is already in use, `period` or `timeout` is not positive, or
                 `on_failure` is invalid.
         """
-        check_name(name, "measurement name")
+        name = check_name(name, "measurement name")
         if not callable(measure):
             raise TypeError(f"measurement {name!r} is not callable: {measure!r}")
         if not accepts_arguments(measure, 0):
@@ -199,7 +199,7 @@ class Poller:
         if session is not None:
             session.call_in_loop(self._start_task, session, measurement)
 
-    def remove(self, name: str) -> None:
+    def remove(self, name: str | EventHandle) -> None:
         """Remove a measurement.
 
         A running coroutine is canceled, and the result of a running thread is discarded.
@@ -207,7 +207,7 @@ class Poller:
         Raises:
             LookupError: No measurement has this name.
         """
-        removed = self._measurements.pop(name, None)
+        removed = self._measurements.pop(resolve_event(name), None)
         if removed is None:
             names = ", ".join(sorted(self._measurements)) or "none"
             raise LookupError(f"no measurement {name!r}; known measurements: {names}")

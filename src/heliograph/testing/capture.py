@@ -20,6 +20,15 @@ from itertools import islice
 from typing import Any, Final, Literal, overload
 
 from heliograph import Telemetry, default
+from heliograph._argument_checks import (
+    SPAN_STAGES,
+    EventHandle,
+    NameOrHandle,
+    SpanHandle,
+    is_handle,
+    resolve_event,
+    resolve_span,
+)
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._util.async_waiting import running, signal
 from heliograph.stream import Snapshot
@@ -65,16 +74,19 @@ class Captured(Sequence[Snapshot]):
 
     Each item is a `heliograph.stream.Snapshot` with `.event`, `.measurements`, `.metadata` and
     `.thread`. Events are added until the capture ends, and remain readable afterward. The `in`
-    operator accepts a snapshot, an event name or a pattern.
+    operator accepts a snapshot, an event name, a pattern or a handle.
 
     In a pattern, `*` matches one segment and `**` any number of segments. Expected measurements
     and metadata may omit keys. An expected value matches if it is equal to the actual value, or if
     it is a class of that value, as in `{"reason": TimeoutError}`.
+
+    A handle can replace any pattern. A span's handle matches its three events, but raises
+    `TypeError` where one event is expected, because even a span that failed would match.
     """
 
     __slots__ = ("_patterns", "_snapshots", "_waiters")
 
-    def __init__(self, patterns: tuple[str, ...] = ()) -> None:
+    def __init__(self, patterns: tuple[NameOrHandle, ...] = ()) -> None:
         self._patterns = [matcher(pattern) for pattern in patterns]
         self._snapshots: list[Snapshot] = []
         self._waiters: list[Callable[[], None]] = []
@@ -108,7 +120,7 @@ class Captured(Sequence[Snapshot]):
         return len(self._snapshots)
 
     def __contains__(self, item: object) -> bool:
-        if isinstance(item, str):
+        if isinstance(item, str) or is_handle(item):
             return bool(self.named(item))
         return item in self._copy()
 
@@ -117,7 +129,7 @@ class Captured(Sequence[Snapshot]):
         """The event names in order, including repetitions."""
         return [snapshot.event for snapshot in self._copy()]
 
-    def named(self, pattern: str) -> list[Snapshot]:
+    def named(self, pattern: NameOrHandle) -> list[Snapshot]:
         """Return the events whose name matches, in order.
 
         Raises:
@@ -126,7 +138,7 @@ class Captured(Sequence[Snapshot]):
         matches = matcher(pattern)
         return [snapshot for snapshot in self._copy() if matches(snapshot.event)]
 
-    def one(self, pattern: str) -> Snapshot:
+    def one(self, pattern: str | EventHandle) -> Snapshot:
         """Return the only event whose name matches.
 
         Raises:
@@ -145,7 +157,7 @@ class Captured(Sequence[Snapshot]):
             )
         return matches[0]
 
-    def spans(self, name: str = "**") -> list[CapturedSpan]:
+    def spans(self, name: str | SpanHandle = "**") -> list[CapturedSpan]:
         """Return the spans whose name matches, in the order of their first captured event.
 
         Events belong to the same span if they have the same span context, and their names differ
@@ -154,11 +166,11 @@ class Captured(Sequence[Snapshot]):
         Raises:
             EventNameError: The pattern is malformed.
         """
-        matches = matcher(name)
+        matches = matcher(resolve_span(name))
         spans: list[CapturedSpan] = []
         for snapshot in self._copy():
             prefix, _, kind = snapshot.event.rpartition(".")
-            if kind not in _SPAN_EVENTS or SPAN_CONTEXT not in snapshot.metadata:
+            if kind not in SPAN_STAGES or SPAN_CONTEXT not in snapshot.metadata:
                 continue
             if not matches(prefix):
                 continue
@@ -192,7 +204,7 @@ class Captured(Sequence[Snapshot]):
 
     def assert_event(
         self,
-        pattern: str,
+        pattern: str | EventHandle,
         measurements: Mapping[str, Any] | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Snapshot:
@@ -210,7 +222,7 @@ class Captured(Sequence[Snapshot]):
                 return snapshot
         raise AssertionError(expected.describe_unmet(snapshots))
 
-    def assert_sequence(self, *patterns: str) -> list[Snapshot]:
+    def assert_sequence(self, *patterns: str | EventHandle) -> list[Snapshot]:
         """Return events that match the patterns in order. Other events may occur in between.
 
         Raises:
@@ -220,7 +232,7 @@ class Captured(Sequence[Snapshot]):
         __tracebackhide__ = True
         snapshots = self._copy()
         indexes: list[int] = []
-        for pattern in patterns:
+        for pattern in map(resolve_event, patterns):
             matches = matcher(pattern)
             after = indexes[-1] + 1 if indexes else 0
             for index in range(after, len(snapshots)):
@@ -238,7 +250,7 @@ class Captured(Sequence[Snapshot]):
                 )
         return [snapshots[index] for index in indexes]
 
-    def assert_none(self, *patterns: str) -> None:
+    def assert_none(self, *patterns: NameOrHandle) -> None:
         """Assert that no event matches any pattern, or that there are no events if none is given.
 
         Only captured events are checked, so this can't detect one that the patterns of `capture`
@@ -264,7 +276,7 @@ class Captured(Sequence[Snapshot]):
 
     def wait_for(
         self,
-        pattern: str,
+        pattern: str | EventHandle,
         measurements: Mapping[str, Any] | None = None,
         metadata: Mapping[str, Any] | None = None,
         *,
@@ -307,7 +319,7 @@ class Captured(Sequence[Snapshot]):
 
     async def until(
         self,
-        pattern: str,
+        pattern: str | EventHandle,
         measurements: Mapping[str, Any] | None = None,
         metadata: Mapping[str, Any] | None = None,
         *,
@@ -377,9 +389,6 @@ class Captured(Sequence[Snapshot]):
         return self._snapshots.copy()
 
 
-_SPAN_EVENTS: Final = frozenset({"start", "stop", "exception"})
-
-
 def _blocked_loop_hint() -> str:
     """Return a hint for the failure message if `wait_for` was called on an event loop."""
     try:
@@ -390,7 +399,7 @@ def _blocked_loop_hint() -> str:
 
 
 @contextmanager
-def capture(*patterns: str, telemetry: Telemetry | None = None) -> Iterator[Captured]:
+def capture(*patterns: NameOrHandle, telemetry: Telemetry | None = None) -> Iterator[Captured]:
     """Capture every event that any thread or task emits during the block.
 
         with capture("shop.order.*") as events:
@@ -405,12 +414,12 @@ def capture(*patterns: str, telemetry: Telemetry | None = None) -> Iterator[Capt
     exceptions don't fail a span, and failure messages omit sensitive fields.
 
     Args:
-        *patterns: Capture only events that match one of these patterns. Defaults to all events.
+        *patterns: Capture only events that match these patterns or handles. Defaults to all.
         telemetry: The dispatcher, or None for the default one.
 
     Raises:
         EventNameError: A pattern is malformed.
-        TypeError: A pattern is not a string.
+        TypeError: A pattern is neither a string nor a handle.
     """
     from heliograph.catalog.find import discover_catalogs  # slow to import
 

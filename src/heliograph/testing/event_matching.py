@@ -10,7 +10,15 @@ from functools import lru_cache
 from numbers import Number
 from typing import Any, Final
 
-from heliograph._argument_checks import EventNameError, check_name
+from heliograph._argument_checks import (
+    EventHandle,
+    EventNameError,
+    NameOrHandle,
+    check_name,
+    is_handle,
+    resolve_event,
+    resolve_events,
+)
 from heliograph.stream import Snapshot, printable_values
 
 # About one screen. Values are truncated too, so that a large one doesn't bury the others.
@@ -22,8 +30,10 @@ _short.maxstring = _short.maxother = _short.maxlong = 120
 _short.maxdict = _short.maxlist = _short.maxtuple = _short.maxset = 12
 
 
-def matcher(pattern: str) -> Callable[[str], bool]:
+def matcher(pattern: NameOrHandle) -> Callable[[str], bool]:
     """Return a predicate for event names. `*` matches one segment, and `**` any number."""
+    if is_handle(pattern):
+        return resolve_events(pattern).__contains__
     if not isinstance(pattern, str):
         raise TypeError(f"pattern {pattern!r} is not a string; use a value like 'shop.order.*'")
     return _compile_matcher(pattern)
@@ -52,11 +62,11 @@ class Expectation:
 
     def __init__(
         self,
-        pattern: str,
+        pattern: str | EventHandle,
         measurements: Mapping[str, Any] | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> None:
-        self.pattern = pattern
+        self.pattern: str = resolve_event(pattern)
         self.named: Callable[[str], bool] = matcher(pattern)
         self._parts = {"measurements": measurements or {}, "metadata": metadata or {}}
 

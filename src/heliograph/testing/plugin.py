@@ -143,7 +143,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
         "telemetry_lenient(*patterns, reason=None): let the test emit events that match one of "
-        "the patterns, or any event, despite --telemetry-strict",
+        "the patterns or handles, or any event, despite --telemetry-strict",
     )
     if (path := config.getoption("telemetry_coverage_json")) is not None:
         with suppress(OSError):  # writing the report fails later, and reports the error

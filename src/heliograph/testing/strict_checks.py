@@ -119,14 +119,16 @@ class RunObserver:
 
     def observe(
         self,
-        event: str,
+        event: object,
         measurements: Mapping[str, Any],
         metadata: Mapping[str, Any],
         *,
         origin: SourceLine | None = None,
     ) -> None:
         """Record an event. `origin` is the line that emitted it, if that was earlier."""
-        event = str.__str__(event)  # pytest-xdist can't send a subclass, such as an enum
+        # pytest-xdist can't send a subclass of `str`, such as an enum. Any other value, such as a
+        # handle that was passed to `execute`, is reported as an undeclared event.
+        event = str.__str__(event) if isinstance(event, str) else repr(event)
         catalog = self._current_catalog()
         if event in catalog.events:
             self.emitted.add(event)

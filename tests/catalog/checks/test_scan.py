@@ -466,6 +466,27 @@ def test_inherited_instance_and_global_handles_are_resolved(project: Project, so
     assert emitted_names(project(main=f"from heliograph import Event\n{source}")) == ["a.b"]
 
 
+HANDLES = """
+from heliograph import Event, Span, attach, attach_many, on, span
+E = Event("shop.order.placed")
+S = Span("shop.payment")
+"""
+
+
+@pytest.mark.parametrize(
+    "source",
+    ["attach('h', E, f)", "attach('h', S.stop, f)", "attach_many('h', S, f)", "on(E, S)(f)"],
+)
+def test_attaching_to_a_handle_does_not_count_as_emitting(project: Project, source: str) -> None:
+    assert emitted_names(project(main=HANDLES + source)) == ["shop.payment(unused)"]
+
+
+def test_handles_are_resolved_as_the_names_of_pollers_and_spans(project: Project) -> None:
+    names = emitted_names(project(main=HANDLES + "poller.add(E, f)\nspan(S)"))
+
+    assert set(names) == {"shop.order.placed", "shop.payment()", "shop.payment(unused)"}
+
+
 def unemitted_events(directory: Path, complete: list[str] | None) -> list[str]:
     documents = [document(), load_text(OTHER, "other.yaml")]
     findings = scan([directory], documents, complete).findings

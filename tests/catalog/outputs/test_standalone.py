@@ -23,6 +23,12 @@ from typing import Literal
 
 from everything import EVERYTHING, OLDER, QUIET, REST, WORK, WORKED
 
+import heliograph
+
+heliograph.attach_many("h", [EVERYTHING, WORK, REST], print)
+heliograph.span(WORK)
+heliograph.attach("h", WORK, print)  # WRONG: a span has three events
+
 
 def right(host: str) -> None:
     with WORK(host=host, flag=True, level=1) as work:

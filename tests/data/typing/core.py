@@ -18,6 +18,12 @@ from heliograph import (
     Span,
     Telemetry,
 )
+from heliograph.catalog import Catalog
+from heliograph.events import POLLER_FAILURE
+from heliograph.metrics import counter
+from heliograph.modboss import events as modbus_events
+from heliograph.poller import Poller
+from heliograph.testing import Captured
 
 
 def handler(
@@ -201,3 +207,21 @@ EMPTY["a"] = 1  # error
 
 
 class MyEvent(Event): ...  # error
+
+
+def handles_as_names(events: Captured, catalog: Catalog) -> None:
+    heliograph.attach("h", modbus_events.READ.stop, handler)
+    heliograph.attach_many("h", [modbus_events.READ, POLLER_FAILURE, "a.b"], handler)
+    heliograph.attach_many("h", modbus_events.READ, handler)
+    heliograph.on(modbus_events.READ, Span("a.b"), Event("a.c"))(handler)
+    heliograph.span(modbus_events.READ)
+    catalog.attach("h", modbus_events.READ, handler)
+    counter("a.b", event=modbus_events.READ)
+    Poller().add(POLLER_FAILURE, lambda: None)
+    events.assert_event(modbus_events.READ.stop)
+    events.spans(modbus_events.READ)
+    heliograph.attach("h", modbus_events.READ, handler)  # error
+    heliograph.execute(POLLER_FAILURE)  # error
+    heliograph.span(POLLER_FAILURE)  # error
+    heliograph.on(handler)  # error
+    events.assert_event(modbus_events.READ)  # error

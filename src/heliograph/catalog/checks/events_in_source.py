@@ -14,7 +14,8 @@ name that can't be resolved become `*`. The analysis doesn't follow control flow
 is assigned more than once and an attribute of an instance also have the alternative `*`, which
 makes their other values mere candidates.
 
-Defining a handle doesn't count as emitting its event, but using the handle in any module does.
+Defining a handle doesn't count as emitting its event, and neither does passing it directly to a
+function that attaches a handler. Any other use of the handle, in any module, does.
 """
 
 from __future__ import annotations
@@ -254,15 +255,14 @@ class _Evaluator:
 
     def attached_events(self, node: ast.Call, function: str, scope: Scope) -> frozenset[str]:
         """Return the possible names of the events that a handler is attached to."""
+        events = _find_attached(node, function)
         if function == "attach":
-            return self._possible_names(_find_argument(node, 1, "event"), scope)
-        if function == "attach_many":
-            events = _find_argument(node, 1, "events")
-            return _ANYTHING if events is None else self._evaluate_items(events, scope)
-        return self._evaluate_items(ast.Tuple(node.args, ast.Load()), scope)
+            return self._possible_names(events, scope)
+        return self._evaluate_items(events, scope)
 
     def _possible_names(self, argument: ast.expr | None, scope: Scope) -> frozenset[str]:
-        return _ANYTHING if argument is None else _get_alternatives(self.evaluate(argument, scope))
+        value = None if argument is None else self.evaluate(argument, scope)
+        return value.names if isinstance(value, _Handle) else _get_alternatives(value)
 
     def _evaluate_items(
         self, node: ast.expr, scope: Scope, expanding: tuple[str, ...] = ()
@@ -276,7 +276,7 @@ class _Evaluator:
                 names = [
                     self._evaluate_items(item.value, scope, expanding)
                     if isinstance(item, ast.Starred)
-                    else _get_alternatives(self.evaluate(item, scope))
+                    else self._events_of_span(item, scope) or self._possible_names(item, scope)
                     for item in items
                 ]
                 return frozenset[str]().union(*names)
@@ -284,7 +284,13 @@ class _Evaluator:
                 match scope.bindings.get(name) or scope.module.scope.bindings.get(name):
                     case [ast.Tuple() | ast.List() | ast.Set() as literal]:
                         return self._evaluate_items(literal, scope, (*expanding, name))
-        return _ANYTHING
+        return self._events_of_span(node, scope) or _ANYTHING
+
+    def _events_of_span(self, node: ast.expr, scope: Scope) -> frozenset[str]:
+        """Return the events of a span's handle, or none for any other expression."""
+        value = self.evaluate(node, scope)
+        prefixes = value.names if isinstance(value, _Handle) and value.kind == "span" else ()
+        return frozenset(f"{prefix}.{stage}" for prefix in prefixes for stage in SPAN_EVENTS)
 
     def _evaluate_call(self, node: ast.Call, scope: Scope) -> _Value:
         if _is_cast(node):
@@ -490,6 +496,7 @@ class _ModuleReader:
     def __init__(self, evaluator: _Evaluator, module: Module) -> None:
         self._evaluator: _Evaluator = evaluator
         self._module: Module = module
+        self._attach_arguments: set[ast.AST] = set()
 
     def run(self) -> Iterator[Execution]:
         for statement in self._module.tree.body:
@@ -503,7 +510,8 @@ class _ModuleReader:
             if isinstance(value, _Handle):
                 # Assigning a handle to another name emits nothing. Uses of that name are resolved
                 # separately.
-                if not _uses_only_name(parent) and not isinstance(parent, _ASSIGNMENTS):
+                is_name = _uses_only_name(parent) or node in self._attach_arguments
+                if not is_name and not isinstance(parent, _ASSIGNMENTS):
                     yield from self._build_executions(node, value.kind, value.names)
                 return
         inner = scope.children.get(node, scope)
@@ -538,6 +546,7 @@ class _ModuleReader:
             case _Api(name="attach" | "attach_many" | "on" | "stream" as function):
                 names = self._evaluator.attached_events(node, function, scope)
                 yield from self._build_executions(node, "handler", names)
+                self._attach_arguments.update(ast.walk(_find_attached(node, function)))
             case _:
                 pass
 
@@ -561,6 +570,13 @@ def _find_argument(node: ast.Call, position: int, *keywords: str) -> ast.expr | 
     if len(node.args) > position:
         return node.args[position]
     return next((keyword.value for keyword in node.keywords if keyword.arg in keywords), None)
+
+
+def _find_attached(node: ast.Call, function: str) -> ast.expr:
+    """Return the expression for the event or events that a call attaches a handler to."""
+    if function in {"attach", "attach_many"}:
+        return _find_argument(node, 1, "event", "events") or ast.Constant(None)
+    return ast.Tuple(node.args, ast.Load())
 
 
 def _uses_only_name(parent: ast.AST | None) -> bool:
