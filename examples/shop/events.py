@@ -158,13 +158,19 @@ class PaymentStopMeasurements(TypedDict):
     """Monotonic time of the event (`ns`)."""
 
 
-class PaymentExceptionMetadata(CheckoutStartMetadata):
+class PaymentExceptionMetadata(TypedDict):
+    order_id: str
+    """ID of the order."""
+    method: Literal["card", "invoice"]
+    """How the customer pays."""
     kind: Literal["error", "exit", "cancelled"]
     """How the operation was interrupted: by an error, an exit or cancellation."""
     reason: BaseException
     """The exception object."""
     stacktrace: "StackSummary"
     """Stack frames from where the exception was caught to where it was raised."""
+    telemetry_span_context: Any
+    """Token that correlates a span's start, stop and exception; unique per process."""
 
 
 class PaymentHandle(Protocol):

@@ -99,7 +99,8 @@ class TypeDefinitions:
         # Python 3.10 lacks `NotRequired`, so the required keys go in a base class.
         base = "TypedDict"
         if required:
-            base = self._define_class(f"{name}Always", base, required)
+            base = f"{name}Always"  # never reused, so that unrelated events don't inherit from it
+            self._lines += ["", f"class {base}(TypedDict):", *required]
         return self._define_class(name, f"{base}, total=False", optional)
 
     def _define_class(self, name: str, bases: str, body: Sequence[str]) -> str:
