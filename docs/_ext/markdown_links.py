@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from docutils import nodes
@@ -24,6 +24,7 @@ PLACEHOLDERS = {
 }
 LINKED_PATH = re.compile(r"(?<=\]\()[\w./-]+\.\w+(?=[#)])")
 API_PAGE = re.compile(r"(?<=\]\()[\w./-]+\.md(?=#heliograph\.)")
+APPLICATION_REFERENCE = "applications/reference"
 
 
 def convert_links(app: Sphinx, docname: str, source: list[str]) -> None:
@@ -46,17 +47,30 @@ def convert_links(app: Sphinx, docname: str, source: list[str]) -> None:
 
 def add_navigation(_app: Sphinx, docname: str, source: list[str]) -> None:
     """Append a toctree to an index page for the links under each of its headings."""
+    if docname == APPLICATION_REFERENCE:
+        # Use the links' text, because an application's API and events have similar titles.
+        links = re.findall(r"(?m)^- \[(.+)\]\((.+)\.md\)$", source[0])
+        source[0] += format_toctree(f"{title} <{page}>" for title, page in links)
+        return
     if not docname.endswith("index"):
         return
     sections = re.split(r"(?m)^(?=## )", source[0])
     if docname == "index":
         # The home page's introduction links to pages that its table of contents lists again.
         del sections[0]
+    else:
+        # The sidebar shows the applications' pages under APPLICATION_REFERENCE instead.
+        sections = [section for section in sections if not section.startswith("## Applications\n")]
     for section in sections:
         if pages := dict.fromkeys(re.findall(r"\]\((\w[\w./-]*)\.md\)", section)):
             heading = re.match(r"## (.+)", section)
-            options = [":hidden:", *([f":caption: {heading[1]}"] if heading else [])]
-            source[0] += "\n".join(["\n```{toctree}", *options, "", *pages, "```", ""])
+            source[0] += format_toctree(pages, caption=heading[1] if heading else None)
+
+
+def format_toctree(entries: Iterable[str], caption: str | None = None) -> str:
+    """Return a toctree that only appears in the sidebar."""
+    options = [":hidden:", *([f":caption: {caption}"] if caption else [])]
+    return "\n".join(["\n```{toctree}", *options, "", *entries, "```", ""])
 
 
 def listing_name(path: Path) -> str:

@@ -55,6 +55,7 @@ def test_every_page_is_in_an_index():
         and page != REPOSITORY / "docs" / "index.md"
         and not is_placeholder(page)
         and page not in listed(index_of(page))
+        and page not in listed(REPOSITORY / "docs" / "applications" / "reference.md")
     ]
 
     assert missing == [], "link them in docs/index.md"
