@@ -97,6 +97,82 @@ def test_backlog_of_slow_jobs_is_processed_before_the_exit(run, caplog, leave, r
     assert not caplog.messages
 
 
+@pytest.mark.medium
+@pytest.mark.parametrize("read", [read_by_iterating, read_by_receiving, read_by_processing])
+@with_and_without_leave
+@virtual_time
+async def test_every_task_of_a_pool_finishes_its_last_job(leave, read):
+    finished = []
+
+    async def process(job):
+        await asyncio.sleep(job / 2 + 1)
+        finished.append(job)
+
+    async with cluster("shop", "worker", **DEFAULTS) as nodes, asyncio.TaskGroup() as tasks:
+        shop, worker = nodes
+        jobs = worker.register("jobs")
+        await send_jobs(shop, worker, 5)
+        for _ in range(3):
+            tasks.create_task(read(jobs, process))
+
+        with assert_elapsed(4.5):
+            await shut_down(nodes, worker, leave)
+
+        assert finished == [0, 1, 2, 3, 4]
+
+
+@virtual_time
+async def test_receiver_that_replaces_a_finished_one_is_waited_for():
+    async with cluster("shop", "worker", **DEFAULTS) as nodes:
+        shop, worker = nodes
+        jobs = worker.register("jobs")
+        await send_jobs(shop, worker, 3)
+        await asyncio.create_task(jobs.receive())
+        consumer = asyncio.create_task(read_by_receiving(jobs, asyncio.sleep))
+
+        await nodes.stop(worker)
+
+        assert consumer.done()
+
+
+@virtual_time
+async def test_canceled_leave_does_not_shorten_the_grace_period_of_later_calls():
+    async with cluster("shop", "worker", **DEFAULTS) as nodes:
+        shop, worker = nodes
+        worker.serve("orders", "book", asyncio.sleep)
+        first = asyncio.create_task(shop.call(worker.name, "orders", "book", [4]))
+        await asyncio.sleep(0.1)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(worker.leave(), 3)
+        await first
+        second = asyncio.create_task(shop.call(worker.name, "orders", "book", [4, "booked"]))
+        await asyncio.sleep(0.1)
+
+        await nodes.stop(worker)
+
+        assert await second == "booked"
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_unread_work_is_accounted_for_after_a_drain_of_over_a_minute(telemetry_events):
+    async with cluster("shop", "worker", **{**DEFAULTS, "limits": Limits(closing=70)}) as nodes:
+        shop, worker = nodes
+        worker.register("orders")
+        jobs = worker.register("jobs")
+        consumer = asyncio.create_task(read_by_iterating(jobs, lambda _: anyio.sleep_forever()))
+        await send_jobs(worker, worker, 3)
+        response = asyncio.create_task(shop.request(worker.name, "orders", 1, timeout=100))
+        await asyncio.sleep(0.1)
+
+        await nodes.stop(worker)
+
+        consumer.cancel()
+        with pytest.raises(RequestRejectedError):
+            await response
+    assert total(telemetry_events, "dropped", reason="unread") == 2
+
+
 @virtual_time
 async def test_polling_consumer_is_waited_for_while_it_makes_progress():
     async with cluster("shop", "worker", **DEFAULTS) as nodes:
@@ -417,6 +493,39 @@ def test_blocking_node_lets_threads_finish_jobs_and_requests(caplog, leave):
 
         assert finished == [0, 1, 2, 3, 4]
         assert response.result() == "booked"
+    assert not caplog.messages
+
+
+@pytest.mark.medium
+def test_blocking_node_waits_for_every_thread_that_receives(caplog):
+    has_job = threading.Semaphore(0)
+
+    def work(jobs, may_finish):
+        jobs.receive()
+        has_job.release()
+        wait_until(may_finish)
+        with suppress(InboxClosedError):
+            while True:
+                jobs.receive()
+
+    def is_closed():
+        return unused.closed
+
+    with ThreadPoolExecutor() as pool:
+        with Node("a@127.0.0.1", limits=Limits(closing=WAIT_TIMEOUT_S)) as node:
+            jobs = node.register("jobs")
+            unused = node.run(node.node.register, "unused")
+            for job in range(3):
+                node.send(node.name, "jobs", job, ack=True)
+            fast = pool.submit(work, jobs, is_closed)
+            assert has_job.acquire(timeout=WAIT_TIMEOUT_S)
+            # `run` raises if the node stops in the meantime.
+            slow = pool.submit(
+                work, jobs, lambda: fast.done() and node.run(asyncio.sleep, 0.3, True)
+            )
+            assert has_job.acquire(timeout=WAIT_TIMEOUT_S)
+
+        assert [fast.exception(), slow.exception()] == [None, None]
     assert not caplog.messages
 
 

@@ -66,6 +66,20 @@ async def test_broadcasts_during_the_drain_reach_the_replacement_exactly_once(ca
     assert not caplog.messages
 
 
+@pytest.mark.medium
+@virtual_time
+async def test_broadcasts_reach_the_replacement_after_a_drain_of_over_a_minute():
+    async with Subscribers(limits=Limits(closing=90)) as nodes:
+        reader, writer = await nodes.start_all("writer")
+        reader.serve("reports", "build", asyncio.sleep)
+        call = asyncio.create_task(writer.call(reader.name, "reports", "build", [70], timeout=90))
+        await publish(writer, range(50))
+
+        await asyncio.gather(nodes.stop(reader), call)
+
+        assert await nodes.read_after_restart(reader, writer) == [*range(50)]
+
+
 @pytest.mark.parametrize("capacity", [None, 5])
 @virtual_time
 async def test_unread_broadcasts_reach_the_replacement(capacity):

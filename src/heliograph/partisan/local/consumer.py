@@ -3,11 +3,23 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
+import weakref
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Self
 
 import anyio
+
+
+def current_coroutine() -> object:
+    """Return the running task's coroutine. This is a hot path, and AnyIO's lookup is slower."""
+    try:
+        task = asyncio.current_task()
+    except RuntimeError:  # on Trio
+        task = None
+    return anyio.get_current_task().coro if task is None else task.get_coro()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -19,7 +31,7 @@ class Consumer:
     @classmethod
     def current_task(cls) -> Self:
         """Return the running task as a consumer."""
-        return cls(anyio.get_current_task().coro)
+        return cls(current_coroutine())
 
     @classmethod
     def current_thread(cls) -> Self:
@@ -37,3 +49,31 @@ class Consumer:
             return owner.is_alive() and owner is not stopping_thread
         has_finished = getattr(owner, "cr_frame", None) is None
         return not has_finished and not getattr(owner, "cr_running", False)
+
+
+class Receivers:
+    """The coroutines and threads that have called an inbox's `receive`, and may call it again.
+
+    References are weak, because each call may come from a new task. Unlike a `WeakSet`, this can
+    be iterated while another thread adds to it.
+    """
+
+    __slots__ = ("references",)
+
+    def __init__(self) -> None:
+        self.references: set[weakref.ref[object]] = set()
+
+    def __iter__(self) -> Iterator[Consumer]:
+        return (Consumer(reference()) for reference in self.references.copy())
+
+    def add(self, owner: object) -> None:
+        """Record a caller."""
+        self.references.add(weakref.ref(owner, self.references.discard))
+
+    def discard(self, owner: object) -> None:
+        """Forget a caller that has reached the end of the inbox."""
+        self.references.discard(weakref.ref(owner))
+
+    def clear(self) -> None:
+        """Forget all callers."""
+        self.references.clear()

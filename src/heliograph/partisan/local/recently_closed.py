@@ -18,6 +18,7 @@ class RecentlyClosed(Generic[_T]):
 
     def __init__(self) -> None:
         self._entries: dict[str, tuple[float, _T]] = {}  # with their expiry, oldest first
+        self._is_expiring = True
 
     def __contains__(self, name: str) -> bool:
         self._expire()
@@ -38,8 +39,13 @@ class RecentlyClosed(Generic[_T]):
         self._expire()
         return [value for _, value in self._entries.values()]
 
+    def stop_expiring(self) -> None:
+        """Keep the current and future entries, because a shutdown may take over a minute."""
+        self._expire()
+        self._is_expiring = False
+
     def _expire(self) -> None:
-        while self._entries:
+        while self._is_expiring and self._entries:
             name, (expires_at, _) = next(iter(self._entries.items()))
             if expires_at > time.monotonic() and len(self._entries) <= _MAX_NAMES:
                 return

@@ -64,9 +64,8 @@ class InboxDrain:
         consumers = list(inbox._consumers)
         # Nothing shows whether a caller of `receive` will call it again, so it doesn't keep an
         # idle node from exiting.
-        receiver = inbox._receiver
-        if not consumers and receiver is not None and inbox in self._backlogged:
-            consumers = [receiver]
+        if not consumers and inbox in self._backlogged:
+            consumers = list(inbox._receivers)
         stopping_thread = self._messaging.stopping_thread
         alive_count = sum(consumer.can_continue(stopping_thread) for consumer in consumers)
         return alive_count > len(inbox._waiters)
