@@ -37,7 +37,7 @@ html_css_files = ["site.css"]
 html_copy_source = False
 
 myst_enable_extensions = ["alert"]
-myst_heading_anchors = 3
+myst_heading_anchors = 4
 
 default_role = "literal"
 maximum_signature_line_length = 80
