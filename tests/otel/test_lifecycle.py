@@ -311,7 +311,8 @@ class TestGlobalProviders:
     def test_multiprocess_library_metrics_continue_with_their_values(self, receiver, tmp_path):
         script = """
 from prometheus_client import Counter, Gauge
-otel.pipeline_metrics._ELECTION_INTERVAL_S = 600
+from heliograph.otel.backends import pipeline_metrics
+pipeline_metrics._ELECTION_INTERVAL_S = 600
 bridge = automatic()
 meter.create_observable_up_down_counter("pool.size", [lambda _: [metrics.Observation(5)]])
 Gauge("busy", "Busy", multiprocess_mode="livesum").set(3)

@@ -114,7 +114,7 @@ def scrubbed(setup, application, monkeypatch, tmp_path):
             otel.configure(catalogs=catalog, exporters=exporters, **options)
         )
         # The global provider adds processors to this list, but can only be set once per process.
-        bridge._parts.pipeline.span_processors.append(OnStart(change))
+        bridge._backend.pipeline.span_processors.append(OnStart(change))
 
         def flush_and_find():
             assert bridge.flush(WAIT_TIMEOUT_S)

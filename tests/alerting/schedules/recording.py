@@ -16,7 +16,8 @@ from heliograph.catalog.loading.loader import load_values
 from heliograph.metrics import Aggregate, from_catalog
 from heliograph.metrics.prometheus_text import exposition
 from heliograph.metrics.series import scheduled_runs
-from heliograph.otel.delivery.health_reports import HealthReports
+from heliograph.otel.backends.bridge_monitor import BridgeMonitor
+from heliograph.otel.bridge_parts import BridgeParts
 from tests.alerting.schedules.timelines import ERROR, JOBS, OPEN, RAISES
 from tests.support.metric_stores import STALE
 
@@ -108,9 +109,7 @@ def _run_process(process, timeline, epoch_s):
         gauges = from_catalog(catalog.Catalog([build_catalog(timeline.job.span)]))
         aggregate = Aggregate([*gauges, *_service_metrics()], telemetry=telemetry)
         aggregate.attach()
-        reports = HealthReports(
-            telemetry, {}, {}, run_maintenance=lambda: None, open_spans=lambda: 0, unusable=dict
-        )
+        reports = BridgeMonitor(BridgeParts(catalog.Catalog([]), telemetry))
         for now_s, action, run in _list_actions(process, timeline):
             if action == _EXPORT:
                 reports.report()

@@ -80,7 +80,7 @@ def start_shop(world, respond, buffer):
         telemetry=telemetry,
     )
     world.resources.callback(bridge.shutdown, timeout=0)
-    pipeline = bridge._parts.pipeline
+    pipeline = bridge._backend.pipeline
 
     async def program(process):
         def forward(event, measurements, metadata, _config):

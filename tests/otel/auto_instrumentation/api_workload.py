@@ -373,10 +373,10 @@ def main(implementation: str, seed: str, *flags: str) -> None:
         set_up_sdk()
     else:
         from heliograph import otel
-        from heliograph.otel import assembly
+        from heliograph.otel.backends import pipeline_metrics
 
         # A newly elected worker exports immediately, concurrently with the next measurements.
-        vars(assembly)["_ELECTION_INTERVAL_S"] = 3600.0
+        pipeline_metrics._ELECTION_INTERVAL_S = 3600.0
         otel.configure(auto_instrument=True, catalogs="heliograph", id_generator=SeededIds())
     if "--span-processor" in flags:
         provider: Any = trace.get_tracer_provider()

@@ -52,7 +52,7 @@ for path in ("order", "telemetry/metrics", "healthz", "healthz?ill=true"):
         pass
 server.should_exit = True
 thread.join()
-whole = bridge._parts.pipeline._whole_traces  # it waits for the end of all that it saw begin
+whole = bridge._backend.pipeline._whole_traces  # it waits for the end of all that it saw begin
 assert whole is None or not any(each.open_roots for each in whole._traces.values())
 bridge.shutdown(60)
 """

@@ -612,7 +612,7 @@ def test_flush_fails_while_data_is_held_back(start, telemetry, receiver, monkeyp
 
 def test_unencodable_item_is_logged_and_fails_the_flush(start, receiver, caplog):
     bridge = start(receiver.port, signals=["traces"], delay=600)
-    bridge._parts.pipeline.putter("traces")(object())
+    bridge._backend.pipeline.putter("traces")(object())
 
     result = bridge.flush(WAIT_TIMEOUT_S)
 

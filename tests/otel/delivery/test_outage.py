@@ -21,7 +21,7 @@ from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # has 
 
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge
-from heliograph.otel.delivery import health_reports
+from heliograph.otel.delivery import export_reporter
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import NEVER_S, run_script, unreachable_endpoint
 from tests.support.ports import free_port
@@ -124,8 +124,7 @@ class TestDeadline:
             bake(telemetry)
             assert connected.wait(WAIT_TIMEOUT_S)
             assert bridge.flush(0.1).status == "timed out"
-            assert bridge._parts.pipeline is not None
-            (sender,) = bridge._parts.pipeline._senders.values()
+            (sender,) = bridge._backend.pipeline._senders.values()
 
             assert bridge.shutdown(0).status == "timed out"
 
@@ -594,7 +593,7 @@ def test_memory_is_bounded_while_the_collector_hangs(start: Start, telemetry: Te
 def test_drop_events_are_rate_limited(
     start: Start, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(health_reports, "_DROP_REPORT_INTERVAL_S", 3600.0)
+    monkeypatch.setattr(export_reporter, "_DROP_REPORT_INTERVAL_S", 3600.0)
     counts: list[int] = []
     telemetry.attach(
         "test",

@@ -178,6 +178,7 @@ def simulation(
     simulation = Simulation(store)
     clock = SimpleNamespace(monotonic=lambda: simulation.now, perf_counter_ns=lambda: 0)
     monkeypatch.setattr(export_thread, "time", clock)
+    monkeypatch.setattr("heliograph.otel.process.deadline.time", clock)
     monkeypatch.setattr(random, "uniform", random.Random(0).uniform)  # the backoff's jitter
     yield simulation
     if store is not None:

@@ -327,7 +327,7 @@ whole = otel.configure(
     sys.argv[1], catalogs="modboss", tail_sampling=otel.TailSampling(), exit_timeout=30
 )
 read("ended before")
-lock = whole._parts.pipeline._whole_traces._lock
+lock = whole._backend.pipeline._whole_traces._lock
 # As it is when the signal comes while heliograph ends a span.
 with lock:
     os.kill(os.getpid(), signal.SIGTERM)

@@ -72,6 +72,21 @@ assert not loaded, loaded
     assert span_names(collector) == ["job.run"]
 
 
+def test_instrument_only_imports_the_result_types_of_the_pipeline(collector):
+    script = """
+import sys
+import heliograph
+from heliograph import otel
+
+with otel.instrument() as bridge, heliograph.span("job.run"):
+    assert bridge.flush()
+    assert not bridge.health().signals
+loaded = [name for name in sys.modules if name.startswith("heliograph.otel.delivery.")]
+assert loaded == [otel.FlushResult.__module__], loaded
+"""
+    run_script(script, export_to=collector)
+
+
 def test_first_export_succeeds_during_interpreter_shutdown(collector: FakeCollector) -> None:
     script = """
 import atexit

@@ -33,7 +33,7 @@ Start = Callable[..., Bridge]
 @pytest.fixture
 def frequent_elections(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let workers compete for the export every 20 ms instead of every second."""
-    monkeypatch.setattr("heliograph.otel.pipeline_metrics._ELECTION_INTERVAL_S", 0.02)
+    monkeypatch.setattr("heliograph.otel.backends.pipeline_metrics._ELECTION_INTERVAL_S", 0.02)
 
 
 @pytest.fixture
@@ -163,7 +163,7 @@ def test_worker_takes_over_when_a_preloading_master_dies(
     def master() -> bool:  # pragma: no cover - runs in a child
         bridge = start(service_name="shop", multiprocess_dir=tmp_path)
         sell(bridge)
-        ticker: Any = bridge._parts.ticker
+        ticker: Any = bridge._backend._ticker
         wait_until(lambda: ticker._task._leader_pid)  # it exports once it has become the leader
         assert bridge.flush(WAIT_TIMEOUT_S)
         worker = os.fork()
@@ -193,7 +193,7 @@ def test_directory_is_created_by_workers_and_not_by_the_master(
     """The master may run as another user, such as root."""
     directory = tmp_path / "metrics"
     bridge = start(service_name="shop", multiprocess_dir=directory)
-    ticker: Any = bridge._parts.ticker
+    ticker: Any = bridge._backend._ticker
     ticker._task()
     assert bridge.flush(WAIT_TIMEOUT_S)
     assert not directory.exists()
@@ -206,7 +206,7 @@ def test_worker_without_an_endpoint_does_not_become_leader(tmp_path: Path) -> No
     options: Any = {"catalogs": SHOP, "telemetry": Telemetry(), "multiprocess_dir": tmp_path}
     with configure("none", service_name="shop", **options) as bridge:
         sell(bridge)
-        ticker: Any = bridge._parts.ticker
+        ticker: Any = bridge._backend._ticker
         ticker._task()
         assert bridge.flush(WAIT_TIMEOUT_S)
         with another_worker(lambda: Workers(tmp_path, "shop").exports()):

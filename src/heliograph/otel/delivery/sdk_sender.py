@@ -22,7 +22,8 @@ from heliograph.otel.delivery.delivery_policy import (
     ExportStatus,
     RequestSource,
 )
-from heliograph.otel.delivery.export_thread import FlushRequest, Outcome, Reports, Sender
+from heliograph.otel.delivery.export_thread import FlushRequest, Reports, Sender
+from heliograph.otel.delivery.health_reports import Status
 from heliograph.otel.delivery.sdk_batches import decode_batch
 from heliograph.otel.process.forks import restart_after_other_hooks
 
@@ -132,7 +133,7 @@ class SdkSender(Sender):
         super()._run()
         self._poster.release()
 
-    def _drain(self, flush: FlushRequest | None) -> tuple[Outcome, float]:
+    def _drain(self, flush: FlushRequest | None) -> tuple[Status, float]:
         result = super()._drain(flush)
         if flush is not None:
             self._update_stall_time(is_waiting=True)

@@ -27,31 +27,23 @@ class WorkerUpkeep:
     """
 
     def __init__(
-        self,
-        aggregate: Aggregate,
-        telemetry: Telemetry,
-        run_maintenance: Callable[[], None],
-        observe: Callable[[], object] | None = None,
+        self, aggregate: Aggregate, telemetry: Telemetry, observe: Callable[[], object]
     ) -> None:
         from heliograph.process import memory  # imported lazily, because it loads asyncio
 
         self._read_memory = memory
         self._aggregate = aggregate
-        self._run_maintenance = run_maintenance
         self._observe = observe
         self._memory = telemetry.event(PROCESS_MEMORY.name)
         self._cpu = telemetry.event(WORKER_CPU.name)
         self._telemetry = telemetry
 
     def __call__(self) -> None:
-        """Perform the tasks, followed by the bridge's own maintenance."""
         self._aggregate.share_again()
-        if self._observe is not None:
-            self._observe()
+        self._observe()
         self._memory.execute(self._read_memory())
         pid, before = _cpu_samples.get(self._telemetry, (0, 0))
         now = (os.getpid(), time.process_time_ns())
         _cpu_samples[self._telemetry] = now
         # The CPU clock of a forked child starts at 0.
         self._cpu.execute({"cpu_time": now[1] - before if pid == now[0] else now[1]})
-        self._run_maintenance()

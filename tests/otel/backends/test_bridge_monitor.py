@@ -3,21 +3,16 @@
 
 import asyncio
 
-from heliograph.otel.delivery.health_reports import HealthReports
+from heliograph.catalog import Catalog
+from heliograph.otel.backends.bridge_monitor import BridgeMonitor
+from heliograph.otel.bridge_parts import BridgeParts
 from heliograph.testing import capture
 from tests.support.virtual_time import virtual_time
 
 
 @virtual_time
 async def test_uptime_continues_when_reports_restart_after_a_fork(telemetry):
-    reports = HealthReports(
-        telemetry,
-        senders={},
-        destinations={},
-        run_maintenance=lambda: None,
-        open_spans=lambda: 0,
-        unusable=dict,
-    )
+    reports = BridgeMonitor(BridgeParts(Catalog([]), telemetry))
 
     with capture("heliograph.otel.running", telemetry=telemetry) as events:
         await asyncio.sleep(60)

@@ -3,16 +3,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from opentelemetry.sdk.resources import SERVICE_NAME
 
 from heliograph.metrics import Aggregate, from_catalog
+from heliograph.otel.backends.ticker import Ticker
 from heliograph.otel.bridge_parts import BridgeParts
 from heliograph.otel.delivery.backpressure import Backpressure
-from heliograph.otel.delivery.pipeline import Pipeline, Ticker
+from heliograph.otel.delivery.pipeline import Pipeline
 from heliograph.otel.delivery.readings import (
     MarkedReadings,
     Readings,
@@ -23,10 +23,7 @@ from heliograph.otel.delivery.service_totals import LeaderElection
 from heliograph.otel.metrics import never_sampled, sampled_span
 from heliograph.otel.process.resource import ProcessResource, ServiceResource
 from heliograph.otel.process.worker_reports import WorkerUpkeep
-from heliograph.otel.settings.configuration import (
-    NO_ENDPOINT,
-    Settings,
-)
+from heliograph.otel.settings.configuration import NO_ENDPOINT, Settings
 from heliograph.otel.settings.queueing import READINGS
 
 if TYPE_CHECKING:
@@ -73,12 +70,11 @@ class PipelineMetrics:
             self.libraries = providers.LibraryMetrics(settings)
             self.libraries.aggregate = self.aggregate
 
-    def create_maintenance(self) -> Callable[[], None]:
-        """Return the task to run before each collection."""
-        parts = self._parts
+    def create_worker_upkeep(self) -> WorkerUpkeep | None:
+        """Return the task to run before each report, if workers share their metrics."""
         if self.aggregate is None or self._workers is None:
-            return parts.run_maintenance
-        return WorkerUpkeep(self.aggregate, parts.telemetry, parts.run_maintenance, self._observe)
+            return None
+        return WorkerUpkeep(self.aggregate, self._parts.telemetry, self._observe)
 
     def create_election(self) -> Ticker | None:
         """Return the ticker that elects the exporting worker, if workers share their metrics."""

@@ -1,0 +1,209 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The backend of `configure`, which exports through the built-in pipeline in `delivery`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from opentelemetry.sdk.resources import SERVICE_NAME
+from opentelemetry.sdk.trace.id_generator import RandomIdGenerator
+
+from heliograph.catalog import Catalog
+from heliograph.otel.auto_instrumentation.missing_instrumentations import warn_missing_packages
+from heliograph.otel.backends.backend import Backend
+from heliograph.otel.backends.pipeline_metrics import PipelineMetrics
+from heliograph.otel.bridge_parts import BridgeParts, global_providers
+from heliograph.otel.delivery.health_reports import FlushResult, Health
+from heliograph.otel.delivery.pipeline import Pipeline
+from heliograph.otel.logs import OwnLogging
+from heliograph.otel.metrics import warn_without_provider
+from heliograph.otel.process.deadline import Deadline
+from heliograph.otel.process.forks import restart_after_fork
+from heliograph.otel.recording.attributes import AttributeLimits
+from heliograph.otel.recording.bound_fields import BoundFields
+from heliograph.otel.settings.configuration import Options, Settings
+from heliograph.otel.spans import OwnTracing
+
+if TYPE_CHECKING:
+    from heliograph.otel.auto_instrumentation.providers import LibraryExport, LibraryMetrics
+
+
+class PipelineBackend(Backend):
+    """Owns a pipeline, and creates the components that feed it."""
+
+    uses_providers = False
+
+    def __init__(self, catalog: Catalog, settings: Settings, options: Options) -> None:
+        parts = BridgeParts.from_options(catalog, options)
+        super().__init__(parts)
+        metrics = PipelineMetrics(parts, settings)
+        parts.metrics = metrics.aggregate
+        parts.exponential = settings.exponential_histograms
+        self._worker_upkeep = metrics.create_worker_upkeep()
+        self.pipeline: Pipeline = Pipeline(
+            settings._replace(resource=metrics.resource),
+            metrics.aggregate,
+            parts.telemetry,
+            before_collection=self.report,
+            after_round=parts.report_undeclared,
+            backoff=options.backoff,
+            readings=metrics.readings,
+            others=metrics.libraries,
+        )
+        metrics.pipeline = self.pipeline
+        self.store = self.pipeline.store
+        if "metrics" in settings.destinations:  # each collection reports, so no ticker has to
+            self._ticker = metrics.create_election()
+        if "logs" in settings.destinations:
+            parts.logs = parts.log_bridge_factory()(
+                own=_log_destination(self.pipeline, settings),
+                attribute_limits=settings.attribute_limits["logs"],
+            )
+        if "traces" in settings.destinations:
+            parts.spans = parts.span_bridge_factory(options)(
+                own=_span_destination(self.pipeline, settings, options),
+                attribute_limits=settings.attribute_limits["traces"],
+            )
+        if metrics.libraries is not None:
+            parts.others = _create_library_export(
+                parts, self.pipeline, metrics.libraries, settings, options
+            )
+
+    @property
+    def service_name(self) -> str:
+        return str(self.resource.get(SERVICE_NAME, ""))
+
+    @property
+    def resource(self) -> Mapping[str, Any]:
+        return self.pipeline.resource.attributes
+
+    def flush(self, timeout: float) -> FlushResult:
+        return self.pipeline.flush(timeout)
+
+    def begin_shutdown(self, deadline: Deadline, *, flush_given: bool) -> Callable[[], FlushResult]:  # noqa: ARG002 - an override
+        return partial(self._finish_shutdown, self.pipeline.begin_shutdown(deadline))
+
+    def _finish_shutdown(self, wait: Callable[[], FlushResult]) -> FlushResult:
+        """Wait for the final export, and release the metrics that it had to collect."""
+        try:
+            return wait()
+        finally:
+            if self.parts.others is not None:
+                global_providers().close(self.parts.others)
+            self._release_worker_slot()
+
+    def _release_worker_slot(self) -> None:
+        """Leave the multiprocess directory, where this process would count as two workers."""
+        aggregate = self.parts.aggregate
+        # An update that a signal has interrupted still needs the slot.
+        if aggregate is not None and aggregate.workers is not None and not aggregate.busy:
+            aggregate.clear()
+            with aggregate.workers.lock:
+                aggregate.workers.restart()
+
+    def follow(self, count: Callable[[], int]) -> Callable[[], int]:
+        return self.pipeline.follow(count)
+
+    def can_adopt_spans(self, previous: Backend) -> bool:  # noqa: ARG002 - an override
+        return True  # a replaced pipeline forwards them to this one
+
+    @contextmanager
+    def taking_over(self, previous: Backend) -> Iterator[None]:
+        if isinstance(previous, PipelineBackend):
+            previous.pipeline.forward_to(self.pipeline)
+        yield
+        if self.store is not None:
+            with suppress(OSError):  # the store retries this periodically
+                self.store.inherit()
+
+    def health(self) -> Health:
+        return replace(
+            super().health(),
+            signals=self.pipeline.reports.snapshot(),
+            problem=None if self.store is None else self.store.problem,
+        )
+
+    def report(self) -> None:
+        self.pipeline.reports.report()
+        super().report()
+
+    def _run_maintenance(self) -> None:
+        if self._worker_upkeep is not None:
+            self._worker_upkeep()
+        super()._run_maintenance()
+        warn_without_provider()
+        if self.parts.others is not None:
+            warn_missing_packages()  # the application may have imported more libraries since
+
+    def _start_threads(self, *, is_fork: bool) -> None:
+        if is_fork:
+            self.pipeline.restart()
+        else:
+            self.pipeline.start()
+        super()._start_threads(is_fork=is_fork)
+
+
+def _log_destination(pipeline: Pipeline, settings: Settings) -> OwnLogging:
+    return OwnLogging(
+        settings.resource, pipeline.putter("logs"), settings.log_limits, pipeline.log_processors
+    )
+
+
+def _span_destination(pipeline: Pipeline, settings: Settings, options: Options) -> OwnTracing:
+    return OwnTracing(
+        settings.resource,
+        pipeline.putter("traces"),
+        pipeline.sampler,
+        settings.span_limits,
+        options.id_generator or RandomIdGenerator(),
+        processors=pipeline.span_processors,
+    )
+
+
+def _create_library_export(
+    parts: BridgeParts,
+    pipeline: Pipeline,
+    metrics: LibraryMetrics,
+    settings: Settings,
+    options: Options,
+) -> LibraryExport:
+    # Imported lazily, because only auto-instrumentation needs these modules.
+    from heliograph.otel.auto_instrumentation.logging_records import LoggingRecords
+    from heliograph.otel.auto_instrumentation.providers import LibraryExport
+
+    bound = BoundFields(parts.catalog, options.attribute_limits, parts.unfit)
+    records = None
+    if parts.logs is not None and settings.logging_level is not None:
+        records = LoggingRecords(
+            _log_destination(pipeline, settings),
+            settings.attribute_limits["logs"],
+            # The environment's length limits apply to attributes, but not to a record's body.
+            (options.attribute_limits or AttributeLimits()).stacktrace,
+            parts.catalog.events,
+            parts.logs.counts,
+            bound,
+            count_withheld=partial(pipeline.count_withheld, "logs"),
+            level=settings.logging_level,
+            code_attributes=settings.logging_code_attributes,
+            unfit=parts.unfit,
+        )
+
+    def flush(timeout: float) -> object:
+        restart_after_fork()
+        return pipeline.flush(timeout)
+
+    return LibraryExport(
+        settings=settings._replace(sampler=pipeline.sampler),
+        putter=pipeline.putter,
+        flush=flush,
+        metrics=metrics,
+        bound=bound,
+        records=records,
+        ids=options.id_generator,
+        span_processors=pipeline.span_processors,
+        log_processors=pipeline.log_processors,
+    )

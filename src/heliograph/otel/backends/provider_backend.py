@@ -1,0 +1,115 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The backend of `instrument`, which exports through the application's own providers."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
+from typing import Any, Final, Self
+
+from opentelemetry.sdk.resources import SERVICE_NAME
+
+from heliograph.otel.backends.backend import Backend
+from heliograph.otel.bridge_parts import BridgeParts
+from heliograph.otel.delivery.health_reports import FlushResult, Status
+from heliograph.otel.metrics import MeterBridge
+from heliograph.otel.process.deadline import Deadline
+from heliograph.otel.settings.configuration import Signal
+from heliograph.otel.settings.resolution import ProviderSetup
+from heliograph.otel.settings.variable_parsing import global_provider
+
+# Threads and providers reject an infinite timeout.
+_MAX_FLUSH_TIMEOUT_S: Final = 86_400.0
+
+
+class ProviderBackend(Backend):
+    """Feeds and flushes providers, but never shuts them down. A disabled bridge has none."""
+
+    uses_providers = True
+    _global_signals: Collection[Signal] = ()
+
+    @classmethod
+    def from_setup(cls, setup: ProviderSetup) -> Self:
+        """Create a backend and the components that feed its providers."""
+        options, identity, providers = setup
+        parts = BridgeParts.from_options(identity.catalog, options)
+        limits = options.attribute_limits
+        if "logs" in providers:
+            create_logs = parts.log_bridge_factory()
+            parts.logs = create_logs(logger_provider=providers["logs"], attribute_limits=limits)
+        if "traces" in providers:
+            create_spans = parts.span_bridge_factory(options)
+            parts.spans = create_spans(tracer_provider=providers["traces"], attribute_limits=limits)
+        if "metrics" in providers:
+            parts.metrics = MeterBridge(parts.catalog, providers["metrics"], parts.telemetry)
+        backend = cls(parts)
+        backend.providers = providers
+        backend._global_signals = [
+            signal for signal, target in identity.destinations.items() if target is None
+        ]
+        return backend
+
+    @property
+    def service_name(self) -> str:
+        resource = getattr(self.providers.get("traces"), "resource", None)
+        return str(getattr(resource, "attributes", {}).get(SERVICE_NAME, ""))
+
+    def flush(self, timeout: float) -> FlushResult:
+        return self._flush(timeout) if self._is_running else FlushResult("ok")
+
+    def begin_shutdown(self, deadline: Deadline, *, flush_given: bool) -> Callable[[], FlushResult]:
+        if not flush_given:
+            return lambda: FlushResult("ok")  # the provider's own shutdown reads the final values
+        return partial(self._finish_shutdown, deadline)
+
+    def _finish_shutdown(self, deadline: Deadline) -> FlushResult:
+        try:
+            return self._flush(max(0.0, deadline.at - time.monotonic()))
+        finally:
+            # Detach after the flush, because detaching removes the gauges from the provider.
+            if self.parts.metrics is not None:
+                self.parts.metrics.detach()
+
+    def _flush(self, timeout: float) -> FlushResult:
+        """Flush the providers, including global ones that the application set after the start."""
+        providers = dict(self.providers)
+        for signal in self._global_signals:
+            if not hasattr(providers[signal], "force_flush"):  # the API's proxy
+                providers[signal] = global_provider(signal)
+        return flush_providers(providers, timeout)
+
+
+def flush_providers(providers: Mapping[Signal, Any], timeout: float) -> FlushResult:
+    """Flush providers concurrently, and enforce the timeout even if they ignore it."""
+    outcomes: dict[Signal, Status] = {}
+    errors: dict[Signal, str] = {}
+    timeout = min(timeout, _MAX_FLUSH_TIMEOUT_S)
+    deadline = time.monotonic() + timeout
+
+    def flush(signal: Signal, force_flush: Callable[[int], object]) -> None:
+        try:
+            if force_flush(int(timeout * 1000)) is False:
+                errors[signal] = "the provider did not flush everything"
+        except Exception as failure:  # noqa: BLE001 - a provider may raise anything
+            errors[signal] = repr(failure)
+        outcomes[signal] = "failed" if signal in errors else "ok"
+
+    threads: list[threading.Thread] = []
+    expected: list[Signal] = []
+    for signal, provider in providers.items():
+        force_flush = getattr(provider, "force_flush", None)
+        if force_flush is not None:
+            expected.append(signal)
+            thread = threading.Thread(target=flush, args=(signal, force_flush), daemon=True)
+            try:
+                thread.start()
+                threads.append(thread)
+            except RuntimeError:  # threads can't start in an exit handler, so flush inline
+                flush(signal, force_flush)
+    for thread in threads:
+        thread.join(max(0.0, deadline - time.monotonic()))
+    ended = [outcomes.get(signal, "timed out") for signal in expected]
+    status: Status = "failed" if "failed" in ended else "ok"
+    return FlushResult("timed out" if "timed out" in ended else status, errors=dict(errors))
