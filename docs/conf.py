@@ -54,7 +54,10 @@ nitpick_ignore_regex = [
     ("py:class", r"heliograph\..*\.(_\w+|D|F|M|S|SD|SM|T_co)"),  # type variables
     # Types that appear in a signature, but that users don't need to name.
     ("py:class", r"heliograph\..*\.(Process\w+Measurements|DeviceWriteOptions|ReadOptions)"),
-    ("py:class", r"heliograph\..*\.(Nanoseconds|PymodbusClientLike|injected_faults\.Fault)"),
+    (
+        "py:class",
+        r"heliograph\..*\.(Nanoseconds|Seconds|PymodbusClientLike|injected_faults\.Fault)",
+    ),
     ("py:class", r"heliograph\..*\.(AttachedHandler|BaseCore|Footing|Intake|Judged|Origin)"),
     ("py:class", r"heliograph\..*\.(Settings|StaleReferences|UnsafeDeclaration|Workers)"),
     ("py:class", r"heliograph\..*\.AttachedEvents"),

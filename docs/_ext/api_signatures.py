@@ -50,8 +50,8 @@ def hide_overloads(module_name: str) -> None:
 
 
 def is_duration(parameter: Parameter) -> bool:
-    """Return whether a parameter takes either a `timedelta` or nanoseconds."""
-    return str(parameter.annotation).startswith("Nanoseconds")
+    """Return whether a parameter takes either a `timedelta` or a number."""
+    return str(parameter.annotation).startswith(("Nanoseconds", "Seconds"))
 
 
 def readable_default(parameter: Parameter) -> object:
@@ -59,8 +59,9 @@ def readable_default(parameter: Parameter) -> object:
     default = parameter.default
     if default is REQUIRED or default is Parameter.empty:
         return Parameter.empty
-    if is_duration(parameter) and isinstance(default, int):
-        return SourceText(f"timedelta(seconds={default / 1e9:g})")
+    if is_duration(parameter) and isinstance(default, int | float):
+        seconds = default if parameter.annotation == "Seconds" else default / 1e9
+        return SourceText(f"timedelta(seconds={seconds:g})")
     if isinstance(default, int | float | str | bytes | None) or default == ():
         return default
     return SourceText("...")

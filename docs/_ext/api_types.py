@@ -26,6 +26,7 @@ NAMED_ALIASES = {
     "Nanoseconds": "heliograph.partisan.protocol.time_units",
     "ObjectType": "heliograph.modboss",
     "Observer": "heliograph.typing",
+    "Seconds": "heliograph.partisan.limits",
     "Term": "heliograph.erlang",
 }
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from datetime import timedelta
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from math import inf, isnan
 from numbers import Real
@@ -13,6 +14,8 @@ from typing import Any, TypeAlias
 from heliograph.partisan.addresses import check_node_name
 
 Network: TypeAlias = IPv4Network | IPv6Network
+Seconds: TypeAlias = float | Any  # see `Nanoseconds` for the purpose of `Any`
+"""A duration that is passed as a `timedelta` or in seconds, and stored in seconds."""
 
 
 def as_tuple(value: object) -> tuple[Any, ...]:
@@ -26,6 +29,13 @@ def _parse_network(value: object) -> Network:
     if not isinstance(value, str | Network):
         raise TypeError(f"invalid network {value!r}: expected a network such as '10.0.0.0/8'")
     return ip_network(value)
+
+
+def store_as_seconds(settings: object, *names: str) -> None:
+    """Convert those of a frozen dataclass's named fields that hold a `timedelta`."""
+    for name in names:
+        if isinstance(value := getattr(settings, name), timedelta):
+            object.__setattr__(settings, name, value.total_seconds())
 
 
 def check_seconds(name: str, value: object) -> float:
@@ -85,6 +95,8 @@ class Admission:
 class Limits:
     """Resource limits and timeouts of a node. Erlang's Partisan 5 has no such limits.
 
+    Each timeout is passed as a `timedelta` or in seconds, and stored in seconds.
+
     Attributes:
         frame: Maximum frame size in bytes. It also applies to sending, so use the same value on
             all nodes.
@@ -108,15 +120,16 @@ class Limits:
     frame: int = 64 * 1024 * 1024
     connections: int = 4096
     connections_per_address: int = 1024
-    handshake: float = 5.0
+    handshake: Seconds = 5.0
     unsent: int = 256 * 1024
     inbox: int = 10_000
     events: int = 1000
-    closing: float = 5.0
-    leaving: float = 30.0
+    closing: Seconds = 5.0
+    leaving: Seconds = 30.0
     calls: int = 1024
 
     def __post_init__(self) -> None:
+        store_as_seconds(self, "handshake", "closing", "leaving")
         for name in self.__slots__:
             value = getattr(self, name)
             if not value > 0:

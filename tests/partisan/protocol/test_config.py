@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from heliograph.partisan import ProtocolConfig
+from heliograph.partisan import DiscoveryConfig, Limits, ProtocolConfig
 from heliograph.partisan.protocol.acknowledged_messages import DeliveryConfig
 from heliograph.partisan.protocol.causal import CausalConfig
 from heliograph.partisan.protocol.failure_detection import DetectionConfig
@@ -53,6 +53,19 @@ def test_duration_below_a_millisecond_warns_at_the_callers_line(config, setting)
         with pytest.warns(UserWarning, match=f"{setting} is 5 nanoseconds") as caught:
             assert getattr(create(**{setting: 5}), setting) == 5
         assert [warning.filename for warning in caught] == [__file__]
+
+
+@pytest.mark.parametrize(
+    ("config", "setting"),
+    [
+        *((Limits, name) for name in ("handshake", "closing", "leaving")),
+        *((DiscoveryConfig, name) for name in ("interval", "backoff", "timeout")),
+    ],
+)
+def test_setting_in_seconds_accepts_a_timedelta(config, setting):
+    assert config(**{setting: timedelta(seconds=2.5)}) == config(**{setting: 2.5})
+    with pytest.raises(ValueError, match=setting):
+        config(**{setting: timedelta(0)})
 
 
 def test_zero_and_one_millisecond_do_not_warn(recwarn):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from heliograph._util.aliases import alias, resolve_aliases
 from heliograph._util.backoff import exponential_backoff
+from heliograph.partisan.limits import Seconds, store_as_seconds
 
 if TYPE_CHECKING:
     from random import Random
@@ -17,20 +18,22 @@ if TYPE_CHECKING:
 @resolve_aliases
 @dataclass(frozen=True, slots=True)
 class DiscoveryConfig:
-    """Polling schedule and limits for discovery. Times are in seconds.
+    """Polling schedule and limits for discovery.
+
+    Each duration is passed as a `timedelta` or in seconds, and stored in seconds.
 
     Raises:
         ValueError: A value is out of range.
     """
 
-    interval: float = 60.0
+    interval: Seconds = 60.0
     """Delay between polls of a source after a success; Partisan's `polling_interval`."""
-    backoff: float = 1.0
+    backoff: Seconds = 1.0
     """Initial delay after a poll that failed or found an unreachable node. It doubles with each
     failure, up to `interval`. Erlang's Partisan has no backoff."""
     jitter: float = 0.2
     """Maximum fraction, from 0 to 1, by which delays are randomly shortened to spread out polls."""
-    timeout: float = 5.0
+    timeout: Seconds = 5.0
     """Timeout for each poll, each query for a node's name, and each join; Partisan's `timeout`."""
     max_addresses: int = 1_024
     """Maximum number of addresses used per poll. A larger result is sampled at random."""
@@ -41,6 +44,7 @@ class DiscoveryConfig:
     at_once: int = alias("concurrency")
 
     def __post_init__(self) -> None:
+        store_as_seconds(self, "interval", "backoff", "timeout")
         for name in ("interval", "backoff", "timeout", "max_addresses", "concurrency"):
             value = getattr(self, name)
             if not value > 0:
