@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from heliograph.catalog import load_document
 from heliograph.catalog.new import starter
+from heliograph.catalog.outputs import python
 
 pytestmark = pytest.mark.telemetry_lenient(reason="emits undeclared events")
 
@@ -27,6 +29,8 @@ INVALID_EXAMPLE = "test_invalid.py"
 def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytest.Pytester:
     """A project with the page's files, except for the one that fails on purpose."""
     starter.write("shop", pytester.path)
+    module = python.render(load_document(pytester.path / "shop.yaml"))
+    (pytester.path / "shop_events.py").write_text(module, encoding="utf-8")
     for name, text in FILES.items():
         if name != INVALID_EXAMPLE:
             (pytester.path / name).write_text(text, encoding="utf-8")
