@@ -6,7 +6,8 @@ from datetime import timedelta
 
 import pytest
 
-from heliograph.partisan import DiscoveryConfig, Limits, ProtocolConfig
+from heliograph.partisan import Limits, ProtocolConfig
+from heliograph.partisan.discovery import DiscoveryConfig
 from heliograph.partisan.protocol.acknowledged_messages import DeliveryConfig
 from heliograph.partisan.protocol.causal import CausalConfig
 from heliograph.partisan.protocol.failure_detection import DetectionConfig
