@@ -153,6 +153,10 @@ class LateResponses:
             device_id, [] if index is None else [*outstanding[index + 1 :], signature]
         )
 
+    def count_outstanding(self, device_id: int) -> int:
+        """Return how many of a unit's responses may still arrive."""
+        return len(self.outstanding.get(device_id, ()))
+
     def count_remaining(
         self, device_id: int, function: int, count: int, *, refused: bool = False
     ) -> int:

@@ -29,6 +29,10 @@ class Probe(NamedTuple):
         return {(self.function, self.address + offset) for offset in range(self.quantity)}
 
 
+class Guess(Probe):
+    """A probe that the unit may ignore even though it is online."""
+
+
 class RegisterMap:
     """Classifies reads by a unit's schemas. An unmapped address is neither safe nor unsafe."""
 
