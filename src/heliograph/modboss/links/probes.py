@@ -2,17 +2,20 @@
 """Decides whether a request needs probes, and what happens to the request if one fails.
 
 A probe is a read that precedes a request, and whose values are discarded. `probe_choice` selects
-the read, and `probe_history` holds the state that outlives the request. The rules are:
+the read, and `probe_history` holds the state that outlives the request. The rules have the same
+names as in `docs/reference/modbus-links.md`:
 
-1.  Probe while a late response could be mistaken for the request's own (see `late_responses`).
-2.  Probe if an echo of the request could be mistaken for its response (see `echo_filter`).
-3.  If a probe fails, the request is not sent, and fails with the probe's error. An offline unit
-    therefore costs one timeout per request.
-4.  Probes never block writes for long, because a write may feed a watchdog. `WriteState` lists
-    the resulting exceptions to rules 1 and 3.
-5.  A unit that is online may ignore a `Guess`. Another probe then follows, despite rule 3.
-6.  If a unit keeps ignoring guesses but answers everything else in time, its outstanding
-    responses are considered lost (see `Streak`).
+    Late response    Probe while a late response could be mistaken for the request's own.
+    Echo             Probe if the request's echo could be mistaken for its response.
+    Failed probe     If a probe fails, the request is not sent, and fails with the same error. An
+                     offline unit therefore costs one timeout per request.
+    Ignored guess    A unit that is online may ignore a `Guess`, which doesn't fail the request.
+    Probe limit      A request that runs out of probes fails with `DesyncError`.
+    Expiry           When a probe fails, responses that are long overdue are considered lost.
+    Silent guesses   After several ignored guesses in one `Streak`, so are all earlier responses.
+
+Probes must not block writes for long, because a write may feed a watchdog. `WriteState` lists the
+resulting exceptions to "late response" and "failed probe".
 """
 
 from __future__ import annotations
@@ -53,6 +56,7 @@ class _Attempt(NamedTuple):
     sent_at: float
     last_arrival_ns: int
     is_optional: bool
+    """Whether the probe precedes a write that is sent even if the probe fails."""
 
 
 class ProbePlan:
@@ -111,7 +115,7 @@ class ProbePlan:
                 self._history.record_sent_write()
             return None
 
-        if not self._probes_left:
+        if not self._probes_left:  # the "probe limit" rule
             self._record_failure(probe)
             problem = "still responding to earlier requests; increase its timeout"
             self._fail_request(DesyncError(f"{self._link_name}, device {self._unit_id}: {problem}"))
@@ -152,16 +156,16 @@ class ProbePlan:
 
     @property
     def _write_state(self) -> WriteState | None:
-        """The unit's state, or None if the request is not a write."""
+        """How to send the request if it is a write, and otherwise None."""
         if self._function not in fc.WRITES:
             return None
         return self._history.write_state(self._late, self._unit_id)
 
     def _needs_sync(self) -> bool:
-        """Return whether late responses call for a probe (rule 1)."""
+        """Return whether to probe under the "late response" rule."""
         if self._unit_id not in self._late:
             return False
-        if self._write_state in {WriteState.OVERDUE, WriteState.IGNORES_READS}:  # rule 4
+        if self._write_state in {WriteState.OVERDUE, WriteState.IGNORES_READS}:
             return False
         if self._stays_behind:
             return True
@@ -172,7 +176,7 @@ class ProbePlan:
         return self._function in fc.READS and self.has_responded and can_afford_guess
 
     def _resembles_echo(self) -> bool:
-        """Return whether the response could be identical to the request (rule 2)."""
+        """Return whether to probe under the "echo" rule."""
         if self._unit_id == 0:  # a broadcast has no response
             return False
         return response_may_equal_request(self._function, self._address, self._quantity)
@@ -182,9 +186,9 @@ class ProbePlan:
     ) -> None:
         self._history.reads.record_missed(attempt.probe)
         self._record_failure(attempt.probe)
-        if attempt.is_optional:  # rule 4
+        if attempt.is_optional:
             self._history.record_ignored_read()
-            self._late.expire_unconfirmed(self._unit_id)
+            self._late.expire_unconfirmed(self._unit_id)  # the "unconfirmed writes" rule
             self.must_pause = not isinstance(fault, _TIMEOUTS)
         elif self._is_ignored_guess(attempt.probe, fault):
             self._extend_streak(attempt, disconnected=isinstance(fault, LinkLostError))
@@ -192,7 +196,7 @@ class ProbePlan:
             self._fail_request(fault)
 
     def _is_ignored_guess(self, probe: Probe, fault: LinkError | GatewayTargetError) -> bool:
-        """Return whether a probe may have failed only because it is unsupported (rule 5)."""
+        """Return whether a probe may have failed only because the unit doesn't support it."""
         if not (isinstance(probe, Guess) and self._history.streak.may_guess):
             return False
         if isinstance(fault, LinkLostError):  # some devices disconnect instead of rejecting a read
@@ -200,7 +204,7 @@ class ProbePlan:
         return self.has_responded and isinstance(fault, _TIMEOUTS)
 
     def _extend_streak(self, attempt: _Attempt, *, disconnected: bool) -> None:
-        """Count an ignored guess as evidence that no late response is coming (rule 6)."""
+        """Apply the "silent guesses" rule to a guess that the unit has ignored."""
         saw_late_response = self._late.last_arrival_ns != attempt.last_arrival_ns
         if saw_late_response or not self.has_responded:
             return
@@ -219,10 +223,10 @@ class ProbePlan:
 
     def _record_failure(self, probe: Probe) -> None:
         self._history.record_failure(is_guess=isinstance(probe, Guess))
-        self._late.expire(self._unit_id)
+        self._late.expire(self._unit_id)  # the "expiry" rule
 
     def _fail_request(self, fault: LinkError | ExceptionReplyError) -> NoReturn:
-        """Raise a probe's error as that of the request (rule 3)."""
+        """Apply the "failed probe" rule: raise a probe's error as that of the request."""
         if self._function in fc.WRITES:
             self._history.record_blocked_write()
         fault.doubt = ""  # an unsent request can't have been executed
