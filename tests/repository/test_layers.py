@@ -27,6 +27,7 @@ ALLOWED = {
         "prometheus_client",
         "pymodbus",
         "rich",
+        "uvloop",
         "websockets",
         "yaml",  # to add devices to a file whose comments stay
     },

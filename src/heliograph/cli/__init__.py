@@ -27,7 +27,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     _open_closed_streams()
     if arguments is None and sys.argv[1:2] == ["gateway"]:
         # The imports below take about a second, during which a SIGHUP would kill the gateway.
-        from heliograph.cli.process_signals import SIGNALS
+        from heliograph.apps.process_signals import SIGNALS
 
         SIGNALS.hold()
     try:

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import click
 
+from heliograph.apps.process_signals import SIGNAL_POLL_INTERVAL_S, stop_on_signals
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
-from heliograph.cli.process_signals import SIGNAL_POLL_INTERVAL_S, stop_on_signals
 from heliograph.cli.seconds import Seconds
 from heliograph.cli.verdict import (
     print_lines,

@@ -4,15 +4,12 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
-import gc
 import json
 import os
 import re
 import sys
-import time
+from functools import partial
 from getpass import getuser
-from importlib.util import find_spec
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -26,35 +23,9 @@ from heliograph.cli.modbus.scanning import parse_units
 from heliograph.cli.modbus.target import check_unit, search_timeout, transport_of
 from heliograph.cli.new_files import NewFile
 from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
-from heliograph.cli.process_signals import HANG_UP, SIGNALS
 
 if TYPE_CHECKING:
     from heliograph.apps.gateway import Gateway, GatewayConfig
-
-# The events that matter most to an operator. The others are only exported as telemetry.
-_LOGGED_EVENTS: Final = (
-    "gateway.*",
-    "gateway.reload.*",
-    "gateway.peer.*",
-    "gateway.part.*",
-    "gateway.client.refused",
-    "gateway.readings.dropped",
-    "gateway.write.*",
-    "gateway.alarm.*",
-    "gateway.device.taken",
-    "gateway.device.given_up",
-    "gateway.device.failing",
-    "gateway.device.recovered",
-    "gateway.device.warned",
-    "gateway.value.missing",
-    "gateway.value.returned",
-    "gateway.value.doubted",
-    "partisan.membership.peer.up",
-    "partisan.membership.peer.down",
-    "heliograph.otel.dropped",
-    "heliograph.jsonlines.dropped",
-    "telemetry.handler.failure",
-)
 
 _WRITE_TIMEOUT_S: Final = 60.0
 """How long to wait for the result of a write, which may need several attempts."""
@@ -63,9 +34,6 @@ _SERVICE_STATE_DIRECTORY: Final = Path("/var/lib/heliograph")
 """The state directory of the documented systemd unit and container image."""
 
 _BROKER_URL: Final = re.compile(r"mqtts?://[^\s/@]+")
-
-_M_ARENA_MAX: Final = -8
-"""The glibc `mallopt` parameter that limits the number of malloc arenas."""
 
 _EPILOG: Final = """\b
 Examples:
@@ -125,10 +93,12 @@ def gateway(
     if check:
         _validate_config(config, output)
         return
+    from heliograph.apps.gateway.runtime import run_process
     from heliograph.partisan import PartisanError
 
+    log_to(output, "gateway")
     try:
-        _run(config, output)
+        run_process(config, filter_log=not output.json, on_exit=partial(_print_summary, output))
     except PartisanError as error:
         output.fail(ctx, ExitCode.UNREACHABLE, str(error))
 
@@ -322,71 +292,7 @@ def _validate_config(config: GatewayConfig, output: Output) -> None:
         output.note(f"{config.path}: {summary}; no errors")
 
 
-def _run(config: GatewayConfig, output: Output) -> None:
-    """Run a gateway, using uvloop if it is installed."""
-    # Readings create thousands of short-lived acyclic objects, so collect less often than usual.
-    gc.set_threshold(20_000)
-    # Only one thread runs Python at a time, and per-thread malloc arenas would cost 2 MiB more.
-    if (set_option := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
-        set_option(_M_ARENA_MAX, 1)
-    factory = None
-    if find_spec("uvloop") is not None:
-        import uvloop
-
-        factory = uvloop.new_event_loop
-    with asyncio.Runner(loop_factory=factory) as runner:
-        runner.run(_session(config, output))
-
-
-async def _session(config: GatewayConfig, output: Output) -> None:
-    import heliograph
-    from heliograph.apps.gateway import Gateway
-    from heliograph.apps.gateway.devices.log_debounce import SilenceFilter
-    from heliograph.catalog import load
-    from heliograph.handlers import LogLine
-
-    running_gateway = Gateway(config)
-    loop = asyncio.get_running_loop()
-
-    def on_signal(number: int) -> None:
-        # A signal handler can interrupt any code, so defer the action to the event loop.
-        loop.call_soon_threadsafe(
-            running_gateway.reload if number == HANG_UP else running_gateway.stop
-        )
-
-    SIGNALS.serve(on_signal)
-    catalog = load("gateway", "heliograph", "modboss", "partisan")
-    log_line = LogLine("heliograph.gateway.events", catalog=catalog)
-    log_to(output, "gateway")
-
-    silence_filter = SilenceFilter()
-
-    def log_event(event: str, measurements: Any, metadata: Any, config: Any) -> None:
-        # The disk buffer logs its own, more informative message about its directory.
-        if output.json or not (
-            metadata.get("part") == "store"
-            or silence_filter.take(event, metadata, time.monotonic())
-        ):
-            log_line(event, measurements, metadata, config)
-
-    async def log_delayed_events() -> None:
-        while True:
-            for event_arguments in silence_filter.due(time.monotonic()):
-                log_line(*event_arguments)
-            await asyncio.sleep(1)
-
-    catalog.attach("heliograph gateway", _LOGGED_EVENTS, log_event, on_failure="keep")
-    flush_task = asyncio.create_task(log_delayed_events())
-    try:
-        await running_gateway.run()
-    finally:
-        flush_task.cancel()
-        SIGNALS.end()
-        heliograph.detach("heliograph gateway")
-        _print_summary(running_gateway, output)
-
-
-def _print_summary(instance: Gateway, output: Output) -> None:
+def _print_summary(output: Output, instance: Gateway) -> None:
     exports: dict[str, Any] = instance.exports()
     if output.json:
         payload = {"version": JSON_VERSION, "command": "gateway", "kind": "summary"}

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from heliograph.apps.process_signals import HANG_UP, SIGNALS
 from heliograph.cli.beam.options import CATALOG, connection_options, node_config
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.logs import log_to
 from heliograph.cli.output import Output, json_option
-from heliograph.cli.process_signals import HANG_UP, SIGNALS
 
 if TYPE_CHECKING:
     from heliograph.apps.beam import ExportConfig

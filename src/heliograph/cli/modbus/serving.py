@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from heliograph._util.hosts import is_loopback
+from heliograph.apps.process_signals import shutdown_event
 from heliograph.cli.modbus.register_arguments import UNIT_ID, load_schema
 from heliograph.cli.modbus.target import SECONDS, require_serial, schema_option
 from heliograph.cli.modbus.values import assignments, format_time_of_day, parse_script
 from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
-from heliograph.cli.process_signals import shutdown_event
 
 if TYPE_CHECKING:
     import ssl

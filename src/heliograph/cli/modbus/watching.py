@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 import heliograph
+from heliograph.apps.process_signals import shutdown_event
 from heliograph.cli.modbus.target import SECONDS, Target, target_options
 from heliograph.cli.modbus.values import format_time_of_day, format_value
 from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
-from heliograph.cli.process_signals import shutdown_event
 from heliograph.cli.seconds import Seconds
 
 if TYPE_CHECKING:
