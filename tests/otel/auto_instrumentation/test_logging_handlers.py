@@ -420,3 +420,59 @@ print(bridge.flush(60).status, bridge.flush(60).status, bridge.health().signals[
     assert bodies == {"shop": ["paid"]}
     assert completed.stdout.strip() == "failed ok {'withheld': 4}"
     assert completed.stderr.count("raised an exception") == 1
+
+
+def test_fields_are_masked_if_they_reach_the_handler_as_text(collector):
+    pytest.importorskip("loguru")
+    script = """
+import datetime, loguru, structlog
+from structlog.stdlib import ProcessorFormatter
+
+class Json(logging.Formatter):
+    def format(self, record):
+        return json.dumps({"text": record.getMessage()})
+
+class Intercept(logging.Handler):
+    def emit(self, record):
+        loguru.logger.info(record.getMessage())
+
+class Subclass(LoggingHandler):
+    pass
+
+def queued(formatter=None):
+    listeners.append(QueueListener(Queue(), handler(filter=lambda _: True)))
+    created = QueueHandler(listeners[-1].queue)
+    created.setFormatter(formatter)
+    return created
+
+heliograph.declare_policy({"sensitive_context": ["email"]})
+configure()
+listeners = []
+basic = logging.Formatter(logging.BASIC_FORMAT)
+loguru.logger.add(handler(), enqueue=True)
+fields = {"at": datetime.date.min, "email": ADDRESS, "password": "hunter2", "item": "pencil"}
+routes = {
+    "basic": handler(formatter=basic),
+    "scrubbing": handler(formatter=Redacting(logging.BASIC_FORMAT)),
+    "json": handler(formatter=Json()),
+    "subclass": handler(formatter=Json(), cls=Subclass),
+    "queue": queued(),
+    "formatting_queue": queued(basic),
+    "loguru": Intercept(),
+}
+for name, first in routes.items():
+    log = logger(name, first)
+    log.info(fields)
+    structlog.wrap_logger(log, [structlog.processors.JSONRenderer()]).info("pencil", **fields)
+log = logger("console", queued(ProcessorFormatter(structlog.dev.ConsoleRenderer(colors=True))))
+structlog.wrap_logger(log, [ProcessorFormatter.wrap_for_formatter]).info("sold", **fields)
+loguru.logger.complete()
+for listener in listeners:
+    listener.start()
+    listener.stop()
+"""
+    _, bodies = run(script, collector)
+
+    exported = [body for of_logger in bodies.values() for body in of_logger]
+    assert [body for body in exported if ADDRESS in body or "hunter2" in body] == []
+    assert sum("pencil" in body for body in exported) == 15

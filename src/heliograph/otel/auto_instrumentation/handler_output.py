@@ -10,12 +10,13 @@ from __future__ import annotations
 import json
 import logging
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.catalog.redaction import REDACTED, redact_text
+from heliograph.otel.auto_instrumentation.rendered_fields import IsHidden, mask_fields
 from heliograph.plain import DICT_TYPES
 
 if TYPE_CHECKING:
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
 _MIN_SUBSTRING_LENGTH: Final = 4
 # Deeper containers are only redacted as text.
 _MAX_DEPTH: Final = 4
-
-_IsHidden: TypeAlias = Callable[[str, object], bool]
 
 
 class HandlerOutput(NamedTuple):
@@ -44,7 +43,7 @@ class HandlerOutput(NamedTuple):
     bound_names: Sequence[str] = ()
     stock_handler: logging.Handler | None = None
 
-    def redacted_body(self, extra: Mapping[str, Any], is_hidden: _IsHidden) -> Any:
+    def redacted_body(self, extra: Mapping[str, Any], is_hidden: IsHidden) -> Any:
         """Return the handler's body, without the hidden values of the record's fields.
 
         Args:
@@ -65,6 +64,7 @@ class HandlerOutput(NamedTuple):
         if handler is not None and handler.formatter is not None:
             body = _format_with_masks(handler, record, str(body), extra, is_hidden)
         if isinstance(body, str):
+            body = _mask_rendered_message(record, body, is_hidden)
             replacements = dict(_find_replacements([extra, logged], is_hidden))
             for text in sorted(replacements, key=len, reverse=True):  # one may contain another
                 body = _replace(body, text, replacements[text])
@@ -76,7 +76,7 @@ def _format_with_masks(
     record: logging.LogRecord,
     body: str,
     extra: Mapping[str, Any],
-    is_hidden: _IsHidden,
+    is_hidden: IsHidden,
 ) -> str:
     """Format a record again with its hidden fields masked, which also covers shortened values."""
     masks = {key: REDACTED for key, value in extra.items() if is_hidden(key, value)}
@@ -89,8 +89,22 @@ def _format_with_masks(
     return body
 
 
+def _mask_rendered_message(record: logging.LogRecord, body: str, is_hidden: IsHidden) -> str:
+    """Mask the fields of a message that was already text when it reached the handler."""
+    if not isinstance(record.msg, str):
+        return body
+    is_structlog = "_logger" in vars(record)
+    masked = mask_fields(record.msg, is_hidden, assignments=is_structlog)
+    if masked == record.msg:
+        return body
+    for form, masked_form in zip(_escaped_forms(record.msg), _escaped_forms(masked), strict=True):
+        if form in body:
+            return body.replace(form, masked_form)
+    return mask_fields(body, is_hidden, assignments=is_structlog)  # the handler has changed it
+
+
 def _find_replacements(
-    value: object, is_hidden: _IsHidden, depth: int = 0, *, hidden: bool = False
+    value: object, is_hidden: IsHidden, depth: int = 0, *, hidden: bool = False
 ) -> Iterator[tuple[str, str]]:
     """Yield the ways in which a formatter may print private values, each with its redacted form."""
     if isinstance(value, Mapping) and depth <= _MAX_DEPTH:

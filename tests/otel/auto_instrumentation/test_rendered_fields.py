@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Hidden fields are masked in a dictionary that has been rendered as text."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from heliograph.catalog.redaction import is_secret_field
+from heliograph.otel.auto_instrumentation.rendered_fields import mask_fields
+
+
+@pytest.mark.parametrize("render", [repr, json.dumps])
+@pytest.mark.parametrize("secret", ["a, b}", 'it\'s "x"\\', 1234, ["a", {"b": (1, 2)}], ""])
+def test_whole_value_is_masked_and_its_neighbors_are_kept(render, secret):
+    def message(value):
+        return "it's " + render({"users": [{"password": value}], "token": value, "count": 1})
+
+    assert mask_fields(message(secret), is_secret_field) == message("***")
+
+
+@pytest.mark.parametrize(
+    "text", ["password=x", "{'has_password': True, 'token': 0.5}", "invalid 'token': expired"]
+)
+def test_text_without_a_hidden_field_is_unchanged(text):
+    assert mask_fields(text, is_secret_field) == text
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("{'token': <Key a, b>, 'n': 1}", "{'token': '***', 'n': 1}"),
+        ("{'token': 'cut, sho", "{'token': '***'"),
+        ('{"links":["db://a:b@c"]}', '{"links":["db://***@c"]}'),
+        ("paid token='a b' link=db://a:b@c n=1", "paid token=*** link=db://***@c n=1"),
+    ],
+)
+def test_objects_truncated_strings_urls_and_assignments_are_redacted(text, expected):
+    assert mask_fields(text, is_secret_field, assignments=True) == expected
+
+
+def test_deeply_nested_fields_are_masked_as_a_whole():
+    assert "pencil" not in mask_fields("{'a': " * 50 + "'pencil'" + "}" * 50, is_secret_field)
