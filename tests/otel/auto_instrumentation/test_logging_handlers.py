@@ -476,3 +476,19 @@ for listener in listeners:
     exported = [body for of_logger in bodies.values() for body in of_logger]
     assert [body for body in exported if ADDRESS in body or "hunter2" in body] == []
     assert sum("pencil" in body for body in exported) == 15
+
+
+def test_sensitive_loguru_field_is_omitted(collector):
+    pytest.importorskip("loguru")
+    script = """
+import loguru
+
+heliograph.declare_policy({"sensitive_context": ["email"]})
+configure()
+loguru.logger.add(handler(), format="{message}")
+loguru.logger.info("sold", email=ADDRESS, item="pencil")
+"""
+    run(script, collector)
+
+    [log] = [log for log in collector.logs if log.body == "sold"]
+    assert json.loads(log.attributes["extra"]) == {"item": "pencil"}
