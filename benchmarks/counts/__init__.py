@@ -21,7 +21,7 @@ DISTRIBUTIONS = ("opentelemetry-sdk",)
 
 _CASE = "instructions of a span with an ID and no catalog"
 _BASELINE = "hand-written SDK span"
-_MAX_RATIOS = {"configure()": 1.2, "instrument()": 2.0}
+_MAX_RATIOS = {"configure()": 0.75, "instrument()": 1.4}
 
 
 def rows(effort: Effort) -> Iterator[Row]:

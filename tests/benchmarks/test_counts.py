@@ -106,7 +106,7 @@ def test_ratios_to_the_sdk_are_not_measured_without_valgrind(monkeypatch, tmp_pa
 
     rows = counts.rows(Effort())
 
-    assert [(row.is_measured, row.threshold) for row in rows] == [(False, 1.2), (False, 2.0)]
+    assert [(row.is_measured, row.threshold) for row in rows] == [(False, 0.75), (False, 1.4)]
 
 
 def test_count_is_the_lowest_round_per_call():
