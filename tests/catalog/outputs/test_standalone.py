@@ -228,6 +228,19 @@ def test_url_redaction_is_generated_only_for_a_url_attribute() -> None:
     assert "def redact_url(" not in standalone.render(load_text(catalog % "shop.url"))
 
 
+@pytest.mark.medium
+def test_event_constants_do_not_collide_with_the_url_redaction() -> None:
+    catalog = (
+        "{catalog: shop, version: 1.0.0, brief: A shop, events: {shop.redacted: {brief: A, "
+        "metadata: [url]}}, fields: {url: {type: string, brief: A URL, attribute: url.full}}}"
+    )
+    module = {}
+    exec(standalone.render(load_text(catalog)), module)
+
+    assert module["REDACTED"].name == "shop.redacted"
+    assert module["_PLAN"].redact_urls({"url.full": "/?token=x"}) == {"url.full": "/?token=***"}
+
+
 def test_module_uses_no_threads_frames_or_provider_variables(project: Path) -> None:
     text = (project / "everything.py").read_text("utf-8")
 

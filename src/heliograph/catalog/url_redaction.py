@@ -1,0 +1,216 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Recognize secret names, and redact the secrets in URLs, in linear time.
+
+Standalone modules contain this file as the body of a function. It must therefore
+run on Python 3.10, import only the standard library, and fit in 84 columns.
+"""
+
+# fmt: off
+import re
+import typing as t  # qualified names, which do not shadow a standalone module's
+from collections import abc
+from functools import cache, lru_cache
+
+REDACTED: t.Final = "***"
+HTTP_ROUTE: t.Final = "http.route"
+URL_ATTRIBUTES: t.Final = frozenset({
+    "url.full", "url.original", "url.path", "url.query", "url.fragment",
+    "http.url", "http.target", "http.request.header.referer",
+    "http.response.header.location", "browser.document.url.full",
+    "cicd.pipeline.run.url.full", "cicd.pipeline.task.run.url.full",
+    "cicd.worker.url.full", "vcs.repository.url.full",
+})
+
+# Names. `is_secret` first normalizes `X-Api-Key` to `_x_api_key_`, so an underscore
+# in this pattern is a word boundary.
+_SENSITIVE_NAME: t.Final = (
+    # These may end a longer word (`csrftoken`), but not start one (`secretary`).
+    r"(?:pass_?(?:word|wd|phrase|code)s?|secrets?|cookies?|credentials?"
+    r"|authorization"
+    # A language model's statistics count tokens of another kind.
+    r"|(?<!_first_)(?<!_max_)(?<!_per_)(?<!_per_input_)(?<!_per_output_)token"
+    r"(?!_(?:budget|cost|latency)_)"
+    r"(?!(?:(?<=put_token)|(?<=prompt_token)|(?<=completion_token))_details_)"
+    r"|(?:access|api|auth|refresh)_?tokens"
+    r"|(?:api|app|access|account|auth|encryption|hmac|license|master|private|secret"
+    r"|session|signing|subscription)_?keys?"
+    r"|sess(?:ion)?_?id|saml_?response|credit_?card|card_?number|social_?security"
+    # Abbreviations must be whole words.
+    r"|_(?:pwd|jwt|bearer|[cx]srf|t?otp|cv[cv]|ssn))"
+    # None of the above counts if the name only describes a secret (`token_type`).
+    r"_(?!(?:count|expires|expiry|length|limit|ttl|type|usage)_)"
+    # These must end the name: `basic_auth` is secret, but `auth_method` is not.
+    r"|(?:_auth|_signature|^_session"
+    r"|(?:admin|db|mail|mq|postgres|redis|smtp|sql|user)_?pass)_$"
+)
+# Too common to count as secrets anywhere but in a URL.
+_URL_ONLY_SECRET_NAMES: t.Final = frozenset({"code", "key", "pass", "sid", "sig"})
+# Splits `X-Api-Key`, `apiKey` and `APIKey` into words.
+_WORD_BOUNDARY: t.Final = r"[^A-Za-z]+|(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])"
+
+# The parts of a URL.
+# `://user:password@` or `://token@`.
+_USERINFO: t.Final = r'://(?:[^/\s"?#:]*:[^/\s"]*|[^/\s"?#]+)@'
+# `?name=` or `&name=`, even in a percent-encoded URL such as the value of `?next=`.
+# The name ends at any delimiter. It has spaces if a server has decoded the query.
+NAME_START: t.Final = r"(?:[?&;#]|%(?:25)?(?:3[Ff]|26))"
+NAME_CHARACTER: t.Final = r"(?:[^?&;#=%]|%(?!(?:25)?(?:3[DFdf]|26)))"
+NAME_END: t.Final = r"(?:=|%(?:25)?3[Dd])"
+_PARAMETER_NAME: t.Final = rf"{NAME_START}({NAME_CHARACTER}{{0,768}}){NAME_END}"
+_PARAMETER_VALUE: t.Final = r"[^&]+"
+# The origin, which may be empty, the path, and the query.
+_URL_PARTS: t.Final = r"(?s)(\w+://[^/?]*|)([^?]*)(.*)"
+
+# Routes, in the syntax of any web framework.
+# `{token}`, `<str:token>`, `(?P<token>[^/]+)` and `:token`.
+ROUTE_PLACEHOLDER: t.Final = r"[{<(*]|^:"
+# Character classes, anchors and escapes in a route that is a regular expression.
+_ROUTE_REGEX_SYNTAX: t.Final = r"\[[^][]*\]|[$^\\]|(?<=/)\?"
+# A variable number of segments: `<path:rest>`, `.*` or `(...)?`.
+_ROUTE_WILDCARD: t.Final = r"path:|:path|\.[*+]|/\*|\)\?|\(\?:"
+
+# One-time links, such as `/reset/MQ/TOKEN`, which are recognized without a route.
+# Spelled out, because `re` searches faster if alternatives start with a literal.
+_ONE_TIME_KEYWORD: t.Final = (
+    r"activat|confirm|invit|reset|verif|Activat|Confirm|Invit|Reset|Verif"
+)
+# The keyword and the rest of the path, which may be percent-encoded.
+_ONE_TIME_PATH: t.Final = (
+    rf"(?:{_ONE_TIME_KEYWORD})(?<![Pp]reset)"
+    r"[\w-]{0,32}(?:\.php|\.aspx)?(?:/|%2[Ff])[\w.:%/@=+~$-]*"
+)
+# A slash, and a segment that is long enough to be a token.
+_LONG_SEGMENT: t.Final = r"(/|%2[Ff])((?:[\w.:=+~$-]|%2[4Bb]|%3[ADad]){20,})"
+
+
+@cache
+def _compile(pattern: str) -> re.Pattern[str]:
+    """Compile a pattern on its first use, which keeps the import fast."""
+    return re.compile(pattern)
+
+
+@lru_cache(4096)
+def is_secret(name: str) -> bool:
+    """Return whether a name suggests a password, a token or a similar secret."""
+    words = _compile(_WORD_BOUNDARY).sub("_", f" {name} ").lower()
+    return bool(_compile(_SENSITIVE_NAME).search(words))
+
+
+def redact_url(url: str, route: str = "") -> str:
+    """Redact credentials, secret query parameters and secret path segments.
+
+    Args:
+        url: An absolute URL, or a path with an optional query.
+        route: The route that the path matched, such as `/reset/{token}`.
+    """
+    url = redact_userinfo(url)
+    if "=" in url or "%" in url:
+        url = redact_parameters(url, _PARAMETER_NAME, _PARAMETER_VALUE)
+    if route and (template := parse_secret_route(route)):
+        origin, path, query = _compile(_URL_PARTS).split(url, maxsplit=1)[1:4]
+        redacted = None
+        if not _compile(_ROUTE_WILDCARD).search(route):
+            redacted = redact_path(path, template)
+        if redacted is None:  # the secret could be any segment but a literal
+            literals = {"", *template}
+            parts = path.split("/")
+            redacted = "/".join(p if p in literals else REDACTED for p in parts)
+        url = origin + redacted + query
+    return redact_one_time_links(url)
+
+
+def redacted_urls(attributes: abc.Mapping[str, t.Any]) -> dict[str, t.Any]:
+    """Return the redacted values of those URL attributes that contain a secret."""
+    changed: dict[str, t.Any] = {}
+    for name in URL_ATTRIBUTES.intersection(attributes):
+        value = redacted = attributes[name]
+        route = str(attributes.get(HTTP_ROUTE, ""))
+        if isinstance(value, str) and name in {"url.query", "url.fragment"}:
+            redacted = redact_url(f"?{value}")[1:]
+        elif isinstance(value, str):
+            redacted = redact_url(value, route)
+        elif type(value) in {list, tuple}:  # a captured header
+            redacted = value.__class__(redact_url(str(url), route) for url in value)
+        if redacted is not value and redacted != value:
+            changed[name] = redacted
+    return changed
+
+
+@lru_cache(4096)
+def _is_secret_parameter(name: str) -> bool:
+    words = re.sub("%(?:25)?[0-9A-Fa-f]{2}", "_", name)
+    return is_secret(words) or name.lower() in _URL_ONLY_SECRET_NAMES
+
+
+def redact_userinfo(text: str) -> str:
+    """Redact the credentials before the host of each URL in a text."""
+    return _compile(_USERINFO).sub(f"://{REDACTED}@", text) if "@" in text else text
+
+
+def redact_parameters(text: str, name_pattern: str, value_pattern: str) -> str:
+    """Redact what `value_pattern` matches after each secret parameter's name."""
+    if not any(map(_is_secret_parameter, _compile(name_pattern).findall(text))):
+        return text  # the common case, which is faster than the loop
+    parts: list[str] = []
+    consumed = position = 0
+    while match := _compile(name_pattern).search(text, position):
+        position = match.end()
+        secret = _is_secret_parameter(match[1])
+        if secret and (value := _compile(value_pattern).match(text, position)):
+            parts.extend([text[consumed:position], REDACTED])
+            consumed = position = value.end()
+    return "".join(parts) + text[consumed:]
+
+
+def redact_one_time_links(text: str) -> str:
+    """Redact the segments of one-time links that look like tokens.
+
+    No route is known for a link in `?next=`, or if middleware redirects a request.
+    """
+    return _compile(_ONE_TIME_PATH).sub(_redact_link_tokens, text)
+
+
+def _redact_link_tokens(path: re.Match[str]) -> str:
+    def redact(match: re.Match[str]) -> str:
+        slash, segment = match.groups()
+        is_token = any(map(str.isdigit, segment)) and not segment.endswith(".py")
+        return slash + REDACTED if is_token else match[0]
+
+    return _compile(_LONG_SEGMENT).sub(redact, path[0])
+
+
+@lru_cache(1024)
+def parse_secret_route(route: str) -> tuple[str, ...]:
+    """Return a route's template, which is empty if it has no secret parameter.
+
+    A template has one entry per segment: `REDACTED` for a secret parameter, an
+    empty string for any other parameter, or the literal text. For example,
+    `/reset/{user}/{token}` becomes `("reset", "", "***")`.
+    """
+    # `{code}` is secret in `/confirm/{code}`, but not in `/countries/{code}`.
+    is_one_time = _compile(_ONE_TIME_KEYWORD).search(route)
+    extra_names = _URL_ONLY_SECRET_NAMES if is_one_time else frozenset[str]()
+    segments = _compile(_ROUTE_REGEX_SYNTAX).sub("", route).strip("/").split("/")
+    for position, segment in enumerate(segments):
+        if _compile(ROUTE_PLACEHOLDER).search(segment):
+            names = re.findall(r"\w+", segment)
+            secret = any(is_secret(name) or name in extra_names for name in names)
+            segments[position] = REDACTED if secret else ""
+    return tuple(segments) if REDACTED in segments else ()
+
+
+def redact_path(path: str, template: tuple[str, ...]) -> str | None:
+    """Redact the secret segments of a path, or return None if it doesn't match.
+
+    Matching starts at the end, because routes lack their application's mount path.
+    """
+    stripped = path.rstrip("/")
+    segments = stripped.split("/")
+    if len(segments) < len(template):
+        return None
+    for position, expected in enumerate(template, len(segments) - len(template)):
+        if expected == REDACTED:
+            segments[position] = REDACTED
+        elif expected and expected != segments[position]:
+            return None
+    return "/".join(segments) + path[len(stripped) :]
