@@ -1,25 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Restore the context when a span or block ends while something else is attached on top of it.
+"""Restore the context when a span or an `extract` block ends under something attached later.
 
-There are two causes, which look the same in the context:
+If its own body attached that, such as baggage, it must be discarded, or it would apply to all later
+operations. If other code did, while a generator was suspended or a callback was pending, it must
+stay. Each end is therefore classified first, and its `_Ending` decides what happens:
 
-*   The span's body left something attached, such as baggage or the span of a suspended generator.
-    That must be discarded, as the SDK does, or it would apply to all later operations.
-*   The span ends out of order, in a generator or a callback. Whatever is attached belongs to code
-    that is still running, and must stay.
+    Ending         Condition                                         Previous context
+    -------------  ------------------------------------------------  -----------------------
+    IN_ORDER       Its `with` statement exits, outside a generator.  Restored
+    STILL_CURRENT  It ends out of order, and its span is current.    Restored
+    SUPERSEDED     It ends out of order, and its span is not.        Not restored
+    OUTLIVED       A span that started in the block is still open.   Restored when that ends
 
-The call stack tells them apart: a `with` statement outside of a generator runs nothing but its
-body, so whatever is attached when it exits was left by that body. Spans whose own context is
-current never get here.
+The manual states the first and last rule in `opentelemetry/mapping.md`, and the other two under
+"Generators" in `reference/edge-cases.md`. Two flags keep an ended span from becoming a parent:
 
-Three terms are used below:
+*   `left_behind`: the span has ended, but is still in a context or may return to one. It reports
+    its predecessor's IDs from then on.
+*   `is_unwound`: the span is open, but an enclosing span has ended in order. Its own end is then
+    out of order, so that it doesn't bring that span back.
 
-*   A span is *left behind* if it has ended, but is still in a context or may return to one. It then
-    reports its predecessor's IDs, so that it doesn't become the parent of later spans.
-*   A span is *unwound* if it is still open, but an enclosing block has removed it from the context.
-    When it ends, it must not restore that block's context.
-*   *Twins* are the spans that several bridges create for one operation. They share one token, so
-    only one of them can restore the context.
+*Twins* are the spans that several bridges create for one operation. They share one token, so only
+one of them can restore the context.
 """
 
 from __future__ import annotations
@@ -27,27 +29,99 @@ from __future__ import annotations
 import contextvars
 import sys
 from collections.abc import Callable
-from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR, currentframe
+from enum import Enum, auto
 from types import FrameType
-from typing import Any, Final
+from typing import Final, TypeGuard
 
 from opentelemetry.context import Context, create_key
-from opentelemetry.trace import get_current_span
+from opentelemetry.trace import Span, get_current_span
 
 from heliograph.otel.recording.current_span import CURRENT_CONTEXT, EMPTY_CONTEXT, ContextSpan
+from heliograph.otel.recording.with_statements import is_exiting_with_statement, is_part_of_exit
 
-_EXIT_METHODS: Final = frozenset({"__exit__", "__aexit__"})
 # What a thread or task sees while nothing is attached.
 _INITIAL_CONTEXT: Final = contextvars.Context().run(CURRENT_CONTEXT.get)
 # Identifies the innermost `ContextBlock` that a context was derived from.
 _BLOCK_ID_KEY: Final = create_key("heliograph-block")
 
 
-class ContextBlock:
-    """A context manager that attaches a context, and unwinds it on exit as a span does.
+class _Ending(Enum):
+    IN_ORDER = auto()
+    STILL_CURRENT = auto()
+    SUPERSEDED = auto()
+    OUTLIVED = auto()  # only for blocks
 
-    The exception is a span that starts in the block and is still open, as in a framework's "before
-    request" hook. It stays current, and restores the block's previous context when it ends.
+
+def unwind_context(span: ContextSpan) -> None:
+    """Apply the rules to an ending span whose context isn't current, and set `left_behind`."""
+    current_span = get_current_span()
+    ending = _classify_span_end(span, current_span)
+    if ending is _Ending.SUPERSEDED:
+        span.left_behind = not _was_removed_by_twin(span)
+        return
+
+    try:
+        is_restored = _reset_context(span.token)
+    except RuntimeError:  # a twin has already used the token, so its result applies
+        span.left_behind = any(twin.left_behind for twin in span.twins.values())
+        return
+
+    if is_restored and ending is _Ending.IN_ORDER:
+        _unwind_inner_spans(span, current_span)
+    else:
+        # The span is still set in another context, or running code holds a token that restores it.
+        span.left_behind = True
+
+
+def _classify_span_end(span: ContextSpan, current_span: Span) -> _Ending:
+    if not _has_outlived_parent(span, current_span) and is_exiting_with_statement():
+        return _Ending.IN_ORDER
+    return _Ending.STILL_CURRENT if current_span is span else _Ending.SUPERSEDED
+
+
+def _has_outlived_parent(span: ContextSpan, current_span: Span) -> bool:
+    """Return whether an enclosing block has exited, whose context must not become current again."""
+    if span.is_unwound or CURRENT_CONTEXT.get() is _INITIAL_CONTEXT:
+        return True
+    # Another tracer's span doesn't set `is_unwound`, so infer that its block has exited.
+    parent_end_ns = getattr(get_current_span(span.previous), "end_time", None) or 0
+    parent_ended_meanwhile = parent_end_ns >= span.start_time
+    return parent_ended_meanwhile and current_span is not span and current_span.is_recording()
+
+
+def _was_removed_by_twin(span: ContextSpan) -> bool:
+    # An ended span releases its `previous` unless it is left behind.
+    return any(twin.previous is EMPTY_CONTEXT for twin in span.twins.values())
+
+
+def _reset_context(token: contextvars.Token[Context]) -> bool:
+    """Restore the context from before `token`, or return False if another task or thread has it."""
+    attached = CURRENT_CONTEXT.get()
+    try:
+        CURRENT_CONTEXT.reset(token)
+    except ValueError:
+        return False
+    return CURRENT_CONTEXT.get() is not attached  # `SafeContext` ignores such a token silently
+
+
+def _unwind_inner_spans(span: ContextSpan, innermost: Span) -> None:
+    """Mark the spans inside `span` as unwound, or leave `span` behind if one of them isn't ours."""
+    inner_spans: list[ContextSpan] = []
+    candidate = innermost
+    while _is_event_span(candidate):
+        if span in _with_twins(candidate):
+            for inner in inner_spans:
+                inner.is_unwound = True
+            span.left_behind = False
+            return
+        inner_spans += _with_twins(candidate)
+        candidate = get_current_span(candidate.previous)
+    # Another tracer's span always restores its predecessor when it ends.
+    span.left_behind = _is_local(candidate)
+
+
+class ContextBlock:
+    """A context manager that attaches a context, and applies the rules above on exit.
 
     Args:
         derive: Receives the current context on entry, and returns the one to attach.
@@ -66,157 +140,74 @@ class ContextBlock:
 
     def __exit__(self, *_: object) -> None:
         attached = CURRENT_CONTEXT.get()
-        if attached is not self._context:
-            if self._has_open_span(attached):
-                self._hand_over(attached)
-                return
-            if not self._was_left_by_body(attached, caller=sys._getframe(1)):
-                return
+        if attached is self._context:
+            self._restore(attached)
+            return
+        ending = self._classify_end(attached, caller=sys._getframe(1))
+        if ending is _Ending.OUTLIVED:
+            self._hand_over(attached)
+        elif ending is not _Ending.SUPERSEDED:
+            self._restore(attached)
+
+    def _classify_end(self, attached: Context, caller: FrameType) -> _Ending:
+        if self._has_open_span(attached):  # as after a framework's "before request" hook
+            return _Ending.OUTLIVED
+        if self._encloses(attached) and self._has_same_span(attached):
+            return _Ending.STILL_CURRENT
+        if not self._encloses(attached) and is_part_of_exit(caller):
+            # A wrapper such as `ExitStack` may have kept this block open beyond an enclosing one.
+            return _Ending.SUPERSEDED
+        return _Ending.IN_ORDER if is_exiting_with_statement() else _Ending.SUPERSEDED
+
+    def _restore(self, attached: Context) -> None:
         try:
             CURRENT_CONTEXT.reset(self._token)
         except ValueError:  # the block was entered in another task or thread
             if self._encloses(attached):
                 CURRENT_CONTEXT.set(self._previous)
 
-    def _encloses(self, context: Context) -> bool:
-        return context.get(_BLOCK_ID_KEY) is self._context[_BLOCK_ID_KEY]
-
-    def _was_left_by_body(self, attached: Context, caller: FrameType) -> bool:
-        if not self._encloses(attached):
-            # Either the body has replaced the whole context, or this block was already unwound.
-            # The latter takes a generator or a wrapper, such as `ExitStack`.
-            return not _is_part_of_exit(caller) and _is_exiting_with_statement()
-        return not self._has_other_span(attached) or _is_exiting_with_statement()
-
-    def _has_other_span(self, context: Context) -> bool:
-        own_ids = get_current_span(self._context).get_span_context()
-        return get_current_span(context).get_span_context() != own_ids
-
-    def _has_open_span(self, context: Context) -> bool:
-        """Return whether the context's span became current in this block, and has yet to end."""
-        if not (self._encloses(context) and self._has_other_span(context)):
-            return False
-        span = get_current_span(context)
-        ids = span.get_span_context()
-        return ids.is_valid and not ids.is_remote and not _has_ended(span)
-
     def _hand_over(self, attached: Context) -> None:
         """Make the outermost open span restore the previous context, unless it is not ours."""
         span = get_current_span(attached)
-        while isinstance(span, ContextSpan) and hasattr(span, "previous"):
-            if not self._has_open_span(span.previous):
-                for twin in (span, *span.twins.values()):
-                    twin.previous = self._previous
-                    twin.token = self._token
-                return
+        while _is_event_span(span) and self._has_open_span(span.previous):
             span = get_current_span(span.previous)
+        if _is_event_span(span):
+            for twin in _with_twins(span):
+                twin.previous = self._previous
+                twin.token = self._token
+
+    def _encloses(self, context: Context) -> bool:
+        return context.get(_BLOCK_ID_KEY) is self._context[_BLOCK_ID_KEY]
+
+    def _has_same_span(self, context: Context) -> bool:
+        own_ids = get_current_span(self._context).get_span_context()
+        return get_current_span(context).get_span_context() == own_ids
+
+    def _has_open_span(self, context: Context) -> bool:
+        """Return whether the context's span became current in this block, and has yet to end."""
+        span = get_current_span(context)
+        is_inner_span = self._encloses(context) and not self._has_same_span(context)
+        return is_inner_span and _is_local(span) and not _has_ended(span)
 
 
-def _has_ended(span: Any) -> bool:
-    # Unsampled spans have no end time. A library's has a flag instead, and an event's can only be
-    # current after its end if it was left behind.
+def _with_twins(span: ContextSpan) -> list[ContextSpan]:
+    return [span, *span.twins.values()]
+
+
+def _is_event_span(span: Span) -> TypeGuard[ContextSpan]:
+    """Return whether an event started the span, as opposed to the OpenTelemetry API."""
+    return isinstance(span, ContextSpan) and hasattr(span, "previous")
+
+
+def _is_local(span: Span) -> bool:
+    """Return whether a span ends in this process, unlike a remote parent or the invalid span."""
+    ids = span.get_span_context()
+    return ids.is_valid and not ids.is_remote
+
+
+def _has_ended(span: Span) -> bool:
     return (
-        getattr(span, "end_time", None) is not None
-        or getattr(span, "has_ended", False)
-        or getattr(span, "left_behind", False)
+        getattr(span, "end_time", None) is not None  # a sampled span
+        or getattr(span, "has_ended", False)  # a library's unsampled span
+        or getattr(span, "left_behind", False)  # an event's unsampled span
     )
-
-
-def unwind_context(span: ContextSpan) -> None:
-    """Discard what the body of an ending span left attached, and update `span.left_behind`."""
-    attached = CURRENT_CONTEXT.get()
-    current_span = get_current_span(attached)
-    ends_in_order = not _has_outlived_parent(span, current_span) and _is_exiting_with_statement()
-
-    # The span counts as left behind unless one of the steps below shows that it was removed.
-    span.left_behind = True
-    if not ends_in_order and current_span is not span:
-        # The current span belongs to running code, so the context stays as it is. This span is
-        # only gone from it if a twin has restored the context, which releases its `previous`.
-        span.left_behind = all(twin.previous is not EMPTY_CONTEXT for twin in span.twins.values())
-        return
-
-    try:
-        CURRENT_CONTEXT.reset(span.token)
-    except ValueError:  # the span started in another context, which can't be changed from here
-        return
-    except RuntimeError:  # a twin has already used the token, so its result applies
-        span.left_behind = any(twin.left_behind for twin in span.twins.values())
-        return
-
-    # After an out-of-order end, running code may still hold a token that brings the span back.
-    # `SafeContext` accepts the token of another context, but then leaves this one unchanged.
-    if ends_in_order and CURRENT_CONTEXT.get() is not attached:
-        span.left_behind = not _unwind_inner_spans(span, current_span)
-
-
-def _has_outlived_parent(span: ContextSpan, current_span: Any) -> bool:
-    """Return whether an enclosing block has exited, whose context must not become current again."""
-    if span.is_unwound or CURRENT_CONTEXT.get() is _INITIAL_CONTEXT:
-        return True
-    # Another tracer's span doesn't set `is_unwound`. Its block has exited if it ended during this
-    # span, and a different open span has become current.
-    parent_end_ns = getattr(get_current_span(span.previous), "end_time", None) or 0
-    return (
-        parent_end_ns >= span.start_time
-        and current_span is not span
-        and current_span.is_recording()
-    )
-
-
-def _unwind_inner_spans(span: ContextSpan, current_span: Any) -> bool:
-    """Keep the spans inside `span` from making it current again, and return whether that worked.
-
-    It doesn't work for another tracer's span, which always restores its predecessor when it ends.
-    """
-    # Follow the predecessors from the current span down to `span`. Spans that were started through
-    # the OpenTelemetry API have no `previous`.
-    inner_spans: list[ContextSpan] = []
-    while isinstance(current_span, ContextSpan) and hasattr(current_span, "previous"):
-        if current_span is span or span in current_span.twins.values():
-            for inner in inner_spans:
-                inner.is_unwound = True
-            return True
-        inner_spans += [current_span, *current_span.twins.values()]
-        current_span = get_current_span(current_span.previous)
-    # The chain ended early. A remote parent or an empty context never ends, so it restores nothing.
-    foreign_ids = current_span.get_span_context()
-    return bool(foreign_ids.is_remote or not foreign_ids.is_valid)
-
-
-def _is_exiting_with_statement() -> bool:
-    """Return whether the current event comes from a `with` statement outside of a generator.
-
-    Only the body of such a statement can have changed the context since the span started.
-    """
-    frame = currentframe()
-    # Skip heliograph's event dispatch, up to the exit method that emitted the event.
-    while frame is not None and frame.f_code.co_name not in _EXIT_METHODS:
-        if not frame.f_globals.get("__name__", "").startswith("heliograph."):
-            return False  # the application emitted the event itself
-        frame = frame.f_back
-    # Skip that method and any wrappers, such as `ExitStack`, up to the code that uses them.
-    while frame is not None and _is_part_of_exit(frame):
-        frame = frame.f_back
-    return not (frame is None or _is_generator(frame) or _calls_exit_explicitly(frame))
-
-
-def _is_part_of_exit(frame: FrameType) -> bool:
-    """Return whether a frame is an exit method, its helper, or a `@contextmanager` generator."""
-    if frame.f_code.co_name in _EXIT_METHODS:
-        return True
-    if frame.f_back is None or frame.f_back.f_code.co_name not in _EXIT_METHODS:
-        return False
-    # An exit method has called or resumed this frame.
-    if _is_generator(frame):
-        return not isinstance(sys.exception(), GeneratorExit)  # rules out `contextlib.closing`
-    return _calls_exit_explicitly(frame)
-
-
-def _calls_exit_explicitly(frame: FrameType) -> bool:
-    """Return whether a frame's code names an exit method, which a `with` statement doesn't do."""
-    return not _EXIT_METHODS.isdisjoint(frame.f_code.co_names)
-
-
-def _is_generator(frame: FrameType) -> bool:
-    return bool(frame.f_code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR))
