@@ -33,7 +33,7 @@ VALUES = [
     *[None, UUID(int=7), [], Ok(1)],
 ]
 DECLARATIONS = [
-    {"sensitive_attributes": ["kiosk.order", "kiosk.token"]},
+    {"sensitive_attributes": [f"kiosk.{key}" for key in KEYS]},
     {"sensitive_metadata": {"kiosk.sale.start": ["total"]}},
     {"unexported_metadata": {"kiosk.sale.stop": ["user"]}},
 ]
