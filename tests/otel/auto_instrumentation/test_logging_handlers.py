@@ -425,7 +425,7 @@ print(bridge.flush(60).status, bridge.flush(60).status, bridge.health().signals[
 def test_fields_are_masked_if_they_reach_the_handler_as_text(collector):
     pytest.importorskip("loguru")
     script = """
-import datetime, loguru, structlog
+import datetime, loguru, structlog, types
 from structlog.stdlib import ProcessorFormatter
 
 class Json(logging.Formatter):
@@ -451,6 +451,7 @@ listeners = []
 basic = logging.Formatter(logging.BASIC_FORMAT)
 loguru.logger.add(handler(), enqueue=True)
 fields = {"at": datetime.date.min, "email": ADDRESS, "password": "hunter2", "item": "pencil"}
+fields |= {"comment": ":(", "user": types.SimpleNamespace(password="hunter2")}
 routes = {
     "basic": handler(formatter=basic),
     "scrubbing": handler(formatter=Redacting(logging.BASIC_FORMAT)),

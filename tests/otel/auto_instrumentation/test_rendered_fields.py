@@ -42,3 +42,33 @@ def test_objects_truncated_strings_urls_and_assignments_are_redacted(text, expec
 
 def test_deeply_nested_fields_are_masked_as_a_whole():
     assert "pencil" not in mask_fields("{'a': " * 50 + "'pencil'" + "}" * 50, is_secret_field)
+
+
+def is_private(name, value):
+    return name == "email" or is_secret_field(name, value)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "{'user': User(name='ann', password='hunter2'), 'item': 'pencil'}",
+        "{'user': User(roles={'a': 1}, password='hunter2'), 'item': 'pencil'}",
+        "{'headers': [('authorization', 'hunter2')], 'item': 'pencil'}",
+        "{'headers': {b'authorization': b'a, hunter2'}, 'item': 'pencil'}",
+        "{'email': <Address: O'Brien hunter2>, 'item': 'pencil'}",
+        '{"user[password]": "hunter2", "item": "pencil"}',
+        '{"argv": ["--password", "hunter2"], "item": "pencil"}',
+        '{"links": ["db://a:hunter2@c", {"item": "pencil"}]}',
+        r'{"file": "pencil\nBearer hunter2000"}',
+        "buyer=<User: O'Brien> email=hunter2 item=pencil",
+        "comment=:( email=hunter2 item=pencil",
+        "password=a}hunter2 item=pencil",
+        "user[password]=hunter2 item=pencil",
+        "item=pencil header='Cookie: a=1; b=hunter2'",
+    ],
+)
+def test_private_values_are_found_in_objects_and_next_to_punctuation(text):
+    masked = mask_fields(text, is_private, assignments=not text.startswith("{"))
+
+    assert "hunter2" not in masked
+    assert "pencil" in masked

@@ -19,13 +19,16 @@ IsHidden: TypeAlias = Callable[[str, object], bool]
 """Returns whether a field with this name and value must not be exported."""
 
 _COLOR: Final = r"\x1b\[[0-9;]*+m"
-_QUOTED_KEY: Final = r"""[{,]\s*+(?P<quote>['"])(?P<key>[\w. -]++)(?P=quote): *+"""
+_QUOTED_KEY: Final = r"""[{,]\s*+b?(?P<quote>['"])(?P<key>[\w. \[\]-]++)(?P=quote): *+"""
 _KEY: Final = lazy_pattern(_QUOTED_KEY)
 _KEY_OR_ASSIGNMENT: Final = lazy_pattern(
-    rf"{_QUOTED_KEY}|(?<!\S)(?:{_COLOR})*+(?P<name>[\w.-]++)(?:{_COLOR})*+="
+    rf"{_QUOTED_KEY}|(?<!\S)(?:{_COLOR})*+(?P<name>[\w.\[\]-]++)(?:{_COLOR})*+="
 )
 # An unterminated string extends to the end of the text.
-_TOKEN: Final = lazy_pattern(rf"""(?s){_COLOR}|"(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?|\w++|.""")
+_STRING: Final = r""""(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?"""
+# The apostrophe in `<User: O'Brien>` starts no string, unlike the one in `b'x'`.
+_WORD: Final = r"b(?=')|\w[\w']*+"
+_TOKEN: Final = lazy_pattern(rf"(?s){_COLOR}|{_STRING}|{_WORD}|.")
 # The fields of deeper containers are masked as a whole, which keeps the time linear.
 _MAX_DEPTH: Final = 16
 
@@ -42,29 +45,31 @@ def mask_fields(
         depth: The number of fields that enclose `text`.
     """
     pattern = _KEY_OR_ASSIGNMENT if assignments else _KEY
+    redact_gap = redact_text if depth else str  # text outside of all fields is the message
     parts = []
     end = 0
     while match := pattern.search(text, end):
-        parts.append(text[end : match.end()])
+        parts += [redact_gap(text[end : match.start()]), match[0]]
         quote = match["quote"] or ""
-        end = _find_end(text, match.end(), "," if quote else " \n")
+        end = _find_end(text, match.end(), ",}" if quote else " \n")
         value = text[match.end() : end]
         if depth >= _MAX_DEPTH or is_hidden(match["key"] or match["name"], _parse(value)):
             parts.append(f"{quote}{REDACTED}{quote}")
+        elif not quote:  # a string without quotes, such as `:(`, may seem to enclose later fields
+            value = _redact_value(value)
+            parts.append(mask_fields(value, is_hidden, assignments=True, depth=depth + 1))
         elif _KEY.search(value):
             parts.append(mask_fields(value, is_hidden, depth=depth + 1))
         else:
-            parts.append(_TOKEN.sub(lambda token: _redact_string(token[0]), value))
-            if not quote:  # the value may be a string without quotes
-                parts[-1] = redact_text(parts[-1])
-    return "".join([*parts, text[end:]])
+            parts.append(_redact_value(value))
+    return "".join([*parts, redact_gap(text[end:])])
 
 
 def _find_end(text: str, start: int, separators: str) -> int:
-    """Return where a value ends: at a separator outside its brackets, or with its container."""
+    """Return where a value ends, which is at the first separator outside its brackets."""
     depth = 0
     for token in _TOKEN.finditer(text, start):
-        if depth == 0 and (token[0] in separators or token[0] == "}"):
+        if depth == 0 and token[0] in separators:
             return token.start()
         if token[0] in "([{<":
             depth += 1
@@ -81,7 +86,18 @@ def _parse(value: str) -> object:
         return value
 
 
+def _redact_value(value: str) -> str:
+    """Redact each string, and then secrets that span several tokens, as in `User(token='x')`."""
+    value = _TOKEN.sub(lambda token: _redact_string(token[0]), value)
+    return value if _TOKEN.fullmatch(value) and value[0] in "'\"" else redact_text(value)
+
+
 def _redact_string(token: str) -> str:
     """Redact a quoted string without touching its quotes, so that JSON stays valid."""
     content = token[1:-1]
-    return token[0] + redact_text(content) + token[-1] if content else token
+    if not content:
+        return token
+    content = redact_text(content)
+    if r"\n" in content:  # its `n` would otherwise be read as part of the next name
+        content = r"\n".join(map(redact_text, content.split(r"\n")))
+    return token[0] + content + token[-1]
