@@ -122,6 +122,24 @@ async def test_every_task_of_a_pool_finishes_its_last_job(leave, read):
 
 
 @virtual_time
+async def test_generator_can_receive_if_each_step_is_a_task():
+    async def read(inbox):
+        with suppress(InboxClosedError):
+            while True:
+                yield await inbox.receive()
+
+    async with cluster("worker", **DEFAULTS) as nodes:
+        (worker,) = nodes
+        jobs = worker.register("jobs")
+        await send_jobs(worker, worker, 1)
+        stream = read(jobs)
+
+        assert await asyncio.create_task(anext(stream)) == 0
+        jobs.close()
+        assert await asyncio.create_task(anext(stream, "closed")) == "closed"
+
+
+@virtual_time
 async def test_receiver_that_replaces_a_finished_one_is_waited_for():
     async with cluster("shop", "worker", **DEFAULTS) as nodes:
         shop, worker = nodes

@@ -7,6 +7,7 @@ import asyncio
 import threading
 import weakref
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Self
 
@@ -68,11 +69,15 @@ class Receivers:
 
     def add(self, owner: object) -> None:
         """Record a caller."""
-        self.references.add(weakref.ref(owner, self.references.discard))
+        try:
+            self.references.add(weakref.ref(owner, self.references.discard))
+        except TypeError:  # a task that runs `anext(generator)` has no real coroutine
+            return
 
     def discard(self, owner: object) -> None:
         """Forget a caller that has reached the end of the inbox."""
-        self.references.discard(weakref.ref(owner))
+        with suppress(TypeError):  # see `add`
+            self.references.discard(weakref.ref(owner))
 
     def clear(self) -> None:
         """Forget all callers."""
