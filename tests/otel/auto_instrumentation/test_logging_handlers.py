@@ -493,3 +493,21 @@ loguru.logger.info("sold", email=ADDRESS, item="pencil")
 
     [log] = [log for log in collector.logs if log.body == "sold"]
     assert json.loads(log.attributes["extra"]) == {"item": "pencil"}
+
+
+def test_fields_of_a_record_factory_that_precedes_configure_are_exported(collector):
+    script = """
+def create_record(*args, **kwargs):
+    record = logging.LogRecord(*args, **kwargs)
+    record.tenant = "acme"
+    return record
+
+logging.setLogRecordFactory(create_record)
+configure()
+logger("shop").warning("paid")
+"""
+    run(script, collector)
+
+    assert [log.attributes.get("tenant") for log in collector.logs if log.body == "paid"] == [
+        "acme"
+    ]
