@@ -15,7 +15,8 @@ names as in `docs/reference/modbus-links.md`:
     Silent guesses   After several ignored guesses in one `Streak`, so are all earlier responses.
 
 Probes must not block writes for long, because a write may feed a watchdog. `WriteState` lists the
-resulting exceptions to "late response" and "failed probe".
+resulting exceptions to "late response" and "failed probe", which are the manual's rules "overdue
+write", "unit that ignores reads" and "unconfirmed writes".
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ class PipelineBackend(Backend):
                 attribute_limits=settings.attribute_limits["traces"],
             )
         if metrics.libraries is not None:
-            parts.others = _create_library_export(
+            parts.library_export = _create_library_export(
                 parts, self.pipeline, metrics.libraries, settings, options
             )
 
@@ -92,8 +92,8 @@ class PipelineBackend(Backend):
         try:
             return wait()
         finally:
-            if self.parts.others is not None:
-                global_providers().close(self.parts.others)
+            if self.parts.library_export is not None:
+                global_providers().close(self.parts.library_export)
             self._release_worker_slot()
 
     def _release_worker_slot(self) -> None:
@@ -136,7 +136,7 @@ class PipelineBackend(Backend):
             self._worker_upkeep()
         super()._run_maintenance()
         warn_without_provider()
-        if self.parts.others is not None:
+        if self.parts.library_export is not None:
             warn_missing_packages()  # the application may have imported more libraries since
 
     def _start_threads(self, *, is_fork: bool) -> None:
@@ -175,7 +175,7 @@ def _create_library_export(
     from heliograph.otel.auto_instrumentation.logging_records import LoggingRecords
     from heliograph.otel.auto_instrumentation.providers import LibraryExport
 
-    bound = BoundFields(parts.catalog, options.attribute_limits, parts.unfit)
+    bound = BoundFields(parts.catalog, options.attribute_limits, parts.omitted_values)
     records = None
     if parts.logs is not None and settings.logging_level is not None:
         records = LoggingRecords(
@@ -189,7 +189,7 @@ def _create_library_export(
             count_withheld=partial(pipeline.count_withheld, "logs"),
             level=settings.logging_level,
             code_attributes=settings.logging_code_attributes,
-            unfit=parts.unfit,
+            unfit=parts.omitted_values,
         )
 
     def flush(timeout: float) -> object:

@@ -12,8 +12,11 @@ stay. Each end is therefore classified first, and its `_Ending` decides what hap
     SUPERSEDED     It ends out of order, and its span is not.        Not restored
     OUTLIVED       A span that started in the block is still open.   Restored when that ends
 
-The manual states the first and last rule in `opentelemetry/mapping.md`, and the other two under
-"Generators" in `reference/edge-cases.md`. Two flags keep an ended span from becoming a parent:
+An end is never in order if an enclosing block has already exited, as can happen with an
+`ExitStack`, because restoring the context would bring that block back.
+
+The manual states the first and last rule in `opentelemetry/mapping.md`, and the other two in
+`reference/edge-cases.md`, under "Event mapping". Two flags keep an ended span from being a parent:
 
 *   `left_behind`: the span has ended, but is still in a context or may return to one. It reports
     its predecessor's IDs from then on.
