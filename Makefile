@@ -49,7 +49,9 @@ demo: $(VENV)/.demo ## run three gateways with simulated devices for a minute; A
 test: $(DEV) ## run the linters, the type checker and the quick tests
 	@MAKE="$(MAKE)" scripts/run-steps $@ lint types layers generated-check unit
 
+# Editing a catalog or the loader invalidates the cache, and many tests would parse the YAML again.
 unit: $(DEV) ## run the quick tests, or any tests that you name: ARGS="tests/core -k span"
+	-@$(BIN)/python -m scripts.generate catalog-cache
 	@$(if $(WITH_COVERAGE),rm -f .coverage .coverage.*; $(PYTEST_WITH_COVERAGE),$(PYTEST)) $(or $(ARGS),$(QUICK))
 
 scenarios: $(DEV) ## run freshly generated scenarios; ARGS="modbus --count 10000"
