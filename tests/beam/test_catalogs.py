@@ -95,6 +95,7 @@ async def test_phoenix_ecto_oban_and_finch_events_become_traces(shop) -> None:
         assert secret not in repr(list(events)), secret
 
 
+@pytest.mark.medium
 @pytest.mark.anyio
 async def test_nil_query_source_is_omitted_and_plug_exception_is_unwrapped(shop) -> None:
     async with shop.connect() as node:
@@ -148,6 +149,7 @@ async def test_ecto_prefix_from_start_options_is_detected(shop) -> None:
     assert {"shop.repo.query", "shop.archive.query"} <= libraries
 
 
+@pytest.mark.medium
 @pytest.mark.anyio
 async def test_live_view_params_that_are_not_a_map_are_passed_on(shop) -> None:
     async with shop.connect() as node:
@@ -192,6 +194,7 @@ async def test_sensitive_values_are_exported_on_request(shop) -> None:
     assert "SECRET" in str(failed.metadata["reason"])
 
 
+@pytest.mark.medium
 @pytest.mark.anyio
 async def test_vm_statistics_are_emitted_without_telemetry_poller(shop) -> None:
     async with shop.connect() as node:
@@ -208,6 +211,7 @@ async def test_vm_statistics_are_emitted_without_telemetry_poller(shop) -> None:
     assert terms.measurements["count"] > 0
 
 
+@pytest.mark.medium
 @pytest.mark.anyio
 async def test_vm_alerts_fire_below_the_nodes_default_limits(shop) -> None:
     async with shop.connect() as node:
@@ -227,6 +231,7 @@ def test_loaded_catalog_is_extended_with_the_observers_events() -> None:
     assert catalogs.read(catalog) is catalog
 
 
+@pytest.mark.medium
 @pytest.mark.anyio
 async def test_polling_stops_at_the_end_of_the_events_block(shop) -> None:
     async with shop.connect() as node:

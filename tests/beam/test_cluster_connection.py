@@ -84,6 +84,7 @@ async def test_node_is_observed_through_a_cluster_member() -> None:
     assert events[0].metadata == {"item": "tea", "conn__status": 200}
 
 
+@pytest.mark.medium
 async def test_relay_exit_and_member_departure_raise_errors() -> None:
     async with Node("observer@127.0.0.1") as member, Node("shop@127.0.0.1") as shop:
         tap = FakeTap(shop)

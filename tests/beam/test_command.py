@@ -538,6 +538,7 @@ def test_invalid_arguments_exit_with_an_error_message(
     assert message in result.stderr
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("node", "message"),
     [

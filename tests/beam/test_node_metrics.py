@@ -86,6 +86,7 @@ async def test_metrics_include_dropped_events(shop) -> None:
     }
 
 
+@pytest.mark.medium
 async def test_next_observer_continues_the_cumulative_totals(shop) -> None:
     item = "telemetry:execute([sales, item], #{pieces => 1, price => 0.5}, #{item => tea})"
 
@@ -107,6 +108,7 @@ async def test_next_observer_continues_the_cumulative_totals(shop) -> None:
     assert one.points[0].start_time == other.points[0].start_time
 
 
+@pytest.mark.medium
 async def test_reconnecting_does_not_count_events_twice(shop) -> None:
     telemetry = Telemetry()
     aggregate = attach_aggregate(telemetry)
@@ -117,6 +119,7 @@ async def test_reconnecting_does_not_count_events_twice(shop) -> None:
     assert collect_values(aggregate)["sales.items"] == {"tea": 2}
 
 
+@pytest.mark.medium
 async def test_final_counts_are_pushed_when_telemetry_stops(start_node, monkeypatch) -> None:
     """A node stops its applications first when it shuts down, and may exit before the next poll."""
     monkeypatch.setattr(node_metrics, "_MIN_POLL_INTERVAL_S", 1000.0)
@@ -150,6 +153,7 @@ async def test_final_totals_are_exported_after_a_node_restart(start_node) -> Non
     assert collect_values(aggregate)["sales.items"] == {"tea": 1}
 
 
+@pytest.mark.medium
 async def test_nodes_that_share_a_dispatcher_are_aggregated_together(shop, start_node) -> None:
     telemetry = Telemetry()
     aggregate = attach_aggregate(telemetry)
@@ -168,6 +172,7 @@ async def test_nodes_that_share_a_dispatcher_are_aggregated_together(shop, start
     assert collect_values(aggregate)["sales.items"] == {"tea": 2}
 
 
+@pytest.mark.medium
 async def test_deltas_are_exported_once_across_exporters(shop) -> None:
     item = "telemetry:execute([sales, item], #{pieces => 1, price => 0.5}, #{item => tea})"
     values = []
@@ -187,6 +192,7 @@ async def test_deltas_are_exported_once_across_exporters(shop) -> None:
     assert values == [{"tea": 1}, {"tea": 2}]
 
 
+@pytest.mark.medium
 async def test_polling_resumes_after_a_node_stalls(start_node, monkeypatch) -> None:
     # This makes a stall of 0.1 s count like one of several hours.
     monkeypatch.setattr(node_metrics, "_INTERVAL_PER_FETCH_TIME", 1e5)
@@ -220,6 +226,7 @@ async def test_series_beyond_the_cardinality_limit_merge_into_the_overflow(shop)
     assert values["True"] == 60
 
 
+@pytest.mark.medium
 async def test_observers_with_different_tags_keep_their_own_start_metadata(shop) -> None:
     by_item = metrics.counter("sales", event="sales.sale.stop", tags=["item"])
     by_till = metrics.counter("sales", event="sales.sale.stop", tags=["till"])
@@ -261,6 +268,7 @@ async def test_span_is_counted_with_the_tags_of_its_emitted_event(
     assert list(collect_values(aggregate)["sales.duration"]) == [tags]
 
 
+@pytest.mark.medium
 async def test_fractions_of_a_coarser_unit_are_counted(shop, tmp_path: Path) -> None:
     catalog = tmp_path / "cache.yaml"
     catalog.write_text("""
@@ -285,6 +293,7 @@ async def test_fractions_of_a_coarser_unit_are_counted(shop, tmp_path: Path) -> 
     assert histogram == (4, 2_800_000, 100_000, 1_400_000, (1, 2, 1))
 
 
+@pytest.mark.medium
 async def test_deltas_that_are_flushed_at_shutdown_are_not_exported_again(shop) -> None:
     exported = []
     for _ in range(2):  # simulates two consecutive exporter processes

@@ -142,6 +142,7 @@ async def test_large_value_uses_bounded_work_and_memory(shop, tmp_path: Path) ->
     assert memory < 8 << 20
 
 
+@pytest.mark.medium
 async def test_removed_handlers_are_reattached_and_the_gap_is_reported(shop) -> None:
     async with shop.connect() as node, node.events([SHOP_CATALOG]) as observation:
         with capture(telemetry=node.telemetry) as events:
@@ -173,6 +174,7 @@ async def test_standby_yields_to_an_exporter_whose_handlers_are_detached(shop) -
         shop.evaluate("heliograph_exporter ! stop")
 
 
+@pytest.mark.medium
 async def test_events_beyond_the_credit_are_dropped_and_reported(shop) -> None:
     async with shop.connect() as node, node.events([SHOP_CATALOG], credit=10) as observation:
         with capture(telemetry=node.telemetry) as events:
@@ -195,6 +197,7 @@ async def test_events_beyond_the_credit_are_dropped_and_reported(shop) -> None:
     assert observation.counts.total() == 1001
 
 
+@pytest.mark.medium
 async def test_events_captured_before_the_stop_are_delivered(shop) -> None:
     async with shop.connect() as node:
         async with node.events([SHOP_CATALOG]) as observation:
@@ -294,6 +297,7 @@ async def test_calls_and_pings_to_the_observer_do_not_hang(shop) -> None:
             await anyio.sleep_forever()
 
 
+@pytest.mark.medium
 async def test_reconnecting_does_not_leak_atoms(shop) -> None:
     """A leak would raise the count with every connection.
 
@@ -330,6 +334,7 @@ async def test_unhandled_events_of_a_killed_observer_are_reported_to_the_next(
     assert 1000 <= events.one("beam.events.missed").measurements["events"] <= 1500
 
 
+@pytest.mark.medium
 async def test_unexported_events_are_reported_to_the_next_process_only(shop) -> None:
     """A process that has only lost its connection still exports what it has handled."""
     disconnect = """

@@ -44,6 +44,7 @@ TERMS = st.recursive(
 )
 
 
+@pytest.mark.medium
 @given(st.binary(max_size=60))
 def test_any_epmd_response_yields_a_valid_port_or_none(response: bytes) -> None:
     assert node_port(response) is None or 0 <= node_port(response) <= 0xFFFF
@@ -69,6 +70,7 @@ def test_malformed_handshake_raises_beam_error(
             steps.send(packet)
 
 
+@pytest.mark.medium
 @given(st.binary(min_size=1, max_size=80))
 def test_malformed_frame_only_raises_value_error(payload: bytes) -> None:
     for candidate in (payload, b"p" + payload, b"p\x83" + payload):

@@ -45,6 +45,7 @@ async def test_timeout_ends_a_request_whose_process_exits_normally(shop) -> None
     assert stop.measurements["duration"] >= 5_000_000
 
 
+@pytest.mark.medium
 async def test_pipeline_exception_with_its_own_5xx_status_is_the_cause(shop) -> None:
     [stop] = await observe_stops(shop, START, DISPATCH, STOP, TIMEOUT.replace("500", "503"))
 
@@ -52,6 +53,7 @@ async def test_pipeline_exception_with_its_own_5xx_status_is_the_cause(shop) -> 
     assert stop.metadata["error"] == Error("timeout")
 
 
+@pytest.mark.medium
 async def test_renamed_span_is_balanced(shop) -> None:
     names = {f"shop.endpoint.{stage}": f"phoenix.endpoint.{stage}" for stage in ("start", "stop")}
 
@@ -60,6 +62,7 @@ async def test_renamed_span_is_balanced(shop) -> None:
     assert stop.metadata["conn__status"] == 500
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("steps", [(STOP,), (START, STOP)], ids=["unseen start", "not routed"])
 async def test_error_response_without_an_inner_span_is_not_held(shop, steps) -> None:
     [stop] = await observe_stops(shop, *steps)
@@ -67,6 +70,7 @@ async def test_error_response_without_an_inner_span_is_not_held(shop, steps) -> 
     assert stop.metadata["conn__status"] == 503
 
 
+@pytest.mark.medium
 async def test_two_observers_both_get_the_end_event(shop) -> None:
     async with shop.connect() as node:
         with capture("phoenix.endpoint.stop", telemetry=node.telemetry) as events:
@@ -76,6 +80,7 @@ async def test_two_observers_both_get_the_end_event(shop) -> None:
     assert len(list(events)) == len(others) == 1
 
 
+@pytest.mark.medium
 async def test_malformed_metadata_does_not_detach_the_handler(shop) -> None:
     malformed = """
         [telemetry:execute([phoenix | Name], #{}, maps:from_keys([conn, route, status, reason, stacktrace], Value))
@@ -88,6 +93,7 @@ async def test_malformed_metadata_does_not_detach_the_handler(shop) -> None:
     assert len(stops) == 7
 
 
+@pytest.mark.medium
 async def test_spans_that_never_end_use_bounded_memory(shop) -> None:
     starts = f"[{START} || _ <- lists:seq(1, 20)]"
     same_size = "Size = erts_debug:flat_size(get())"
@@ -117,6 +123,7 @@ async def test_request_whose_route_returns_without_a_response_has_its_route(shop
     assert collector.span("phoenix.endpoint").attributes["http.route"] == "/a"
 
 
+@pytest.mark.medium
 async def test_stream_accumulator_is_not_taken_for_a_status(shop) -> None:
     async with shop.connect() as node:
         with capture("finch.request.stop", telemetry=node.telemetry) as events:

@@ -51,6 +51,7 @@ def masked(fields: dict[str, object]) -> dict[str, object]:
         return dict(add_context(None, "info", {}))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("source", SOURCES)
 def test_log_lines_mask_bound_fields(source, caplog):
     handler = LogLine(level="warn")
@@ -64,6 +65,7 @@ def test_log_lines_mask_bound_fields(source, caplog):
     assert caplog.messages == [f"mail.sent origin={REDACTED_URL} gate=north"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("source", SOURCES)
 def test_export_and_logging_records_redact_bound_fields(source, collector, caplog):
     with exporting(collector) as app, heliograph.bind(FIELDS):
@@ -87,6 +89,7 @@ def test_exported_catalog_names_the_redacted_url(collector):
     assert collector.log("depot.opened").attributes == {"url.full": REDACTED_URL, "gate": "north"}
 
 
+@pytest.mark.medium
 def test_exported_catalog_decides_about_a_key_that_another_catalog_does_not_export(collector):
     office = """\
 catalog: office
@@ -102,6 +105,7 @@ events: {office.opened: {brief: Opened}}
     assert collector.log("office.opened").attributes == {"office.memo": "lunch"}
 
 
+@pytest.mark.medium
 def test_console_shows_a_field_with_attribute_none():
     make_known("loaded", DEPOT)
     output = io.StringIO()
@@ -172,6 +176,7 @@ def test_bound_route_identifies_the_secret_in_a_bound_url():
     assert line == {"origin": "https://depot.example/join/***", "route": "/join/{token}"}
 
 
+@pytest.mark.medium
 def test_bound_route_identifies_the_secret_in_an_events_url():
     make_known("loaded", DEPOT)
     heliograph.declare_policy({"url_metadata": {"mail.sent": {"link": "url.path"}}})

@@ -263,6 +263,7 @@ def test_event_conflicts_with_another_catalogs_span(tmp_path: Path) -> None:
         load(tmp_path / "a.yaml", second)
 
 
+@pytest.mark.medium
 def test_load_finds_names_and_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "shop.yaml").write_text(SHOP)
     (tmp_path / "no_suffix").write_text(HEAD.format("other"))
@@ -279,6 +280,7 @@ def test_load_finds_names_and_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     ]
 
 
+@pytest.mark.medium
 def test_load_without_names_loads_all_that_are_installed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -288,6 +290,7 @@ def test_load_without_names_loads_all_that_are_installed(
     assert names[:5] == ["gateway", "heliograph", "hw", "modboss", "partisan"]
 
 
+@pytest.mark.medium
 def test_catalog_listed_twice_is_loaded_once(tmp_path: Path) -> None:
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP)
@@ -296,6 +299,7 @@ def test_catalog_listed_twice_is_loaded_once(tmp_path: Path) -> None:
     assert len(load(path, str(path), indirect_path, "modboss", "modboss").documents) == 2
 
 
+@pytest.mark.medium
 def test_load_suggests_a_name_for_an_unknown_catalog() -> None:
     with pytest.raises(UnknownCatalogError) as caught:
         load("modbos", "xyz")
@@ -308,6 +312,7 @@ def test_load_suggests_a_name_for_an_unknown_catalog() -> None:
     assert second.endswith("; a path must end in .yaml or contain a slash")
 
 
+@pytest.mark.medium
 def test_load_suggests_the_missing_file_extension(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -320,6 +325,7 @@ def test_load_suggests_the_missing_file_extension(
         load("x" * 300)
 
 
+@pytest.mark.medium
 def test_errors_of_all_files_are_reported(tmp_path: Path) -> None:
     path = tmp_path / "a.yaml"
     path.write_text("catalog: a\n")
@@ -369,6 +375,7 @@ def test_on_without_parentheses_is_rejected(catalog: Catalog) -> None:
         catalog.on(print)
 
 
+@pytest.mark.medium
 def test_attach_returns_a_tuple_that_detaches_as_a_context_manager(telemetry: Telemetry) -> None:
     with load("modboss").attach("reads", "modboss.read.stop", print, telemetry=telemetry) as names:
         assert len(telemetry.list_handlers()) == 1

@@ -398,6 +398,7 @@ def test_sample_rate_of_one_checks_every_event(catalog: Catalog, telemetry: Tele
     assert len(seen) == 2
 
 
+@pytest.mark.medium
 def test_number_of_logged_names_is_bounded(
     catalog: Catalog, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:

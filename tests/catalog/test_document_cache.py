@@ -81,6 +81,7 @@ def test_changed_catalog_invalidates_the_cache(
     assert read_cached(elsewhere / "depot.yaml") is None
 
 
+@pytest.mark.medium
 def test_catalog_loads_without_a_cache(directory: Path) -> None:
     (directory / "hw.pickle").unlink()
 

@@ -141,6 +141,7 @@ def test_failure_logs_only_show_the_exception_class(
     assert SECRET not in caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("record", [False, True])
 def test_export_only_has_the_exception_class(tmp_path, record: bool) -> None:
     file = tmp_path / "shop.yaml"
@@ -171,6 +172,7 @@ def test_export_only_has_the_exception_class(tmp_path, record: bool) -> None:
         assert fake_collector.span("shop.sum").status_message == "LookupError: no such order"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", ["shop.queue", "north_queue"])
 def test_poller_failure_is_redacted_like_the_measurements_event(
     catalog: Catalog, name: str
@@ -193,6 +195,7 @@ def test_poller_failure_is_redacted_like_the_measurements_event(
         assert SECRET not in text
 
 
+@pytest.mark.medium
 def test_frames_setting_exports_the_stack_but_no_message(collector: FakeCollector) -> None:
     catalog = Catalog([load_text(FRAMES_CATALOG, "shop.yaml")])
     telemetry = Telemetry()

@@ -66,6 +66,7 @@ def test_packaged_catalogs_can_share_fields(site: Path) -> None:
     assert shipped.fields["order"].attribute == "common.order"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", ["shop", "app"], ids=["same name", "same event"])
 def test_displaced_catalog_still_protects_its_sensitive_fields(
     site: Path, name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -88,6 +89,7 @@ def test_displaced_catalog_still_protects_its_sensitive_fields(
     assert caplog.messages[-1] == "shop.paid method=card"
 
 
+@pytest.mark.medium
 def test_load_installed_skips_a_catalog_that_repeats_a_loaded_event(site: Path) -> None:
     event = "events: {shop.paid: {brief: X}}\n"
     package(site, "repeating_pkg", {"shop.yaml": SHOP + event})
@@ -142,6 +144,7 @@ def test_registered_catalog_is_found_without_importing_its_package(
     assert "shop_pkg" not in sys.modules
 
 
+@pytest.mark.medium
 def test_module_can_register_a_sibling_file(site: Path) -> None:
     (site / "shop_module.py").write_text("raise RuntimeError('imported')")
     (site / "shop.yaml").write_text(SHOP)
@@ -206,6 +209,7 @@ def test_broken_registration_only_raises_if_it_is_requested(
         assert str(caught.value) == f"catalog 'shop' of my-shop ({value}): {why}"
 
 
+@pytest.mark.medium
 def test_duplicate_catalog_name_raises_if_it_is_requested(site: Path) -> None:
     package(site, "shop_pkg", {"catalog.yaml": SHOP})
     register(site, "shop_pkg:catalog.yaml", "modboss")
@@ -221,6 +225,7 @@ def test_duplicate_catalog_name_raises_if_it_is_requested(site: Path) -> None:
     assert "modboss" in [document.name for document in load().documents]
 
 
+@pytest.mark.medium
 def test_load_installed_reports_skipped_catalogs(site: Path) -> None:
     register(site, "no_such_pkg:x.yaml")
     left_out: list[str] = []
@@ -229,6 +234,7 @@ def test_load_installed_reports_skipped_catalogs(site: Path) -> None:
     assert load_installed() == documents
 
 
+@pytest.mark.medium
 def test_package_cannot_displace_another_packages_events(
     site: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -290,6 +296,7 @@ def test_catalogs_are_found_in_a_zip_file(tmp_path: Path) -> None:
     assert output == f"shop {heliograph.__version__}\n2\n"
 
 
+@pytest.mark.medium
 def test_zipped_package_can_register_a_catalog(
     site: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -307,6 +314,7 @@ def test_zipped_package_can_register_a_catalog(
     assert builtin_folder(archive.parent / "text" / "pkg") == archive.parent / "catalogs"
 
 
+@pytest.mark.medium
 def test_loaded_catalogs_take_precedence_over_installed_ones() -> None:
     mine = load_text(f"{SHOP}events: {{shop.sold: {{brief: Sold}}}}")
     theirs = load_text(f"{SHOP}events: {{heliograph.process.memory: {{brief: Taken}}}}")

@@ -156,6 +156,7 @@ def test_catalog_argument_overrides_the_file(tmp_path: Path, telemetry: Telemetr
         assert attached.events["a"] == ("other.e",)
 
 
+@pytest.mark.medium
 def test_patterns_match_installed_catalogs_by_default(tmp_path: Path, telemetry: Telemetry) -> None:
     path = write(
         tmp_path,

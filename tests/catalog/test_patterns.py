@@ -47,6 +47,7 @@ segments = st.text("ab_", min_size=1, max_size=3)
 names = st.lists(segments, min_size=1, max_size=5).map(".".join)
 
 
+@pytest.mark.medium
 @given(names)
 def test_name_matches_itself_and_one_wildcard_per_segment(name: str) -> None:
     assert matches(name, name)
@@ -63,6 +64,7 @@ def reference(pattern: list[str], name: list[str]) -> bool:
     return bool(name) and pattern[0] in ("*", name[0]) and reference(pattern[1:], name[1:])
 
 
+@pytest.mark.medium
 @given(st.lists(st.sampled_from(["a", "b", "*", "**"]), min_size=1, max_size=5), names)
 def test_matching_agrees_with_the_reference_implementation(pattern: list[str], name: str) -> None:
     assert matches(".".join(pattern), name) == reference(pattern, name.split("."))

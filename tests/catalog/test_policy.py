@@ -316,6 +316,7 @@ def test_embedded_catalog_of_an_earlier_release_protects_its_fields():
     assert record.policy.expected == {"vault.audit": {"KeyError"}}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("consumer", [name for name in CONSUMERS if name != "failed assertion"])
 def test_fields_of_an_unknown_catalog_are_shown(consumer):
     output = io.StringIO()
@@ -326,6 +327,7 @@ def test_fields_of_an_unknown_catalog_are_shown(consumer):
     assert SECRET in output.getvalue()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("order", ["catalog first", "consumer first"])
 def test_known_catalog_overrides_an_exported_one_that_is_outdated(order):
     output = io.StringIO()
@@ -340,6 +342,7 @@ def test_known_catalog_overrides_an_exported_one_that_is_outdated(order):
     assert_redacted(output.getvalue())
 
 
+@pytest.mark.medium
 def test_sensitive_attribute_is_omitted_from_another_catalogs_events(collector):
     lobby = """\
 catalog: lobby
@@ -363,6 +366,7 @@ metrics:
     assert (point.attributes, point.value) == ({"lobby.holder": PUBLIC}, 1)
 
 
+@pytest.mark.medium
 def test_undeclared_event_keeps_a_field_that_only_shares_its_key(collector):
     load("vault.yaml")
     with exporting(collector) as app:
@@ -373,6 +377,7 @@ def test_undeclared_event_keeps_a_field_that_only_shares_its_key(collector):
     assert collector.log("vault.undeclared").attributes == {}
 
 
+@pytest.mark.medium
 def test_alias_and_bound_key_of_an_unexported_catalog_are_redacted(collector, caplog):
     load("vault.yaml")
     with exporting(collector) as app, heliograph.bind(holder=SECRET):
@@ -383,6 +388,7 @@ def test_alias_and_bound_key_of_an_unexported_catalog_are_redacted(collector, ca
     assert "draft" not in caplog.text
 
 
+@pytest.mark.medium
 def test_sensitive_context_field_is_redacted_in_logs_and_baggage(collector, caplog):
     headers: dict[str, str] = {}
     with exporting(collector), heliograph.bind(visitor=SECRET, door=PUBLIC, baggage=True):
@@ -396,6 +402,7 @@ def test_sensitive_context_field_is_redacted_in_logs_and_baggage(collector, capl
     assert_redacted(repr(structlog_fields))
 
 
+@pytest.mark.medium
 def test_snapshot_repr_omits_a_field_bound_under_a_sensitive_attribute():
     load("vault.yaml")
     with capture() as events, heliograph.bind({"vault.holder": SECRET}):
@@ -404,6 +411,7 @@ def test_snapshot_repr_omits_a_field_bound_under_a_sensitive_attribute():
     assert_redacted(repr(list(events)))
 
 
+@pytest.mark.medium
 def test_snapshot_repr_omits_undeclared_bound_fields_if_a_catalog_is_unreadable():
     load("vault.yaml")
     list_in_project("missing.yaml")
@@ -413,6 +421,7 @@ def test_snapshot_repr_omits_undeclared_bound_fields_if_a_catalog_is_unreadable(
     assert_redacted(repr(list(events)))
 
 
+@pytest.mark.medium
 def test_handler_redacts_the_urls_of_a_typed_module():
     text = VAULT.replace("brief: Door", "brief: Door, attribute: url.full")
     import_generated(python.render(load_text(text)))
@@ -445,6 +454,7 @@ def test_batch_of_readings_omits_a_sensitive_tag(telemetry, is_known):
     assert (SECRET in repr(series)) is not is_known
 
 
+@pytest.mark.medium
 def test_failure_of_a_handler_reveals_no_sensitive_value(telemetry, caplog):
     def fail(_event, _measurements, metadata, _config):
         raise RuntimeError(metadata["holder"])
@@ -458,6 +468,7 @@ def test_failure_of_a_handler_reveals_no_sensitive_value(telemetry, caplog):
     assert SECRET not in caplog.text + repr(events.one("telemetry.handler.failure"))
 
 
+@pytest.mark.medium
 def test_observer_of_a_node_can_opt_out_of_redaction(collector):
     catalog = asyncio.run(beam_catalogs.load(None, "vault.yaml", sensitive=True))
     output = io.StringIO()
@@ -474,6 +485,7 @@ def test_observer_of_a_node_can_opt_out_of_redaction(collector):
 BROKEN = VAULT + "nonsense: 1\n"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("consumer", ["Console", "JsonLines", "LogLine"])
 @pytest.mark.parametrize("supply", ["environment", "pyproject.toml", "missing file"])
 def test_handlers_withhold_the_values_of_an_unreadable_catalog(supply, consumer, monkeypatch):
@@ -490,6 +502,7 @@ def test_handlers_withhold_the_values_of_an_unreadable_catalog(supply, consumer,
     assert str(BALANCE) not in output.getvalue()
 
 
+@pytest.mark.medium
 def test_handler_withholds_a_mapping_that_cannot_be_read():
     list_in_project("missing.yaml")
     output = io.StringIO()
@@ -499,6 +512,7 @@ def test_handler_withholds_a_mapping_that_cannot_be_read():
     assert output.getvalue().split()[1:] == ["vault.opened"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("supply", ["telemetry_catalogs", "entry point"])
 def test_failed_assertion_withholds_the_values_of_an_unreadable_catalog(supply, monkeypatch):
     Path("vault.yaml").write_text(BROKEN)
@@ -514,6 +528,7 @@ def test_failed_assertion_withholds_the_values_of_an_unreadable_catalog(supply, 
     assert SECRET not in str(failure.value)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("source", ["environment", "pyproject.toml"])
 @pytest.mark.parametrize(
     "problem",
@@ -536,6 +551,7 @@ def test_unusable_catalog_does_not_discard_the_others(collector, monkeypatch, so
     assert SECRET not in repr(collector.batches)
 
 
+@pytest.mark.medium
 def test_values_are_shown_again_after_the_catalog_is_repaired(monkeypatch, tmp_path_factory):
     list_in_project("vault.yaml")
     Path("vault.yaml").write_text(BROKEN)
@@ -551,6 +567,7 @@ def test_values_are_shown_again_after_the_catalog_is_repaired(monkeypatch, tmp_p
     assert not record.policy.withholds("lobby.entered")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("supply", ["environment", "pyproject.toml"])
 @pytest.mark.parametrize("has_namesake", [False, True])
 def test_catalog_is_still_loaded_after_a_change_of_directory(
@@ -570,6 +587,7 @@ def test_catalog_is_still_loaded_after_a_change_of_directory(
     assert not caplog.text
 
 
+@pytest.mark.medium
 def test_catalog_that_was_read_withholds_nothing_after_its_deletion():
     list_in_project("vault.yaml")
     load()
@@ -581,6 +599,7 @@ def test_catalog_that_was_read_withholds_nothing_after_its_deletion():
     assert "holder" in record.policy.hidden_metadata("vault.opened")
 
 
+@pytest.mark.medium
 def test_unread_catalog_still_withholds_after_another_project_is_read(monkeypatch):
     list_in_project("missing.yaml")
     load()
@@ -592,6 +611,7 @@ def test_unread_catalog_still_withholds_after_another_project_is_read(monkeypatc
     assert record.policy.withholds("lobby.entered")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("text", "withholds"), [("[project", False), ("[tool.heliograph", True)])
 def test_invalid_toml_only_withholds_values_if_it_has_heliograph_settings(text, withholds):
     Path("pyproject.toml").write_text(text)
@@ -601,6 +621,7 @@ def test_invalid_toml_only_withholds_values_if_it_has_heliograph_settings(text, 
     assert record.policy.withholds("lobby.entered") is withholds
 
 
+@pytest.mark.medium
 def test_invalid_project_settings_withhold_undeclared_values():
     Path("pyproject.toml").write_text("[tool.heliograph]\ncatalogs = 1\n")
 
@@ -609,6 +630,7 @@ def test_invalid_project_settings_withhold_undeclared_values():
     assert record.policy.withholds("vault.opened")
 
 
+@pytest.mark.medium
 def test_missing_parser_withholds_nothing_if_no_catalog_is_listed(monkeypatch, caplog):
     monkeypatch.setattr("heliograph.catalog.find.read_cached", lambda _: None)
     monkeypatch.setitem(sys.modules, "heliograph.catalog.loading.loader", None)
@@ -620,6 +642,7 @@ def test_missing_parser_withholds_nothing_if_no_catalog_is_listed(monkeypatch, c
     assert not caplog.text
 
 
+@pytest.mark.medium
 def test_typed_module_stands_in_for_its_unreadable_catalog():
     import_generated(python.render(load_text(VAULT)))
     list_in_project("missing.yaml")
@@ -667,6 +690,7 @@ def test_exception_with_attribute_none_is_exported_as_its_class(collector, is_em
     assert_redacted(repr(collector.batches))
 
 
+@pytest.mark.medium
 def test_bound_field_with_attribute_none_is_masked_in_lines_that_may_be_exported(collector):
     console = io.StringIO()
     with exporting(collector, UNEXPORTED), heliograph.bind(basket=SECRET, door=PUBLIC):
@@ -680,6 +704,7 @@ def test_bound_field_with_attribute_none_is_masked_in_lines_that_may_be_exported
 # -- Expected exceptions ---------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("supply", SUPPLIES)
 def test_expected_exception_stops_the_span(supply, monkeypatch):
     SUPPLIES[supply](monkeypatch)

@@ -31,12 +31,14 @@ def test_project_catalogs_precede_installed_ones(directory):
     assert "modboss" in others
 
 
+@pytest.mark.medium
 def test_only_installed_catalogs_are_loaded_outside_a_project(directory, monkeypatch):
     (directory / "pyproject.toml").write_text("[tool.heliograph]\n")
 
     assert "shop" not in {each.name for each in catalogs().documents}
 
 
+@pytest.mark.medium
 def test_explicit_names_and_paths_replace_the_defaults(directory):
     assert [each.name for each in catalogs(["shop.yaml", "modboss"]).documents] == [
         "shop",

@@ -52,6 +52,7 @@ def test_all_settings_are_read(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.medium
 def test_installed_catalog_is_resolved_by_name(tmp_path: Path) -> None:
     text = """
         [[tool.heliograph.catalogs]]

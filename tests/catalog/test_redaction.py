@@ -237,6 +237,7 @@ def test_text_redaction(text, expected):
     assert redact_text(f"{'x' * 2000} {text}").endswith(f" {expected}")
 
 
+@pytest.mark.medium
 def test_shortcut_for_single_words_redacts_exactly_what_the_full_path_does():
     rng = random.Random(0)
     # The examples supply the words, so a new credential format is covered once it has an example.
@@ -319,6 +320,7 @@ def test_paths_in_text_are_redacted_once_their_route_is_known():
         assert redactor.text(text) == text
 
 
+@pytest.mark.medium
 def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
     own = load_text(
         "{catalog: bank, version: 1.0.0, brief: A bank, fields: "

@@ -52,6 +52,7 @@ def test_project_is_found_through_a_symlink_to_the_main_script(project, monkeypa
     assert own_files() == [project / "shop.yaml"]
 
 
+@pytest.mark.medium
 def test_project_is_loaded_if_the_working_directory_was_deleted(project):
     (project.parent / "elsewhere").rmdir()
 
@@ -64,6 +65,7 @@ def test_no_project_is_found_without_a_main_script(project, monkeypatch):
     assert own_files() == []
 
 
+@pytest.mark.medium
 def test_inaccessible_working_directory_is_skipped(project, monkeypatch, caplog):
     stat = os.stat
 

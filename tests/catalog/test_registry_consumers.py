@@ -180,6 +180,7 @@ def test_load_finds_a_catalog_by_name(source):
     assert seen == ["larder.query.start", "larder.query.stop"]
 
 
+@pytest.mark.medium
 def test_load_without_names_selects_by_pattern(source):
     if source == "module imported later":
         with pytest.raises(PatternError, match=r"not loaded; use load\('larder'\)"):
@@ -189,6 +190,7 @@ def test_load_without_names_selects_by_pattern(source):
     assert load().select("larder.*.stop") == ("larder.query.stop",)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("listed", ["", "catalogs: [larder]\n"], ids=["all", "by name"])
 def test_handler_file_selects_by_pattern(source, site, listed, capsys):
     handler = '{id: show, events: "larder.*.stop", handler: "heliograph.handlers:console_line"}'
@@ -203,6 +205,7 @@ def test_handler_file_selects_by_pattern(source, site, listed, capsys):
     assert SECRET not in output
 
 
+@pytest.mark.medium
 def test_handler_takes_no_severity_from_a_catalog_that_it_was_not_given(site, caplog):
     caplog.set_level("INFO")
     event = "events: {larder.tick: {brief: X, severity: debug, metadata: [login]}}\nspans:"
@@ -214,6 +217,7 @@ def test_handler_takes_no_severity_from_a_catalog_that_it_was_not_given(site, ca
     assert [(each.levelname, each.message) for each in caplog.records] == [("INFO", "larder.tick")]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("source", ["installed", "project"], indirect=True)
 def test_handler_withholds_values_if_catalogs_cannot_be_parsed(source, site, caplog):
     site.monkeypatch.setitem(sys.modules, "heliograph.catalog.loading.loader", None)
@@ -229,6 +233,7 @@ def test_handler_withholds_values_if_catalogs_cannot_be_parsed(source, site, cap
     assert "withheld" in caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("given", ["all", "another", "none"])
 def test_ready_made_handlers_redact_sensitive_fields(source, site, caplog, given):
     caplog.set_level("INFO")
@@ -245,6 +250,7 @@ def test_ready_made_handlers_redact_sensitive_fields(source, site, caplog, given
         assert SECRET not in text
 
 
+@pytest.mark.medium
 def test_list_and_show_know_the_events(source):
     named = ["larder"] if "module" in source else []  # a command imports no libraries
 
@@ -302,6 +308,7 @@ def test_application_exports_its_own_metric_on_a_librarys_event(source, site, si
     assert sink.metric("db.client.operation.duration").points[0].count == 1
 
 
+@pytest.mark.medium
 def test_check_validates_a_metric_against_the_other_catalog(source, site):
     site.add_library("imported module", "cellar")  # an unrelated library
     site.write("kiosk.yaml", APPLICATION)
@@ -313,6 +320,7 @@ def test_check_validates_a_metric_against_the_other_catalog(source, site):
     assert "did you mean 'larder.query.stop'" in command("check", "kiosk.yaml").stdout
 
 
+@pytest.mark.medium
 def test_check_rejects_a_modules_high_cardinality_field_as_a_tag(site):
     text = LIBRARY.replace("sensitivity: sensitive", "cardinality: high").replace("NAME", "larder")
     site.write("site/larder/__init__.py", standalone.render(load_text(text)))
@@ -324,6 +332,7 @@ def test_check_rejects_a_modules_high_cardinality_field_as_a_tag(site):
     assert "catalog that owns the field" in result.stdout
 
 
+@pytest.mark.medium
 def test_check_suggests_renaming_a_catalog_that_is_named_after_a_standard_namespace(site):
     site.add_library("installed")
     site.write("app.yaml", APPLICATION.replace("kiosk", "app"))
@@ -361,6 +370,7 @@ def test_strict_tests_validate_against_the_catalog(source, site):
 # --- Standalone modules ---
 
 
+@pytest.mark.medium
 def test_handler_without_a_catalog_redacts_a_module_that_is_imported_later(site):
     site.add_library("module imported later")
     console = io.StringIO()
@@ -395,6 +405,7 @@ def test_configure_returns_the_same_bridge_after_a_library_is_imported(site, sin
         assert otel.configure(sink.http) is bridge
 
 
+@pytest.mark.medium
 def test_package_with_another_name_is_found_by_that_name(site):
     site.add_library("module imported later", package="acme_db")
     site.write("site/acme_db/broken.py", "# --standalone\n(")
@@ -409,6 +420,7 @@ def test_package_with_another_name_is_found_by_that_name(site):
     assert load("larder").documents[0].name == "larder"
 
 
+@pytest.mark.medium
 def test_module_that_cannot_be_used_is_skipped_with_a_warning(site, caplog):
     site.add_library("imported module")
     future = ModuleType("cellar")
@@ -450,6 +462,7 @@ def test_module_with_the_name_of_an_unrelated_catalog_is_reported(site, sink, ca
     assert "catalog 'gateway' is already declared" in caplog.text
 
 
+@pytest.mark.medium
 def test_project_catalog_takes_precedence_over_the_module(site):
     site.add_library("imported module")
     site.write("larder.yaml", LIBRARY.replace("NAME", "larder"))
@@ -460,6 +473,7 @@ def test_project_catalog_takes_precedence_over_the_module(site):
     assert [each.file for each in load().documents if each.name == "larder"] == ["larder.yaml"]
 
 
+@pytest.mark.medium
 def test_second_of_two_conflicting_project_catalogs_is_skipped_with_a_warning(site, caplog):
     site.write("a.yaml", LIBRARY.replace("NAME", "larder"))
     site.write("b.yaml", LIBRARY.replace("NAME", "larder"))
@@ -470,6 +484,7 @@ def test_second_of_two_conflicting_project_catalogs_is_skipped_with_a_warning(si
     assert "catalog 'larder' is already declared" in caplog.text
 
 
+@pytest.mark.medium
 def test_invalid_catalog_in_the_environment_is_logged_unless_strict(site, caplog):
     site.monkeypatch.setenv("HELIOGRAPH_CATALOGS", "missing.yaml")
 
@@ -479,6 +494,7 @@ def test_invalid_catalog_in_the_environment_is_logged_unless_strict(site, caplog
         load_known(strict=True)
 
 
+@pytest.mark.medium
 def test_ci_check_ignores_the_scopes_of_other_libraries(site):
     site.add_library("installed")
     site.add_library("module imported later", "cellar")
@@ -539,6 +555,7 @@ def test_outputs_include_a_metric_on_a_built_in_event(site):
     assert "which is another catalog's event" in rejected.output
 
 
+@pytest.mark.medium
 def test_metric_on_another_catalogs_span_counts_its_http_errors(site):
     status = "  status: {type: int, brief: Status, attribute: http.response.status_code}\nspans:"
     text = LIBRARY.replace("spans:", status).replace("login]", "status]")
@@ -553,6 +570,7 @@ def test_metric_on_another_catalogs_span_counts_its_http_errors(site):
     assert [point.attributes for point in collected.points] == [{"error.type": "404"}]
 
 
+@pytest.mark.medium
 def test_two_catalogs_can_use_each_others_events(site):
     for name, other in (("larder", "cellar"), ("cellar", "larder")):
         text = LIBRARY.replace("event: NAME", f"event: {other}").replace("NAME", name)
@@ -566,6 +584,7 @@ def test_two_catalogs_can_use_each_others_events(site):
     )
 
 
+@pytest.mark.medium
 def test_metric_cannot_use_an_event_of_another_version_of_its_catalog(site):
     site.add_library("installed")
     site.write("new.yaml", APPLICATION.replace("catalog: kiosk", "catalog: larder"))
@@ -574,6 +593,7 @@ def test_metric_cannot_use_an_event_of_another_version_of_its_catalog(site):
         load("new.yaml")
 
 
+@pytest.mark.medium
 def test_exporter_reports_an_omitted_library_but_not_its_events(site, sink, caplog):
     site.add_library("installed")
 
@@ -586,6 +606,7 @@ def test_exporter_reports_an_omitted_library_but_not_its_events(site, sink, capl
     assert "larder." not in caplog.text
 
 
+@pytest.mark.medium
 def test_bound_field_cannot_expose_another_catalogs_sensitive_key(site):
     site.add_library("installed")
     site.write("kiosk.yaml", APPLICATION.replace("context: local", "context: local, key: login"))

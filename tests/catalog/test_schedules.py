@@ -151,6 +151,7 @@ def test_every_output_mentions_the_schedule(generator):
     assert generator.render(load(DUMP)) != generator.render(load(None))
 
 
+@pytest.mark.medium
 def test_embedded_catalog_has_the_same_rules():
     document = load(f"[{DUMP}, {MAIL}]")
 
@@ -300,6 +301,7 @@ def test_gauges_omit_a_tag_that_another_catalog_marks_as_sensitive(collector, tm
         assert [point.attributes for point in collector.metric(name).points] == [{}]
 
 
+@pytest.mark.medium
 def test_standalone_module_records_the_gauges_without_a_bridge(monkeypatch):
     application = SdkApplication()
     set_providers(application, monkeypatch)

@@ -89,6 +89,7 @@ def test_show_lists_data_of_a_running_process(run_cli: RunCli, workdir: Path) ->
             )
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("orphaned_store")
 def test_send_rejects_an_invalid_environment_variable(
     run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
@@ -144,6 +145,7 @@ def test_show_estimates_the_drain_time(
     assert re.search(r"empty in \d+ s, at \d+ items/s$", line)
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("orphaned_store")
 def test_export_writes_csv(run_cli: RunCli) -> None:
     tables: dict[str, list[dict[str, str]]] = {}
@@ -166,6 +168,7 @@ def test_export_writes_csv(run_cli: RunCli) -> None:
     ] * 3
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("orphaned_store")
 def test_export_writes_otlp_json(run_cli: RunCli) -> None:
     result = run_cli(
@@ -335,6 +338,7 @@ def test_missing_permission_is_an_error(workdir: Path, command: str, pattern: st
     assert "empty" not in result.stderr
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("orphaned_store")
 def test_export_reports_corrupt_records(run_cli: RunCli, workdir: Path) -> None:
     path = segment_file(workdir, "traces")
@@ -362,6 +366,7 @@ def test_send_fails_if_the_collector_rejects_items(run_cli: RunCli) -> None:
     assert "dropped: rejected" in result.stderr
 
 
+@pytest.mark.medium
 def test_export_prefixes_an_attribute_named_like_a_column(run_cli: RunCli, workdir: Path) -> None:
     catalog = PLANT_YAML.replace("brief: Tank", "brief: Tank, attribute: status")
     disk_buffer = DiskBuffer(workdir / "spool", journal=workdir / "memory")
@@ -395,6 +400,7 @@ def test_directory_without_a_store_is_not_called_an_empty_buffer(run_cli, workdi
     assert "the buffer is empty" not in result.stderr
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("orphaned_store")
 @pytest.mark.parametrize("command", ["show", "export", "send"])
 def test_subdirectory_of_a_buffer_is_a_usage_error(run_cli, command):
@@ -425,6 +431,7 @@ def test_nested_attribute_values_are_encoded_once():
     assert (row["severity"], row["body"]) == ("INFO", '{"cities": ["Zürich"]}')
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("orphaned_store")
 def test_export_names_the_other_signals_with_data(run_cli, workdir):
     [traces] = (workdir / "spool").glob("*/traces-*")

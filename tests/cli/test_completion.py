@@ -28,6 +28,7 @@ def test_script_is_printed_for_each_shell(run_cli: RunCli, shell: str) -> None:
     assert result.stderr == ""
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("words", "expected"), [("catalog che", "check"), ("catalog check modb", "modboss")]
 )
@@ -65,6 +66,7 @@ def test_names_of_installed_catalogs_and_files_are_completed(workdir: Path) -> N
     assert complete("catalog", "check", "mod") == ["mod", "modboss"]
 
 
+@pytest.mark.medium
 def test_names_of_events_and_spans_are_completed(workdir: Path) -> None:
     assert complete("catalog", "show", "modboss.read.") == [
         "modboss.read.exception",
@@ -74,6 +76,7 @@ def test_names_of_events_and_spans_are_completed(workdir: Path) -> None:
     assert "modboss.read" in complete("catalog", "show", "modboss.re")
 
 
+@pytest.mark.medium
 def test_events_of_the_project_are_completed(workdir: Path) -> None:
     (workdir / "pyproject.toml").write_text('[[tool.heliograph.catalogs]]\ncatalog = "shop.yaml"\n')
 
@@ -87,6 +90,7 @@ def test_invalid_catalog_has_no_completions(workdir: Path) -> None:
     assert complete("catalog", "show", "shop") == []
 
 
+@pytest.mark.medium
 def test_events_are_completed_with_their_briefs(workdir: Path) -> None:
     completer = ShellComplete(root, {}, "heliograph", "_HELIOGRAPH_COMPLETE")
 

@@ -59,6 +59,7 @@ def test_errors_are_reported_with_their_locations(
     )
 
 
+@pytest.mark.medium
 def test_check_fails_for_a_missing_handler_module(plant: Path, run_cli: RunCli) -> None:
     Path("gateway.yaml").write_text(f"{GATEWAY}handlers: handlers.yaml\n")
     Path("handlers.yaml").write_text("handlers: [{id: a, events: '**', handler: 'nope:f'}]")

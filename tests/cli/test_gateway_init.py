@@ -55,6 +55,7 @@ def test_init_lists_recognized_devices_and_comments_on_the_others(
     assert config.page.listen == "127.0.0.1:8470"
 
 
+@pytest.mark.medium
 def test_implausible_values_get_a_comment(run_cli: RunCli, workdir: Path) -> None:
     values = {**THREE_PHASE_METER, "current_l1": 1.0, "active_power_l1": 230000.0}
     with VirtualServer(VirtualDevice(named_schema("eastron/sdm630"), values)) as server:
@@ -114,6 +115,7 @@ def test_every_device_of_a_line_is_found(
     assert {device.address for device in devices.values()} == {f"{over}://127.0.0.1:{line.port}"}
 
 
+@pytest.mark.medium
 def test_serial_options_are_kept_in_the_generated_address(run_cli: RunCli, workdir: Path) -> None:
     class ServerOnModem(VirtualServer):
         """Keeps the line's paths across commands, each of which has a new event loop."""
@@ -139,6 +141,7 @@ def test_serial_options_are_kept_in_the_generated_address(run_cli: RunCli, workd
     assert f"heliograph modbus read '{url}' --unit 1" in result.stderr
 
 
+@pytest.mark.medium
 def test_device_that_responds_only_to_unit_0_is_found(run_cli: RunCli, workdir: Path) -> None:
     with VirtualServer(
         VirtualDevice(named_schema("eastron/sdm630"), THREE_PHASE_METER, unit=0)
@@ -147,6 +150,7 @@ def test_device_that_responds_only_to_unit_0_is_found(run_cli: RunCli, workdir: 
     assert [device.unit for device in load("gateway.yaml").devices.values()] == [0]
 
 
+@pytest.mark.medium
 def test_unit_1_overrides_the_default_unit_of_the_profile(run_cli: RunCli, workdir: Path) -> None:
     values = {**THREE_PHASE_METER, "temperature": 40, "battery_charge": 0.5}
     del values["power_factor_l1"]
@@ -230,6 +234,7 @@ def test_add_preserves_the_rest_of_the_file(
         assert after.endswith(last)
 
 
+@pytest.mark.medium
 def test_add_leaves_a_file_with_an_unsupported_layout_unchanged(
     run_cli: RunCli, workdir: Path
 ) -> None:
@@ -242,6 +247,7 @@ def test_add_leaves_a_file_with_an_unsupported_layout_unchanged(
     assert Path("gateway.yaml").read_text() == before
 
 
+@pytest.mark.medium
 def test_configured_device_is_not_reported_as_unrecognized(run_cli: RunCli, workdir: Path) -> None:
     with VirtualServer(VirtualDevice(Boiler), VirtualDevice(Boiler, unit=2)) as server:
         existing = f"devices:\n  own: {{address: '{server.url}', schema: sunspec}}\n"

@@ -98,6 +98,7 @@ def test_missing_package_names_the_extra_that_provides_it(
     assert result.returncode == ExitCode.INVALID
 
 
+@pytest.mark.medium
 def test_the_version_needs_no_extra() -> None:
     code = "import sys; sys.modules['click'] = None; from heliograph.cli import main; "
 
@@ -107,6 +108,7 @@ def test_the_version_needs_no_extra() -> None:
     assert result.returncode == ExitCode.OK
 
 
+@pytest.mark.medium
 def test_missing_internal_module_raises() -> None:
     code = """
         import sys

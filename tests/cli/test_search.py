@@ -175,6 +175,7 @@ def test_missing_page_is_reported_with_a_hint(tmp_path: Path, run_cli: RunCli) -
     assert "mount a page with heliograph.web.asgi(page=True)" in result.stderr
 
 
+@pytest.mark.medium
 def test_each_result_is_one_line_and_library_frames_are_only_in_json(run_cli, workdir):
     stack = '  File "/site-packages/orm/a.py", line 7, in run\n  File "/srv/a.py", line 1, in f\nE'
     events = [(samples.NOW_NS, "exception", {"exception.stacktrace": stack})]
@@ -191,6 +192,7 @@ def test_each_result_is_one_line_and_library_frames_are_only_in_json(run_cli, wo
     assert "orm/a.py:7" in run_cli("search", "--directory", str(workdir), "--json").output
 
 
+@pytest.mark.medium
 def test_requests_of_a_pytest_run_are_not_found_outside_of_it(run_cli, workdir, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(workdir))
     History(Page().place() / FILE_NAME).write(
@@ -218,6 +220,7 @@ def test_log_record_of_an_unsampled_request_is_found(run_cli, workdir):
     assert [log["body"] for log in result["requests"][0]["logs"]] == ["refund granted"]
 
 
+@pytest.mark.medium
 def test_log_records_beyond_the_limit_are_not_loaded(run_cli, workdir, monkeypatch):
     logs = [
         samples.build_log(body=f"tick {number}", time=samples.NOW_NS + number * 10**6)
@@ -262,6 +265,7 @@ def test_result_of_an_earlier_day_shows_its_date(run_cli, workdir, monkeypatch):
     assert re.match(r"\d{4}-\d\d-\d\d \d\d:", run_cli("search", "--directory", ".").stdout)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("stack", [{}, {"exception.stacktrace": "goroutine 1 [running]:"}])
 def test_exception_message_is_shown_if_no_stack_trace_contains_it(run_cli, workdir, stack):
     exception = {"exception.type": "*errors.errorString", "exception.message": "sold out", **stack}

@@ -20,6 +20,7 @@ def test_exit_hook_calls_all_callbacks(monkeypatch: pytest.MonkeyPatch) -> None:
     assert called == [1, 2]
 
 
+@pytest.mark.medium
 def test_callbacks_run_after_other_atexit_handlers() -> None:
     program = """
 import atexit

@@ -215,6 +215,7 @@ def test_abandoned_async_generator_leaves_no_fields_bound() -> None:
     ]
 
 
+@pytest.mark.medium
 def test_repeated_binding_does_not_leak_memory() -> None:
     def work(times: int) -> None:
         for job in range(times):
@@ -353,6 +354,7 @@ class TestRequests:
             contextvars.copy_context().run(heliograph.bind, {f"field {number}": number})
         assert len(request.bound()) == MAX_BOUND_FIELDS
 
+    @pytest.mark.medium
     def test_concurrent_worker_threads_stay_within_the_field_limit(
         self, frequent_thread_switches: None
     ) -> None:

@@ -147,6 +147,7 @@ def test_stable_handler_gets_every_event_once_while_others_attach_and_detach(
     assert_consistent(telemetry, called)
 
 
+@pytest.mark.medium
 def test_detached_handler_is_not_called_by_later_events(telemetry: Telemetry) -> None:
     detached: set[tuple[int, int]] = set()
     late: list[object] = []
@@ -186,6 +187,7 @@ def test_concurrent_attach_of_one_id_has_one_winner(telemetry: Telemetry) -> Non
     assert len(telemetry.event("a.b").handlers) == 50
 
 
+@pytest.mark.medium
 def test_concurrent_detach_of_one_id_has_one_winner(telemetry: Telemetry) -> None:
     for number in range(50):
         telemetry.attach(number, "a.b", lambda *_: None)
@@ -237,6 +239,7 @@ def test_kept_handler_that_fails_in_several_threads_is_logged_once(
     assert {info.failures for info in telemetry.list_handlers("a.b")} == {THREADS}
 
 
+@pytest.mark.medium
 def test_threads_get_the_same_handle_for_a_name(telemetry: Telemetry) -> None:
     for number in range(50):
         handles: list[object] = []

@@ -360,6 +360,7 @@ class TestStackOverflow:
         assert not any(handle.handlers for handle in handles)
         telemetry.execute("a.b", {})
 
+    @pytest.mark.medium
     def test_emitter_with_a_full_stack_only_gets_recursion_errors(
         self, telemetry: Telemetry, failures: list[Any]
     ) -> None:

@@ -85,16 +85,19 @@ def test_child_inherits_handlers(telemetry: Telemetry) -> None:
     assert len(telemetry.list_handlers()) == 1
 
 
+@pytest.mark.medium
 def test_changes_in_a_child_do_not_affect_the_parent(telemetry: Telemetry) -> None:
     assert run_in_child(lambda: telemetry.attach("h", "a.b", lambda *_: None)) == 0
 
     assert telemetry.list_handlers() == []
 
 
+@pytest.mark.medium
 def test_child_can_use_the_default_dispatcher() -> None:
     assert run_in_child(lambda: assert_usable(heliograph.default())) == 0
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("call", [2, 3])
 def test_write_interrupted_by_a_fork_completes_in_both_processes(
     telemetry: Telemetry, call: int

@@ -9,6 +9,8 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+import pytest
+
 from heliograph.apps.asgi_server import HttpServer
 from heliograph.modboss import Device, Schema, Tcp, holding_register
 from tests.support.ports import free_port
@@ -57,6 +59,7 @@ def test_closing_a_device_closes_its_connection_despite_a_child():
                 responder.result(WAIT_TIMEOUT_S)
 
 
+@pytest.mark.medium
 def test_closing_a_server_frees_its_port_despite_a_child():
     async def main():
         server = HttpServer(None, "127.0.0.1", free_port())

@@ -280,6 +280,7 @@ def test_worker_passes_on_the_same_pickle():
     assert send(Span("model.fit")) == second
 
 
+@pytest.mark.medium
 def test_repeated_loads_have_no_effect(monkeypatch):
     declare_model()
     pickled = send(Span("model.fit"))
@@ -294,6 +295,7 @@ def test_repeated_loads_have_no_effect(monkeypatch):
     assert len(notifications) == 1
 
 
+@pytest.mark.medium
 def test_loads_of_ever_different_catalogs_use_bounded_memory():
     for number in range(200):
         data = model()

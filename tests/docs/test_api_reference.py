@@ -59,6 +59,7 @@ def test_main_modules_export_only_documented_names(module_name):
     assert unlisted == UNLISTED[module_name], "add new public names to docs/reference/api"
 
 
+@pytest.mark.medium
 def test_every_exception_of_a_documented_module_is_listed():
     unlisted = [
         name

@@ -47,6 +47,7 @@ def test_broken_links_are_found(tmp_path):
     ]
 
 
+@pytest.mark.medium
 def test_every_page_is_in_an_index():
     missing = [
         str(page.relative_to(REPOSITORY))

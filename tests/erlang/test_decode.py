@@ -177,6 +177,7 @@ def test_depth_limit_applies_to_funs() -> None:
         decode(b"\x83" + raw, limits=Limits(depth=2))
 
 
+@pytest.mark.medium
 def test_stack_exhaustion_raises_decode_error() -> None:
     raw = nested(b"h\x01", 100)
     forward = b"\x83h\x03w\x0fforward_messagew\x01a" + nested(b"h\x01", 100)[1:]
@@ -216,6 +217,7 @@ def test_element_count_is_limited(raw: bytes, limits: Limits) -> None:
         decode(raw, limits=limits)
 
 
+@pytest.mark.medium
 def test_default_element_limit_applies_to_large_frames() -> None:
     count = 4 * 1024 * 1024 + 1
     body = b"l" + pack(">I", count) + b"j" * (count + 1)
@@ -258,6 +260,7 @@ def test_declared_length_allocates_no_memory(raw: bytes) -> None:
     assert peak < 1_000_000 + 2 * len(raw)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("value", [b"a\x01", b"j"])
 def test_map_with_many_colliding_keys_is_rejected(value: bytes) -> None:
     def colliding(count: int) -> bytes:
@@ -272,12 +275,14 @@ def test_map_with_many_colliding_keys_is_rejected(value: bytes) -> None:
     assert process_time() - started_at < 10
 
 
+@pytest.mark.medium
 def test_large_maps_decode() -> None:
     term = {number * 1000: number for number in range(10_000)}
 
     assert decode(encode(term)) == term
 
 
+@pytest.mark.medium
 def test_collision_limit_does_not_apply_to_unhashable_keys() -> None:
     modulus = sys.hash_info.modulus
     count = 2_000
@@ -290,6 +295,7 @@ def test_collision_limit_does_not_apply_to_unhashable_keys() -> None:
     assert len(term) == count
 
 
+@pytest.mark.medium
 def test_nested_map_keys_decode_in_bounded_time() -> None:
     raw = b"j"
     for _ in range(100):
@@ -300,6 +306,7 @@ def test_nested_map_keys_decode_in_bounded_time() -> None:
     assert process_time() - started_at < 10
 
 
+@pytest.mark.medium
 def test_atom_cache_is_bounded() -> None:
     for number in range(10_000):
         assert decode(encode(Atom(f"atom {number}"))) == f"atom {number}"

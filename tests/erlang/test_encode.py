@@ -168,6 +168,7 @@ def test_too_deep_or_cyclic_term_is_an_error() -> None:
         encode_forward(NODE, nested(128))
 
 
+@pytest.mark.medium
 def test_stack_exhaustion_raises_encode_error() -> None:
     term: Term = []
     for _ in range(100):
@@ -197,6 +198,7 @@ def test_compression_is_only_used_if_it_saves_space() -> None:
     assert encode(b"short", compression=9) == encode(b"short")
 
 
+@pytest.mark.medium
 def test_atom_and_prefix_caches_are_bounded() -> None:
     for number in range(10_000):
         encode_forward(Atom(f"process {number}"), 1)

@@ -52,6 +52,7 @@ def test_record_is_decoded_encoded_and_formatted_as_in_erlang(record, encoding, 
     assert format_term(record) == text
 
 
+@pytest.mark.medium
 @given(atoms, atoms, st.lists(st.tuples(atoms, terms), max_size=3).map(tuple), st.booleans())
 def test_record_round_trips(module, name, fields, exported):
     record = Record(module, name, fields, exported)

@@ -33,6 +33,7 @@ from tests.support.waiting import wait_until
 MODBUS_SPANS = ("modboss.read", "modboss.read_callback", "modboss.write", "modboss.write_callback")
 
 
+@pytest.mark.medium
 def test_every_example_program_has_a_test() -> None:
     programs = {path.relative_to(EXAMPLES) for path in EXAMPLES.rglob("*.py")}
     text = "".join(path.read_text("utf-8") for path in Path(__file__).parents[1].rglob("test_*.py"))
@@ -361,6 +362,7 @@ class TestStrictTests:
         assert "no test emitted" in completed.stdout
 
 
+@pytest.mark.medium
 def test_first_event_example_prints_the_duration() -> None:
     printed = run_python("first_event.py")
 

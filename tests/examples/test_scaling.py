@@ -148,6 +148,7 @@ def test_sampling_drops_spans_but_keeps_metrics_exact(tmp_path: Path) -> None:
     assert 40 <= len(collector.spans) <= 200
 
 
+@pytest.mark.medium
 def test_clickhouse_export_inserts_into_its_tables(tmp_path: Path) -> None:
     with (
         fake_clickhouse() as (query_log, address),
@@ -213,6 +214,7 @@ def fake_clickhouse() -> Iterator[tuple[QueryLog, str]]:
             thread.join()
 
 
+@pytest.mark.medium
 def test_kafka_export_waits_for_a_broker(tmp_path: Path) -> None:
     settings = variables("gateway", "gateway-kafka")
     unreachable = {"ROTEL_KAFKA_EXPORTER_BROKERS": f"127.0.0.1:{free_port()}"}

@@ -41,6 +41,7 @@ def test_json_line_includes_bound_fields_unless_the_event_overrides_them(
     assert json.loads(path.read_text())["metadata"] == {"order_id": "A-17", "tenant": "acme"}
 
 
+@pytest.mark.medium
 def test_log_line_includes_bound_fields(
     telemetry: Telemetry, shop_catalog: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -51,6 +52,7 @@ def test_log_line_includes_bound_fields(
     assert caplog.messages == ["shop.order.placed count=1 order_id=A-17 tenant=acme"]
 
 
+@pytest.mark.medium
 def test_console_includes_bound_fields(telemetry: Telemetry, shop_catalog: Path) -> None:
     output = io.StringIO()
     telemetry.attach("console", "shop.order.placed", Console(output, catalog=shop_catalog))
@@ -59,6 +61,7 @@ def test_console_includes_bound_fields(telemetry: Telemetry, shop_catalog: Path)
     assert output.getvalue().rstrip().endswith("order_id=A-17  tenant=acme")
 
 
+@pytest.mark.medium
 def test_captured_events_include_bound_fields(telemetry: Telemetry) -> None:
     with capture(telemetry=telemetry) as captured:
         place(telemetry)
@@ -89,6 +92,7 @@ def test_enforce_ignores_bound_fields(telemetry: Telemetry, shop_catalog: Path) 
         telemetry.execute("shop.order.seen", {"count": 1})
 
 
+@pytest.mark.medium
 def test_non_mapping_metadata_is_written_without_bound_fields(
     telemetry: Telemetry, tmp_path: Path
 ) -> None:

@@ -31,6 +31,7 @@ def test_traits_are_equal_for_every_form_of_the_catalog_argument(
     )
 
 
+@pytest.mark.medium
 def test_span_exception_has_error_severity_and_a_duration_in_nanoseconds(
     shop_catalog: Path,
 ) -> None:
@@ -43,6 +44,7 @@ def test_span_exception_has_error_severity_and_a_duration_in_nanoseconds(
     assert resolver.resolve("shop.checkout.exception") is exception
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("with_catalog", [True, False])
 @pytest.mark.parametrize(
     ("event", "kind", "severity"),

@@ -74,6 +74,7 @@ def test_invalid_option_is_reported_with_its_location(
     assert telemetry.list_handlers() == []
 
 
+@pytest.mark.medium
 def test_catalog_errors_keep_their_location(file: Path, telemetry: Telemetry) -> None:
     broken = file.with_name("broken.yaml")
     broken.write_text("catalog: broken\n")
@@ -118,6 +119,7 @@ def test_mock_handler_receives_no_check_config_call(telemetry: Telemetry) -> Non
     assert [tuple(call.args) for call in handler.mock_calls] == [("a.b", {"n": 1}, {}, 7)]
 
 
+@pytest.mark.medium
 def test_missing_catalog_in_a_config_is_reported_at_the_handler(file: Path) -> None:
     config = "{path: x, catalog: absent.yaml}"
     file.write_text(FILE.format(handler="heliograph.handlers:json_line", config=config))

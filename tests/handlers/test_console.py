@@ -64,6 +64,7 @@ class TestLineFormat:
             r"\d\d:\d\d:05\.006  shop\.order\.placed {19}  count=1  order_id=A-17", line
         )
 
+    @pytest.mark.medium
     def test_line_uses_the_events_system_time(self) -> None:
         output = io.StringIO()
         console = Console(output)
@@ -71,6 +72,7 @@ class TestLineFormat:
         console("a.b", {"system_time": "noon"}, {})
         assert re.findall(r"\d\d\.\d{3}", output.getvalue()) == ["00.123", "05.006"]
 
+    @pytest.mark.medium
     def test_fields_are_aligned_after_the_name(self) -> None:
         output = io.StringIO()
         console = Console(output, width=10)
@@ -79,6 +81,7 @@ class TestLineFormat:
         columns = [line.index("n=1") for line in output.getvalue().splitlines()]
         assert columns == [26, 26, 34]
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("measurements", "metadata", "expected"),
         [
@@ -111,6 +114,7 @@ class TestLineFormat:
     ) -> None:
         assert printed_fields(measurements, metadata) == expected
 
+    @pytest.mark.medium
     def test_catalog_provides_units_and_hides_sensitive_fields(self, shop_catalog: Path) -> None:
         carried = ({"count": 1, "wait": 2500, "margin": 0.5}, {"order_id": "x", "card": "4111"})
         assert printed_fields(*carried, catalog=shop_catalog) == "count=1  wait=2.50 µs  order_id=x"
@@ -125,6 +129,7 @@ class TestLineFormat:
         assert line[:-1].isprintable()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("columns", "lines"),
     [
@@ -177,6 +182,7 @@ class TestDurations:
     def test_duration_is_scaled_to_a_readable_unit(self, nanoseconds: int, expected: str) -> None:
         assert duration(nanoseconds) == expected
 
+    @pytest.mark.medium
     @given(st.integers(1000, 59_949_999_999))
     def test_duration_has_three_significant_digits(self, nanoseconds: int) -> None:
         number, unit = duration(nanoseconds).split(" ")
@@ -198,6 +204,7 @@ class TestSpans:
         telemetry.observe(Console(output))
         return output
 
+    @pytest.mark.medium
     def test_nested_events_are_indented(self, telemetry: Telemetry, output: io.StringIO) -> None:
         def operate() -> None:
             with telemetry.span("outer"):
@@ -219,6 +226,7 @@ class TestSpans:
             (0, "a.point"),
         ]
 
+    @pytest.mark.medium
     def test_concurrent_tasks_do_not_indent_each_other(
         self, telemetry: Telemetry, output: io.StringIO
     ) -> None:
@@ -244,6 +252,7 @@ class TestSpans:
             (2, "a.point"),
         ]
 
+    @pytest.mark.medium
     def test_consoles_track_depth_separately(self, telemetry: Telemetry) -> None:
         everything, outer = io.StringIO(), io.StringIO()
         telemetry.attach_many(
@@ -255,6 +264,7 @@ class TestSpans:
         assert indents(everything) == [(0, "o.start"), (1, "i.start"), (1, "i.stop"), (0, "o.stop")]
         assert indents(outer) == [(0, "i.start"), (0, "i.stop")]
 
+    @pytest.mark.medium
     def test_deleted_console_does_not_indent_the_next_one(self) -> None:
         for number in range(20):
             output = io.StringIO()
@@ -262,6 +272,7 @@ class TestSpans:
 
             assert indents(output) == [(0, "a.start")]
 
+    @pytest.mark.medium
     def test_unended_spans_indent_up_to_a_limit(
         self, telemetry: Telemetry, output: io.StringIO
     ) -> None:
@@ -269,6 +280,7 @@ class TestSpans:
             telemetry.execute("a.start", {}, {"telemetry_span_context": number})
         assert max(indents(output)) == (8, "a.start")
 
+    @pytest.mark.medium
     def test_duplicate_starts_and_unmatched_ends_are_tolerated(
         self, telemetry: Telemetry, output: io.StringIO
     ) -> None:
@@ -280,6 +292,7 @@ class TestSpans:
 
 
 class TestColors:
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("environment", "terminal", "colored"),
         [
@@ -309,6 +322,7 @@ class TestColors:
             console("a.b", {"n": 1}, {})
         assert ("\x1b[" in output.getvalue()) == colored
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("color", [True, False])
     def test_color_argument_overrides_detection(
         self, monkeypatch: pytest.MonkeyPatch, color: bool
@@ -318,6 +332,7 @@ class TestColors:
         Console(output, color=color)("a.b", {}, {})
         assert ("\x1b[" in output.getvalue()) == color
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("event", "metadata", "color"),
         [
@@ -338,6 +353,7 @@ class TestColors:
         Console(output, color=True, catalog=shop_catalog)(event, {"n": 1}, metadata)
         assert f"\x1b[{color}m{event}" in output.getvalue()
 
+    @pytest.mark.medium
     def test_colors_do_not_change_the_text(self) -> None:
         carried = ("a.b", {"n": 1, "duration": 5}, {"k": "v"})
         plain, colored = io.StringIO(), io.StringIO()
@@ -347,6 +363,7 @@ class TestColors:
 
 
 class TestOutput:
+    @pytest.mark.medium
     def test_default_output_is_the_current_stderr(
         self, capsys: pytest.CaptureFixture[str], telemetry: Telemetry
     ) -> None:
@@ -354,6 +371,7 @@ class TestOutput:
         telemetry.execute("a.b", {"n": 1})
         assert capsys.readouterr().err.endswith("n=1\n")
 
+    @pytest.mark.medium
     def test_console_line_applies_its_config(self, telemetry: Telemetry) -> None:
         output = io.StringIO()
         config = {"output": output, "color": True, "width": 5}
@@ -361,6 +379,7 @@ class TestOutput:
         telemetry.execute("a.b", {"n": 1})
         assert "\x1b[34ma.b  \x1b[0m" in output.getvalue()
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("name", ["stdout", "stderr"])
     def test_standard_stream_can_be_selected_by_name(
         self, capsys: pytest.CaptureFixture[str], telemetry: Telemetry, name: str
@@ -387,12 +406,14 @@ class TestOutput:
         with pytest.raises(error, match=message):
             telemetry.attach("console", "a.b", console_line, config)
 
+    @pytest.mark.medium
     def test_unencodable_characters_are_escaped(self) -> None:
         raw = io.BytesIO()
         output = io.TextIOWrapper(raw, encoding="ascii", write_through=True)
         Console(output)("a.b", {"duration": 1500}, {"name": "größe"})
         assert raw.getvalue().endswith(b"duration=1.50 \\xb5s  name=gr\\xf6\\xdfe\n")
 
+    @pytest.mark.medium
     def test_closed_broken_or_missing_output_does_not_raise(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -408,6 +429,7 @@ class TestOutput:
         Console()("a.b", {}, {})
 
 
+@pytest.mark.medium
 def test_output_only_needs_a_write_method() -> None:
     lines: list[str] = []
     output: Any = SimpleNamespace(write=lines.append)

@@ -71,6 +71,7 @@ class TestHandlerCache:
                 cache.get(config)
 
 
+@pytest.mark.medium
 def test_equal_config_is_relative_to_the_new_working_directory(
     telemetry: Telemetry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -82,6 +83,7 @@ def test_equal_config_is_relative_to_the_new_working_directory(
         assert (directory / "events.jsonl").read_text().count("shop.tick") == 1
 
 
+@pytest.mark.medium
 def test_attaching_an_equal_config_applies_new_sensitive_fields(
     telemetry: Telemetry, shop_catalog: Path
 ) -> None:

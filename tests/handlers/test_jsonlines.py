@@ -87,6 +87,7 @@ class TestLineFormat:
             '"metadata":{"who":"ä","result":{"error":{"type":"ValueError","message":"x"}}}}\n'
         )
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("system_time", "time"),
         [
@@ -113,6 +114,7 @@ class TestLineFormat:
         assert placed["metadata"] == {"order_id": "x"}
         assert other["metadata"].keys() == {"card"}
 
+    @pytest.mark.medium
     def test_oversize_line_is_written_with_less_detail(self, path: Path) -> None:
         with JsonLines(path, max_line=1000) as lines:
             lines("a.b", {"n": 1}, {"long": "x" * 5000, "many": list(range(1000))})
@@ -122,6 +124,7 @@ class TestLineFormat:
         assert record["metadata"]["many"][-1] == "… 992 more"
         assert path.stat().st_size <= 1000
 
+    @pytest.mark.medium
     def test_line_that_stays_oversize_is_dropped(
         self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]]
     ) -> None:
@@ -132,11 +135,13 @@ class TestLineFormat:
         assert numbers(path) == [2]
         assert drops == [(1, "oversize")]
 
+    @pytest.mark.medium
     def test_lone_surrogate_in_a_name_is_escaped(self, path: Path) -> None:
         with JsonLines(path) as lines:
             lines("\ud800", {"n": 1}, {})
         assert [record["event"] for record in read(path)] == ["\\ud800"]
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("event", [["a", "b"], 17, None])
     def test_unencodable_line_is_dropped(
         self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], event: Any
@@ -181,6 +186,7 @@ class TestLineFormat:
 
 
 class TestFile:
+    @pytest.mark.medium
     def test_file_is_created_on_the_first_write(self, path: Path) -> None:
         lines = JsonLines(path)
         assert not path.exists()
@@ -188,6 +194,7 @@ class TestFile:
         assert numbers(path) == [1]
         lines.close()
 
+    @pytest.mark.medium
     def test_path_is_unaffected_by_a_change_of_directory(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -198,12 +205,14 @@ class TestFile:
         lines.close()
         assert numbers(tmp_path / "events.jsonl") == [1]
 
+    @pytest.mark.medium
     def test_existing_file_is_appended_to(self, path: Path) -> None:
         for number in range(3):
             with JsonLines(path) as lines:
                 emit(lines, number)
         assert numbers(path) == [0, 1, 2]
 
+    @pytest.mark.medium
     def test_partial_last_line_is_terminated_before_the_next(self, path: Path) -> None:
         path.write_text('{"torn')
         with JsonLines(path) as lines:
@@ -212,6 +221,7 @@ class TestFile:
         assert first == '{"torn'
         assert [json.loads(line)["measurements"]["n"] for line in rest] == [1, 2]
 
+    @pytest.mark.medium
     def test_moved_or_removed_file_is_recreated(self, path: Path) -> None:
         with JsonLines(path) as lines:
             emit(lines, 1)
@@ -232,6 +242,7 @@ class TestFile:
         assert kept == list(range(100))[-len(kept) :]
         assert len(kept) > 15
 
+    @pytest.mark.medium
     def test_full_file_with_an_external_reader_keeps_its_lines(self, path: Path) -> None:
         with JsonLines(path, max_line=256, max_bytes=1000, backups=20) as lines:
             emit(lines, 0)
@@ -239,6 +250,7 @@ class TestFile:
                 emit(lines, *range(1, 50))
         assert sorted(n for file in path.parent.iterdir() for n in numbers(file)) == [*range(50)]
 
+    @pytest.mark.medium
     def test_rotation_without_backups_discards_old_lines(self, path: Path) -> None:
         with JsonLines(path, max_line=256, max_bytes=300, backups=0) as lines:
             emit(lines, *range(10))
@@ -246,6 +258,7 @@ class TestFile:
         assert path.stat().st_size <= 300
         assert numbers(path)[-1] == 9
 
+    @pytest.mark.medium
     def test_concurrent_rotation_is_left_to_the_other_process(self, path: Path) -> None:
         with JsonLines(path, max_line=256, max_bytes=256) as lines:
             emit(lines, 1)
@@ -256,6 +269,7 @@ class TestFile:
             emit(lines, 4, 5, 6)
         assert path.with_name("events.jsonl.1").exists()
 
+    @pytest.mark.medium
     def test_concurrent_rotation_is_not_repeated(
         self, path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -271,6 +285,7 @@ class TestFile:
         assert numbers(rotated) + numbers(path) == [1, 2, 3]
         assert not path.with_name("events.jsonl.1").exists()
 
+    @pytest.mark.medium
     def test_externally_closed_descriptor_is_reopened(self, path: Path, tmp_path: Path) -> None:
         with JsonLines(path) as lines:
             emit(lines, 1)
@@ -288,6 +303,7 @@ class TestFile:
         assert numbers(path) == [1, 2, 3]
         assert (tmp_path / "other").read_text() == "still open"
 
+    @pytest.mark.medium
     def test_pipe_receives_every_line(self, tmp_path: Path) -> None:
         pipe = tmp_path / "pipe"
         os.mkfifo(pipe)
@@ -315,6 +331,7 @@ class TestFile:
         with pytest.raises(OSError, match="Bad file descriptor"):
             os.fstat(descriptor)
 
+    @pytest.mark.medium
     def test_finalizer_does_not_raise_at_interpreter_shutdown(
         self, path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -341,6 +358,7 @@ def file_size_limit(size: int) -> Iterator[None]:
 
 
 class TestDroppedLines:
+    @pytest.mark.medium
     def test_drops_are_reported_and_writing_recovers(
         self, tmp_path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: FrozenClock
     ) -> None:
@@ -358,6 +376,7 @@ class TestDroppedLines:
             assert lines.dropped == 5
         assert numbers(path) == [6]
 
+    @pytest.mark.medium
     def test_close_reports_pending_drops(
         self, tmp_path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: FrozenClock
     ) -> None:
@@ -370,6 +389,7 @@ class TestDroppedLines:
         emit(lines, 3)
         assert drops[2:] == [(1, "closed")]
 
+    @pytest.mark.medium
     def test_drop_event_includes_the_path(self, path: Path, telemetry: Telemetry) -> None:
         seen = []
         telemetry.attach("drops", JSONLINES_DROPPED.name, lambda *event: seen.append(event[1:3]))
@@ -378,6 +398,7 @@ class TestDroppedLines:
         emit(lines, 1)
         assert seen == [({"count": 1}, {"path": str(path), "reason": "closed"})]
 
+    @pytest.mark.medium
     def test_drops_are_counted_without_a_listener(self, path: Path, telemetry: Telemetry) -> None:
         lines = JsonLines(path, telemetry=telemetry)
         lines.close()
@@ -385,6 +406,7 @@ class TestDroppedLines:
         assert lines.dropped == 1
         assert repr(lines) == f"<JSON lines to {str(path)!r}: 1 dropped>"
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("time_passes", [0, SECOND])
     def test_handling_its_own_drop_events_does_not_loop(
         self, path: Path, telemetry: Telemetry, clock: FrozenClock, time_passes: int
@@ -397,6 +419,7 @@ class TestDroppedLines:
         lines.close()
         assert lines.dropped < 20
 
+    @pytest.mark.medium
     def test_partial_line_on_a_full_disk_does_not_corrupt_later_lines(
         self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]]
     ) -> None:
@@ -411,6 +434,7 @@ class TestDroppedLines:
         assert len(torn) == 20
         assert [json.loads(line)["measurements"]["n"] for line in (first, *rest)] == [1, 4, 5]
 
+    @pytest.mark.medium
     def test_line_is_dropped_on_a_full_device(
         self, telemetry: Telemetry, drops: list[tuple[int, str]]
     ) -> None:
@@ -423,6 +447,7 @@ class TestDroppedLines:
 
 
 class TestConcurrency:
+    @pytest.mark.medium
     def test_concurrent_threads_write_every_line_intact(self, path: Path) -> None:
         def work(first: int) -> None:
             emit(lines, *range(first, first + 200))
@@ -432,6 +457,7 @@ class TestConcurrency:
         written = [number for file in path.parent.iterdir() for number in numbers(file)]
         assert sorted(written) == list(range(1600))
 
+    @pytest.mark.medium
     def test_two_handlers_share_a_rotating_file_without_loss(self, path: Path) -> None:
         options: dict[str, Any] = {"max_line": 256, "max_bytes": 3_000, "backups": 500}
 
@@ -443,6 +469,7 @@ class TestConcurrency:
         written = [number for file in path.parent.iterdir() for number in numbers(file)]
         assert sorted(written) == list(range(600))
 
+    @pytest.mark.medium
     def test_forked_child_writes_to_the_same_file(self, path: Path, telemetry: Telemetry) -> None:
         lines = JsonLines(path, max_line=256, max_bytes=2_000, backups=100, telemetry=telemetry)
         emit(lines, 0)
@@ -459,6 +486,7 @@ class TestConcurrency:
         written = [number for file in path.parent.iterdir() for number in numbers(file)]
         assert sorted(written) == list(range(200))
 
+    @pytest.mark.medium
     def test_forked_child_does_not_report_its_parents_drops(
         self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: FrozenClock
     ) -> None:
@@ -468,6 +496,7 @@ class TestConcurrency:
         lines.close()
         assert drops == [(1, "write_failed")]
 
+    @pytest.mark.medium
     def test_reentrant_event_is_written_after_the_current_line(
         self, path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -486,6 +515,7 @@ class TestConcurrency:
 
 
 class TestConfig:
+    @pytest.mark.medium
     def test_json_line_writes_to_the_configured_file(
         self, path: Path, telemetry: Telemetry
     ) -> None:

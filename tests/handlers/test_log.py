@@ -46,6 +46,7 @@ def test_line_has_the_name_and_key_value_pairs(
     assert (record.name, record.levelname) == ("heliograph.events", "INFO")
 
 
+@pytest.mark.medium
 def test_record_has_plain_data_for_structured_formatters(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -107,6 +108,7 @@ class TestSourceLocation:
         program()
         assert locations() == dict.fromkeys(["a.b.start", "a.b.stop"], (__file__, "program"))
 
+    @pytest.mark.medium
     def test_span_in_a_task_points_to_the_coroutine(self, locations: Locations) -> None:
         async def program() -> None:
             async with heliograph.span("a.b"):
@@ -146,6 +148,7 @@ class TestSourceLocation:
         assert {path for path, _ in locations().values()} == {__file__}
 
 
+@pytest.mark.medium
 def test_line_never_has_control_characters(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -154,6 +157,7 @@ def test_line_never_has_control_characters(
     assert caplog.records[0].message.isprintable()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("event", "options", "level"),
     [
@@ -191,6 +195,7 @@ def test_sensitive_fields_are_omitted(shop_catalog: Path, caplog: pytest.LogCapt
     assert record.__dict__["metadata"] == {"order_id": "x"}
 
 
+@pytest.mark.medium
 def test_measurements_have_their_declared_units(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -211,6 +216,7 @@ def test_measurements_have_their_declared_units(
     assert caplog.records[1].__dict__["measurements"] == {"since_silent": 23_880_333_351}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("traceback", [True, False])
 def test_traceback_is_logged_only_if_enabled(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture, traceback: bool
@@ -226,6 +232,7 @@ def test_traceback_is_logged_only_if_enabled(
     assert not caplog.records[-1].exc_info
 
 
+@pytest.mark.medium
 def test_event_below_the_loggers_level_is_skipped(caplog: pytest.LogCaptureFixture) -> None:
     logger = logging.getLogger("heliograph.test.off")
     logger.setLevel(logging.ERROR)
@@ -258,6 +265,7 @@ def test_invalid_config_is_rejected_at_attach(
     assert telemetry.list_handlers() == []
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("detail", ["x.toml", TimeoutError("timed out")])
 def test_os_error_without_an_errno_keeps_its_message(
     caplog: pytest.LogCaptureFixture, detail: object
@@ -267,6 +275,7 @@ def test_os_error_without_an_errno_keeps_its_message(
     assert "unreachable" in caplog.messages[0]
 
 
+@pytest.mark.medium
 def test_event_is_logged_if_its_metadata_is_none(caplog: pytest.LogCaptureFixture) -> None:
     metadata: Any = None
     LogLine(traceback=True)("shop.tick", {"count": 1}, metadata)

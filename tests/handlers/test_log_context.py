@@ -63,6 +63,7 @@ def test_structlog_event_has_trace_ids_and_bound_fields() -> None:
     }
 
 
+@pytest.mark.medium
 def test_add_context_does_not_import_opentelemetry() -> None:
     program = """
 import sys

@@ -70,6 +70,7 @@ def test_field_is_omitted_if_another_catalog_marks_its_attribute_sensitive(
         assert "ada@" not in printed("parcel.sent", {})
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("make_known", [govern, import_typed_module])
 def test_bound_url_is_redacted_in_every_event(make_known: Callable[[Document], None]) -> None:
     field = "fields: {page: {type: string, brief: Page, attribute: url.full, context: local}}"
@@ -79,6 +80,7 @@ def test_bound_url_is_redacted_in_every_event(make_known: Callable[[Document], N
         assert "token=***" in printed("mail.sent", {})
 
 
+@pytest.mark.medium
 def test_url_fields_of_different_events_do_not_interfere() -> None:
     metadata: dict[str, object] = {
         "url": "https://a/join/hunter2",
@@ -92,6 +94,7 @@ def test_url_fields_of_different_events_do_not_interfere() -> None:
     assert "https://b/" in line
 
 
+@pytest.mark.medium
 def test_list_of_urls_keeps_its_elements() -> None:
     govern(parse("links", LINKS))
 
@@ -100,17 +103,20 @@ def test_list_of_urls_keeps_its_elements() -> None:
     assert "https://a/?token=***, https://b/" in line
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("names", [(), ("modboss", "heliograph")])
 def test_bound_field_may_share_a_sensitive_key_of_a_built_in_catalog(names: tuple[str]) -> None:
     with heliograph.bind(context="checkout"):
         assert "context=checkout" in printed("mail.sent", {}, load(*names) if names else None)
 
 
+@pytest.mark.medium
 def test_bound_field_is_omitted_if_the_handlers_catalog_has_that_sensitive_key() -> None:
     with heliograph.bind(email="ada@example.com"):
         assert "ada@" not in printed("mail.sent", {}, Catalog([parse("users", USERS)]))
 
 
+@pytest.mark.medium
 def test_sensitive_exception_has_no_traceback(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     body = """

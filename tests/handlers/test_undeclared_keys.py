@@ -85,6 +85,7 @@ def test_undeclared_keys_are_only_masked_on_events_with_a_sensitive_field(source
         assert written(event, {"cost": 9}, {"debug": "x"}) == {"cost": 9, "debug": "x"}
 
 
+@pytest.mark.medium
 def test_every_handler_masks_and_one_warning_names_the_keys(caplog):
     caplog.set_level(logging.INFO)
     console = io.StringIO()
@@ -103,6 +104,7 @@ def test_every_handler_masks_and_one_warning_names_the_keys(caplog):
     assert "email" in warning
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("source", ["loaded", "typed module"])
 def test_bound_fields_and_a_spans_standard_and_shared_keys_are_shown(source, caplog):
     make_known(source, MILL)
@@ -120,6 +122,7 @@ def test_bound_fields_and_a_spans_standard_and_shared_keys_are_shown(source, cap
     assert not caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("event", ["mill.ordered", "mill.job.stop"])
 def test_reason_is_only_a_standard_key_of_a_spans_exception(event):
     make_known("loaded", MILL)
@@ -127,6 +130,7 @@ def test_reason_is_only_a_standard_key_of_a_spans_exception(event):
     assert written(event, {}, {"reason": EMAIL}) == {"reason": "***"}
 
 
+@pytest.mark.medium
 def test_undeclared_key_is_masked_even_if_that_name_is_also_bound():
     make_known("loaded", MILL)
 
@@ -134,6 +138,7 @@ def test_undeclared_key_is_masked_even_if_that_name_is_also_bound():
         assert written("mill.ordered", {}, {"email": EMAIL}) == {"email": "***"}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("source", SOURCES)
 def test_sensitive_context_field_is_omitted_if_it_is_passed_as_metadata(source):
     user = "  user: {type: string, brief: User, context: local, sensitivity: sensitive}\n"
@@ -144,6 +149,7 @@ def test_sensitive_context_field_is_omitted_if_it_is_passed_as_metadata(source):
     assert written("mill.swept", {}, metadata) == {"task": "grind", "debug": 1}
 
 
+@pytest.mark.medium
 def test_masked_result_keeps_its_type():
     make_known("loaded", MILL)
     output = io.StringIO()
@@ -157,12 +163,14 @@ def test_masked_result_keeps_its_type():
     }
 
 
+@pytest.mark.medium
 def test_metadata_that_is_not_a_mapping_is_masked():
     make_known("loaded", MILL)
 
     assert written("mill.ordered", {}, [("contact", EMAIL)]) == {"…": "***"}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("order", [1, -1])
 def test_key_of_any_known_version_is_declared(order):
     other_version = MILL.replace(", sensitivity: sensitive", "").replace("task", "step")
@@ -173,12 +181,14 @@ def test_key_of_any_known_version_is_declared(order):
     assert written("mill.ordered", {}, metadata) == {"task": "a", "step": "b", "email": "***"}
 
 
+@pytest.mark.medium
 def test_module_without_an_embedded_catalog_only_hides_its_sensitive_keys():
     heliograph.declare_policy(declarations_of(load_text(MILL), compact=True))
 
     assert written("mill.ordered", {}, {"task": "grind", "contact": EMAIL}) == {"task": "grind"}
 
 
+@pytest.mark.medium
 def test_standalone_module_of_an_early_release_declares_its_keys():
     heliograph.declare(
         {

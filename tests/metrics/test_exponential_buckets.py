@@ -69,6 +69,7 @@ def test_buckets_match_those_of_the_sdk(values: list[float]) -> None:
         assert buckets.scale == theirs.scale
 
 
+@pytest.mark.medium
 @given(POSITIVE, st.integers(-10, 4))
 def test_value_lies_within_the_bounds_of_its_bucket(value: float, scale: int) -> None:
     index = bucket_index(value, scale)
@@ -100,6 +101,7 @@ def test_largest_float_is_in_the_last_bucket() -> None:
     assert bucket_index(1.7976931348623157e308, MAX_SCALE) == (1024 << MAX_SCALE) - 1
 
 
+@pytest.mark.medium
 @given(st.lists(VALUES, max_size=200))
 def test_bucket_count_never_exceeds_160(values: list[float]) -> None:
     buckets = ExponentialBuckets()

@@ -431,6 +431,7 @@ def test_version_and_schema_labels_separate_scopes() -> None:
     }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("parse", "chosen"), [(plain, False), (openmetrics, True)])
 def test_full_catalog_passes_the_parsers_and_promtool(
     parse: Any, chosen: bool, foreign_tool: Callable[[str, str], Path]

@@ -205,6 +205,7 @@ def test_callback_event_includes_the_exception_code(
     assert "exception_code" not in read.metadata
 
 
+@pytest.mark.medium
 def test_transient_errors_are_retried_but_rejections_are_not(
     create_device: DeviceFactory, virtual: VirtualDevice
 ) -> None:

@@ -66,6 +66,7 @@ def test_each_poll_starts_a_trace_and_keeps_the_bound_fields(
     assert direct_read.parent_id == collector.span("water.startup").span_id
 
 
+@pytest.mark.medium
 def test_application_metrics_can_be_tagged_by_unit_and_device(
     collector: FakeCollector, catalogs: list[str | Path]
 ) -> None:
@@ -76,6 +77,7 @@ def test_application_metrics_can_be_tagged_by_unit_and_device(
     assert collector.metric("water.polls").points[0].attributes == {"modboss.poll.device": "t1"}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("close_after", [1, None], ids=["idle", "closed by the device"])
 def test_disconnect_does_not_belong_to_the_request_that_connected(
     collector: FakeCollector, catalogs: list[str | Path], close_after: float | None
@@ -100,6 +102,7 @@ def test_disconnect_does_not_belong_to_the_request_that_connected(
     assert record.attributes["water.site"] == "north"
 
 
+@pytest.mark.medium
 def test_request_span_has_its_queue_wait(collector: FakeCollector) -> None:
     async def main() -> None:
         async with scripted_server(Delay(2)) as server, AsyncDevice(Tank, server.transport) as tank:
@@ -113,6 +116,7 @@ def test_request_span_has_its_queue_wait(collector: FakeCollector) -> None:
     assert waits == pytest.approx([0, 2e9], rel=0.05)
 
 
+@pytest.mark.medium
 def test_plain_function_is_exported_without_link_telemetry(
     collector: FakeCollector, caplog: pytest.LogCaptureFixture
 ) -> None:

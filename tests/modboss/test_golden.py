@@ -314,6 +314,7 @@ def write_scenarios(tmp_path: Path) -> Callable[[str, list[dict[str, Any]]], str
     return write
 
 
+@pytest.mark.medium
 def test_command_counts_scenarios(
     write_scenarios: Callable[[str, list[dict[str, Any]]], str], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -325,6 +326,7 @@ def test_command_counts_scenarios(
     assert capsys.readouterr().out == "41 scenarios: 8 passed, 0 failed, 33 not demanded\n"
 
 
+@pytest.mark.medium
 def test_command_shows_the_first_differences(
     write_scenarios: Callable[[str, list[dict[str, Any]]], str], capsys: pytest.CaptureFixture[str]
 ) -> None:

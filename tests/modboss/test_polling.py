@@ -421,6 +421,7 @@ async def test_backoff_is_deferred_for_a_device_that_has_responded() -> None:
         assert client.reads == 10  # and then after 5, 7, 11, 16 and 21 seconds
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_fast_failures_have_a_short_backoff() -> None:
     client = GatedClient()
@@ -546,6 +547,7 @@ def test_invalid_max_backoff_is_rejected(max_backoff: float) -> None:
 # -- Over connections ------------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_dead_and_slow_devices_do_not_delay_others() -> None:
     virtuals = [VirtualDevice(Boiler, {"flow": n, "back": 0, "serial": n}) for n in range(5)]
@@ -571,6 +573,7 @@ async def test_dead_and_slow_devices_do_not_delay_others() -> None:
     assert groups[2].values == {"flow": 2, "back": 0, "serial": 2}
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_dead_unit_on_a_shared_link_backs_off() -> None:
     alive = VirtualDevice(Boiler, {"flow": 1, "back": 0, "serial": 2}, unit=1)

@@ -85,6 +85,7 @@ def test_request_events_match_those_of_a_device(server: VirtualServer) -> None:
     assert before[-1].metadata["exception_code"] == 2
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("instrumented")
 @real_time
 async def test_request_is_reported_once() -> None:
@@ -195,6 +196,7 @@ def test_pymodbus_server_and_simulator_export_the_same_telemetry() -> None:
     assert [count for _, count in metrics["modbus.server.operation.duration"]] == [2, 1]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("over", ["tcp", "udp", "rtu"])
 def test_simulator_emits_events_only_if_enabled(over: Any) -> None:
     for events in (False, True):

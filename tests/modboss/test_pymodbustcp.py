@@ -101,6 +101,7 @@ def test_exception_response_raises_class_of_its_code(foreign: Tcp) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_server_snapshot_is_replayed_by_virtual_device(foreign: Tcp) -> None:
     async def main() -> None:
         async with AsyncDevice(Boiler, foreign) as device:

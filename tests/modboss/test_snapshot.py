@@ -261,6 +261,7 @@ def test_invalid_file_error_names_the_problem(text: str, message: str) -> None:
     assert message in str(raised.value)
 
 
+@pytest.mark.medium
 def test_duplicate_key_and_oversized_file_are_rejected(tmp_path: Path) -> None:
     text = json_with(objects={"coil": {"1": [0]}}).replace('"1": [0]', '"1": [0], "1": [1]')
 

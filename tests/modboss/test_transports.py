@@ -160,12 +160,14 @@ def test_repr_omits_the_key_password() -> None:
     assert "secret" not in repr(Tls("plc", certificate="us.pem", password="secret"))
 
 
+@pytest.mark.medium
 def test_tls_uses_a_custom_context() -> None:
     context = ssl.create_default_context()
 
     assert Tls("plc", context=context).ssl_context() is context
 
 
+@pytest.mark.medium
 def test_tls_requires_version_1_2() -> None:
     assert Tls("plc").ssl_context().minimum_version == ssl.TLSVersion.TLSv1_2
 
@@ -223,6 +225,7 @@ def test_invalid_certificate_is_reported_for_a_path_object(tmp_path: Path) -> No
         Tls("127.0.0.1", ca=ca).ssl_context()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("password", ["wrong", None])
 def test_wrong_key_password_is_reported(tmp_path: Path, password: str | None) -> None:
     from cryptography.hazmat.primitives import serialization

@@ -127,6 +127,7 @@ def export(telemetry: Telemetry, collector: FakeCollector) -> Callable[..., Fake
     return run
 
 
+@pytest.mark.medium
 def test_span_has_the_fields_bound_at_its_start_and_end(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:

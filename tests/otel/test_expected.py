@@ -45,6 +45,7 @@ def find(telemetry: Telemetry, failure: BaseException) -> None:
         raise failure
 
 
+@pytest.mark.medium
 def test_expected_exception_is_not_exported_as_a_failure(
     telemetry: Telemetry, collector: FakeCollector
 ) -> None:

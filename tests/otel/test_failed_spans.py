@@ -52,6 +52,7 @@ def test_failure_does_not_replace_start_fields_named_kind_and_reason(
     }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", ["bakery.knead", "undeclared.job"])
 def test_exception_is_logged_if_traces_are_not_exported(collector, name):
     with (

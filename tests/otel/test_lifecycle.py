@@ -103,6 +103,7 @@ def test_final_export_waits_for_an_event_in_flight(start, receiver, telemetry, m
     assert values(receiver, "shop.sales") == [1]
 
 
+@pytest.mark.medium
 def test_replacement_does_not_wait_without_events_in_flight(start, telemetry, monkeypatch):
     clock = Mock(monotonic=time.monotonic, sleep=Mock(side_effect=AssertionError))
     monkeypatch.setattr(grace_period, "time", clock)
@@ -113,6 +114,7 @@ def test_replacement_does_not_wait_without_events_in_flight(start, telemetry, mo
     clock.sleep.assert_not_called()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("tail_sampling", [None, TailSampling(1.0)])
 @pytest.mark.parametrize("name", ["shop.checkout", "mill.grind"])
 def test_open_span_outlives_replacements(name, tail_sampling, start, receiver, telemetry):
@@ -130,6 +132,7 @@ def test_open_span_outlives_replacements(name, tail_sampling, start, receiver, t
     assert not trace.get_current_span().get_span_context().is_valid
 
 
+@pytest.mark.medium
 def test_open_span_that_the_new_bridge_omits_ends_as_an_orphan(start, receiver, telemetry):
     start()
     with telemetry.span("mill.grind"):
@@ -139,6 +142,7 @@ def test_open_span_that_the_new_bridge_omits_ends_as_an_orphan(start, receiver, 
     assert not trace.get_current_span().get_span_context().is_valid
 
 
+@pytest.mark.medium
 def test_open_span_of_a_provider_outlives_a_replacement(application, telemetry):
     options = {"telemetry": telemetry, "undeclared": "export", **application.providers()}
     instrument("heliograph", **options)
@@ -150,6 +154,7 @@ def test_open_span_of_a_provider_outlives_a_replacement(application, telemetry):
     assert "heliograph.orphan" not in span.attributes
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("capacity", "delivered"), [(10, 3), (2, 2)])
 def test_new_bridge_delivers_the_backlog_in_memory(capacity, delivered, start, receiver, telemetry):
     old = start(signals=["logs"])
@@ -164,6 +169,7 @@ def test_new_bridge_delivers_the_backlog_in_memory(capacity, delivered, start, r
     assert sum(old.health().signals["logs"].dropped.values()) == 3 - delivered
 
 
+@pytest.mark.medium
 @needs_posix
 def test_new_bridge_delivers_the_backlog_on_disk(start, receiver, telemetry, tmp_path):
     start(disk_buffer=tmp_path, signals=["logs"])
@@ -177,6 +183,7 @@ def test_new_bridge_delivers_the_backlog_on_disk(start, receiver, telemetry, tmp
     assert len(receiver.accepted("logs")) == 1
 
 
+@pytest.mark.medium
 @needs_posix
 def test_multiprocess_metrics_continue_as_one_worker(start, receiver, telemetry, tmp_path):
     for count in (1, 2):
@@ -189,6 +196,7 @@ def test_multiprocess_metrics_continue_as_one_worker(start, receiver, telemetry,
     assert [point.as_int for point in basket.gauge.data_points] == [2]
 
 
+@pytest.mark.medium
 @needs_posix
 def test_stopped_bridge_does_not_count_as_a_worker(start, receiver, telemetry, tmp_path):
     bridges = []  # the references keep the garbage collector from releasing their slots
@@ -201,6 +209,7 @@ def test_stopped_bridge_does_not_count_as_a_worker(start, receiver, telemetry, t
     assert values(receiver, "shop.shelved") == [1, 2]
 
 
+@pytest.mark.medium
 def test_rejected_call_changes_nothing(start):
     bridge = start()
     with pytest.raises(ConfigurationError, match="second time"):
@@ -210,6 +219,7 @@ def test_rejected_call_changes_nothing(start):
     assert start() is bridge
 
 
+@pytest.mark.medium
 def test_bridge_keeps_running_if_its_replacement_fails(start, receiver, telemetry, monkeypatch):
     bridge = start()
     handlers = telemetry.list_handlers()

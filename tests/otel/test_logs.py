@@ -204,6 +204,7 @@ def test_shutdown_exports_after_the_application_has_detached_the_handlers(collec
     assert collector.log("bakery.door.opened")
 
 
+@pytest.mark.medium
 def test_body_of_a_lost_peer_names_the_peer_and_the_reason(collector: FakeCollector) -> None:
     event = "partisan.membership.peer.down"
     metadata = {"node": "a@h", "name": "b@h", "listen_addrs": ["h:1"] * 500, "reason": "closed"}

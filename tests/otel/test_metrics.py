@@ -302,6 +302,7 @@ def test_no_op_provider_is_accepted(
     assert bridge.aggregate.skipped == {}
 
 
+@pytest.mark.medium
 def test_bridge_accepts_a_catalog_or_definitions() -> None:
     from heliograph.catalog import load
 

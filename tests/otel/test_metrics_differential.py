@@ -174,6 +174,7 @@ def test_exemplars_are_those_of_instruments_by_hand(catalog: Catalog) -> None:
     assert sampled > 100
 
 
+@pytest.mark.medium
 def test_meter_bridge_matches_sdk_instruments(catalog: Catalog) -> None:
     rng = random.Random(9)
     telemetry = Telemetry()
@@ -197,6 +198,7 @@ def test_meter_bridge_matches_sdk_instruments(catalog: Catalog) -> None:
         assert any(each[3]["exemplars"] for each in histograms[0])
 
 
+@pytest.mark.medium
 def test_meter_bridge_deltas_add_up_to_the_sdk_totals(catalog: Catalog) -> None:
     rng = random.Random(10)
     telemetry = Telemetry()

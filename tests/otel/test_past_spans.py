@@ -66,6 +66,7 @@ def test_past_span_without_an_end_measures_the_block(telemetry: Telemetry) -> No
     assert stop.measurements["duration"] == 2 * SECOND
 
 
+@pytest.mark.medium
 def test_past_span_can_fail_or_end_with_an_expected_exception(telemetry: Telemetry) -> None:
     def run(failure: Exception) -> None:
         with telemetry.span("shop.import").expect(KeyError).at(START, START + 5):

@@ -156,6 +156,7 @@ def test_worker_withholds_the_same_fields_and_has_the_same_metrics(order, source
     assert collector.span("mill.grind").attributes["url.full"].endswith("token=***")
 
 
+@pytest.mark.medium
 def test_handle_brings_a_catalog_that_was_passed_to_configure(collector):
     with FakeCollector() as other, export(other, catalogs=Catalog([load_text(STRICT)])):
         pickled = send(Span("mill.grind"))
@@ -167,6 +168,7 @@ def test_handle_brings_a_catalog_that_was_passed_to_configure(collector):
     assert_exported_without_secrets(collector)
 
 
+@pytest.mark.medium
 def test_handle_of_a_built_in_catalog_does_not_bring_it():
     load()
 
@@ -204,6 +206,7 @@ def decorated_tasks() -> dict[str, Callable[[], object]]:
     }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kind", list(decorated_tasks()))
 def test_decorated_function_brings_the_catalog(kind, collector):
     import_module(f"{STRICT}  mill.runs: {{brief: Runs, instrument: counter, event: mill.grind}}")
@@ -216,6 +219,7 @@ def test_decorated_function_brings_the_catalog(kind, collector):
     assert SECRET not in repr(collector.batches)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "order",
     [
@@ -255,6 +259,7 @@ def test_pickled_catalog_does_not_displace_the_workers_module(order, collector, 
     assert heliograph.list_handlers("mill") == []
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("own", [STRICT, EXTENDED], ids=["older", "same"])
 def test_import_in_the_middle_of_a_task_loses_no_span_or_count(own, collector, caplog):
     pickled = pickle_of(EXTENDED)
@@ -272,6 +277,7 @@ def test_import_in_the_middle_of_a_task_loses_no_span_or_count(own, collector, c
     assert not caplog.text
 
 
+@pytest.mark.medium
 def test_definitions_that_a_late_module_cannot_replace_are_logged(collector, caplog):
     pickled = pickle_of(STRICT)
     with export(collector):
@@ -283,6 +289,7 @@ def test_definitions_that_a_late_module_cannot_replace_are_logged(collector, cap
     assert "Restart" in message
 
 
+@pytest.mark.medium
 def test_late_module_exports_a_url_that_the_pickled_catalog_did_not_recognize(collector):
     pickled = pickle_of(STRICT.replace(", attribute: url.full", ""))
     with export(collector):
@@ -293,6 +300,7 @@ def test_late_module_exports_a_url_that_the_pickled_catalog_did_not_recognize(co
     assert collector.span("mill.grind").attributes["url.full"].endswith("token=***")
 
 
+@pytest.mark.medium
 def test_pickled_catalog_stays_if_the_late_module_is_invalid(collector, caplog):
     pickled = pickle_of(STRICT)
     with export(collector):
@@ -304,6 +312,7 @@ def test_pickled_catalog_stays_if_the_late_module_is_invalid(collector, caplog):
     assert_exported_without_secrets(collector)
 
 
+@pytest.mark.medium
 def test_module_that_is_imported_while_the_pickle_is_loading_wins(collector, monkeypatch):
     pickled = pickle_of(STRICT)
     source = source_of(EXTENDED)
@@ -323,6 +332,7 @@ def test_module_that_is_imported_while_the_pickle_is_loading_wins(collector, mon
     assert_exported_without_secrets(collector)
 
 
+@pytest.mark.medium
 def test_late_module_is_left_to_the_bridge_that_lists_its_catalog(collector):
     pickled = pickle_of(STRICT)
     with export(collector, service_name="first"):
@@ -336,6 +346,7 @@ def test_late_module_is_left_to_the_bridge_that_lists_its_catalog(collector):
     assert services == ["second", "first"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("is_installed", [True, False])
 def test_catalog_name_prefers_the_workers_package_to_a_pickle(is_installed):
     pickled = pickle_of(STRICT)
@@ -405,6 +416,7 @@ metrics:
 """
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("name", "tags"), [("shop", {"shop.buyer": "baker"}), ("mill", {})])
 def test_sensitive_key_only_removes_a_bound_tag_from_its_own_catalog(name, tags, collector):
     pickled = pickle_of(STRICT)
@@ -418,6 +430,7 @@ def test_sensitive_key_only_removes_a_bound_tag_from_its_own_catalog(name, tags,
     assert collector.log(f"{name}.opened").attributes == {}
 
 
+@pytest.mark.medium
 def test_other_version_redacts_a_bound_url_that_no_metric_uses(collector):
     pickled = pickle_of(STRICT)
     import_module(STRICT.replace(", attribute: url.original", ""))
@@ -428,6 +441,7 @@ def test_other_version_redacts_a_bound_url_that_no_metric_uses(collector):
     assert collector.span("mill.grind").attributes["mill.origin"].endswith("token=***")
 
 
+@pytest.mark.medium
 def test_url_is_withheld_if_only_the_other_version_knows_its_route(collector):
     route = "  route: {type: string, brief: Route, attribute: http.route}\nevents:"
     pickled = pickle_of(STRICT.replace("events:", route).replace(" link]", " link, route]"))
@@ -440,6 +454,7 @@ def test_url_is_withheld_if_only_the_other_version_knows_its_route(collector):
     assert collector.log("mill.filled").attributes == {"mill.grain": "oat"}
 
 
+@pytest.mark.medium
 def test_handle_that_a_worker_pickles_again_withholds_what_either_version_does(collector):
     pickled = pickle_of(STRICT)
     import_module(PERMISSIVE)
@@ -452,6 +467,7 @@ def test_handle_that_a_worker_pickles_again_withholds_what_either_version_does(c
     assert_exported_without_secrets(collector)
 
 
+@pytest.mark.medium
 def test_handle_that_only_the_newer_version_declares_stays_protected_when_pickled_again(collector):
     pickled = pickle_of(EXTENDED)
     import_module(STRICT)
@@ -464,6 +480,7 @@ def test_handle_that_only_the_newer_version_declares_stays_protected_when_pickle
     assert collector.span("mill.sift").attributes == {}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("first", ["module", "pickle", "file"])
 def test_worker_says_once_that_a_newer_catalog_needs_a_restart(first, collector, caplog):
     older, newer = pickle_of(STRICT), pickle_of(EXTENDED)
@@ -479,6 +496,7 @@ def test_worker_says_once_that_a_newer_catalog_needs_a_restart(first, collector,
     assert "restart" in message
 
 
+@pytest.mark.medium
 def test_reloaded_module_withholds_its_fields_and_asks_for_a_restart(
     collector, caplog, monkeypatch
 ):

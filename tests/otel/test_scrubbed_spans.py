@@ -138,6 +138,7 @@ def test_replaced_attribute_stays_replaced(scrubbed, fails):
     assert app.exported().attributes["mail.to"] == "hidden"
 
 
+@pytest.mark.medium
 def test_deleted_attribute_stays_deleted(scrubbed, application):
     application.tracer_provider.sampler = TraceIdRatioBased(1)
     app = scrubbed(delete_address)
@@ -157,6 +158,7 @@ def test_equal_value_does_not_restore_an_attribute(scrubbed):
     assert app.exported().attributes["mail.to"] == "hidden"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("setup", DECLARED + STANDALONE)
 def test_equal_list_does_not_restore_an_attribute(scrubbed):
     app = scrubbed(replace_address)
@@ -167,6 +169,7 @@ def test_equal_list_does_not_restore_an_attribute(scrubbed):
     assert app.exported().attributes["mail.copies"] == "hidden"
 
 
+@pytest.mark.medium
 def test_added_and_replaced_metadata_is_exported(scrubbed):
     app = scrubbed(replace_address)
 
@@ -202,6 +205,7 @@ def test_bound_field_does_not_restore_a_deleted_attribute(scrubbed):
     assert dict(app.exported().attributes) == {"tenant": "north"}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("setup", DECLARED + STANDALONE)
 @pytest.mark.parametrize("route_at_start", [False, True])
 def test_redaction_by_route_does_not_restore_a_path(scrubbed, route_at_start):
@@ -224,6 +228,7 @@ def test_renamed_span_keeps_its_name(scrubbed):
     assert app.exported().name == "post"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("setup", DECLARED)
 @pytest.mark.parametrize(
     ("change", "name"), [(replace_address, "post hidden sent"), (delete_address, "post sent")]

@@ -87,6 +87,7 @@ def test_name_template_is_filled_with_an_application_provider(
     assert [span.name for span in exporter.get_finished_spans()] == EXPECTED_NAMES
 
 
+@pytest.mark.medium
 def test_validator_recognizes_templated_names(collector: FakeCollector) -> None:
     validator = Validator(of_documents([load_text(SHOP)]))
     with exporting(collector, SHOP) as app:
@@ -114,6 +115,7 @@ def test_catalog_check_reports_unsuitable_name_fields(name: str, problem: str) -
     assert [item.rule for item in found if problem in item.message] == ["span-name"] * bool(problem)
 
 
+@pytest.mark.medium
 def test_span_name_without_a_field_is_exported_verbatim(collector: FakeCollector) -> None:
     text = SHOP.replace("{method} {route}", "{operation} {method}")
     with exporting(collector, text) as app:
@@ -145,6 +147,7 @@ spans:
 """
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fails", [False, True])
 def test_sensitive_stop_value_is_not_exported_as_the_start_field_with_its_key(
     collector: FakeCollector, fails: bool
@@ -170,6 +173,7 @@ def test_name_field_with_the_key_of_a_sensitive_field_fails_the_check() -> None:
     assert "sensitive" in error.message
 
 
+@pytest.mark.medium
 def test_exception_does_not_replace_start_fields_in_the_name(collector: FakeCollector) -> None:
     with (
         exporting(collector, SHARED_KEYS) as app,

@@ -61,6 +61,7 @@ def test_handler_may_be_attached_by_an_old_name(vault: Any) -> None:
     assert events == ["vault.opened"]
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("vault")
 def test_validation_knows_required_fields_allowed_values_and_standard_fields() -> None:
     catalog = load("vault")
@@ -71,6 +72,7 @@ def test_validation_knows_required_fields_allowed_values_and_standard_fields() -
     assert catalog.check("vault.jammed", {}, jammed) == []
 
 
+@pytest.mark.medium
 def test_handlers_and_export_redact_messages_and_optional_sensitive_fields(
     vault: Any, application: SdkApplication, tmp_path: Path
 ) -> None:
@@ -91,6 +93,7 @@ def test_handlers_and_export_redact_messages_and_optional_sensitive_fields(
         assert "hunter2" not in output
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("vault")
 def test_sensitive_attribute_is_also_redacted_in_the_applications_catalog(
     application: SdkApplication,
@@ -108,6 +111,7 @@ def test_sensitive_attribute_is_also_redacted_in_the_applications_catalog(
     assert not log.log_record.attributes
 
 
+@pytest.mark.medium
 def test_module_that_was_imported_before_heliograph_is_redacted(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -43,6 +43,7 @@ def test_both_collectors_receive_the_same_trace(collector, second_collector, tel
         assert receiver.log("bakery.door.opened").span_id == inner.span_id
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("sampling_first", [True, False])
 def test_sampler_does_not_affect_the_other_bridge(
     collector, second_collector, telemetry, sampling_first
@@ -58,6 +59,7 @@ def test_sampler_does_not_affect_the_other_bridge(
     assert second_collector.spans == []
 
 
+@pytest.mark.medium
 def test_request_fields_and_late_tasks_reach_both_bridges(collector, second_collector, telemetry):
     def knead():
         with telemetry.span("bakery.knead"):
@@ -76,6 +78,7 @@ def test_request_fields_and_late_tasks_reach_both_bridges(collector, second_coll
         assert receiver.span("bakery.knead").parent_id == request.span_id
 
 
+@pytest.mark.medium
 def test_application_provider_gets_complete_traces_as_the_second_bridge(
     collector, application, telemetry
 ):

@@ -128,6 +128,7 @@ def total(collector: FakeCollector, metric: str) -> int:
     return sum(point.value for point in collector.metric(metric).points)
 
 
+@pytest.mark.medium
 @in_either_order
 @pytest.mark.parametrize("dispatcher", [heliograph.default, heliograph.Telemetry])
 def test_module_exports_the_same_data_as_its_file(imported, dispatcher, caplog):
@@ -142,6 +143,7 @@ def test_module_exports_the_same_data_as_its_file(imported, dispatcher, caplog):
     assert [item.attributes for item in (*deployed.spans, *deployed.logs)] == [attributes] * 4
 
 
+@pytest.mark.medium
 @in_either_order
 @pytest.mark.parametrize("stricter", ["file", "module"])
 @pytest.mark.parametrize("options", [{}, {"catalogs": "heliograph", "undeclared": "export"}])
@@ -158,6 +160,7 @@ def test_file_wins_but_either_copy_withholds_a_field(imported, stricter, options
     assert collector.metric("mill.weight").points[0].value == 25
 
 
+@pytest.mark.medium
 def test_module_stands_in_for_an_invalid_file():
     list_file("catalog: [")
 
@@ -178,6 +181,7 @@ def test_unusable_embedded_catalog_still_withholds_its_fields(collector, caplog)
     assert SECRET not in repr(collector.batches)
 
 
+@pytest.mark.medium
 @in_either_order
 def test_catalogs_argument_is_the_complete_list(imported, caplog):
     collector = export(MILL, imported, catalogs="heliograph")
@@ -186,6 +190,7 @@ def test_catalogs_argument_is_the_complete_list(imported, caplog):
     assert "omits 'mill'" in caplog.text
 
 
+@pytest.mark.medium
 def test_omitted_installed_catalog_is_not_exported_as_undeclared():
     Path("mill").mkdir()
     Path("mill/mill.yaml").write_text(MILL)
@@ -197,6 +202,7 @@ def test_omitted_installed_catalog_is_not_exported_as_undeclared():
     assert export(MILL, "before", catalogs="heliograph", undeclared="export").spans == []
 
 
+@pytest.mark.medium
 def test_catalog_is_found_by_name_before_its_package_is_imported():
     Path("mill").mkdir()
     Path("mill/events.py").write_text(python.render(load_text(MILL)))
@@ -204,12 +210,14 @@ def test_catalog_is_found_by_name_before_its_package_is_imported():
     assert total(export(MILL, "after", catalogs="mill"), "mill.sacks") == 2
 
 
+@pytest.mark.medium
 def test_disabled_catalog_exports_nothing(monkeypatch):
     monkeypatch.setenv("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "mill")
 
     assert summarize(export(MILL, "after")) == {"spans": [], "logs": [], "points": []}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("has_file", "expected"), [(True, 0), (False, 1)])
 def test_embedded_catalog_is_validated_at_most_once(has_file, expected, monkeypatch):
     if has_file:
@@ -227,6 +235,7 @@ def test_embedded_catalog_is_validated_at_most_once(has_file, expected, monkeypa
     assert files.count("module mill") == expected
 
 
+@pytest.mark.medium
 def test_late_module_sends_and_accepts_baggage(collector):
     headers = {}
     with exporting(collector) as app:
@@ -241,6 +250,7 @@ def test_late_module_sends_and_accepts_baggage(collector):
     assert collector.log("mill.filled").attributes["mill.tenant"] == "north"
 
 
+@pytest.mark.medium
 def test_events_that_precede_the_import_are_not_exported_twice_afterward(collector, caplog):
     duration = "{brief: Time, instrument: histogram, event: mill.grind, measurement: duration}"
     with exporting(collector) as app:
@@ -265,6 +275,7 @@ def render_dependent_modules() -> list[str]:
     return sources
 
 
+@pytest.mark.medium
 def test_metric_may_use_the_event_of_a_module_that_is_imported_later(collector, caplog):
     with exporting(collector) as app:
         for source in render_dependent_modules():
@@ -278,6 +289,7 @@ def test_metric_may_use_the_event_of_a_module_that_is_imported_later(collector, 
     assert not caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("order", [*map(" ".join, permutations(["bakery", "mill", "configure"]))])
 @pytest.mark.parametrize("is_installed", [False, True], ids=["modules", "package"])
 def test_metric_counts_the_former_name_of_another_modules_event(order, is_installed, collector):
@@ -297,6 +309,7 @@ def test_metric_counts_the_former_name_of_another_modules_event(order, is_instal
     assert app.telemetry.list_handlers() == []
 
 
+@pytest.mark.medium
 def test_metric_whose_event_stays_unknown_is_logged(collector, caplog):
     with exporting(collector):
         exec(render_dependent_modules()[0], {})
@@ -304,6 +317,7 @@ def test_metric_whose_event_stays_unknown_is_logged(collector, caplog):
     assert "disabled: bakery.sacks" in caplog.text
 
 
+@pytest.mark.medium
 def test_outdated_module_does_not_restore_an_event_that_its_file_has_removed():
     import_module(MILL)
     list_file(MILL.replace("mill.filled", "mill.loaded"))
@@ -313,6 +327,7 @@ def test_outdated_module_does_not_restore_an_event_that_its_file_has_removed():
         load_text(BAKERY)
 
 
+@pytest.mark.medium
 def test_import_does_not_make_a_repeated_setup_replace_the_bridge(
     collector, telemetry, start_export
 ):
@@ -331,6 +346,7 @@ def test_replacing_bridge_exports_the_module(collector, telemetry, start_export)
     assert total(collector, "mill.sacks") == 2
 
 
+@pytest.mark.medium
 def test_module_is_left_to_the_bridge_that_lists_its_catalog(collector):
     import_module(MILL)
     with exporting(collector, "mill") as app, exporting(collector, telemetry=app.telemetry):
@@ -339,6 +355,7 @@ def test_module_is_left_to_the_bridge_that_lists_its_catalog(collector):
     assert len(collector.spans) == 2
 
 
+@pytest.mark.medium
 @in_either_order
 def test_later_bridge_that_lists_the_catalog_exports_it_until_its_shutdown(imported, collector):
     if imported == "before":
@@ -358,6 +375,7 @@ def test_later_bridge_that_lists_the_catalog_exports_it_until_its_shutdown(impor
     assert app.telemetry.list_handlers() == []
 
 
+@pytest.mark.medium
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no multiprocess metrics")
 def test_two_bridges_do_not_count_a_module_in_one_multiprocess_directory(collector):
     import_module(MILL)
@@ -371,6 +389,7 @@ def test_two_bridges_do_not_count_a_module_in_one_multiprocess_directory(collect
     assert total(collector, "mill.sacks") == total(other, "mill.sacks") == 2
 
 
+@pytest.mark.medium
 def test_bridge_that_shuts_down_during_an_import_leaves_no_handlers(collector, monkeypatch):
     source = python.render(load_text(MILL))
     validate = loader._validate
@@ -386,6 +405,7 @@ def test_bridge_that_shuts_down_during_an_import_leaves_no_handlers(collector, m
     assert app.telemetry.list_handlers() == []
 
 
+@pytest.mark.medium
 @in_either_order
 def test_shared_fields_apply_to_undeclared_events(imported, collector):
     fields_only = MILL.partition("events:")[0]
@@ -400,6 +420,7 @@ def test_shared_fields_apply_to_undeclared_events(imported, collector):
     assert [log.attributes for log in collector.logs[1:]] == [{"mill.grain.kind": "oat"}] * 2
 
 
+@pytest.mark.medium
 def test_module_changes_neither_a_handlers_level_nor_its_public_fields(caplog):
     import_module(MILL)
     output = io.StringIO()
@@ -411,6 +432,7 @@ def test_module_changes_neither_a_handlers_level_nor_its_public_fields(caplog):
     assert "recipe=plain" in output.getvalue()
 
 
+@pytest.mark.medium
 def test_known_catalogs_include_an_imported_module():
     import_module(MILL)
 
@@ -514,6 +536,7 @@ def test_child_process_exports_a_catalog_without_a_file(method, source, collecto
     assert total(collector, "mill.sacks") == 1
 
 
+@pytest.mark.medium
 @in_either_order
 def test_module_exports_readings_even_if_no_other_catalog_has_any(imported, monkeypatch):
     monkeypatch.setenv("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "gateway")

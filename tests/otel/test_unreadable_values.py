@@ -53,6 +53,7 @@ def test_span_and_event_keep_their_other_attributes(collector, namespace, key):
     assert span.status == "unset"
 
 
+@pytest.mark.medium
 def test_error_with_an_unreadable_reason_fails_its_span(collector):
     with exporting(collector, CATALOG) as app, app.telemetry.span("shop.pay") as payment:
         payment.metadata["result"] = Error(unreadable())

@@ -120,6 +120,7 @@ def test_string_like_values_become_unquoted_attributes_and_tags():
     assert points["shop.red"] == [({}, 2)]
 
 
+@pytest.mark.medium
 def test_numeric_values_become_numeric_attributes_and_tags():
     logs, points, _ = sell(*(({}, {"number": value}) for value, _ in NUMBERS))
 
@@ -128,6 +129,7 @@ def test_numeric_values_become_numeric_attributes_and_tags():
     assert tags == {float(number) for _, number in NUMBERS}
 
 
+@pytest.mark.medium
 def test_numpy_booleans_and_arrays_are_converted():
     ((attributes,), points, _) = sell(
         ({}, {"flag": numpy.bool_(True), "numbers": numpy.array([0.5, 2]), "whole": Decimal(4)})
@@ -137,6 +139,7 @@ def test_numpy_booleans_and_arrays_are_converted():
     assert points["shop.sales"] == [({"flag": True, "whole": 4}, 1)]
 
 
+@pytest.mark.medium
 def test_measurements_of_any_numeric_type_are_aggregated():
     events = [({"price": value, "count": numpy.int32(2)}, {}) for value, _ in NUMBERS]
     _, points, _ = sell(
@@ -148,6 +151,7 @@ def test_measurements_of_any_numeric_type_are_aggregated():
     assert points["shop.things"] == [({}, 2 * len(NUMBERS))]
 
 
+@pytest.mark.medium
 def test_resource_attributes_are_converted():
     chosen = {value_name(value): value for value, _ in TEXTS}
     _, _, resource = sell(({}, {}), resource_attributes={**chosen, "several": [ID, Colour.RED]})
@@ -162,6 +166,7 @@ def value_name(value):
     return type(value).__name__
 
 
+@pytest.mark.medium
 def test_error_reason_is_converted_to_a_string(receiver):
     with exporting(receiver, CATALOG) as app, app.telemetry.span("shop.pay") as paying:
         paying.metadata["result"] = Error(pathlib.PurePosixPath("/a b"))

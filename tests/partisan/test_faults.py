@@ -179,6 +179,7 @@ def test_acknowledged_messages_survive_faults_on_sockets(run: Run) -> None:
     assert_delivered(sent, received)
 
 
+@pytest.mark.medium
 def test_closing_flushes_delayed_frames(run: Run) -> None:
     async def main() -> None:
         faults = Faults([Fault("delay", share=1.0, time=0.1)])
@@ -193,6 +194,7 @@ def test_closing_flushes_delayed_frames(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_message_fault_exempts_read_receipts() -> None:
     b_to_a = (("b@127.0.0.1",), ("a@127.0.0.1",))
@@ -209,6 +211,7 @@ async def test_message_fault_exempts_read_receipts() -> None:
         assert await b.register("jobs").receive() == "job"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("heals_at", "reason"), [(3.0, "closed"), (60.0, "timeout")])
 @virtual_time
 async def test_close_does_not_cross_a_partition(heals_at: float, reason: str) -> None:

@@ -99,6 +99,7 @@ def _replace_line(line: int, *others: Record) -> list[Record]:
     ]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
@@ -115,6 +116,7 @@ def test_extra_or_missing_frame_fails_the_replay(line: int, reason: str) -> None
     assert reason in " ".join(item.error or "" for item in replay.replay(changed))
 
 
+@pytest.mark.medium
 def test_keep_alive_pings_are_sent_and_answered_as_recorded(tmp_path: Path) -> None:
     lines = (DATA / "plumtree.jsonl").read_text().splitlines()
     pings = [line for line in lines if json.loads(line)["term"].startswith(("{ping,", "{pong,"))]
@@ -127,6 +129,7 @@ def test_keep_alive_pings_are_sent_and_answered_as_recorded(tmp_path: Path) -> N
     assert sum(outcome.frames for outcome in outcomes) == len(pings)
 
 
+@pytest.mark.medium
 def test_main_counts_passed_and_failed_recordings(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -100,6 +100,7 @@ def test_child_can_acquire_the_lock_of_a_measurement(poller, telemetry, in_threa
     assert not caplog.records
 
 
+@pytest.mark.medium
 @each_kind
 def test_measurement_that_forks_does_not_wait_for_itself(poller, wrap, caplog):
     poller.add("mill.queue", wrap(fork))
@@ -108,6 +109,7 @@ def test_measurement_that_forks_does_not_wait_for_itself(poller, wrap, caplog):
     assert not caplog.records
 
 
+@pytest.mark.medium
 @each_kind
 def test_measurements_that_fork_do_not_wait_for_each_other(poller, wrap, caplog):
     both_running = threading.Barrier(2, timeout=WAIT_TIMEOUT_S)
@@ -123,6 +125,7 @@ def test_measurements_that_fork_do_not_wait_for_each_other(poller, wrap, caplog)
     assert not caplog.records
 
 
+@pytest.mark.medium
 def test_fork_waits_for_a_measurement_that_forks(poller, in_thread, caplog):
     lock = threading.Lock()
 
@@ -143,6 +146,7 @@ def test_fork_waits_for_a_measurement_that_forks(poller, in_thread, caplog):
     assert not caplog.records
 
 
+@pytest.mark.medium
 def test_event_loop_that_forks_does_not_wait_for_its_coroutines(poller, caplog):
     async def main() -> dict[str, Any]:
         started, forked = asyncio.Event(), asyncio.Event()
@@ -162,6 +166,7 @@ def test_event_loop_that_forks_does_not_wait_for_its_coroutines(poller, caplog):
     assert not caplog.records
 
 
+@pytest.mark.medium
 def test_measurement_does_not_start_during_a_fork(poller, telemetry, in_thread, monkeypatch):
     started, forks_at_start = threading.Event(), []
     other = Poller(period=1000, telemetry=telemetry)
@@ -194,6 +199,7 @@ def test_measurement_does_not_start_during_a_fork(poller, telemetry, in_thread, 
     assert forks_at_start == [0]
 
 
+@pytest.mark.medium
 def test_only_one_fork_waits_for_a_measurement_that_hangs(poller, in_thread, monkeypatch, caplog):
     started, released = threading.Event(), threading.Event()
 

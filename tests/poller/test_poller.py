@@ -144,6 +144,7 @@ class TestSchedule:
         assert schedule.next(0) == 0
         assert schedule.next(57) == 60
 
+    @pytest.mark.medium
     @given(
         start=st.integers(0, 10**12),
         period=st.integers(1, 10**11),
@@ -1007,6 +1008,7 @@ class TestRunningInAThread:
         with poller:
             assert poller.running
 
+    @pytest.mark.medium
     def test_forked_child_has_different_jitter(self, telemetry: Telemetry, tmp_path: Path) -> None:
         class RecordingClock:
             def now(self) -> int:
@@ -1027,6 +1029,7 @@ class TestRunningInAThread:
         in_child, in_parent = (tmp_path / "deadlines").read_text().split()
         assert in_child != in_parent
 
+    @pytest.mark.medium
     def test_forked_child_can_restart_the_poller(self, poller: Poller) -> None:
         poller.add("a.b", lambda: None, period=1000)
 

@@ -49,6 +49,7 @@ def seen(telemetry: Telemetry) -> list[tuple[str, Mapping[str, Any], Mapping[str
     return executed
 
 
+@pytest.mark.medium
 def test_memory_grows_with_an_allocation() -> None:
     before = memory()["rss"]
     # Unlike malloc, a new mapping can't reuse resident memory that earlier tests have freed.

@@ -200,6 +200,7 @@ def test_buffered_readings_reach_the_broker(sample: Path, broker: Broker) -> Non
     assert [{"device": "inverter", **reading} for reading in readings] == expected
 
 
+@pytest.mark.medium
 @with_samples("gateway-state")
 def test_recorded_hours_are_imported_into_home_assistant(sample: Path) -> None:
     # A counter that was recorded on the hour belongs to the row that ends then.

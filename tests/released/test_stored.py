@@ -94,6 +94,7 @@ def test_snapshots_of_a_device_are_read_and_served(written: Path) -> None:
         assert device.read([*VALUES]) == VALUES
 
 
+@pytest.mark.medium
 @with_own_file("events.jsonl")
 def test_json_lines_are_appended_in_the_released_format(
     written: Path, monkeypatch: pytest.MonkeyPatch
@@ -113,6 +114,7 @@ def test_json_lines_are_appended_in_the_released_format(
         assert [key for key in new if key in old] == [*old]
 
 
+@pytest.mark.medium
 def test_released_fault_scripts_and_scenarios_load(release_dir: Path, written: Path) -> None:
     assert len(Faults.from_file(written / "faults.toml").faults) == 6
     scenarios = [*release_dir.rglob("simulations/*.toml")]

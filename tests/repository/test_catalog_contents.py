@@ -34,6 +34,7 @@ def test_catalog_points_editors_to_the_json_schema(name: str) -> None:
     assert first_line == "# yaml-language-server: $schema=./catalog.schema.json"
 
 
+@pytest.mark.medium
 def test_schema_url_contains_the_catalog_version(name: str) -> None:
     [document] = load(name).documents
 
@@ -54,6 +55,7 @@ def test_every_event_field_and_metric_has_a_brief(name: str) -> None:
     assert [name for name, brief in briefs.items() if not brief.strip()] == []
 
 
+@pytest.mark.medium
 def test_lint_reports_no_warnings_or_errors(name: str) -> None:
     [document] = load(name).documents
 

@@ -87,6 +87,7 @@ def python(directory: Path, *arguments: str) -> str:
     return subprocess.check_output([sys.executable, *arguments], cwd=directory, text=True)
 
 
+@pytest.mark.medium
 def test_events_are_printed_and_written_to_rotating_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

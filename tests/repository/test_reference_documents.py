@@ -185,6 +185,7 @@ class TestPartisan:
 
         assert units == {"latency": "ns"}
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("name", HEARTBEATS)
     def test_misspelled_heartbeat_is_an_alias(self, name: str) -> None:
         catalog = load("partisan")

@@ -99,6 +99,7 @@ def test_timestamps_from_before_the_clock_was_set_are_corrected(
     assert "The clock was set. The timestamps of buffered data are corrected." in caplog.messages
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("restarted", [False, True])
 @pytest.mark.parametrize("behind_ns", [50 * YEAR, 3600 * 10**9])
 def test_timestamp_from_a_correct_source_is_kept(behind_ns, restarted, disk_buffer, wall_clock):
@@ -144,6 +145,7 @@ def test_data_is_held_back_while_the_clock_is_unset(
     store.close()
 
 
+@pytest.mark.medium
 def test_uncorrectable_timestamps_are_reported(
     disk_buffer: DiskBuffer,
     wall_clock: SkewedWallClock,
@@ -211,6 +213,7 @@ def test_age_of_pending_data_is_corrected(saved, disk_buffer, wall_clock):
     store.close()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("batched", [False, True])
 def test_correct_timestamps_from_before_a_reboot_are_not_shifted(
     batched, tmp_path, wall_clock, monkeypatch

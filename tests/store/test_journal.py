@@ -60,6 +60,7 @@ def test_reregistered_series_is_stored_once(tmp_path: Path) -> None:
     journal.close()
 
 
+@pytest.mark.medium
 def test_full_batch_notifies_and_limits_the_request_size(tmp_path: Path) -> None:
     full: list[None] = []
     batches: list[Batch] = []

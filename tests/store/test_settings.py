@@ -84,6 +84,7 @@ def open_store_with_one_request(directory: Path) -> Store:
     return store
 
 
+@pytest.mark.medium
 def test_staged_data_is_found_in_any_environment(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -103,6 +104,7 @@ def test_staged_data_is_found_in_any_environment(
     assert [*(machine / "shm").iterdir(), *(machine / "service").iterdir()] == []
 
 
+@pytest.mark.medium
 def test_staging_directory_deleted_with_its_process_is_not_reused(
     machine: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -37,6 +37,7 @@ def test_starting_store_only_takes_the_signals_that_it_sends(settings: DiskBuffe
         assert drain(second, "metrics") == []
 
 
+@pytest.mark.medium
 def test_store_without_metrics_leaves_journaled_readings(
     settings: DiskBuffer, tmp_path: Path
 ) -> None:
@@ -49,6 +50,7 @@ def test_store_without_metrics_leaves_journaled_readings(
         assert store.waiting("metrics").items == 1
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("subdirectory", ["1", "2"])
 def test_store_without_metrics_removes_the_unused_journal_of_a_killed_process(
     settings: DiskBuffer, tmp_path: Path, subdirectory: str
@@ -63,6 +65,7 @@ def test_store_without_metrics_removes_the_unused_journal_of_a_killed_process(
     assert list((tmp_path / "buffer").iterdir()) == []
 
 
+@pytest.mark.medium
 def test_backlog_of_a_signal_that_no_process_sends_expires(
     settings: DiskBuffer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

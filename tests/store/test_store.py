@@ -150,6 +150,7 @@ def test_in_flight_request_can_be_moved_to_disk(
     assert store.waiting("metrics").items == 0
 
 
+@pytest.mark.medium
 def test_reused_page_cache_files_preserve_the_order(open_store: Open, memory: Path) -> None:
     """Staged requests are newer than those on disk, regardless of their file names."""
     store = open_store(journal=memory, sync=0)
@@ -183,6 +184,7 @@ def test_time_order_sends_the_oldest_request_first(open_store: Open) -> None:
     assert drain(store) == [1, 2, 3]
 
 
+@pytest.mark.medium
 def test_order_after_a_restart_is_independent_of_timestamps(open_store: Open) -> None:
     store = open_store()
     put_requests(store, 1, 2, time_ns=4_000_000_000_000_000_000)  # in the year 2096
@@ -198,6 +200,7 @@ def test_order_after_a_restart_is_independent_of_timestamps(open_store: Open) ->
     assert store.dropped("metrics") == {}
 
 
+@pytest.mark.medium
 def test_process_claims_a_directory_and_takes_over_orphaned_ones(
     open_store: Open, directory: Path
 ) -> None:
@@ -247,6 +250,7 @@ def test_forked_child_releases_the_parents_directory(open_store: Open) -> None:
     assert drain(store) == [2]
 
 
+@pytest.mark.medium
 def test_full_buffer_evicts_spans_then_logs_then_metrics(open_store: Open) -> None:
     store = open_store(size=1024**2)
     put_requests(store, *range(5), signal="traces", size=70_000)
@@ -278,6 +282,7 @@ def test_expired_data_is_dropped_and_counted(
     assert (store.dropped("metrics"), store.dropped("logs")) == ({"too_old": 2}, {})
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("resend_window", [0, 30])
 def test_resend_window_repeats_recent_deliveries_after_a_kill(
     resend_window: float, open_store: Open
@@ -325,6 +330,7 @@ def test_only_delivered_requests_become_resends(restart: bool, open_store: Open)
     assert store.delivered("metrics") == (2 + 5 if restart else 2 + 3 + 5)
 
 
+@pytest.mark.medium
 def test_deliveries_of_a_killed_process_become_resends(open_store: Open) -> None:
     store = open_store(resend_window=3600)
     put_requests(store, 1, 2)
@@ -351,6 +357,7 @@ def test_segment_that_needs_the_whole_bitmap_keeps_its_deliveries() -> None:
     assert not reopened.is_resend(entries[0])
 
 
+@pytest.mark.medium
 def test_recovery_scans_only_unfinished_segments(
     open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -422,6 +429,7 @@ def test_files_of_earlier_releases_are_read(directory: Path, open_store: Open) -
     assert store.waiting("logs") == Waiting(8, 4310, 1_766_000_000_000_000_000)
 
 
+@pytest.mark.medium
 def test_segment_of_a_newer_version_is_skipped(
     open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
@@ -590,6 +598,7 @@ def test_full_disk_is_detected_between_syncs(
     assert "No space left on device" in str(store.problem)
 
 
+@pytest.mark.medium
 def test_memory_is_bounded_while_the_disk_is_failing(
     open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -606,6 +615,7 @@ def test_memory_is_bounded_while_the_disk_is_failing(
     }
 
 
+@pytest.mark.medium
 def test_data_held_in_memory_is_saved_or_counted(
     open_store: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -646,6 +656,7 @@ def test_unusable_directory_is_reported_once(
     assert line.startswith(f"Cannot buffer data in {directory}: Not a directory.")
 
 
+@pytest.mark.medium
 def test_store_works_without_a_staging_directory(
     open_store: Open, directory: Path, tmp_path: Path, caplog: Any
 ) -> None:
@@ -668,6 +679,7 @@ def test_readings_added_after_close_are_counted(open_store: Open) -> None:
     assert store.dropped("metrics") == {"shutdown": 1}
 
 
+@pytest.mark.medium
 def test_directory_is_claimed_when_it_becomes_usable(
     open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
@@ -696,6 +708,7 @@ def test_directory_is_claimed_when_it_becomes_usable(
         assert open_store(journal=directory / "journal").waiting("metrics").items == 2 + 3 + 4 + 4
 
 
+@pytest.mark.medium
 def test_deleted_directory_is_recreated(
     open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
@@ -715,6 +728,7 @@ def test_deleted_directory_is_recreated(
     assert drain(open_store()) == [1, 2]  # the first one could still be read
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("deleted", ["data", "data/memory"])
 def test_readings_survive_a_kill_after_the_journal_was_deleted(deleted, tmp_path, monkeypatch):
     monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
@@ -760,6 +774,7 @@ def open_store_with_closed_files(open_store: Open) -> Store:
     return open_store(sync=0)
 
 
+@pytest.mark.medium
 def test_closed_files_in_a_deleted_directory_are_counted_as_lost(
     open_store: Open, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -775,6 +790,7 @@ def test_closed_files_in_a_deleted_directory_are_counted_as_lost(
     assert drain(store) == [3]
 
 
+@pytest.mark.medium
 def test_deleted_file_is_counted_during_an_outage(open_store: Open, directory: Path) -> None:
     store = open_store_with_closed_files(open_store)
     store.interrupt("metrics", broken=False)
@@ -784,6 +800,7 @@ def test_deleted_file_is_counted_during_an_outage(open_store: Open, directory: P
     assert (store.dropped("metrics"), store.waiting("metrics").items) == ({"damaged": 3}, 2)
 
 
+@pytest.mark.medium
 def test_deleted_file_does_not_block_the_backlog(open_store: Open, directory: Path) -> None:
     store = open_store_with_closed_files(open_store)
     min(directory.glob("1/metrics-*.otlp")).unlink()
@@ -911,6 +928,7 @@ def test_size_may_be_a_float(size, open_store, memory):
     assert drain(store, live=True) == [1, 2]
 
 
+@pytest.mark.medium
 def test_relative_directories_survive_a_change_of_working_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     store = Store(DiskBuffer("buffer", journal="memory", batch=60, sync=60))
@@ -997,6 +1015,7 @@ def no_free_file_descriptors():
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("killed", [False, True])
 def test_backlog_survives_running_out_of_file_descriptors(killed, open_store, monkeypatch):
     monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
@@ -1037,6 +1056,7 @@ def test_segment_that_is_delivered_during_its_sync_is_no_disk_failure(open_store
     assert store.problem is None
 
 
+@pytest.mark.medium
 def test_directory_that_is_claimed_late_keeps_its_inherited_segments(
     open_store, directory, monkeypatch
 ):
@@ -1059,6 +1079,7 @@ def test_directory_that_is_claimed_late_keeps_its_inherited_segments(
     assert drain(store) == [1, 2]
 
 
+@pytest.mark.medium
 def test_inspection_includes_a_group_writable_journal(directory):
     store = Store(DiskBuffer(directory, batch=60, journal=directory / "elsewhere"))
     put_requests(store, 1)

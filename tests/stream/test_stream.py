@@ -605,6 +605,7 @@ class TestClosing:
 
         asyncio.run(main())
 
+    @pytest.mark.medium
     def test_inherited_stream_is_closed_in_a_forked_child(
         self, telemetry: Telemetry, run: Run
     ) -> None:

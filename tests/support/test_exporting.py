@@ -19,6 +19,7 @@ def test_flush_exports_over_either_protocol(protocol: str, collector: FakeCollec
         assert [log.event_name for log in collector.logs] == ["bakery.door.opened"]
 
 
+@pytest.mark.medium
 def test_exporting_fails_if_data_is_not_delivered() -> None:
     with (
         pytest.raises(AssertionError, match="connection refused"),
@@ -27,6 +28,7 @@ def test_exporting_fails_if_data_is_not_delivered() -> None:
         app.telemetry.execute("bakery.door.opened", {"count": 1})
 
 
+@pytest.mark.medium
 def test_unexpected_exit_code_fails_with_the_output() -> None:
     with pytest.raises(AssertionError, match=r"exit code 1, expected 0:\s+sold out"):
         run_script("raise SystemExit('sold out')")

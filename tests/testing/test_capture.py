@@ -140,6 +140,7 @@ class TestCapturing:
 
         assert len(events) == 800
 
+    @pytest.mark.medium
     def test_capture_needs_neither_pyyaml_nor_pytest(self, tmp_path: Path) -> None:
         program = (
             "import sys; sys.modules.update(yaml=None, pytest=None)\n"

@@ -115,6 +115,7 @@ def test_clock_repr_shows_its_time() -> None:
     assert repr(FrozenClock(monotonic_ns=42)) == "<frozen clock at 42 ns>"
 
 
+@pytest.mark.medium
 @given(st.lists(st.integers(min_value=0, max_value=10**12)))
 def test_advances_accumulate_monotonically(moves: list[int]) -> None:
     clock = FrozenClock()

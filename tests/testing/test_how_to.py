@@ -48,6 +48,7 @@ def test_every_example_passes_and_conforms(project: pytest.Pytester) -> None:
     result.assert_outcomes(passed=6)
 
 
+@pytest.mark.medium
 def test_invalid_example_fails_with_the_documented_output(project: pytest.Pytester) -> None:
     (project.path / INVALID_EXAMPLE).write_text(FILES[INVALID_EXAMPLE], encoding="utf-8")
     (documented,) = [run for run in RUNS if run[0] == "$ pytest --telemetry-strict"]
@@ -55,6 +56,7 @@ def test_invalid_example_fails_with_the_documented_output(project: pytest.Pytest
     project.runpytest("--telemetry-strict").stdout.fnmatch_lines(documented[1:], consecutive=True)
 
 
+@pytest.mark.medium
 def test_coverage_report_matches_the_page(project: pytest.Pytester) -> None:
     (documented,) = [run for run in RUNS if run[0] == "$ pytest --telemetry-coverage"]
 

@@ -77,6 +77,7 @@ class TestFixtures:
 
         pytester.runpytest().assert_outcomes(passed=2)
 
+    @pytest.mark.medium
     def test_telemetry_clock_is_frozen(self, pytester: pytest.Pytester) -> None:
         pytester.makepyfile(
             """
@@ -92,6 +93,7 @@ class TestFixtures:
 
         pytester.runpytest().assert_outcomes(passed=1)
 
+    @pytest.mark.medium
     def test_fixtures_are_listed_with_their_descriptions(self, pytester: pytest.Pytester) -> None:
         pytester.runpytest("--fixtures").stdout.fnmatch_lines(
             ["telemetry_events -- *", "*Capture every event emitted during this test*"]
@@ -99,6 +101,7 @@ class TestFixtures:
 
 
 class TestWithoutOptions:
+    @pytest.mark.medium
     def test_inactive_plugin_neither_observes_nor_prints(self, pytester: pytest.Pytester) -> None:
         pytester.makepyfile(
             f"""
@@ -113,6 +116,7 @@ class TestWithoutOptions:
         result.assert_outcomes(passed=1)
         assert "telemetry" not in "\n".join(lines(result))
 
+    @pytest.mark.medium
     def test_missing_catalog_does_not_fail_the_run(self, pytester: pytest.Pytester) -> None:
         pytester.makefile(".toml", pyproject='[tool.pytest]\ntelemetry_catalogs = ["none.yaml"]')
         pytester.makepyfile("def test(): ...")
@@ -130,6 +134,7 @@ class TestWithoutOptions:
 
         assert result.stdout == "False\n"
 
+    @pytest.mark.medium
     def test_marker_is_registered(self, pytester: pytest.Pytester) -> None:
         pytester.runpytest("--markers").stdout.fnmatch_lines(
             ["@pytest.mark.telemetry_lenient(*patterns, reason=None): *"]
@@ -573,6 +578,7 @@ class TestCatalogs:
 
         assert [line.split()[0] for line in table[1:4]] == ["modboss", "heliograph", "total"]
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("catalogs", "message"),
         [
@@ -663,6 +669,7 @@ class TestWorkers:
         assert section(result, "telemetry coverage")[1].split() == ["shop", "2", "0", "0%"]
 
 
+@pytest.mark.medium
 def test_threshold_of_zero_still_reports_coverage(shop: pytest.Pytester) -> None:
     shop.makepyfile(VALID_TEST)
 
@@ -672,6 +679,7 @@ def test_threshold_of_zero_still_reports_coverage(shop: pytest.Pytester) -> None
     assert "shop.order.lost" in result.stdout.str()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("is_lenient", [False, True])
 @pytest.mark.parametrize(
     "test",

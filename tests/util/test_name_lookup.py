@@ -35,6 +35,7 @@ def fake_dns(monkeypatch):
     release.set()
 
 
+@pytest.mark.medium
 def test_stalled_lookups_block_neither_other_lookups_nor_the_thread_pool(fake_dns):
     release, queries = fake_dns
 

@@ -60,6 +60,7 @@ def test_multi_member_gzip_is_decompressed(parts: list[bytes]) -> None:
     assert decompress_body(b"".join(map(gzip.compress, parts)), "gzip") == b"".join(parts)
 
 
+@pytest.mark.medium
 @given(st.binary(max_size=300))
 def test_deflate_uses_the_zlib_format(body: bytes) -> None:
     assert decompress_body(zlib.compress(body), "Deflate") == body

@@ -204,6 +204,7 @@ def test_malformed_request_is_rejected(body: bytes, encoding: Encoding) -> None:
         decode("traces", body, encoding)
 
 
+@pytest.mark.medium
 @given(st.binary(max_size=200), st.sampled_from(["traces", "metrics", "logs"]))
 def test_arbitrary_bytes_decode_or_raise_malformed_error(body: bytes, signal: Signal) -> None:
     for encoding in ("protobuf", "json"):

@@ -136,6 +136,7 @@ def test_excess_attributes_are_omitted_and_counted() -> None:
     assert "stacktrace" not in line
 
 
+@pytest.mark.medium
 @given(
     st.lists(
         st.tuples(st.text(max_size=5), st.integers(0, 2**63), st.integers(0, 2**63)), min_size=1

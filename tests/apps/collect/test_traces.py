@@ -135,6 +135,7 @@ def test_orphans_and_cycles_become_roots(spans: list[Span], expected: list[str])
     assert draw_tree(*spans) == expected
 
 
+@pytest.mark.medium
 @given(st.lists(st.tuples(st.integers(0, 9), st.none() | st.integers(0, 9)), max_size=20))
 def test_spans_appear_once_regardless_of_parent_ids(
     pairs: list[tuple[int, int | None]],
@@ -149,6 +150,7 @@ def test_spans_appear_once_regardless_of_parent_ids(
     assert sorted(rows) == sorted({span.span_id for span in spans})
 
 
+@pytest.mark.medium
 def test_deep_trace_has_limited_indentation() -> None:
     spans = [build_span("0"), *(build_span(str(n), str(n - 1)) for n in range(1, 5000))]
 

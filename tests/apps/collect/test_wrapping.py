@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -60,6 +61,7 @@ def test_metric_values_are_aligned() -> None:
     assert metric_lines([]) == []
 
 
+@pytest.mark.medium
 @given(st.lists(st.text(st.sampled_from("ab  │└─"), max_size=50), max_size=12), st.integers(1, 120))
 def test_wrapping_preserves_text_and_respects_the_width(pieces: list[str], width: int) -> None:
     lines = texts(wrap_line([(piece, "") for piece in pieces], width))

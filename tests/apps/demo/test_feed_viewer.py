@@ -221,6 +221,7 @@ def test_topics_stay_within_their_capacity() -> None:
         assert sizes[topic] == CAPACITIES[topic]
 
 
+@pytest.mark.medium
 def test_failed_traces_are_not_evicted_by_successful_ones() -> None:
     viewer = PageViewer(FlushDelays(quiet=0.0))
     for index in range(500):
@@ -385,6 +386,7 @@ def test_final_state_includes_the_result() -> None:
 # -- Catalogs --------------------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 def test_catalog_entries_are_complete() -> None:
     catalog = load("modboss")
     document = declared(catalog)
@@ -400,6 +402,7 @@ def test_catalog_entries_are_complete() -> None:
     assert json.loads(json.dumps(document)) == document
 
 
+@pytest.mark.medium
 def test_catalog_entries_keep_the_single_alert_for_older_clients() -> None:
     catalog = load("modboss")
     entries = {entry["name"]: entry for entry in declared(catalog)["entries"]}
@@ -407,6 +410,7 @@ def test_catalog_entries_keep_the_single_alert_for_older_clients() -> None:
     assert entries["modboss.write.duration"]["alert"]["quantile"] == 0.99
 
 
+@pytest.mark.medium
 def test_catalog_entries_have_units_types_and_related_events() -> None:
     entries = {
         (entry["type"], entry["name"]): entry for entry in declared(load("modboss"))["entries"]

@@ -105,6 +105,7 @@ def test_failback_fails_if_polling_overlaps_for_more_than_one_interval(
     assert check_results(scene)["return"] is passed
 
 
+@pytest.mark.medium
 def test_report_has_no_overlap_until_the_other_gateway_releases_the_device() -> None:
     demo = Demo()
     demo.scene.failover = Failover("g2", frozenset({"boiler"}), 0.0, returned={"boiler": 5.0})
@@ -297,6 +298,7 @@ def render(demo: Demo) -> str:
     return console.export_text(styles=True)
 
 
+@pytest.mark.medium
 def test_live_view_shows_a_device_in_red_until_its_alarm_clears() -> None:
     demo = Demo()
     name = next(iter(demo.scene.gateways))

@@ -169,6 +169,7 @@ class TestCertificate:
 
         assert "ca.pem: not certificates in PEM" in self.check(tmp_path).text
 
+    @pytest.mark.medium
     def test_expired_certificate_fails(self, tmp_path: Path) -> None:
         write_certificates(tmp_path, not_after=datetime(2020, 1, 1, tzinfo=UTC))
 

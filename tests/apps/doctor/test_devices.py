@@ -49,6 +49,7 @@ async def check_boiler(directory: Path, address: str, *, timeout_s: float) -> Fi
 
 
 class TestDirectRead:
+    @pytest.mark.medium
     def test_key_password_is_redacted(self, tmp_path: Path) -> None:
         address = f"tls://127.0.0.1:{free_port()}"
 
@@ -108,6 +109,7 @@ class TestDirectRead:
         assert (finding.status, finding.checked) == (status, status == "failed")
         assert "illegal data address" in finding.text.replace("_", " ")
 
+    @pytest.mark.medium
     @virtual_time
     async def test_unresponsive_device_fails(self, tmp_path: Path, boiler) -> None:
         async with VirtualServer(boiler) as server:

@@ -134,6 +134,7 @@ class TestDiskBuffer:
         assert finding.status == status
         assert finding.text.startswith("5,000 items of metrics are buffered")
 
+    @pytest.mark.medium
     def test_single_item_is_singular(self, tmp_path: Path, otlp) -> None:
         store = Store(DiskBuffer(tmp_path / "gateway.kept"))
         store.put("metrics", b"request", 1, time.time_ns())

@@ -19,6 +19,7 @@ def test_installed_dependencies_are_listed_with_their_versions() -> None:
     assert "blinker" not in findings, "it is not a dependency"
 
 
+@pytest.mark.medium
 def test_violated_pin_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     needs = {"opentelemetry-sdk": ["opentelemetry-api==1.0.1", "typing-extensions>=4"]}
     monkeypatch.setattr(installation, "requires", needs.get)
@@ -31,6 +32,7 @@ def test_violated_pin_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     assert 'pip install "heliograph[otel]"' in failed.fix
 
 
+@pytest.mark.medium
 def test_extras_are_all_checked() -> None:
     findings = {finding.subject: finding for finding in extras()}
 
@@ -65,6 +67,7 @@ def test_extra_is_complete_if_its_requirements_are_satisfied(
     assert findings["wanted"].fix == ("" if complete else 'pip install "heliograph[wanted]"')
 
 
+@pytest.mark.medium
 def test_missing_pinned_dependency_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(installation, "requires", {"opentelemetry-sdk": ["nobody-has-this==1"]}.get)
 

@@ -55,6 +55,7 @@ async def test_alarm_is_cleared_when_its_value_device_or_limit_changes(
                     assert (await gateway.health())["alarms"] == []
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_alarm_is_cleared_when_a_reload_stops_polling_its_value(tmp_path: Path) -> None:
     schema = SCHEMA.removesuffix("}") + ", load: {address: 1}}"
@@ -67,6 +68,7 @@ async def test_alarm_is_cleared_when_a_reload_stops_polling_its_value(tmp_path: 
             assert (await gateway.health())["alarms"] == []
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_ongoing_alarm_is_not_raised_again_after_a_restart(tmp_path: Path) -> None:
     with capture("gateway.alarm.*", "gateway.device.alarm") as events:
@@ -78,6 +80,7 @@ async def test_ongoing_alarm_is_not_raised_again_after_a_restart(tmp_path: Path)
     assert sorted(events.names) == ["gateway.alarm.raised", "gateway.device.alarm"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("change", ["restart", "reload"])
 @virtual_time
 async def test_alarm_of_a_failing_device_keeps_its_metric(tmp_path: Path, change: str) -> None:
@@ -113,6 +116,7 @@ async def test_alarm_metric_follows_a_peer_until_the_first_reading(tmp_path: Pat
     assert [event.measurements["raised_now"] for event in events] == [1, 0]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_corrupt_alarm_file_is_replaced(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
@@ -127,6 +131,7 @@ async def test_corrupt_alarm_file_is_replaced(
     assert [Alarm.parse(item).value for item in stored["alarms"]] == [90]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_alarm_has_a_hold_time_and_hysteresis(tmp_path: Path) -> None:
     alarms = {"temp": {"for": "1 s", "hysteresis": 5, "above": 80}}
@@ -149,6 +154,7 @@ async def test_alarm_has_a_hold_time_and_hysteresis(tmp_path: Path) -> None:
             await events.until("gateway.alarm.cleared")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_alarm_is_cleared_exactly_at_a_fractional_hysteresis(tmp_path: Path) -> None:
     schema = "holding_registers: {pressure: {address: 0, codec: int16, scale: 0.1}}"
@@ -201,6 +207,7 @@ def test_silent_hours_may_span_midnight(
     assert not any(hours.contains(minute) for minute in others)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_failure_is_reported_only_outside_silent_hours(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -227,6 +234,7 @@ async def test_failure_is_reported_only_outside_silent_hours(
             await events.until("gateway.device.recovered")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_missing_value_is_reported_only_outside_silent_hours(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -254,6 +262,7 @@ async def test_missing_value_is_reported_only_outside_silent_hours(
     assert events.names == ["gateway.value.missing", "gateway.value.returned"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("goes_offline", [False, True])
 @virtual_time
 async def test_value_that_is_already_missing_stops_alerting_during_silent_hours(
@@ -296,6 +305,7 @@ async def two_gateways(directory: Path) -> AsyncIterator[tuple[Any, ...]]:
         yield device, poller, other
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_restarted_gateway_learns_that_an_alarm_was_cleared(tmp_path: Path) -> None:
     with capture("gateway.alarm.*") as events:

@@ -167,6 +167,7 @@ def test_foreign_membership_file_exits_with_a_one_line_error(fleet: Fleet) -> No
     assert line.endswith("; remove it to start over")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("content", [b"", b"\0" * 200, None], ids=["empty", "zeros", "half"])
 def test_damaged_membership_file_is_set_aside_and_reset(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, content: bytes | None
@@ -214,6 +215,7 @@ def test_systemd_service_stores_new_files_in_its_state_directory(
     assert config.cluster.state == etc / "members"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fault", [Garbage(), WrongCount(1), Cut()], ids=str)
 @virtual_time
 async def test_invalid_responses_fail_only_their_device(

@@ -10,6 +10,8 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from heliograph.apps.gateway import owner
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
@@ -76,6 +78,7 @@ async def test_devices_at_one_address_are_polled_by_one_gateway(tmp_path: Path) 
             )
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_differently_configured_device_is_not_taken_over(tmp_path: Path) -> None:
     (tmp_path / "room.yaml").write_text(SCHEMA)
@@ -110,6 +113,7 @@ async def test_differently_configured_device_is_not_taken_over(tmp_path: Path) -
                 assert state["differences"] == {polling_gateway: ["meter"]}
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_changed_file_is_reported_by_both_gateways(tmp_path: Path) -> None:
     (tmp_path / "room.yaml").write_text(SCHEMA)

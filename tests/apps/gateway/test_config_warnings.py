@@ -185,6 +185,7 @@ def test_meter_reports_only_served_values_with_incompatible_units() -> None:
     assert message.startswith("grid_energy_import of a has the unit 'kW'")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_gateway_logs_warnings_at_startup(
     tmp_path: Path, caplog: pytest.LogCaptureFixture

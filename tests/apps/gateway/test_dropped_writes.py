@@ -66,6 +66,7 @@ async def test_stale_proxy_write_gets_exception_6_and_is_counted(tmp_path):
         await gateway.wait_for_metric("gateway_write_drops_total", {"pump": 1})
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_proxy_write_survives_one_lost_response(tmp_path):
     async with run_pump(tmp_path) as (_, device, client):
@@ -75,6 +76,7 @@ async def test_proxy_write_survives_one_lost_response(tmp_path):
         assert not (await response).isError()
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_backlog_beyond_the_read_ahead_is_not_taken_for_fresh_writes(tmp_path):
     async with run_pump(tmp_path) as (gateway, device, _):
@@ -88,6 +90,7 @@ async def test_backlog_beyond_the_read_ahead_is_not_taken_for_fresh_writes(tmp_p
         assert len(drops) == 399
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_each_write_of_a_disconnected_client_is_executed_or_reported(tmp_path):
     async with run_pump(tmp_path, spacing=2) as (gateway, device, _):
@@ -99,6 +102,7 @@ async def test_each_write_of_a_disconnected_client_is_executed_or_reported(tmp_p
         assert len(device.written) + len(drops) == 10
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_overloaded_line_drops_only_the_end_of_the_backlog(tmp_path):
     async with run_pump(tmp_path, spacing=4) as (gateway, device, _):
@@ -108,6 +112,7 @@ async def test_overloaded_line_drops_only_the_end_of_the_backlog(tmp_path):
         assert [value for _, value in device.written] == list(range(8))
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_write_is_completed_once_its_timer_has_been_set(tmp_path):
     rules = {"limit": {"for": 600, "safe": 0, "timer": "timer"}}
@@ -118,6 +123,7 @@ async def test_write_is_completed_once_its_timer_has_been_set(tmp_path):
         assert list(device.written) == [("timer", 600), ("limit", 30)]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_invalid_value_does_not_supersede_a_valid_one(tmp_path):
     async with run_pump(tmp_path, {"speed": {"maximum": 100}}) as (gateway, device, _):
@@ -125,6 +131,7 @@ async def test_invalid_value_does_not_supersede_a_valid_one(tmp_path):
         assert list(device.written) == [("speed", 10)]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_set_points_are_not_merged_across_a_command(tmp_path):
     messages = [("amount", 5), ("dose", 1), ("amount", 7), ("dose", 1), ("amount", 9)]
@@ -133,6 +140,7 @@ async def test_set_points_are_not_merged_across_a_command(tmp_path):
         assert list(device.written) == messages
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_steady_streams_of_set_points_do_not_starve(tmp_path):
     async with run_pump(tmp_path, spacing=0.5) as (gateway, device, _):
@@ -145,6 +153,7 @@ async def test_steady_streams_of_set_points_do_not_starve(tmp_path):
         assert (device["speed"], device["amount"]) == (69, 69)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_newest_value_is_written_however_long_it_has_waited(tmp_path):
     async with run_pump(tmp_path, attempts=20) as (gateway, device, _):
@@ -155,6 +164,7 @@ async def test_newest_value_is_written_however_long_it_has_waited(tmp_path):
         assert list(device.written) == [("speed", 20)]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_pulse_keeps_its_order_while_another_bit_is_settling(tmp_path):
     async with run_pump(tmp_path) as (gateway, device, _):
@@ -168,6 +178,7 @@ async def test_pulse_keeps_its_order_while_another_bit_is_settling(tmp_path):
         assert [event.metadata["new"] for event in events] == ["True", "False"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_dropped_values_do_not_suppress_the_report_of_the_daily_limit(tmp_path):
     async with run_pump(tmp_path, {"speed": {"max_per_day": 1}}) as (gateway, device, _):
@@ -178,6 +189,7 @@ async def test_dropped_values_do_not_suppress_the_report_of_the_daily_limit(tmp_
         assert "daily" in events.one("gateway.write.refused").metadata["reason"]
 
 
+@pytest.mark.medium
 @virtual_time
 @pytest.mark.parametrize("values", [[255, 0], [50, 0, 50]])
 async def test_pulse_is_not_merged_whichever_number_means_on(tmp_path, values):
@@ -187,6 +199,7 @@ async def test_pulse_is_not_merged_whichever_number_means_on(tmp_path, values):
         assert list(device.written) == messages
 
 
+@pytest.mark.medium
 @virtual_time
 @pytest.mark.parametrize(("first", "second"), [(5, 7), (1, 0)])
 async def test_stale_value_is_written_if_the_command_after_it_is(tmp_path, first, second):
@@ -200,6 +213,7 @@ async def test_stale_value_is_written_if_the_command_after_it_is(tmp_path, first
         assert list(device.written) == messages
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_stale_value_is_dropped_together_with_its_stale_command(tmp_path):
     messages = [("amount", 5), ("dose", 1), ("amount", 7), ("dose", 1)]
@@ -211,6 +225,7 @@ async def test_stale_value_is_dropped_together_with_its_stale_command(tmp_path):
         assert list(device.written) == messages[2:]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_lease_ends_in_the_safe_value_although_a_clients_write_of_it_is_dropped(tmp_path):
     async with run_pump(tmp_path, {"limit": {"for": 60, "safe": 2}}) as (_, device, client):
@@ -223,6 +238,7 @@ async def test_lease_ends_in_the_safe_value_although_a_clients_write_of_it_is_dr
         assert list(device.written) == [("limit", 30), ("limit", 2)]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_half_closed_client_receives_its_confirmation(tmp_path):
     request = struct.pack(">HHHBBHH", 1, 0, 6, 1, 6, LIMIT_ADDRESS, 30)
@@ -234,6 +250,7 @@ async def test_half_closed_client_receives_its_confirmation(tmp_path):
             assert await reader.readexactly(len(request)) == request
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_sunspec_set_points_are_merged_but_states_are_not(tmp_path):
     limit, enabled = "123.WMaxLimPct", "123.WMaxLim_Ena"
@@ -250,6 +267,7 @@ async def test_sunspec_set_points_are_merged_but_states_are_not(tmp_path):
     assert [event.metadata["new"] for event in events] == ["60.5", "ENABLED", "DISABLED"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reload_does_not_revive_the_backlog_of_an_outage(tmp_path):
     async with run_pump(tmp_path, attempts=20) as (gateway, device, _):

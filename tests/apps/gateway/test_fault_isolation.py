@@ -154,6 +154,7 @@ async def test_serial_device_follows_its_symlink_through_unplugging(tmp_path, ca
     assert [record for record in tracebacks(caplog) if record.startswith("tank")] == []
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_device_added_after_a_replug_does_not_share_the_wrong_port(tmp_path):
     old, new, file = tmp_path / "usb-old", tmp_path / "usb-new", tmp_path / "gateway.yaml"
@@ -174,6 +175,7 @@ async def test_device_added_after_a_replug_does_not_share_the_wrong_port(tmp_pat
             assert [link.transport.address[0] for link in links] == [str(old), str(new)]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("operation", "owner", "method", "applies"),
     [
@@ -200,6 +202,7 @@ async def test_exception_fails_one_device_until_it_stops(
     assert tracebacks(caplog) == [f"tank: {operation}"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_exception_in_a_delayed_alarm_does_not_stop_the_gateway(
     tmp_path, monkeypatch, caplog
@@ -212,6 +215,7 @@ async def test_exception_in_a_delayed_alarm_does_not_stop_the_gateway(
     assert tracebacks(caplog) == ["tank: alarms"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("operation", "owner", "method"),
     [("serving", ServedDevice, "answer"), ("writing", DeviceWriter, "forward")],
@@ -235,6 +239,7 @@ async def test_exception_in_a_request_becomes_a_device_failure_response(
     assert tracebacks(caplog) == [f"tank: {operation}"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_lease_is_reverted_after_an_exception(tmp_path, monkeypatch, caplog):
     inject(monkeypatch, LeaseKeeper, "_revert", lambda *_: True)
@@ -267,6 +272,7 @@ async def test_mqtt_exception_does_not_affect_other_devices(tmp_path, monkeypatc
     assert set(tracebacks(caplog)) == {"tank: mqtt"}
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_shutdown_continues_after_an_exception(tmp_path, monkeypatch, caplog):
     close = Link.close
@@ -286,6 +292,7 @@ async def test_shutdown_continues_after_an_exception(tmp_path, monkeypatch, capl
     assert tracebacks(caplog) == ["tank: closing the connection"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reload_with_an_inaccessible_path_keeps_the_gateway_running(tmp_path):
     # Accessing this fails with an OSError, like a path in a private directory, but also for root.
@@ -301,6 +308,7 @@ async def test_reload_with_an_inaccessible_path_keeps_the_gateway_running(tmp_pa
     assert "mqtt.ca_file" in problem["failure"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_unexpected_exception_while_reloading_keeps_the_configuration(tmp_path, monkeypatch):
     def fail(_path):

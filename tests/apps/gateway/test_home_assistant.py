@@ -165,6 +165,7 @@ def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_
     asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_reload_makes_an_entity_writable_and_removes_a_device(
     tmp_path: Path, broker: Broker
 ) -> None:
@@ -196,6 +197,7 @@ def test_reload_makes_an_entity_writable_and_removes_a_device(
     asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_written_value_is_published_before_the_next_reading(tmp_path: Path, broker: Broker) -> None:
     (tmp_path / "pump.yaml").write_text(
         "holding_registers:\n"
@@ -226,6 +228,7 @@ def test_written_value_is_published_before_the_next_reading(tmp_path: Path, brok
     asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_device_stays_available_during_a_takeover(tmp_path: Path, broker: Broker) -> None:
     """Home Assistant treats an availability topic as `offline` until it receives a status."""
     name = schema(tmp_path, "speed")
@@ -395,6 +398,7 @@ def test_timestamp_is_not_a_numeric_sensor(tmp_path: Path, options: str) -> None
     assert "state_class" not in part
 
 
+@pytest.mark.medium
 def test_writable_coil_without_a_codec_is_a_switch(tmp_path: Path, broker: Broker) -> None:
     (tmp_path / "pump.yaml").write_text("coils: {pump: {address: 0, mode: rw}, valve: 1}")
     device = VirtualDevice(Schema.from_file(tmp_path / "pump.yaml"), {"pump": 0, "valve": 1})

@@ -83,6 +83,7 @@ def test_nightly_shutdown_and_restart_log_one_line_each(site: Site) -> None:
     assert morning.measurements["since_silent"] > 12 * 3600 * 10**9
 
 
+@pytest.mark.medium
 def test_flapping_recovery_logs_one_line(site: Site) -> None:
     site.emit("device.failing")
     site.wait(9 * 3600)
@@ -98,6 +99,7 @@ def test_flapping_recovery_logs_one_line(site: Site) -> None:
     assert names(morning) == ["device.recovered"]
 
 
+@pytest.mark.medium
 def test_short_failures_are_not_logged(site: Site) -> None:
     lines = []
     for _ in range(20):  # now and then, all attempts of a reading fail
@@ -118,6 +120,7 @@ def test_failure_at_startup_is_logged_immediately() -> None:
     assert names(log_filter.due(1)) == ["device.failing"]
 
 
+@pytest.mark.medium
 def test_constant_flapping_logs_two_lines(site: Site) -> None:
     lines = []
     for _ in range(50):
@@ -132,6 +135,7 @@ def test_constant_flapping_logs_two_lines(site: Site) -> None:
     assert names(site.wait(1)) == ["device.failing"]
 
 
+@pytest.mark.medium
 def test_values_missing_at_night_share_one_line(site: Site) -> None:
     for mapping in ("power", "voltage", "current", "frequency", "energy"):
         site.emit("value.missing", mapping=mapping)

@@ -200,6 +200,7 @@ def test_device_moved_to_another_gateway_keeps_its_retained_messages(
     asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_discovery_from_0_1_0_is_removed_by_gateways_on_the_same_host(
     tmp_path: Path, broker: Broker, server: VirtualServer
 ) -> None:

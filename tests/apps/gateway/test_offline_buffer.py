@@ -45,6 +45,7 @@ async def test_outage_of_a_day_creates_few_files(tmp_path: Path) -> None:
     assert len(list(own_directory(tmp_path).iterdir())) <= 4
 
 
+@pytest.mark.medium
 def test_large_readings_stay_near_the_size_limit(tmp_path: Path) -> None:
     buffer = open_buffer(tmp_path, size=2**20)
     for _ in range(300):
@@ -108,6 +109,7 @@ def test_readings_are_replayed_once_and_in_order(
     assert not [*own_directory(tmp_path).iterdir()]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("disk_buffer", [True, False])
 def test_disconnect_during_replay_keeps_the_unacknowledged_readings(
     tmp_path: Path, foreign_tool: Any, monkeypatch: pytest.MonkeyPatch, *, disk_buffer: bool
@@ -239,6 +241,7 @@ async def replay(instance: publisher.Publisher, device: str = "meter") -> list[i
     return drain(instance.missed)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_gateways_that_share_a_directory_replay_only_their_own_readings(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
@@ -254,6 +257,7 @@ async def test_gateways_that_share_a_directory_replay_only_their_own_readings(
     assert await replay(start("north")) == [0]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_readings_survive_corrected_settings_and_a_moved_installation(tmp_path: Path) -> None:
     site = tmp_path / "site"
@@ -264,6 +268,7 @@ async def test_readings_survive_corrected_settings_and_a_moved_installation(tmp_
     assert await replay(create_publisher(path, broker="mqtt://127.0.0.1:2", topic="north")) == [7]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_readings_survive_a_renamed_gateway_file(tmp_path: Path) -> None:
     for version in (1, 2):
@@ -274,6 +279,7 @@ async def test_readings_survive_a_renamed_gateway_file(tmp_path: Path) -> None:
     assert await replay(create_publisher(tmp_path / "v3.yaml")) == [1, 2]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_containers_with_identical_paths_keep_their_own_readings(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -67,6 +67,7 @@ async def test_charts_and_write_order_survive_a_backward_clock_step(tmp_path: Pa
         assert state["curves"]["since"] <= state["now"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_value_in_two_groups_shows_the_latest_reading(tmp_path: Path) -> None:
     groups = {"fast": {"every": 0.1, "names": ["level"]}, "slow": {"every": 3600}}
@@ -90,6 +91,7 @@ async def test_value_in_two_groups_shows_the_latest_reading(tmp_path: Path) -> N
         }
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_missing_value_is_not_charted_from_a_slower_group(tmp_path: Path) -> None:
     schema = "input_registers: {level: {address: 0, codec: uint16, missing: 65535}}"
@@ -107,6 +109,7 @@ async def test_missing_value_is_not_charted_from_a_slower_group(tmp_path: Path) 
     assert level["curve"][-1] is None
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("slow_interval_s", [10, 3600])
 @virtual_time
 async def test_failing_device_shows_its_last_readings_and_ends_its_charts(
@@ -133,6 +136,7 @@ async def test_failing_device_shows_its_last_readings_and_ends_its_charts(
             assert all(value.get("age", 4) > 3 for value in values)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_values_of_a_working_group_stay_current_while_another_fails(tmp_path: Path) -> None:
     groups = {"fast": {"every": 1, "names": ["level"]}, "slow": {"every": 3, "names": ["temp"]}}
@@ -151,6 +155,7 @@ async def test_values_of_a_working_group_stay_current_while_another_fails(tmp_pa
     } == {"level": (True, 1), "temp": (None, None)}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("options", "value", "text"),
     [
@@ -179,6 +184,7 @@ async def test_composite_value_is_shown_as_plain_text(
     assert state["devices"][0]["values"][0]["value"] == text
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_outage_does_not_start_in_the_future_after_a_clock_step(tmp_path: Path) -> None:
     async with serve_device(tmp_path, SCHEMA, attempts=1) as (device, document):
@@ -238,6 +244,7 @@ async def test_page_is_local_only_unless_authenticated_is_set(tmp_path: Path) ->
         assert status == 200
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_public_address_requires_a_token_that_survives_a_restart(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
@@ -400,6 +407,7 @@ async def test_page_reports_the_backlog_of_an_unreachable_collector(tmp_path: Pa
     assert target["error"]
 
 
+@pytest.mark.medium
 @real_time
 async def test_page_reports_an_unwritable_disk_buffer(tmp_path: Path) -> None:
     (tmp_path / "gateway.kept").write_text("a file instead of the directory")
@@ -439,6 +447,7 @@ async def test_broker_is_unavailable_only_while_it_hangs(
         broker.stop()
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reload_enables_and_disables_the_page(tmp_path: Path) -> None:
     async with (
@@ -453,6 +462,7 @@ async def test_reload_enables_and_disables_the_page(tmp_path: Path) -> None:
         assert (await run.page())["devices"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_page_port_in_use_is_reported_and_retried(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken, capture("gateway.part.*") as events:
@@ -477,6 +487,7 @@ def test_static_files_are_cacheable_except_for_the_index() -> None:
     assert all("immutable" in routes[url](request).headers["Cache-Control"] for url in urls)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_device_with_invalid_responses_is_not_shown_as_unresponsive(tmp_path: Path) -> None:
     async with serve_device(tmp_path, SCHEMA, {}) as (device, document):
@@ -486,6 +497,7 @@ async def test_device_with_invalid_responses_is_not_shown_as_unresponsive(tmp_pa
     assert state["devices"][0]["refused"] == "invalid"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_rejecting_device_is_failing_since_its_last_reading(tmp_path: Path) -> None:
     async with (
@@ -501,6 +513,7 @@ async def test_rejecting_device_is_failing_since_its_last_reading(tmp_path: Path
     assert pump["since"] < round(1000 * noticed)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_rejected_reload_is_shown_until_a_reload_succeeds(tmp_path: Path) -> None:
     async with (
@@ -585,6 +598,7 @@ def test_history_has_gaps_for_missing_readings() -> None:
     assert curves.points("pump", "other") is None
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("options", "value"),
     [("", 3_012_345_678), (", scale: 0.001", 3_012_345.678), (", scale: 0.000001", 0.000025)],
@@ -605,6 +619,7 @@ async def test_value_and_chart_keep_their_digits(
     assert (level["value"], level["curve"][-1]) == (value, value)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_plant_is_named_after_its_directory_even_in_a_relative_path(tmp_path: Path) -> None:
     (tmp_path / "subdirectory").mkdir()
@@ -613,6 +628,7 @@ async def test_plant_is_named_after_its_directory_even_in_a_relative_path(tmp_pa
         assert (await gateway.page())["name"] == tmp_path.name
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_page_keeps_the_gateway_name_until_a_restart(tmp_path: Path) -> None:
     cluster = {"name": "g1@127.0.0.1", "listen": "127.0.0.1:0", "startup_timeout": 0.1}
@@ -641,6 +657,7 @@ async def test_page_and_reload_tolerate_an_invalid_environment_variable(
             await events.until("gateway.reloaded")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reload_rejects_an_invalid_collector_url(tmp_path: Path) -> None:
     async with run_gateway(tmp_path, {"devices": {}}) as gateway:
@@ -650,6 +667,7 @@ async def test_reload_rejects_an_invalid_collector_url(tmp_path: Path) -> None:
     assert "not a valid URL" in health["troubles"][0]["failure"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_largest_float_is_shown(tmp_path: Path) -> None:
     schema = "holding_registers: {total: {address: 0, codec: float64}}"

@@ -26,6 +26,7 @@ VALUES = {"power": 20, "state": "run", "hours": 7}
 FAST = {"every": 10, "names": ["power", "state"]}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fault", [Silence(), Refuse(11)])
 @pytest.mark.parametrize("slow", [{"every": 3600, "names": ["hours"]}, {"every": 3600}])
 @virtual_time
@@ -57,6 +58,7 @@ async def test_slow_group_recovers_as_soon_as_the_fast_group_does(tmp_path: Path
         assert await gateway.metric(VALUE) == {"power": 20, "hours": 7}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("power", [99, None])
 @virtual_time
 async def test_fast_group_corrects_what_only_the_slow_group_saw(
@@ -82,6 +84,7 @@ async def test_fast_group_corrects_what_only_the_slow_group_saw(
     assert not list(alarms)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_slow_group_does_not_replace_a_newer_reading_of_a_counter(tmp_path: Path) -> None:
     schema = """
@@ -105,6 +108,7 @@ async def test_slow_group_does_not_replace_a_newer_reading_of_a_counter(tmp_path
     assert totals == sorted(totals)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_shared_value_is_updated_after_the_clock_is_set_back(tmp_path: Path) -> None:
     groups = {"fast": FAST, "slow": {"every": 3600}}

@@ -94,6 +94,7 @@ async def test_reading_has_typed_values_units_and_timestamps(tmp_path: Path, *, 
     assert first.at < second.at < third.at
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_failing_subscriber_is_logged_once_and_does_not_affect_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

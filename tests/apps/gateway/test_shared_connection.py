@@ -34,6 +34,7 @@ async def test_reload_replaces_the_connection_that_a_misconfigured_device_opened
                 await gateway.wait_for_device(name)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("option", ["", "?timeout=5"])
 @virtual_time
 async def test_reload_does_not_interrupt_a_device_with_the_same_connection_settings(

@@ -74,6 +74,7 @@ def test_doctor_reports_orphaned_state(tmp_path):
     assert "north.writes" in finding.text
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_orphaned_lease_is_logged_and_expires_once_its_file_is_renamed(tmp_path, caplog):
     schema = "holding_registers: {speed: {address: 0, codec: uint16, mode: rw}}"

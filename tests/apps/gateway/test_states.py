@@ -139,6 +139,7 @@ async def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) ->
         assert kinds == {("state", "state"), ("alarms", "alarm"), ("valves", "bit")}
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_recovery_reports_only_the_current_state(
     tmp_path: Path,
@@ -171,6 +172,7 @@ async def test_recovery_reports_only_the_current_state(
         events.assert_none("gateway.device.warned")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_states_are_repeated_and_end_with_their_value(tmp_path: Path) -> None:
     schema = """
@@ -244,6 +246,7 @@ def test_list_of_numbers_or_of_many_booleans_is_not_a_bit_set() -> None:
     assert to_text_value(mapping, [True] * 65) is None
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_profile_reports_alarm_bits(tmp_path: Path) -> None:
     with capture("gateway.device.*") as events:

@@ -31,6 +31,7 @@ VALUE = "gateway_device_value"
 SPEED = "holding_registers: {speed: {address: 0, codec: uint16}}"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_dead_band_does_not_delay_an_alarm(tmp_path: Path) -> None:
     schema = "holding_registers: {temp: {address: 0, codec: int16, scale: 0.1, alarm_above: 85}}"
@@ -74,6 +75,7 @@ async def test_alarm_limit_applies_to_enums_flags_bits_and_booleans(
             await events.until("gateway.alarm.cleared")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_alarm_limit_applies_to_the_extremes_of_a_list(tmp_path: Path) -> None:
     schema = (
@@ -90,6 +92,7 @@ async def test_alarm_limit_applies_to_the_extremes_of_a_list(tmp_path: Path) -> 
             assert (below.metadata["side"], below.measurements["value"]) == ("below", 3)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_impossible_value_is_not_exported(tmp_path: Path) -> None:
     schema = """
@@ -116,6 +119,7 @@ async def test_impossible_value_is_not_exported(tmp_path: Path) -> None:
     assert [event.event for event in events] == ["gateway.value.missing", "gateway.value.returned"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_lists_and_timestamps_are_exported_as_numbers(tmp_path: Path) -> None:
     schema = """
@@ -155,6 +159,7 @@ async def test_alarm_limit_on_a_string_is_rejected(tmp_path: Path) -> None:
             load(tmp_path / "gateway.yaml")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("schema", "good", "raw", "reason"),
     [
@@ -201,6 +206,7 @@ async def test_missing_value_ends_its_series(
                 assert "missing" not in (await gateway.health())["devices"]["pump"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_value_that_was_never_available_emits_no_event(tmp_path: Path) -> None:
     text = (
@@ -218,6 +224,7 @@ async def test_value_that_was_never_available_emits_no_event(tmp_path: Path) -> 
     events.assert_none("gateway.value.*")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_failing_device_exports_no_values_until_it_recovers(tmp_path: Path) -> None:
     text = (
@@ -240,6 +247,7 @@ async def test_failing_device_exports_no_values_until_it_recovers(tmp_path: Path
         assert "failure" not in (await gateway.health())["devices"]["pump"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_rejected_register_does_not_affect_other_values(tmp_path: Path) -> None:
     text = (
@@ -258,6 +266,7 @@ async def test_rejected_register_does_not_affect_other_values(tmp_path: Path) ->
                 assert "humidity" in pump["missing"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_units_at_one_address_share_a_connection_whatever_their_options(
     tmp_path: Path,
@@ -286,6 +295,7 @@ async def test_units_at_one_address_share_a_connection_whatever_their_options(
     assert events.names.count("modboss.link.connected") == 1
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_rejected_register_is_retried_after_ten_minutes(tmp_path: Path) -> None:
     text = "holding_registers: {a: {address: 0, codec: uint16}, b: {address: 1, codec: uint16}}"
@@ -374,6 +384,7 @@ async def test_unreachable_device_causes_one_log_event(tmp_path: Path) -> None:
     assert [log for log in logs if "failing" in log or "link" in log] == ["gateway.device.failing"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_values_become_stale_during_a_slow_request(tmp_path: Path) -> None:
     async with gateway_with_device(tmp_path, SPEED, {"speed": 7}, timeout=60) as (gateway, device):
@@ -388,6 +399,7 @@ async def test_values_become_stale_during_a_slow_request(tmp_path: Path) -> None
         await gateway.wait_for_metric("gateway_device_failing", {"pump": 0.0})
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_suspended_gateway_does_not_mark_devices_as_failing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -428,6 +440,7 @@ def test_line_is_overloaded_after_a_minute_with_many_skipped_readings() -> None:
     assert line.problem is None
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_overloaded_line_is_reported_until_it_recovers(tmp_path: Path) -> None:
     groups, line = {"all": {"every": 1}}, {"part": "line"}
@@ -440,6 +453,7 @@ async def test_overloaded_line_is_reported_until_it_recovers(tmp_path: Path) -> 
     assert "of the readings were skipped" in str(failing.metadata["failure"])
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_change_equal_to_the_dead_band_is_not_exported(tmp_path: Path) -> None:
     schema = "holding_registers: {temp: {address: 0, codec: int16, scale: 0.1}, step: 1}"
@@ -453,6 +467,7 @@ async def test_change_equal_to_the_dead_band_is_not_exported(tmp_path: Path) -> 
         await gateway.wait_for_metric(VALUE, {"temp": 20.0, "step": 1})
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_slow_group_is_not_stale_between_its_polls(tmp_path: Path) -> None:
     with capture("gateway.device.failing") as events:
@@ -461,6 +476,7 @@ async def test_slow_group_is_not_stale_between_its_polls(tmp_path: Path) -> None
     events.assert_none("gateway.device.failing")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("options", "normal", "alarming", "compared"),
     [
@@ -483,6 +499,7 @@ async def test_limit_is_compared_with_the_number_as_the_device_file_writes_it(
     assert [event.measurements["value"] for event in events] == [compared]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_value_that_does_not_return_after_an_outage_is_reported(tmp_path: Path) -> None:
     schema = "holding_registers: {temp: {address: 0, codec: uint16, missing: 65535}}"
@@ -496,6 +513,7 @@ async def test_value_that_does_not_return_after_an_outage_is_reported(tmp_path: 
     assert [event.metadata["mapping"] for event in events] == ["temp"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_repeat_is_not_skipped_if_a_response_is_slightly_faster(tmp_path: Path) -> None:
     groups = {"all": {"every": 10, "repeat": 10}}
@@ -508,6 +526,7 @@ async def test_repeat_is_not_skipped_if_a_response_is_slightly_faster(tmp_path: 
     assert len(list(events)) == 4
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_equal_limits_raise_an_alarm_for_every_other_value(tmp_path: Path) -> None:
     alarms = {"speed": {"below": 1, "above": 1}}
@@ -520,6 +539,7 @@ async def test_equal_limits_raise_an_alarm_for_every_other_value(tmp_path: Path)
     assert [event.measurements["value"] for event in events] == [0, 1, 2, 1]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_missing_gauge_follows_a_value_until_a_reload_stops_polling_it(
     tmp_path: Path,
@@ -537,6 +557,7 @@ async def test_missing_gauge_follows_a_value_until_a_reload_stops_polling_it(
         await gateway.wait_for_metric("gateway_value_missing", {})
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_missing_gauge_follows_impossible_values_that_are_no_longer_logged(
     tmp_path: Path,

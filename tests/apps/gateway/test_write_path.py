@@ -95,6 +95,7 @@ async def test_slow_device_gets_every_write_and_then_the_safe_value(tmp_path):
     assert [name for name, _ in outcomes(events)] == ["done", "done", "done", "reverted"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_repeated_value_is_skipped_once_it_has_been_applied(tmp_path):
     async with proxy(tmp_path, {"limit": {"max_per_day": 1}}) as (_, device, client):
@@ -105,6 +106,7 @@ async def test_repeated_value_is_skipped_once_it_has_been_applied(tmp_path):
     assert device.written == [("limit", 1000)] * 3
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_stale_reading_does_not_confirm_a_write_without_a_response(tmp_path):
     async with proxy(tmp_path, {"limit": {}}) as (_, device, client):
@@ -114,6 +116,7 @@ async def test_stale_reading_does_not_confirm_a_write_without_a_response(tmp_pat
         assert await code(client.write_register(10, 5000)) == 11
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("fault", "settled", "reason"),
     [(Round(100), "1200", "rounded"), (RevertAfter(0), "5000", "reset")],
@@ -143,6 +146,7 @@ async def test_watchdog_is_fed_while_a_rounded_value_settles(tmp_path):
         assert device["limit"] == 4000
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reading_does_not_confirm_a_lost_watchdog_repeat(tmp_path):
     async with proxy(tmp_path, {"limit": {"repeats": True}}) as (_, device, client):
@@ -152,6 +156,7 @@ async def test_reading_does_not_confirm_a_lost_watchdog_repeat(tmp_path):
         assert await code(client.write_register(10, 1000)) == 11
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fault", [Refuse(4), Silence()])
 @virtual_time
 async def test_safe_value_is_written_although_reads_fail(tmp_path, fault):
@@ -162,6 +167,7 @@ async def test_safe_value_is_written_although_reads_fail(tmp_path, fault):
         assert device["limit"] == 4000
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_rejected_write_starts_no_lease(tmp_path):
     async with proxy(tmp_path, {"limit": LEASE}) as (_, device, client):
@@ -171,6 +177,7 @@ async def test_rejected_write_starts_no_lease(tmp_path):
     assert device.written == []
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("single_writes", "function"), [(True, 6), (False, 16)])
 @virtual_time
 async def test_proxy_forwards_the_function_code_and_block(tmp_path, single_writes, function):
@@ -184,6 +191,7 @@ async def test_proxy_forwards_the_function_code_and_block(tmp_path, single_write
     assert received_writes(device) == expected
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_timer_accompanies_every_forwarded_write(tmp_path):
     async with proxy(tmp_path, {"limit": {**LEASE, "timer": "seconds"}}) as (_, device, client):
@@ -192,6 +200,7 @@ async def test_timer_accompanies_every_forwarded_write(tmp_path):
     assert received_writes(device) == [(16, 10, [5000]), (6, 14, [30])] * 2
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_proxy_writes_all_permitted_bits_and_rejects_changes_to_others(tmp_path):
     async with proxy(tmp_path, BITS) as (_, device, client):
@@ -204,6 +213,7 @@ async def test_proxy_writes_all_permitted_bits_and_rejects_changes_to_others(tmp
         assert device.raw("holding_register", 20) == [0b101]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_bit_write_does_not_undo_a_settling_neighbor(tmp_path):
     async with proxy(tmp_path, BITS) as (gateway, device, client):
@@ -216,6 +226,7 @@ async def test_bit_write_does_not_undo_a_settling_neighbor(tmp_path):
         assert device.raw("holding_register", 20) == [0b11]
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("without_mask_writes")
 @virtual_time
 async def test_bit_is_written_although_a_stale_reading_matches(tmp_path):
@@ -227,6 +238,7 @@ async def test_bit_is_written_although_a_stale_reading_matches(tmp_path):
         assert device["pump"] is False
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("without_mask_writes")
 @virtual_time
 async def test_safe_bits_of_one_register_do_not_undo_each_other(tmp_path):
@@ -238,6 +250,7 @@ async def test_safe_bits_of_one_register_do_not_undo_each_other(tmp_path):
         assert device.raw("holding_register", 20) == [0]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_write_only_register_gets_every_command_and_its_safe_value(tmp_path):
     async with proxy(tmp_path, {"start": {"safe": 0, "for": 30}}) as (gateway, device, client):
@@ -250,6 +263,7 @@ async def test_write_only_register_gets_every_command_and_its_safe_value(tmp_pat
     assert len(device.requests) == before + 4
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_allow_applies_to_the_device_that_declares_it(tmp_path):
     (tmp_path / "device.yaml").write_text(SCHEMA)
@@ -302,6 +316,7 @@ async def test_seeded_writes_take_effect_and_end_in_the_safe_value(tmp_path, see
         assert device["limit"] == 4000
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("repeats", [False, True])
 @virtual_time
 async def test_reloaded_safe_value_applies_to_a_running_lease(tmp_path, repeats):
@@ -314,6 +329,7 @@ async def test_reloaded_safe_value_applies_to_a_running_lease(tmp_path, repeats)
     assert ("limit", 4000) not in device.written
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("restart", [False, True])
 @virtual_time
 async def test_watchdog_gets_the_new_safe_value_after_its_lease_has_expired(tmp_path, restart):
@@ -329,6 +345,7 @@ async def test_watchdog_gets_the_new_safe_value_after_its_lease_has_expired(tmp_
     assert device.written[-2:] == [("limit", 2000)] * 2
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fault", [Refuse(4), Silence()])
 @virtual_time
 async def test_reload_that_removes_a_value_writes_the_safe_one_although_reads_fail(tmp_path, fault):
@@ -341,6 +358,7 @@ async def test_reload_that_removes_a_value_writes_the_safe_one_although_reads_fa
         assert device["limit"] == 4000
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_invalid_stored_record_does_not_discard_the_other_leases(tmp_path, caplog):
     async with proxy(tmp_path, {"limit": LEASE}) as (gateway, device, _):
@@ -356,6 +374,7 @@ async def test_invalid_stored_record_does_not_discard_the_other_leases(tmp_path,
     assert "invalid set point" in caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("delay_s", "warns"), [(0, True), (35, False)])
 @virtual_time
 async def test_restart_reports_a_running_lease_of_a_renamed_device(
@@ -369,6 +388,7 @@ async def test_restart_reports_a_running_lease_of_a_renamed_device(
     assert ("lease on limit of pump" in caplog.text) is warns
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_renewal_survives_a_graceful_restart(tmp_path):
     async with proxy(tmp_path, {"limit": {**LEASE, "for": 100}}) as (gateway, device, _):
@@ -423,6 +443,7 @@ async def test_standby_whose_rule_has_no_lease_writes_the_original_safe_value(tm
         assert device["limit"] == 4000
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_nan_is_rejected_by_a_rule_without_limits(tmp_path):
     schema = "holding_registers: {reserve: {address: 0, codec: float32, mode: rw}}"
@@ -431,6 +452,7 @@ async def test_nan_is_rejected_by_a_rule_without_limits(tmp_path):
     assert device.written == []
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("close_after", [0, 1, None])
 @virtual_time
 async def test_planned_reconnect_is_not_taken_for_a_restart(tmp_path, close_after):
@@ -451,6 +473,7 @@ async def test_planned_reconnect_is_not_taken_for_a_restart(tmp_path, close_afte
     assert device["limit"] == 1000
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_outage_is_taken_for_a_restart_despite_close_after(tmp_path):
     (tmp_path / "pump.yaml").write_text(SCHEMA)
@@ -474,6 +497,7 @@ async def test_outage_is_taken_for_a_restart_despite_close_after(tmp_path):
     assert device["limit"] == 3000
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_each_lease_reports_its_failure_to_write_the_safe_value(tmp_path):
     async with proxy(tmp_path, {"limit": LEASE}) as (_, device, client):

@@ -104,6 +104,7 @@ async def test_enum_class_is_written_by_name_by_proxy_and_as_safe_value(tmp_path
         assert device["program"] is Mode.OFF
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("name", "text"), [("lamps", "RED"), ("clock", "2026-05-01T10:00:00Z"), ("host", "10.0.0.5")]
 )
@@ -117,6 +118,7 @@ async def test_unwritable_type_is_a_warning_and_is_rejected(tmp_path, name, text
     assert device.written == []
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_command_register_needs_no_decoder(tmp_path):
     async with gateway_with_class(tmp_path, Heater, {"pulse": {"maximum": 3}}) as running:
@@ -126,6 +128,7 @@ async def test_command_register_needs_no_decoder(tmp_path):
     assert [list(request.values) for request in device.requests if request.values] == [[25]]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_codec_subclass_may_raise_for_values_that_never_occur(tmp_path):
     running = gateway_with_class(tmp_path, Adapter, {"baud_rate": {}}, {"baud_rate": 9600})
@@ -134,6 +137,7 @@ async def test_codec_subclass_may_raise_for_values_that_never_occur(tmp_path):
         assert device["baud_rate"] == 19200
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("text", ["70000", "-1", "1.5"])
 @virtual_time
 async def test_invalid_raw_register_is_rejected_and_keeps_the_lease(tmp_path, text):
@@ -147,6 +151,7 @@ async def test_invalid_raw_register_is_rejected_and_keeps_the_lease(tmp_path, te
         assert device["limit"] == 3
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("codec", ["float32", "float16", "float32, scale: 1000"])
 @virtual_time
 async def test_float_may_equal_its_limits(tmp_path, codec):
@@ -181,6 +186,7 @@ async def test_standby_accepts_a_float32_safe_value_at_its_limit(tmp_path):
         assert device["factor"] == pytest.approx(0.9)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("codec", "register", "is_accepted"),
     [
@@ -204,6 +210,7 @@ async def test_proxy_rejects_new_bits_in_an_unused_byte(tmp_path, codec, registe
     assert response.isError() is not is_accepted
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_proxy_writes_a_permitted_value_in_the_unused_byte(tmp_path):
     schema = """

@@ -62,6 +62,7 @@ def test_received_telemetry_is_shown() -> None:
         assert "<title>heliograph" in http_get(page.url)
 
 
+@pytest.mark.medium
 def test_processes_are_identified_by_instance_id_or_pid() -> None:
     """A collector may forward the data of several processes in one batch."""
     resources: list[dict[str, Any]] = [
@@ -89,6 +90,7 @@ def test_processes_are_identified_by_instance_id_or_pid() -> None:
         assert [item["name"] for item in choices] == ["process"]
 
 
+@pytest.mark.medium
 def test_page_recovers_from_a_corrupt_file_and_a_deleted_directory() -> None:
     batch = Batch(spans=(build_span("a", name="order"),))
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
@@ -114,6 +116,7 @@ def test_foreign_host_header_is_rejected() -> None:
         assert http_get(page.url, headers={"Host": "localhost"})
 
 
+@pytest.mark.medium
 def test_non_loopback_address_requires_the_token() -> None:
     with ReceivedPage(PublicAddress("127.0.0.1", 0)) as page:
         root, token = page.url.rstrip("/").rsplit("/", 1)
@@ -127,6 +130,7 @@ def test_non_loopback_address_requires_the_token() -> None:
             assert b"Missing or invalid token" in response.body
 
 
+@pytest.mark.medium
 def test_address_in_use_raises_oserror() -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         port = int(page.url.rstrip("/").rsplit(":", 1)[1])
@@ -141,6 +145,7 @@ def build_request(number, resource, **overrides):
     return Batch(spans=(build_span("a", trace_id=f"{number:032x}", source=source, **overrides),))
 
 
+@pytest.mark.medium
 def test_dropped_count_accumulates_across_batches():
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         page.take(build_request(1, {}, start=2**63, end=2**63))
@@ -152,6 +157,7 @@ def test_dropped_count_accumulates_across_batches():
         assert latest(page)["head"][0]["dropped"] == 2
 
 
+@pytest.mark.medium
 def test_new_version_with_the_same_process_id_is_a_deploy():
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         page.take(build_request(1, {"service.version": "1.0"}))
@@ -162,6 +168,7 @@ def test_new_version_with_the_same_process_id_is_a_deploy():
         assert [change["kind"] for change in service["changes"]] == ["new"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "prefix", ["checkout-service-7d9f8b6c5d-worker-", "0192f3a4-5b6c-7d8e-9f01-23456789abc"]
 )
@@ -173,6 +180,7 @@ def test_instance_ids_with_a_common_prefix_are_separate_processes(prefix):
         assert len(latest(page)["head"][0]["workers"]) == 2
 
 
+@pytest.mark.medium
 def test_second_remote_worker_is_not_a_restart():
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         for pid in (99_000_001, 99_000_002):  # no local process has such an ID

@@ -353,6 +353,7 @@ def test_single_change_is_classified(
     ), result.changes
 
 
+@pytest.mark.medium
 def test_changing_the_redaction_of_exceptions_is_breaking() -> None:
     with_messages = SHOP.replace("stability: beta", "stability: beta\nexceptions: text")
     class_only = with_messages.replace("exceptions: text", "exceptions: class")
@@ -415,6 +416,7 @@ def test_adding_ended_by_is_additive() -> None:
     assert change.reason == "different events remove its series"
 
 
+@pytest.mark.medium
 def test_exporting_every_value_is_additive() -> None:
     last = SHOP.replace(AMOUNT, AMOUNT.replace("sum", "last_value"))
     every = SHOP.replace(AMOUNT, f"{AMOUNT.replace('sum', 'last_value')}, readings: true")

@@ -338,6 +338,7 @@ def test_reexported_handle_is_resolved(project: Project) -> None:
     ]
 
 
+@pytest.mark.medium
 def test_handles_of_a_standalone_module_are_recognized(project: Project) -> None:
     entries = "events: {a.b: {brief: B}}, spans: {a.c: {brief: C}}"
     module = standalone.render(load_text(f"{{catalog: a, version: 1.0.0, brief: A, {entries}}}"))
@@ -768,6 +769,7 @@ def test_loop_over_pairs_does_not_report_other_combinations(project: Project, na
     assert rules(scan([directory], [document()])) == [("dynamic-event", "*")]
 
 
+@pytest.mark.medium
 def test_handler_is_checked_against_the_standalone_module_of_a_library(
     project: Project, monkeypatch: pytest.MonkeyPatch
 ) -> None:

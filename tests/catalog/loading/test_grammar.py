@@ -26,6 +26,7 @@ def validator() -> jsonschema.Draft202012Validator:
     return jsonschema.Draft202012Validator(json_schema())
 
 
+@pytest.mark.medium
 def test_schema_conforms_to_draft_2020_12() -> None:
     jsonschema.Draft202012Validator.check_schema(json_schema())
 
@@ -36,6 +37,7 @@ def test_committed_schema_is_up_to_date() -> None:
     assert stored == json.dumps(json_schema(), indent=2) + "\n"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("path", CATALOGS, ids=lambda path: path.stem)
 def test_schema_accepts_valid_catalogs(path: Path) -> None:
     faults = Faults()

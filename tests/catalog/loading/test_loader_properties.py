@@ -49,11 +49,13 @@ def test_arbitrary_bytes_load_or_report_located_problems(raw: bytes) -> None:
     load_or_explain(raw)
 
 
+@pytest.mark.medium
 @given(st.text(st.characters(codec=None)))
 def test_arbitrary_text_loads_or_reports_located_problems(text: str) -> None:
     load_or_explain(text)
 
 
+@pytest.mark.medium
 @given(st.text("ab:-[]{}&*!|>'\"%@`#,?~\n\t 01.", max_size=60))
 def test_yaml_like_text_loads_or_reports_located_problems(text: str) -> None:
     load_or_explain(text)

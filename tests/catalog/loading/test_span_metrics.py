@@ -64,6 +64,7 @@ def test_old_name_of_an_own_span_is_one_error() -> None:
     assert error.endswith("use shop.checkout")
 
 
+@pytest.mark.medium
 def test_misspelled_span_name_gets_a_suggestion() -> None:
     assert "did you mean 'shop.checkout'" in load_error(with_counter("event: shop.chekout"))
 

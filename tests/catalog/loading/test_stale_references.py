@@ -112,6 +112,7 @@ def test_load_silently_follows_a_rename_in_another_catalog(
     assert caplog.records == []
 
 
+@pytest.mark.medium
 def test_ended_by_follows_a_rename_to_another_namespace(write_shop: WriteShop) -> None:
     gauge = "instrument: last_value, event: mailer.returned, measurement: size, tags: [host]"
 
@@ -120,6 +121,7 @@ def test_ended_by_follows_a_rename_to_another_namespace(write_shop: WriteShop) -
     assert metric.ended_by == ("smtp.closed",)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("metric", UNRESOLVED)
 def test_unresolved_reference_disables_one_metric_with_one_warning(
     write_shop: WriteShop, caplog: pytest.LogCaptureFixture, metric: str
@@ -137,6 +139,7 @@ def test_unresolved_reference_disables_one_metric_with_one_warning(
     assert "shop.yaml:8:" in record.getMessage()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("load_strictly", [load_document, load_one])
 @pytest.mark.parametrize("metric", [*UNRESOLVED, *dict(RENAMED)])
 def test_strict_loading_rejects_a_stale_reference(
@@ -199,6 +202,7 @@ def test_stale_metric_of_an_imported_catalog_does_not_affect_the_importer(
     assert load_document(billing).name == "billing"
 
 
+@pytest.mark.medium
 def test_export_survives_a_rename_and_a_removal(write_shop: WriteShop, collector) -> None:
     path = write_shop(
         "instrument: counter, event: mailer.bounced, tags: [host]",
@@ -229,6 +233,7 @@ def test_strict_loading_accepts_current_references(write_shop: WriteShop) -> Non
     assert "shop.mail" in load_one(str(write_shop(COUNTER))).metrics
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "sections",
     [
@@ -259,6 +264,7 @@ def write_bound_field(path: Path, name: str, key: str) -> None:
     path.write_text(f"{{catalog: {path.stem}, version: 1.0.0, brief: B, fields: {{{field}}}}}")
 
 
+@pytest.mark.medium
 def test_bound_field_that_a_second_import_declares_is_not_exported(
     write_shop: WriteShop, tmp_path: Path, collector
 ) -> None:

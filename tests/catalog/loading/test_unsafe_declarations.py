@@ -70,6 +70,7 @@ def unsafe_subjects(path: Path) -> list[str]:
     return [finding.subject for finding in findings if finding.rule == "unsafe-declaration"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "metric",
     [
@@ -114,6 +115,7 @@ def test_metric_with_compatible_fields_is_enabled(tmp_path: Path, metric: str) -
     assert unsafe_subjects(path) == []
 
 
+@pytest.mark.medium
 def test_stop_field_with_the_key_of_a_sensitive_start_field_is_redacted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, collector
 ) -> None:

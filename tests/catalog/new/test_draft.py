@@ -96,6 +96,7 @@ def field(*values, key="x", measured=False):
     return drafted(emit).fields.get(key)
 
 
+@pytest.mark.medium
 def test_observed_events_and_spans_are_declared():
     def emit(telemetry):
         for number in range(2):
@@ -179,17 +180,20 @@ def test_measurements_have_no_examples():
     assert field(5321.17, measured=True).examples == ()
 
 
+@pytest.mark.medium
 def test_unique_strings_and_ids_have_high_cardinality_and_no_examples():
     for spec in (field(*map(str, range(200))), field("a", "a", "a", key="id")):
         assert spec.high_cardinality
         assert spec.examples == ()
 
 
+@pytest.mark.medium
 def test_key_that_names_a_secret_is_sensitive():
     assert field("hunter2", key="password").sensitive
     assert not field(300, key="tokens", measured=True).sensitive
 
 
+@pytest.mark.medium
 def test_statistic_or_flag_is_not_sensitive_despite_its_key():
     assert not field(0.5, key="token_rate", measured=True).sensitive
     assert not field(True, key="has_password").sensitive
@@ -197,6 +201,7 @@ def test_statistic_or_flag_is_not_sensitive_despite_its_key():
     assert field(4111111111111111.0, key="card_number").sensitive
 
 
+@pytest.mark.medium
 def test_conflicting_keys_get_unique_field_names():
     def emit(telemetry):
         with telemetry.span("shop.checkout", {"reason": "new", "kind": "a"}):
@@ -313,6 +318,7 @@ def test_decimal_is_declared_as_float(measured):
     assert field(Decimal("9.90"), Decimal(3), key="price", measured=measured).type == "float"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "value",
     [
@@ -348,6 +354,7 @@ def test_duration_metric_names_the_span():
     assert "event: shop.checkout\n" in recorder.catalogs()["shop"]
 
 
+@pytest.mark.medium
 def test_duration_metric_is_not_confused_by_an_event_with_the_name_of_the_span():
     def emit(telemetry):
         with telemetry.span("shop.checkout"):

@@ -95,6 +95,7 @@ def test_invalid_name_creates_no_directory(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.medium
 def test_starter_histogram_counts_successes_and_exceptions(collector) -> None:
     order = {"order_id": "A-1", "method": "card"}
     with exporting(collector, render("shop"), signals=["metrics"]) as app:

@@ -57,6 +57,7 @@ def assert_round_trip(document: Document) -> None:
         assert list(embedded.events) == list(document.events)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", QUICK_SEEDS)
 def test_random_catalog_round_trips(seed: int) -> None:
     assert_round_trip(load_values(generate_catalog(seed), "random"))
@@ -114,6 +115,7 @@ def test_imported_fields_round_trip_without_their_catalog(tmp_path: Path) -> Non
     assert read_embedded(source).fields == document.fields
 
 
+@pytest.mark.medium
 def test_field_may_be_imported_from_its_catalog_and_from_a_modules_copy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -65,6 +65,7 @@ def test_metric_name_is_always_valid(name: str, unit: str, instrument: OtelInstr
     assert "__" not in translated
 
 
+@pytest.mark.medium
 @given(st.text())
 def test_label_name_is_always_valid(attribute: str) -> None:
     assert LABEL_NAME.fullmatch(label_name(attribute))

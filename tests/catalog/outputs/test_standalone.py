@@ -127,6 +127,7 @@ def test_module_lines_fit_in_88_columns() -> None:
     assert [line for line in text.splitlines() if len(line) > 88] == []
 
 
+@pytest.mark.medium
 def test_module_imports_only_the_standard_library(project: Path) -> None:
     code = (
         "import sys; sys.path.insert(0, ''); import everything; "
@@ -179,6 +180,7 @@ def test_render_rejects_a_metric_without_values(metric: str, message: str) -> No
         standalone.render(document)
 
 
+@pytest.mark.medium
 def test_module_omits_fields_sensitive_in_a_shared_catalog(tmp_path: Path) -> None:
     field = "type: string, brief: Name, attribute: buyer.name"
     (tmp_path / "common.yaml").write_text(
@@ -199,6 +201,7 @@ def test_module_omits_fields_sensitive_in_a_shared_catalog(tmp_path: Path) -> No
     assert load_module_data(module["_CATALOG"]).fields["buyer"].sensitive
 
 
+@pytest.mark.medium
 def test_renamed_events_keep_their_old_names() -> None:
     module = {}
     exec(standalone.render(load_text(EVERYTHING)), module)

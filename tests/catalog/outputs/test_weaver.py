@@ -219,6 +219,7 @@ def test_shared_attribute_is_defined_once(
     assert {name: entry.get(name) for name in expected} == expected
 
 
+@pytest.mark.medium
 def test_settings_outside_the_format_become_annotations(full_catalog: Document) -> None:
     found = registry(full_catalog)
     attributes, metrics = by_name(found["attributes"], "key"), by_name(found["metrics"])
@@ -249,6 +250,7 @@ def test_settings_outside_the_format_become_annotations(full_catalog: Document) 
     }
 
 
+@pytest.mark.medium
 def test_span_attributes_have_requirement_levels(full_catalog: Document) -> None:
     span = by_name(registry(full_catalog)["spans"], "type")["all.work"]
     refs = by_name(span["attributes"], "ref")
@@ -268,6 +270,7 @@ def test_span_attributes_have_requirement_levels(full_catalog: Document) -> None
     assert "sampling_relevant" not in refs["all.number"]
 
 
+@pytest.mark.medium
 def test_reference_overrides_a_different_brief(
     full_catalog: Document,
 ) -> None:
@@ -283,6 +286,7 @@ def test_reference_overrides_a_different_brief(
     )
 
 
+@pytest.mark.medium
 def test_aliases_are_deprecated_as_renamed(full_catalog: Document) -> None:
     found = registry(full_catalog)
     events, metrics = by_name(found["events"]), by_name(found["metrics"])

@@ -118,6 +118,7 @@ class TestCheck:
         assert result.exit_code == 3
         assert result.stderr == "3 catalogs: 1 error, 1 warning\n"
 
+    @pytest.mark.medium
     def test_installed_catalogs_are_checked_by_name(self, run_cli: RunCli) -> None:
         assert run_cli("catalog", "check", "heliograph", "partisan", "--strict").exit_code == 0
 
@@ -201,11 +202,13 @@ class TestCheck:
             "column": 3,
         }
 
+    @pytest.mark.medium
     def test_error_without_a_file_has_a_null_location_in_json(self, run_cli_json: CallJson) -> None:
         [fault] = run_cli_json("catalog", "check", "uninstalled", code=3)["faults"]
 
         assert (fault["file"], fault["line"], fault["column"]) == (None, None, None)
 
+    @pytest.mark.medium
     def test_error_without_a_file_is_printed_without_a_location(self, run_cli: RunCli) -> None:
         result = run_cli("catalog", "check", "uninstalled")
 
@@ -363,6 +366,7 @@ class TestScan:
         path.write_text(SOURCE)
         return path
 
+    @pytest.mark.medium
     def test_unknown_events_fail(self, run_cli: RunCli) -> None:
         result = run_cli("catalog", "scan", "src")
 
@@ -385,6 +389,7 @@ class TestScan:
             run_cli("catalog", "scan", "src", "--catalog", "shop.yaml", "--strict").exit_code == 1
         )
 
+    @pytest.mark.medium
     def test_installed_catalogs_are_known_too(self, run_cli: RunCli, source: Path) -> None:
         source.write_text(SOURCE + 'heliograph.span("modboss.read")\n')
 
@@ -401,6 +406,7 @@ class TestScan:
         assert run_cli("catalog", "scan", "src").exit_code == 0
         assert run_cli("catalog", "scan", "src", "--catalog", "shop.yaml").exit_code == 0
 
+    @pytest.mark.medium
     def test_json_output_has_files_executions_and_findings(self, run_cli_json: CallJson) -> None:
         document = run_cli_json("catalog", "scan", "src", "--catalog", "shop.yaml")
 

@@ -46,6 +46,7 @@ def test_deprecated_event_is_marked(run_cli: RunCli, workdir: Path) -> None:
     assert run_cli("catalog", "list", "old.yaml").stdout == "old.x\tpoint\tRare (deprecated)\n"
 
 
+@pytest.mark.medium
 def test_every_installed_event_is_listed_by_its_full_name(run_cli_json: Callable[..., Any]) -> None:
     document = run_cli_json("catalog", "list")
 
@@ -131,6 +132,7 @@ def test_json_output_has_all_event_properties(run_cli_json: Callable[..., Any]) 
     ]
 
 
+@pytest.mark.medium
 def test_project_catalogs_are_listed_by_default(
     run_cli_json: Callable[..., Any], workdir: Path
 ) -> None:
@@ -144,6 +146,7 @@ def test_project_catalogs_are_listed_by_default(
     assert names == ["shop", "gateway", "heliograph", "hw", "modboss", "partisan"]
 
 
+@pytest.mark.medium
 def test_project_catalog_overrides_an_installed_one(
     run_cli_json: Callable[..., Any], workdir: Path
 ) -> None:

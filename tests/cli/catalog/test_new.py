@@ -11,6 +11,7 @@ from heliograph.catalog.new.starter import render
 from tests.support.cli import RunCli
 
 
+@pytest.mark.medium
 def test_starter_catalog_passes_a_strict_check(run_cli: RunCli, workdir: Path) -> None:
     result = run_cli("catalog", "new", "store")
 

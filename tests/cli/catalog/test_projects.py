@@ -93,6 +93,7 @@ def test_every_project_is_generated_checked_and_scanned(run_cli: RunCli, reposit
     assert run_cli("catalog", "generate", "--check", "--below", ".").exit_code == 1
 
 
+@pytest.mark.medium
 def test_two_dashboards_of_one_catalog_do_not_collide(run_cli: RunCli, repository: Path) -> None:
     run_cli("catalog", "generate", "--below", ".")
 
@@ -106,6 +107,7 @@ def test_two_dashboards_of_one_catalog_do_not_collide(run_cli: RunCli, repositor
     ]
 
 
+@pytest.mark.medium
 def test_two_projects_cannot_write_one_file(run_cli: RunCli, repository: Path) -> None:
     edit(repository / "bills" / "pyproject.toml", '"common.json"', '"../orders/common.json"')
 
@@ -115,6 +117,7 @@ def test_two_projects_cannot_write_one_file(run_cli: RunCli, repository: Path) -
     assert "which another project also generates; change one of them" in result.stderr
 
 
+@pytest.mark.medium
 def test_catalogs_of_different_projects_are_cross_checked(
     run_cli: RunCli, repository: Path
 ) -> None:
@@ -129,6 +132,7 @@ def test_catalogs_of_different_projects_are_cross_checked(
     assert "attribute 'common.order' is of type " in result.stdout
 
 
+@pytest.mark.medium
 def test_conflict_with_an_imported_catalog_is_an_error(
     run_cli: RunCli, repository: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -146,6 +150,7 @@ def test_conflict_with_an_imported_catalog_is_an_error(
     assert caplog.messages == []
 
 
+@pytest.mark.medium
 def test_ignore_setting_applies_only_to_its_project(run_cli: RunCli, repository: Path) -> None:
     for name in ("bills", "orders"):
         edit(
@@ -193,6 +198,7 @@ def test_every_project_is_compared_with_a_branch(
     }
 
 
+@pytest.mark.medium
 def test_invalid_earlier_catalog_is_an_error_but_the_others_are_compared(
     run_cli: RunCli, repository: Path
 ) -> None:
@@ -226,6 +232,7 @@ def test_removed_project_is_a_breaking_change(run_cli: RunCli, repository: Path)
     )
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("directory", "is_new"), [("sales", True), ("bills", False)])
 def test_project_without_an_earlier_version_causes_a_warning(
     run_cli: RunCli, repository: Path, monkeypatch: pytest.MonkeyPatch, directory: str, is_new: bool
@@ -239,6 +246,7 @@ def test_project_without_an_earlier_version_causes_a_warning(
     assert ("--below" in result.stderr) == is_new
 
 
+@pytest.mark.medium
 def test_missing_commit_error_mentions_shallow_clones(run_cli: RunCli, repository: Path) -> None:
     result = run_cli("catalog", "diff", "--below", ".", "--against", "HEAD~1")
 
@@ -246,6 +254,7 @@ def test_missing_commit_error_mentions_shallow_clones(run_cli: RunCli, repositor
     assert "--unshallow" in result.stderr
 
 
+@pytest.mark.medium
 def test_moved_project_has_no_changes(run_cli: RunCli, repository: Path) -> None:
     (repository / "orders").rename(repository / "sales")
 
@@ -300,6 +309,7 @@ def test_fields_may_come_from_another_repository(
         assert "bills: breaking: fields.order: type string is now int" in changes(run_cli, "HEAD")
 
 
+@pytest.mark.medium
 def test_reworded_shared_field_is_reported_only_for_its_catalog(
     run_cli: RunCli, repository: Path
 ) -> None:
@@ -308,6 +318,7 @@ def test_reworded_shared_field_is_reported_only_for_its_catalog(
     assert changes(run_cli, "HEAD") == ["common: patch: fields.order: reworded"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("arguments", "problem"),
     [
@@ -355,6 +366,7 @@ def test_lowered_version_fails_a_strict_diff(run_cli: RunCli, workdir: Path) -> 
     assert result.stderr == "nothing changed, but 0.9.0 is lower than 1.0.0\n"
 
 
+@pytest.mark.medium
 def test_deprecated_shared_field_warns_until_its_replacement_is_added(
     run_cli: RunCli, repository: Path
 ) -> None:
@@ -373,6 +385,7 @@ def test_deprecated_shared_field_warns_until_its_replacement_is_added(
     assert "no problems found" in run_cli("catalog", "check", "--below", ".").stderr
 
 
+@pytest.mark.medium
 def test_finding_about_shared_fields_is_reported_once(run_cli: RunCli, repository: Path) -> None:
     second = "number: {type: int, brief: Number, attribute: common.order}"
     edit(repository / "common" / "common.yaml", "fields: {", f"fields: {{{second}, ")
@@ -386,6 +399,7 @@ def test_finding_about_shared_fields_is_reported_once(run_cli: RunCli, repositor
     assert twice.stderr.startswith("2 catalogs: ")
 
 
+@pytest.mark.medium
 def test_stale_files_of_a_removed_project_are_reported(run_cli: RunCli, repository: Path) -> None:
     for name in ("bills", "orders"):
         edit(repository / name / "pyproject.toml", '"events.py"', f'"../all/{name}.py"')
@@ -401,6 +415,7 @@ def test_stale_files_of_a_removed_project_are_reported(run_cli: RunCli, reposito
     ]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("other_project", ["", "[[tool.heliograph.catalogs"], ids=["ok", "invalid"])
 def test_output_of_a_nested_project_is_not_stale(
     run_cli: RunCli, repository: Path, other_project: str
@@ -417,6 +432,7 @@ def test_output_of_a_nested_project_is_not_stale(
     assert (result.exit_code, result.stderr) == (0, "1 file: 0 written\n")
 
 
+@pytest.mark.medium
 def test_json_catalog_is_compared(run_cli: RunCli, repository: Path) -> None:
     catalog = repository / "bills" / "bills.json"
     catalog.write_text(json.dumps(yaml.safe_load(SERVICE.replace("NAME", "bills"))))
@@ -427,6 +443,7 @@ def test_json_catalog_is_compared(run_cli: RunCli, repository: Path) -> None:
     assert any("breaking: events.bills.sent" in line for line in changes(run_cli, "HEAD"))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("options", [[], ["--json"]], ids=["text", "json"])
 def test_uncommitted_catalog_is_an_error(
     run_cli: RunCli, repository: Path, options: list[str]
@@ -440,6 +457,7 @@ def test_uncommitted_catalog_is_an_error(
     assert "not compared: HEAD:bills/bills.yaml is listed" in result.stderr
 
 
+@pytest.mark.medium
 def test_catalogs_with_the_same_name_are_an_error(run_cli: RunCli, repository: Path) -> None:
     shutil.copytree(repository / "bills", repository / "invoices")
     commit(repository)
@@ -458,6 +476,7 @@ def commit_unfetched_submodule(repository: Path, name: str) -> None:
     git(repository, "commit", "-qm", "Add a submodule")
 
 
+@pytest.mark.medium
 def test_catalog_in_an_unfetched_submodule_is_an_error(run_cli: RunCli, repository: Path) -> None:
     commit_unfetched_submodule(repository, "common")
 
@@ -468,6 +487,7 @@ def test_catalog_in_an_unfetched_submodule_is_an_error(run_cli: RunCli, reposito
     assert "If it imports from a submodule" in result.stderr
 
 
+@pytest.mark.medium
 def test_unfetched_submodule_without_catalogs_is_ignored(run_cli: RunCli, repository: Path) -> None:
     commit_unfetched_submodule(repository, "vendor")
 
@@ -488,6 +508,7 @@ def test_missing_merge_base_is_reported(run_cli, repository, options):
     assert "no merge base" in result.stderr
 
 
+@pytest.mark.medium
 def test_diff_finds_the_repository_root_in_a_git_hook(run_cli, repository, monkeypatch):
     monkeypatch.setenv("GIT_DIR", str(repository / ".git"))  # as in the hooks of a linked worktree
 
@@ -496,6 +517,7 @@ def test_diff_finds_the_repository_root_in_a_git_hook(run_cli, repository, monke
     assert (result.exit_code, result.stdout) == (ExitCode.OK, "")
 
 
+@pytest.mark.medium
 def test_earlier_catalogs_with_the_same_name_are_an_error(run_cli, repository):
     shutil.copytree(repository / "bills", repository / "accounts")
     edit(repository / "accounts" / "bills.yaml", "bills.sent", "bills.paid")
@@ -508,6 +530,7 @@ def test_earlier_catalogs_with_the_same_name_are_an_error(run_cli, repository):
     assert "2 catalogs are named 'bills'" in result.stderr
 
 
+@pytest.mark.medium
 def test_invalid_earlier_project_file_is_named_by_its_commit(run_cli, repository):
     settings = repository / "bills" / "pyproject.toml"
     edit(settings, "python =", "pyton =")
@@ -520,6 +543,7 @@ def test_invalid_earlier_project_file_is_named_by_its_commit(run_cli, repository
     assert "HEAD:bills/pyproject.toml" in result.stderr
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("options", "code"), [([], 0), (["--strict"], 1)])
 def test_scan_warns_if_there_are_no_python_files(run_cli, repository, options, code):
     result = run_cli("catalog", "scan", "common", *options)
@@ -529,6 +553,7 @@ def test_scan_warns_if_there_are_no_python_files(run_cli, repository, options, c
     assert "no problems" not in result.stderr
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("command", [["generate"], ["weaver", "bills.yaml", "-o", "registry"]])
 def test_leftover_registry_file_is_reported(run_cli, repository, monkeypatch, command):
     monkeypatch.chdir(repository / "bills")
@@ -541,6 +566,7 @@ def test_leftover_registry_file_is_reported(run_cli, repository, monkeypatch, co
     assert result.stderr.count("metrics.yaml is no longer generated") == 1
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("project", ["bills", "orders"])
 def test_shared_catalog_uses_the_ignore_setting_of_every_project(run_cli, repository, project):
     edit(repository / "common" / "common.yaml", ", examples: [A-17]", "")
@@ -556,6 +582,7 @@ def ignore_in_bills(repository: Path, rule: str) -> None:
     edit(repository / "bills" / "pyproject.toml", "[project]", setting)
 
 
+@pytest.mark.medium
 def test_scan_applies_ignore_only_to_the_source_of_its_project(run_cli, repository):
     ignore_in_bills(repository, "unknown-event")
     for name in ("bills", "orders", "common"):
@@ -569,6 +596,7 @@ def test_scan_applies_ignore_only_to_the_source_of_its_project(run_cli, reposito
     assert "bills.snet" not in result.stdout
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("name", "is_reported"), [("bills", False), ("orders", True)])
 def test_check_finds_the_project_of_an_absolute_path(run_cli, repository, name, is_reported):
     ignore_in_bills(repository, "brief-todo")

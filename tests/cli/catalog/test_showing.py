@@ -58,6 +58,7 @@ def test_span_event_is_shown_with_its_span(run_cli: RunCli) -> None:
     assert '  heliograph.attach("mine", "shop.payment.stop", handle)' in lines
 
 
+@pytest.mark.medium
 def test_span_is_shown_with_all_of_its_events(run_cli: RunCli) -> None:
     lines = run_cli("catalog", "show", "shop.payment", "shop.yaml").stdout.splitlines()
 
@@ -85,6 +86,7 @@ def test_old_event_name_resolves_to_the_current_one(run_cli: RunCli) -> None:
     ]
 
 
+@pytest.mark.medium
 def test_old_span_name_resolves_to_the_current_one(run_cli: RunCli, workdir: Path) -> None:
     text = (
         (workdir / "shop.yaml")
@@ -155,6 +157,7 @@ def test_field_properties_are_shown(run_cli: RunCli, workdir: Path) -> None:
         assert words in text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", ["all.happened", "all.quiet", "all.work", "all.rest", "all.late"])
 def test_examples_run_and_conform_to_the_catalog(
     run_cli_json: Callable[..., Any], workdir: Path, capsys: pytest.CaptureFixture[str], name: str

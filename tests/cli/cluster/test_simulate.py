@@ -26,6 +26,7 @@ def scenario(workdir: Path) -> Path:
     return path
 
 
+@pytest.mark.medium
 def test_scenario_prints_a_row_and_a_summary(run_cli: RunCli, scenario: Path) -> None:
     result = run_cli("cluster", "simulate", "half.toml")
 
@@ -64,6 +65,7 @@ def test_terminal_output_has_column_headers(
     assert "failed_percent" in result.stdout
 
 
+@pytest.mark.medium
 def test_progress_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     class Terminal(io.StringIO):
         def isatty(self) -> bool:

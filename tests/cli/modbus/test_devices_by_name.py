@@ -36,6 +36,7 @@ def test_profiles_are_listed_and_shown(run_cli: RunCli, run_cli_json: Callable[.
     assert document["profiles"][0]["connection"] == {"unit": 1}
 
 
+@pytest.mark.medium
 def test_profiles_can_all_be_shown(run_cli: RunCli) -> None:
     for profile in profiles():
         shown = run_cli("modbus", "profiles", profile.name)
@@ -55,6 +56,7 @@ def test_profile_search_without_a_match_fails_with_a_hint(
     assert fix in result.stderr
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("dump", "schema"),
     [
@@ -77,6 +79,7 @@ def test_identify_detects_the_device_without_writing(
     assert all(request.values is None for request in virtual.requests)
 
 
+@pytest.mark.medium
 def test_identify_reports_an_unknown_device(run_cli: RunCli) -> None:
     with VirtualServer(VirtualDevice(raw={"holding_register": {0: [1, 2, 3]}})) as server:
         result = run_cli("modbus", "identify", server.url, LONG_TIMEOUT, "--unit", "1")
@@ -94,6 +97,7 @@ def test_identify_suggests_a_scan_for_an_unusual_unit_id(run_cli: RunCli) -> Non
     assert f"heliograph modbus scan {server.url}" in result.stderr
 
 
+@pytest.mark.medium
 def test_identify_marks_a_possible_match_as_uncertain(run_cli: RunCli) -> None:
     virtual = Snapshot.load(DATA / "sma-modbus-battery.json").virtual()
     with VirtualServer(virtual) as server:
@@ -150,6 +154,7 @@ def test_sunspec_setting_is_written_by_name(run_cli: RunCli) -> None:
     assert "123.WMaxLimPct\t62.5\t%" in result.stdout  # rounded to the scale factor
 
 
+@pytest.mark.medium
 def test_implausible_values_suggest_another_profile(run_cli: RunCli) -> None:
     registers = dict.fromkeys(range(40), 0x4800)
     with VirtualServer(VirtualDevice(raw={"input_register": registers})) as server:
@@ -179,6 +184,7 @@ def test_fully_rejected_profile_suggests_identify(run_cli: RunCli) -> None:
     assert f"Is it another model? `heliograph modbus identify {server.url}`" in result.stderr
 
 
+@pytest.mark.medium
 def test_sunspec_device_is_found_at_a_vendor_default_unit_id(run_cli: RunCli) -> None:
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, W=5, W_SF=0))
     virtual.unit = 126

@@ -88,6 +88,7 @@ def dumps(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
     run_cli("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "after.json")
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("dumps")
 def test_dumps_are_compared(run_cli: RunCli, run_cli_json: Callable[..., Any]) -> None:
     named = run_cli("modbus", "diff", "before.json", "after.json", "-s", "boiler:Boiler")
@@ -120,6 +121,7 @@ def test_invalid_dump_is_reported(run_cli: RunCli, workdir: Path) -> None:
     assert missing.exit_code == ExitCode.UNREACHABLE
 
 
+@pytest.mark.medium
 def test_scan_lists_the_responding_units(run_cli: RunCli, run_cli_json: Callable[..., Any]) -> None:
     devices = [
         VirtualDevice(raw={"holding_register": {0: number}}, unit=number) for number in range(1, 8)
@@ -173,6 +175,7 @@ def reference(request: pytest.FixtureRequest) -> str:
     return (request.config.rootpath / "docs" / "reference" / "cli-json.md").read_text("utf-8")
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("dumps")
 def test_json_keys_are_documented(
     reference: str, run_cli_json: Callable[..., Any], url: str

@@ -41,6 +41,7 @@ def test_devices_get_device_files_and_gateway_entries(tmp_path, capsys):
     assert not any(mapping.writable for mapping in devices["meters-1"].schema.mappings.values())
 
 
+@pytest.mark.medium
 def test_devices_are_appended_to_an_existing_gateway_file(tmp_path, capsys):
     plant = tmp_path / "plant"
     for name in ("one", "two"):
@@ -134,6 +135,7 @@ def imported(workdir, text, name="telegraf.conf"):
     return main(["modbus", "import", str(workdir / name), "-o", str(workdir / "plant")])
 
 
+@pytest.mark.medium
 def test_devices_with_the_same_name_can_share_a_directory(tmp_path, capsys):
     elsewhere, more = TELEGRAF.replace("1502", "1503"), TELEGRAF.replace("power", "energy")
     assert [imported(tmp_path, text) for text in (TELEGRAF, elsewhere, more)] == [0, 0, 0]
@@ -149,6 +151,7 @@ def test_devices_with_the_same_name_can_share_a_directory(tmp_path, capsys):
     ]
 
 
+@pytest.mark.medium
 def test_device_named_gateway_does_not_overwrite_the_gateway_file(tmp_path):
     for port in ("1502", "1503"):
         assert imported(tmp_path, TELEGRAF.replace("meter", "gateway").replace("1502", port)) == 0
@@ -164,6 +167,7 @@ def test_interval_is_capped_at_one_day(tmp_path, capsys, every, named):
     assert [group.every for group in device.groups] == [5, 86400]
 
 
+@pytest.mark.medium
 def test_import_explains_how_to_check_the_values(tmp_path, capsys):
     assert imported(tmp_path, EVCC, "evcc.yaml") == 0
     message = capsys.readouterr().err
@@ -317,6 +321,7 @@ def test_url_that_completes_two_hubs_with_the_same_unit_id_is_reported(tmp_path,
     assert remarks["house-2"] == remarks["garage-3"] == ""
 
 
+@pytest.mark.medium
 def test_device_that_the_gateway_reads_under_another_name_is_reported(tmp_path, capsys):
     one_unit = METERS.replace("      - {name: Power, address: 1, slave: 2}\n", "")
     assert imported(tmp_path, one_unit, "modbus.yaml") == 0
@@ -333,6 +338,7 @@ sensor: [{platform: modbus_controller, name: Voltage, register_type: read, addre
 """
 
 
+@pytest.mark.medium
 def test_devices_without_an_address_are_distinguished_by_unit_id(tmp_path):
     second_unit = ESPHOME.replace("address: 1", "address: 2")
     texts = (ESPHOME, second_unit, second_unit)

@@ -74,6 +74,7 @@ def test_addresses_need_no_schema(run_cli: RunCli, url: str) -> None:
     )
 
 
+@pytest.mark.medium
 def test_addresses_may_be_hexadecimal(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
     read = run_cli("modbus", "read", url, "holding:0x0A", "holding:0x14-0x17:utf8", "coil:0X1")
     missing = run_cli("modbus", "read", url, "holding:0x14:0x2:int32:missing=0x4B656C6C")
@@ -113,6 +114,7 @@ def test_read_prints_a_table_on_a_terminal(
     assert "where" in lines[0]
 
 
+@pytest.mark.medium
 def test_partial_omits_rejected_values(
     run_cli: RunCli, run_cli_json: Callable[..., Any], url: str
 ) -> None:
@@ -130,6 +132,7 @@ def test_partial_omits_rejected_values(
     assert [value["refused"] for value in document["values"]] == [None, "illegal_data_address"]
 
 
+@pytest.mark.medium
 def test_partial_shows_the_other_values_if_one_is_undecodable(
     run_cli: RunCli, run_cli_json: Callable[..., Any], url: str, workdir: Path
 ) -> None:
@@ -194,6 +197,7 @@ holding_registers:
 """
 
 
+@pytest.mark.medium
 def test_single_bits_are_written_by_name_or_by_address(run_cli: RunCli, workdir: Path) -> None:
     (workdir / "pump.yaml").write_text(PUMP, encoding="utf-8")
     pump = VirtualDevice(Schema.from_file("pump.yaml"), raw={"holding_register": {14: [1, 0xFF00]}})
@@ -227,6 +231,7 @@ def test_bit_of_a_one_based_schema_is_read_without_a_warning(
     assert "first_address" not in result.stderr + caplog.text
 
 
+@pytest.mark.medium
 def test_clock_is_set_from_a_timestamp_or_now(run_cli: RunCli, workdir: Path) -> None:
     (workdir / "pump.yaml").write_text(PUMP, encoding="utf-8")
     pump = VirtualDevice(Schema.from_file("pump.yaml"))
@@ -340,6 +345,7 @@ def test_missing_import_in_a_schema_module_propagates(
         run_cli("modbus", "read", url, "-s", "needy:Needy")
 
 
+@pytest.mark.medium
 def test_exit_code_reflects_the_kind_of_failure(
     run_cli: RunCli, virtual_url: str, device: VirtualDevice
 ) -> None:
@@ -411,6 +417,7 @@ def test_only_serial_lines_need_pymodbus() -> None:
     assert [line.split()[:2] for line in output.splitlines()] == [["holding:0", "7"]]
 
 
+@pytest.mark.medium
 def test_transparent_converter_is_suggested_or_detected(run_cli: RunCli) -> None:
     device = VirtualDevice(raw={"holding_register": {0: 7}})
     server = VirtualServer(device, over="rtu+tcp", port=5020)
@@ -440,6 +447,7 @@ def test_timeout_suggests_scanning_for_the_unit_id(run_cli: RunCli, over) -> Non
     assert f"`heliograph modbus scan {server.url}` finds the unit IDs on a line" in read.stderr
 
 
+@pytest.mark.medium
 def test_plausibility_warning_suggests_a_correction(run_cli: RunCli, tmp_path: Path) -> None:
     meter = profile("eastron/sdm120")
     file = tmp_path / "meter.yaml"

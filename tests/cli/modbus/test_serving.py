@@ -89,6 +89,7 @@ def test_profile_is_served_at_its_default_unit_id_with_an_integer_ramp(run_cli: 
     assert result.stdout.split()[1] in {"1500", "1501"}, result.stderr
 
 
+@pytest.mark.medium
 def test_json_output_has_one_document_per_request() -> None:
     with serving("-s", "boiler:Boiler", "--port", "0", "--json") as server:
         with Device(load_schema("boiler:Boiler"), transport_from_url(server.url)) as device:
@@ -102,6 +103,7 @@ def test_json_output_has_one_document_per_request() -> None:
     assert (summary["requests"], summary["writes"]) == (1, 1)
 
 
+@pytest.mark.medium
 def test_dump_is_served(run_cli: RunCli, url: str, workdir: Path) -> None:
     run_cli("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "boiler.json")
     with serving("boiler.json", "--over", "rtu+tcp", "--port", "0") as server:
@@ -112,6 +114,7 @@ def test_dump_is_served(run_cli: RunCli, url: str, workdir: Path) -> None:
     assert [line.split("\t")[1] for line in result.stdout.splitlines()] == ["Keller", "555"]
 
 
+@pytest.mark.medium
 def test_virtual_serial_line_is_served(run_cli: RunCli) -> None:
     with serving("-s", "boiler:Boiler", "--set", "pressure=2.5", "--over", "rtu") as server:
         assert server.url.startswith("rtu:///dev/")
@@ -121,6 +124,7 @@ def test_virtual_serial_line_is_served(run_cli: RunCli) -> None:
     assert result.stdout == "pressure\t2.5\tbar\tinput_register:2\n"
 
 
+@pytest.mark.medium
 def test_tls_server_accepts_a_client_certificate(workdir: Path) -> None:
     ca = trustme.CA()
     ca.cert_pem.write_to_path("ca.pem")
@@ -194,6 +198,7 @@ def test_only_non_loopback_hosts_are_public(host: str, public: bool) -> None:
     assert _is_public(host) == public
 
 
+@pytest.mark.medium
 def test_streamed_json_keys_are_documented(
     request: pytest.FixtureRequest, run_cli: RunCli, run_cli_json: Callable[..., Any], url: str
 ) -> None:

@@ -38,6 +38,7 @@ def test_commands_accept_delay_options(
     assert len(events) == 2, "each request opens a new connection"
 
 
+@pytest.mark.medium
 def test_single_value_can_use_write_multiple(
     run_cli: RunCli, url: str, device: VirtualDevice
 ) -> None:

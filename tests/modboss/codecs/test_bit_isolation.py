@@ -79,6 +79,7 @@ def disjoint_writes(rng: random.Random) -> list[RandomWrite]:
     return writes
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("seed", "rounds"), [(0, 10), pytest.param(1, 500, marks=pytest.mark.thorough)]
 )

@@ -35,11 +35,13 @@ def round_trip(converter: Codec[Any], value: Any, count: int) -> Any:
     return back
 
 
+@pytest.mark.medium
 @given(st.dates())
 def test_date_round_trips(date: dt.date) -> None:
     assert round_trip(codec("date"), date, 3) == date
 
 
+@pytest.mark.medium
 @given(st.datetimes())
 def test_datetime_round_trips_in_whole_seconds(moment: dt.datetime) -> None:
     assert round_trip(codec("datetime"), moment, 6) == moment.replace(microsecond=0, fold=0)

@@ -128,6 +128,7 @@ def test_enum_without_integer_members_is_rejected() -> None:
 # -- Flags ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 @given(st.integers(0, 0xFFFF).map(Alarm))
 def test_flags_round_trip_with_unnamed_bits(flags: Alarm) -> None:
     assert round_trip(Enumeration(Alarm), flags) == flags
@@ -142,6 +143,7 @@ def test_flag_value_beyond_the_registers_is_rejected() -> None:
     assert encode_error(Enumeration(Alarm), Alarm(1 << 16)).code == "out_of_range"
 
 
+@pytest.mark.medium
 @given(st.sets(st.sampled_from(["alarm", "running", *(f"bit{each}" for each in range(1, 15))])))
 def test_named_flags_round_trip(names: set[str]) -> None:
     codec = NamedFlags({0: "alarm", 15: "running"})

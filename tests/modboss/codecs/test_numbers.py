@@ -109,6 +109,7 @@ def test_word_and_byte_order_apply_to_64_bits() -> None:
     }
 
 
+@pytest.mark.medium
 @given(st.integers(0, 8).flatmap(lambda n: st.binary(min_size=2 * n, max_size=2 * n)))
 def test_order_is_its_own_inverse(data: bytes) -> None:
     for orders in ORDERS:
@@ -184,6 +185,7 @@ def test_scaled_value_is_the_nearest_float(number: int, scale: str, offset: str)
     assert value == exact.numerator / exact.denominator
 
 
+@pytest.mark.medium
 @given(st.integers(*INTEGERS["int32"]), scales, offsets)
 def test_scaled_value_encodes_to_the_original_registers(
     number: int, scale: str, offset: str
@@ -207,6 +209,7 @@ def test_decimals_are_exact_in_any_context(number: int, scale: Decimal, offset: 
     assert encode(converter, value) == registers
 
 
+@pytest.mark.medium
 @given(st.floats(-3276.8, 3276.7))
 def test_scaled_value_is_rounded_to_the_nearest_step(value: float) -> None:
     back = round_trip(codec("int16", scale=0.1), value)

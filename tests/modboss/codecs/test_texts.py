@@ -60,6 +60,7 @@ def test_ascii_round_trips(byte_order: str, text: str) -> None:
     assert decode(converter, encode(converter, text, 8)) == text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("byte_order", ["big", "little"])
 @given(text=texts)
 def test_utf8_round_trips(byte_order: str, text: str) -> None:
@@ -68,6 +69,7 @@ def test_utf8_round_trips(byte_order: str, text: str) -> None:
     assert decode(converter, encode(converter, text, 16)) == text
 
 
+@pytest.mark.medium
 @given(text=texts)
 def test_space_padding_is_stripped_when_decoding(text: str) -> None:
     converter = codec("utf8", pad="space")
@@ -113,6 +115,7 @@ def test_high_byte_layout_requires_three_characters(name: str) -> None:
     assert decode(codec(name), [0x4300, 0x4200]) == "C"
 
 
+@pytest.mark.medium
 @given(text=texts)
 def test_utf16_round_trips(text: str) -> None:
     assert decode(codec("utf16"), encode(codec("utf16"), text, 32)) == text
@@ -210,6 +213,7 @@ def test_ipv4_address_round_trips(
     assert encode(converter, str(address), 2) == encode(converter, address, 2)
 
 
+@pytest.mark.medium
 @given(address=st.ip_addresses(v=6))
 def test_ipv6_address_round_trips(address: ipaddress.IPv6Address) -> None:
     converter = codec("ipv6")
@@ -224,6 +228,7 @@ def test_addresses_are_in_network_byte_order() -> None:
     assert encode(codec("mac"), "00:1A:2b:3c:4d:5e", 3) == [0x001A, 0x2B3C, 0x4D5E]
 
 
+@pytest.mark.medium
 @given(data=st.binary(min_size=6, max_size=6))
 def test_mac_address_round_trips(data: bytes) -> None:
     text = data.hex(":")

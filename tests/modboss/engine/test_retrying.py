@@ -44,6 +44,7 @@ def test_jitter_shortens_the_delay() -> None:
     assert RetryPolicy(initial_delay=0).pause(3) == 0
 
 
+@pytest.mark.medium
 @given(
     st.builds(
         RetryPolicy,

@@ -96,6 +96,7 @@ def refusals_after_success(device: FakeDevice) -> Refusals:
     return refusals
 
 
+@pytest.mark.medium
 @given(
     st.integers(0, COUNT - 1),
     st.integers(1, COUNT),
@@ -180,6 +181,7 @@ def test_lost_response_is_not_recorded_as_a_refusal() -> None:
     assert not refusals
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("loss", [0.1, 0.35])
 def test_lossy_link_still_returns_most_values(loss: float) -> None:
     rng, refusals = random.Random(1), Refusals()
@@ -303,6 +305,7 @@ def test_forget_can_keep_unresponsive_registers() -> None:
     assert not refusals
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("fault", "reason"),
     [

@@ -276,6 +276,7 @@ async def test_verification_only_waits_for_transient_read_errors(
         assert raised.value.written == ("speed",)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_failed_verification_emits_one_event_per_differing_value() -> None:
     async with motor() as (virtual, device):

@@ -137,6 +137,7 @@ def build_mapping(name, codec, options):
     return Schema.from_mappings("device", [definition | options]).mappings[name]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("name", "unit", "factor"), CONVERSIONS)
 def test_conversion_preserves_the_physical_value(name, unit, factor):
     generator = random.Random(name)

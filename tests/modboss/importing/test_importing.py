@@ -166,6 +166,7 @@ def test_imported_table_reads_the_device_correctly(
     assert {request.function for request in device.requests} <= {1, 2, 3, 4}
 
 
+@pytest.mark.medium
 def test_csv_export_matches_its_workbook(tmp_path: Path) -> None:
     path = write_workbook(tmp_path, "inverter")
     rows = list(load_workbook(path)["Registers"].values)
@@ -175,6 +176,7 @@ def test_csv_export_matches_its_workbook(tmp_path: Path) -> None:
     assert propose(tmp_path / "inverter.csv").dumps() == propose(path, ["Registers"]).dumps()
 
 
+@pytest.mark.medium
 def test_assumptions_and_skipped_rows_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -188,6 +190,7 @@ def test_assumptions_and_skipped_rows_are_reported(
     assert Schema.from_file(write_file(tmp_path, "x.yaml", said["file"])).schema_name == "hybrid"
 
 
+@pytest.mark.medium
 def test_inconclusive_device_leaves_the_options_open(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -236,6 +239,7 @@ def test_file_without_a_table_is_rejected(
     assert text in " ".join(capsys.readouterr().err.split())
 
 
+@pytest.mark.medium
 def test_workbook_with_a_truncated_sheet_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "truncated.xlsx"
     with (
@@ -249,6 +253,7 @@ def test_workbook_with_a_truncated_sheet_is_rejected(tmp_path: Path) -> None:
         propose(path)
 
 
+@pytest.mark.medium
 def test_unknown_sheet_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(TableError, match="has no sheet 'Main'; there are 'Cover', 'Registers'"):
         propose(write_workbook(tmp_path, "inverter"), ["Main"])

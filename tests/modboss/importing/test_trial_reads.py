@@ -78,6 +78,7 @@ def test_error_at_a_wrong_address_only_rules_out_that_numbering(resolve, fault):
     assert proposal.options == {"first_address": 40001}
 
 
+@pytest.mark.medium
 def test_error_at_every_address_is_raised(resolve):
     with pytest.raises(DeviceFailureError):
         resolve(MODICON_ROWS, [2305, 5000], Refuse(4))

@@ -134,6 +134,7 @@ async def test_write_is_not_repeated_to_wake_a_unit():
     assert [request.number for request in line.requests if request.unit == 2] == [7]
 
 
+@pytest.mark.medium
 @long_virtual_time
 async def test_unit_that_returns_between_two_polls_skips_none():
     async with polled_line() as (line, _):
@@ -154,6 +155,7 @@ async def test_demoted_unit_on_a_closed_link_is_not_polled_in_a_busy_loop():
         assert len(cycles) < 20
 
 
+@pytest.mark.medium
 @long_virtual_time
 async def test_restart_polls_a_demoted_unit():
     async with polled_line() as (line, polling):
@@ -167,6 +169,7 @@ async def test_restart_polls_a_demoted_unit():
         assert not any(group.failure for group in polling.groups)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("max_backoff", "interval_s"), [(0, 10), (30, 33), (45, 48)])
 @long_virtual_time
 async def test_explicit_max_backoff_applies_to_demoted_units(max_backoff, interval_s):
@@ -175,6 +178,7 @@ async def test_explicit_max_backoff_applies_to_demoted_units(max_backoff, interv
         assert round(max(await measure_intervals(line, 2, 150))) == interval_s
 
 
+@pytest.mark.medium
 @long_virtual_time
 async def test_demotion_can_be_turned_off():
     with capture("modboss.unit.*") as events:
@@ -183,6 +187,7 @@ async def test_demotion_can_be_turned_off():
     assert not events
 
 
+@pytest.mark.medium
 @long_virtual_time
 async def test_outage_of_the_whole_line_demotes_no_unit():
     with capture("modboss.unit.*") as events:
@@ -197,6 +202,7 @@ async def test_outage_of_the_whole_line_demotes_no_unit():
     assert not events
 
 
+@pytest.mark.medium
 @long_virtual_time
 async def test_search_for_ignored_registers_finishes_on_a_shared_line():
     units = [VirtualDevice(Inverter, unit=unit) for unit in (1, 2)]

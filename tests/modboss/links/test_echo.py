@@ -195,6 +195,7 @@ async def test_first_response_that_may_be_an_echo_does_not_enable_echo_removal(o
         assert await unit.read("holding_register", LOOKALIKE_ADDRESS, 2) == LOOKALIKE_VALUES
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_echo_followed_by_noise_is_never_accepted_as_a_response() -> None:
     async with (

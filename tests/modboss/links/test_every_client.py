@@ -81,6 +81,7 @@ async def test_late_response_does_not_shift_later_values(
         await assert_reads_are_correct_and_recover(unit)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("route", ROUTES)
 @pytest.mark.parametrize("ignores", [False, True], ids=["refuses", "ignores"])
 @virtual_time
@@ -156,6 +157,7 @@ async def test_pymodbus_response_of_another_size_raises_wrong_count(kind: str, c
         assert await tank.read("level") == 1
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp"])
 @pytest.mark.parametrize("count", [1, 2, 20])
 @virtual_time

@@ -133,6 +133,7 @@ async def test_cancelled_request_leaves_the_link_usable(over: Over) -> None:
         ) == [[0], [1], [2], [3], [4]]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("over", STREAM_TRANSPORTS)
 @pytest.mark.parametrize(("fault", "end"), [(Close(), "ended"), (Reset(), "reset")], ids=repr)
 @real_time

@@ -128,6 +128,7 @@ async def test_failed_connect_also_fails_queued_requests() -> None:
     assert len(events) == 1
 
 
+@pytest.mark.medium
 @real_time
 async def test_invalid_tls_credentials_fail_the_connection(tmp_path: Path) -> None:
     other = tmp_path / "other.pem"
@@ -210,6 +211,7 @@ async def unresponsive_tls_server() -> AsyncIterator[tuple[Tls, asyncio.Event]]:
         yield Tls("127.0.0.1", port, timeout=WAIT_TIMEOUT_S), accepted
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_connect_times_out() -> None:
     async with (
@@ -222,6 +224,7 @@ async def test_connect_times_out() -> None:
         assert time.monotonic() - started_at == pytest.approx(0.05, abs=0.001)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_cancelled_connect_leaves_link_usable() -> None:
     async with unresponsive_tls_server() as (transport, accepted), Link(transport) as link:
@@ -330,6 +333,7 @@ def test_link_is_bound_to_one_loop_at_a_time() -> None:
             another.run(link.close())
 
 
+@pytest.mark.medium
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # a closed loop can't close its sockets
 @pytest.mark.parametrize("over", ["rtu", "tcp", "tls", "udp"])
 def test_connection_of_a_closed_loop_is_released(over: Any) -> None:

@@ -126,6 +126,7 @@ async def test_cancellation_as_the_response_arrives_does_not_block_the_link() ->
         assert await asyncio.wait_for(unit.read("holding_register", 0, 1), 30) == [7]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_noise_byte_before_an_rtu_response_is_skipped_for_every_unit_id() -> None:
     def respond(request: bytes) -> list[bytes]:

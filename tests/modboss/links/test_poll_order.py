@@ -112,6 +112,7 @@ async def test_write_that_a_poll_callback_starts_is_not_a_poll():
         assert await line.wait_for_order() == [1, 2, 9, 3, 4]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_busy_callers_do_not_starve_polling():
     line = SharedLine(latency_s=0.1)
@@ -135,6 +136,7 @@ async def test_busy_callers_do_not_starve_polling():
     assert all(len(line.executed(unit, READ_REGISTERS, POWER)) >= 19 for unit in range(1, 5))
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_busy_caller_does_not_starve_polling_next_to_a_dead_unit():
     line = SharedLine(latency_s=0.1)

@@ -53,6 +53,7 @@ def legacy_certificates(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.medium
 @real_time
 async def test_strict_verification_error_suggests_a_custom_context(
     legacy_certificates: Path,

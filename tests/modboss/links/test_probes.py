@@ -124,6 +124,7 @@ async def test_echo_probe_reads_a_gap_safe_register_if_one_is_known() -> None:
     assert device.log == [(3, 20, 1), (6, 90, 1)]
 
 
+@pytest.mark.medium
 @every_client
 @every_framing
 @pytest.mark.parametrize("has_schema", [True, False], ids=["schema", "addresses"])
@@ -145,6 +146,7 @@ async def test_repeats_end_if_the_unit_ignores_other_reads(
     assert device.log[-4:] == [(3, 10, 1), (3, 20, 1)] * 2
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("route", ["tcp, latest ID", "rtu"])
 @pytest.mark.parametrize("delay_s", [2.5, 3.5, 5])
 @virtual_time
@@ -162,6 +164,7 @@ async def test_unit_that_stays_behind_for_minutes_is_not_trusted(
     assert set(values) == set(VALUES.items())
 
 
+@pytest.mark.medium
 @every_client
 @every_framing
 @virtual_time
@@ -221,6 +224,7 @@ async def feed_watchdog(doser: AsyncDevice[Doser], times: int) -> list[bool]:
     return confirmed
 
 
+@pytest.mark.medium
 @every_client
 @every_framing
 @virtual_time
@@ -255,6 +259,7 @@ async def test_readable_unit_has_one_unconfirmed_write_after_a_dropout(
         assert await feed_watchdog(doser, 3) == [False, True, True]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("route", ["tcp, latest ID", "rtu"])
 @pytest.mark.parametrize("delay_s", [3.7, 5, 5.2, 7])
 @virtual_time
@@ -284,6 +289,7 @@ async def test_link_without_probes_only_sends_the_requests(kind: str, route: str
     assert device.log == [(6, 90, 1), (6, 90, 1), (3, 10, 1), (3, 20, 1)]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_device_that_disconnects_for_unsupported_reads_stays_readable() -> None:
     async with scripted_server(None, None, Close()) as server, Link(server.transport) as link:
@@ -299,6 +305,7 @@ async def test_device_that_disconnects_for_unsupported_reads_stays_readable() ->
     assert [request.address for request in server.device.requests[-3:]] == [87, 88, 89]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_probes_do_not_stall_a_device_that_disconnects_after_each_response() -> None:
     async def respond_once(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

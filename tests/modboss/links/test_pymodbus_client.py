@@ -97,6 +97,7 @@ def test_device_reads_and_writes_through_a_borrowed_client(
     assert not client.read_coils(3, **UNIT).isError()
 
 
+@pytest.mark.medium
 @real_time
 async def test_tasks_share_the_connection_with_a_device() -> None:
     async with VirtualServer(VirtualDevice(Thermostat, VALUES)) as server:
@@ -124,6 +125,7 @@ async def test_tasks_share_the_connection_with_a_device() -> None:
         client.close()
 
 
+@pytest.mark.medium
 def test_threads_share_the_connection_with_a_device(client: ModbusTcpClient) -> None:
     results: list[Any] = []
 
@@ -140,6 +142,7 @@ def test_threads_share_the_connection_with_a_device(client: ModbusTcpClient) -> 
     assert results == [[20, 2]] * 50
 
 
+@pytest.mark.medium
 def test_request_retried_by_pymodbus_is_not_retried_again(server: VirtualServer) -> None:
     server.inject(Silence(), addresses=0)
     server.inject(Refuse(6), addresses=10, times=1)

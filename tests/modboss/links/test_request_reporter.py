@@ -71,6 +71,7 @@ def response_times(events: Captured) -> dict[int, float]:
     return seconds_by_unit(events, "modboss.response.received", "response_time")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("over", ["tcp", "rtu"])
 @pytest.mark.parametrize(
     ("fault", "reason", "responding_units"),
@@ -103,6 +104,7 @@ async def test_reconnect_after_timeouts_does_not_fail_a_queued_neighbor() -> Non
     assert response_times(events) == {2: 0}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("delay_s", [5, 8, 60])
 @virtual_time
 async def test_unit_that_stalls_the_gateway_does_not_implicate_its_neighbor(delay_s: int) -> None:
@@ -135,6 +137,7 @@ async def test_queue_wait_is_separate_from_response_time() -> None:
     assert seconds_by_unit(events, "modboss.write_callback.stop", "queue_wait") == {3: 2}
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_response_time_excludes_connecting_and_message_spacing() -> None:
     async with (
@@ -159,6 +162,7 @@ async def test_request_canceled_in_the_queue_reports_only_its_wait() -> None:
     assert seconds_by_unit(events, "modboss.link.waited", "queue_wait") == {2: 1}
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_request_canceled_in_flight_reports_its_actual_outcome() -> None:
     async with (

@@ -171,6 +171,7 @@ async def test_close_lets_a_custom_client_complete_its_request() -> None:
     assert not link_tasks()
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_canceled_request_is_released_while_the_client_is_stuck() -> None:
     class Values(list[int]):

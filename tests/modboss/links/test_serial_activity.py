@@ -71,6 +71,7 @@ async def test_response_that_starts_in_time_may_outlast_the_timeout(route, chunk
     assert not device.collisions
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("route", ["rtu", "ascii"])
 @pytest.mark.parametrize(("unit_id", "pause_s"), [(2, 0.2), (1, 0.2), (1, 0)])
 @virtual_time
@@ -93,6 +94,7 @@ async def test_timeout_starts_once_the_request_is_transmitted():
         assert await link.unit(1).read(HOLDING, 99, 1) == [5]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_endless_noise_delays_a_request_by_at_most_two_frames():
     device = SlowSerialDevice("rtu", 0, 60, chunk_size=2)

@@ -172,6 +172,7 @@ def test_meaning_option_disables_or_enables_a_check() -> None:
     assert [warning.name for warning in doubts(mappings, {**METER_VALUES, "f": 5.0})] == ["f"]
 
 
+@pytest.mark.medium
 def test_warning_needs_three_readings_and_is_reported_once() -> None:
     watch, wrong = Watch(meter_schema().mappings), {**METER_VALUES, "frequency": 500.0}
 
@@ -182,6 +183,7 @@ def test_warning_needs_three_readings_and_is_reported_once() -> None:
     assert [*watch.doubts] == ["frequency"]
 
 
+@pytest.mark.medium
 def test_transient_inconsistency_causes_no_warning() -> None:
     watch = Watch(meter_schema().mappings)
     started = {**METER_VALUES, "current": 0.5}
@@ -338,6 +340,7 @@ def test_saturated_sensor_gets_no_correction(stuck: list[int]) -> None:
         assert [warning.change for warning in warnings if warning.change] == [], name
 
 
+@pytest.mark.medium
 def test_coincidentally_empty_low_word_causes_no_warning(tmp_path: Path) -> None:
     mappings = schema_with_mistake(profile("abb/b23"), None, tmp_path, "kW").mappings
     phases = {"active_power_l1": 2.62144, "active_power_l2": 0.2, "active_power_l3": 2.6}
@@ -383,6 +386,7 @@ def test_consistent_value_is_not_rescaled_with_the_others() -> None:
     }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("shift", [-1, 1])
 @pytest.mark.parametrize("order", ["big", "little"])
 def test_shifted_address_is_suggested_alongside_swapped_words(shift: int, order: str) -> None:
@@ -396,6 +400,7 @@ def test_shifted_address_is_suggested_alongside_swapped_words(shift: int, order:
     assert text.endswith("Check the other values for it, too")
 
 
+@pytest.mark.medium
 def test_negative_address_is_never_suggested() -> None:
     warnings = doubts_after_misreading(
         three_phase_mappings("float32"), three_phase_mappings("float32", word_order="little")
@@ -405,6 +410,7 @@ def test_negative_address_is_never_suggested() -> None:
     assert "lower" not in warnings[0].change
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("right", "wrong", "scale"), [("float32", "uint32", 1), ("int32", "float32", 0.1)]
 )
@@ -488,6 +494,7 @@ def watch_meter(broken: dict[str, float], first: int = 0) -> dict[str, Doubt]:
     return watch.doubts
 
 
+@pytest.mark.medium
 def test_fluctuating_value_with_a_wrong_scale_gets_a_correction() -> None:
     assert (
         watch_meter({"grid_frequency*": 10})["grid_frequency"].change == "a scale 10 times smaller"
@@ -506,6 +513,7 @@ def test_frozen_sensor_warns_without_a_correction(name: str, value: float, first
     assert str(doubt).endswith("and it is frozen, so its sensor may be broken")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", ["grid_frequency", "active_power"])
 def test_previously_plausible_file_gets_no_correction(name: str) -> None:
     [doubt] = watch_meter({f"{name}*": 10}, first=2).values()
@@ -643,6 +651,7 @@ def test_pv_string_current_scale_is_offered_as_an_alternative() -> None:
     assert ", or pv1_current needs a scale 10 times larger" in text
 
 
+@pytest.mark.medium
 def test_unitless_tenfold_error_is_not_reported_as_thousandfold() -> None:
     phase = {"power": 3136.0, "voltage": 231.0, "current": 14.0, "power_factor": 0.97}
     values = {f"{at}_l1_{name}": each for at in ("house", "barn") for name, each in phase.items()}

@@ -52,6 +52,7 @@ def test_warning_clears_after_three_plausible_readings(wrong, readings):
     assert watch.since is None
 
 
+@pytest.mark.medium
 def test_cleared_warning_is_reported_again():
     watch, wrong = Watch(meter_schema().mappings), METER_VALUES | {"temperature": 2000.0}
 
@@ -61,6 +62,7 @@ def test_cleared_warning_is_reported_again():
     assert (new, watch.since) == ([0, 0, 1, 0, 0, 0, 0, 0, 1], 80)
 
 
+@pytest.mark.medium
 def test_broken_sensor_does_not_keep_other_warnings_active():
     watch, broken = Watch(meter_schema().mappings), METER_VALUES | {"temperature": 2000.0}
 
@@ -69,6 +71,7 @@ def test_broken_sensor_does_not_keep_other_warnings_active():
     assert (found[2], found[5]) == (["frequency", "temperature"], ["temperature"])
 
 
+@pytest.mark.medium
 def test_stale_value_does_not_clear_its_warning():
     watch, wrong = Watch(meter_schema().mappings), METER_VALUES | {"frequency": 500.0}
     active(watch, [wrong] * 3)
@@ -157,6 +160,7 @@ def test_declared_setting_is_not_compared_with_measurements():
     assert doubts(meter_schema(current={"kind": "setting"}).mappings, values) == []
 
 
+@pytest.mark.medium
 def test_swapped_words_are_named_even_if_a_shifted_address_hides_another_error():
     rows = [
         ("voltage_l2", 3, "int32", 0.1, "V", 229.8),

@@ -42,6 +42,7 @@ def test_device_identification_is_read():
     assert not found.known
 
 
+@pytest.mark.medium
 def test_device_identification_ranks_equally_plausible_profiles():
     # Read as a float, it is 230 V: three profiles have a voltage there.
     [found] = asyncio.run(identified(0x4366, VendorName="Eastron", ModelName="SDM72D-M-2"))

@@ -44,6 +44,7 @@ def test_definition_is_accepted_or_rejected_as_recorded(
     assert check_definition(row, build) is None
 
 
+@pytest.mark.medium
 def test_runner_counts_passing_definitions(capsys: pytest.CaptureFixture[str]) -> None:
     assert main([str(RECORDED)]) == 0
     assert capsys.readouterr().out.startswith("86 passed, 0 failed")

@@ -225,6 +225,7 @@ def test_units_and_descriptions_keep_their_source_text(tmp_path: Path) -> None:
     assert (a.unit, a.description, b.unit) == ("1", "007", None)
 
 
+@pytest.mark.medium
 def test_mappings_keep_file_order_and_comment_keys_are_ignored(tmp_path: Path) -> None:
     text = "_by: Ann\nnotes: [x]\ncoils: {b: 2}\ninput_registers:\nholding_registers: {a: 1}\n"
     path = write_file(tmp_path, "x.yaml", text)
@@ -233,6 +234,7 @@ def test_mappings_keep_file_order_and_comment_keys_are_ignored(tmp_path: Path) -
     jsonschema.validate(yaml.safe_load(text), files._FILE.schema())
 
 
+@pytest.mark.medium
 def test_validation_stops_after_100_unknown_keys(tmp_path: Path) -> None:
     found = faults(tmp_path, "x.yaml", "".join([f"key{each}: 1\n" for each in range(1000)]))
 

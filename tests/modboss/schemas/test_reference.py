@@ -8,6 +8,8 @@ import re
 from pathlib import Path
 from typing import Final, get_args
 
+import pytest
+
 from heliograph.modboss import codecs
 from heliograph.modboss.schemas import csv_files, files, mapping_options
 
@@ -61,6 +63,7 @@ def test_reference_lists_all_validation_errors() -> None:
     assert named("Validation errors") == given
 
 
+@pytest.mark.medium
 def test_reference_lists_all_codec_errors() -> None:
     given = {"bad_codec_return", "not_a_date", "not_a_datetime"}  # not literals in the source
     for call in ast.walk(ast.parse(sources("codecs/*.py", "schemas/mapping.py"))):

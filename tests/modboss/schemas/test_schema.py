@@ -637,6 +637,7 @@ def test_error_truncates_a_long_list_of_duplicate_addresses() -> None:
     assert fault.text.endswith("holding_register 7 (m0, m1) and 42 more")
 
 
+@pytest.mark.medium
 def test_validation_stops_after_1000_errors() -> None:
     names = [f"m{at}" for at in range(5000)]
     errors = faults(
@@ -665,6 +666,7 @@ def test_overlapping_spans_report_each_address_once() -> None:
     assert fault.text.endswith("holding_register 13 (m3, m4)")
 
 
+@pytest.mark.medium
 def test_overlap_check_handles_many_large_spans() -> None:
     everything = {"address": range(65536)}
 

@@ -160,6 +160,7 @@ async def test_points_of_unreadable_models_report_the_reason():
 DC = {"NPrt": 1, "DCW": 900, "DCW_SF": 0, "Prt": [{"DCW": 900}]}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "fault",
     [Refuse(2), WrongCount(1), Refuse(1), Refuse(4), Refuse(11), Silence(), Close(), Reset()],
@@ -186,6 +187,7 @@ async def test_failing_model_does_not_hide_the_others(fault):
     assert len(virtual.requests) == 2
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_failing_model_is_retried_after_a_minute():
     virtual = sunspec_device(
@@ -204,6 +206,7 @@ async def test_failing_model_is_retried_after_a_minute():
         assert await device.read("active_power") == 1500
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fault", [Refuse(4), Close(), Silence()])
 @virtual_time
 async def test_chain_may_end_with_a_failure_disconnect_or_timeout(fault):
@@ -413,6 +416,7 @@ async def test_power_factor_in_percent_is_normalized(number, factor):
     assert abs(values["power_factor"]) == 0.985
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_repeated_models_have_distinct_names():
     virtual = sunspec_device(
@@ -485,6 +489,7 @@ async def test_out_of_range_scale_factor_makes_the_value_missing():
     assert "scale factor is 77" in str(values.missing["active_power"])
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_inverter_with_a_meter_takes_two_requests_per_read():
     virtual = Snapshot.load(DATA / "sunspec-solaredge.json").virtual()
@@ -583,6 +588,7 @@ async def test_request_size_adapts_to_the_device_limit(max_count, requests):
     assert len(virtual.requests) <= requests
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fault", [Silence(), Close()])
 @virtual_time
 async def test_marker_is_found_if_another_base_address_does_not_respond(fault):
@@ -595,6 +601,7 @@ async def test_marker_is_found_if_another_base_address_does_not_respond(fault):
         assert await device.read("active_power") == 1500
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_rejected_model_is_retried_after_ten_minutes():
     virtual = sunspec_device(
@@ -613,6 +620,7 @@ async def test_rejected_model_is_retried_after_ten_minutes():
         assert (await device.read())["714.DCW"] == 900
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_inverter_with_many_models_has_one_name_per_value():
     # The models and lengths of a Kostal PLENTICORE: https://github.com/evcc-io/evcc/issues/15726
@@ -648,6 +656,7 @@ async def test_inverter_with_many_models_has_one_name_per_value():
     assert await read(virtual, "120.WRtg") == 8000
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_discovery_is_not_repeated_if_every_response_closes_the_connection():
     virtual = sunspec_device(
@@ -672,6 +681,7 @@ MANUFACTURER_ADDRESS = 40004
 METER_ADDRESS = 40122
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fault", [Refuse(4), Refuse(11), Silence()])
 @virtual_time
 async def test_failed_read_of_the_manufacturer_does_not_invert_the_power(fault):
@@ -686,6 +696,7 @@ async def test_failed_read_of_the_manufacturer_does_not_invert_the_power(fault):
         assert await device.read("active_power") == 300
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fault", [Refuse(2), Refuse(4), Refuse(11), Silence()])
 @virtual_time
 async def test_interrupted_discovery_is_repeated_after_a_minute(fault):
@@ -701,6 +712,7 @@ async def test_interrupted_discovery_is_repeated_after_a_minute(fault):
         assert (await device.read())["grid_active_power"] == 300
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_discovery_backs_off_if_the_chain_always_ends_with_a_failure():
     virtual = sunspec_device(SOLAREDGE, model_block(103, **INVERTER), end=[])
@@ -719,6 +731,7 @@ async def test_discovery_backs_off_if_the_chain_always_ends_with_a_failure():
     assert len(schemas) == 1
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_model_replaced_by_a_shorter_one_is_rediscovered():
     virtual = sunspec_device(SOLAREDGE, model_block(113, W=5.0))
@@ -734,6 +747,7 @@ async def test_model_replaced_by_a_shorter_one_is_rediscovered():
         assert (await device.read())["active_power"] == 1500
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_model_whose_old_addresses_no_longer_exist_is_rediscovered():
     virtual = sunspec_device(SOLAREDGE, model_block(701), METER)
@@ -751,6 +765,7 @@ async def test_model_whose_old_addresses_no_longer_exist_is_rediscovered():
         assert await device.read("203.W") == -300
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_model_rejected_with_its_header_stays_missing_until_it_returns():
     virtual = sunspec_device(SOLAREDGE, model_block(103, **INVERTER), METER)

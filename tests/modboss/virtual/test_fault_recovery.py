@@ -131,6 +131,7 @@ def expected_events(expected: Outcome) -> list[str]:
     return ["read.start", "read_callback.start", *lost, *outcome, "read_callback.stop", end]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("over", TRANSPORTS)
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: type(fault).__name__)
 @virtual_time

@@ -175,6 +175,7 @@ def test_application_processors_receive_sdk_spans() -> None:
     assert seen(taken) == seen(list(exporter.get_finished_spans()))
 
 
+@pytest.mark.medium
 def test_operation_cache_is_bounded() -> None:
     provider, taken = ours(DEFAULT_ON)
     tracer = provider.get_tracer("library")

@@ -94,6 +94,7 @@ def test_disabled_instrumentations_are_not_reported(monkeypatch, disabled):
     assert missing_instrumentations.missing_packages() == []
 
 
+@pytest.mark.medium
 def test_driver_imported_by_django_counts_as_used(monkeypatch):
     backend, driver = type(sys)("django.db.backends.own"), type(sys)("psycopg")
     backend.Database = driver
@@ -101,6 +102,7 @@ def test_driver_imported_by_django_counts_as_used(monkeypatch):
     assert "psycopg" in missing_instrumentations._imported_libraries()
 
 
+@pytest.mark.medium
 def test_installed_web_service_counts_as_the_application(monkeypatch):
     """`heliograph collect -- mlflow server` serves one that knows nothing of heliograph."""
     service = type(sys)("installed_service.server")
@@ -146,6 +148,7 @@ def test_imported_class_with_a_metaclass_counts_as_its_package():
     assert missing_instrumentations._imported_packages(module) == {"redis"}
 
 
+@pytest.mark.medium
 def test_package_in_another_site_directory_is_not_the_application(monkeypatch):
     library = type(sys)("user_library")
     library.__file__ = "/home/ada/.local/lib/python3/site-packages/user_library.py"

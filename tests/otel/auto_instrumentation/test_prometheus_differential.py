@@ -108,6 +108,7 @@ def test_totals_match(register, start_prometheus_bridge, tmp_path, mode, kind, m
         assert backend.read() == pytest.approx(totals_of(metric.collect()))
 
 
+@pytest.mark.medium
 @MODES
 @pytest.mark.parametrize("kind", [Counter, Tolerant, Histogram, Milliseconds, Summary])
 def test_forked_child_exports_only_its_increase(
@@ -184,6 +185,7 @@ def test_timestamps_are_kept(register, start_prometheus_bridge, timestamp):
     assert [each.start_time for each in points] == [None, 9 * 10**11, 10**12]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kind", [Counter, Tolerant, Histogram, Milliseconds, Summary])
 def test_next_bridge_continues_the_totals(register, start_prometheus_bridge, tmp_path, kind):
     metric = register(kind("compared", "Compared"))
@@ -194,6 +196,7 @@ def test_next_bridge_continues_the_totals(register, start_prometheus_bridge, tmp
         backend.source.end()
 
 
+@pytest.mark.medium
 def test_polled_gauge_keeps_the_most_recent_value(register, start_prometheus_bridge, tmp_path):
     backend = Backend(start_prometheus_bridge, "workers", tmp_path)
     gauge = register(Percent("compared", "Compared", multiprocess_mode="mostrecent"))

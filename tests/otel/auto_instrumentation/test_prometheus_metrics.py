@@ -365,6 +365,7 @@ def test_unreadable_label_only_omits_its_metric_from_the_scrape(caplog):
     assert "metric unreadable: AttributeError" in caplog.text
 
 
+@pytest.mark.medium
 def test_forked_child_excludes_inherited_totals(register, start_prometheus_bridge):
     orders = register(prometheus_client.Counter("orders", "Orders"))
     orders.inc(40)
@@ -412,6 +413,7 @@ def test_shared_totals_continue_across_bridges(register, start_prometheus_bridge
     assert totals(second._aggregate.collect())["orders"] == 5
 
 
+@pytest.mark.medium
 def test_new_worker_does_not_overwrite_a_mostrecent_gauge(
     register, start_prometheus_bridge, tmp_path
 ):
@@ -465,6 +467,7 @@ def shared_text(bridge):
     return "".join(families)
 
 
+@pytest.mark.medium
 def test_reset_does_not_lower_a_shared_counter(register, start_prometheus_bridge, tmp_path):
     bridge = start_prometheus_bridge(directory=tmp_path)
     orders = register(prometheus_client.Counter("orders", "Orders"))
@@ -486,6 +489,7 @@ def test_next_bridge_does_not_repeat_exported_deltas(register, start_prometheus_
     assert totals(start_prometheus_bridge("cumulative").collect()) == {"orders": 7}
 
 
+@pytest.mark.medium
 def test_next_bridge_does_not_add_a_collectors_total_again(
     register, start_prometheus_bridge, tmp_path
 ):
@@ -509,6 +513,7 @@ def test_series_recreated_between_bridges_is_counted_in_full(
     assert shared_totals(start_prometheus_bridge(directory=tmp_path)) == {"orders": 7}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("method", "expected"), [("inc", 8), ("dec", 4), ("set", 8)])
 def test_shared_gauge_starts_at_zero_in_a_forked_child(
     register, start_prometheus_bridge, tmp_path, method, expected
@@ -526,6 +531,7 @@ def test_shared_gauge_starts_at_zero_in_a_forked_child(
     assert run_in_child(child) == 0
 
 
+@pytest.mark.medium
 def test_livemostrecent_gauge_ignores_exited_workers(register, start_prometheus_bridge, tmp_path):
     bridge = start_prometheus_bridge(directory=tmp_path)
     leader = register(prometheus_client.Gauge("leader", "", multiprocess_mode="livemostrecent"))
@@ -550,6 +556,7 @@ def test_gauge_keeps_a_label_named_worker(register, start_prometheus_bridge, tmp
     assert f'tasks{{pid="{os.getpid()}",worker="celery@one"}} 3' in shared_text(bridge)
 
 
+@pytest.mark.medium
 def test_summary_changed_to_a_histogram_keeps_its_count(
     register, start_prometheus_bridge, tmp_path
 ):

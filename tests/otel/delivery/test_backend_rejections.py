@@ -65,6 +65,7 @@ def read_level(telemetry: Telemetry, level: int, age_s: int) -> None:
     telemetry.execute("plant.read", measurements, {"tank": "north"})
 
 
+@pytest.mark.medium
 def test_rejected_resends_do_not_hold_up_new_data(start_buffered, telemetry, caplog):
     prometheus = FakePrometheus()
     with serve_otlp_http(receiver=prometheus):
@@ -104,6 +105,7 @@ def test_only_a_resend_with_status_400_counts_as_delivered(
     assert (health.exported, health.queued, health.dropped) == (exported, 3 - exported, {})
 
 
+@pytest.mark.medium
 def test_refused_item_in_a_resend_still_counts_as_refused(start_buffered, telemetry):
     receiver = SwitchedCollector()
     with serve_otlp_http(receiver=receiver):
@@ -120,6 +122,7 @@ def test_refused_item_in_a_resend_still_counts_as_refused(start_buffered, teleme
     assert (health.exported, health.queued, health.dropped) == (3, 0, {"refused": 1})
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("window_s", "age_s", "reason"),
     [(0, 900, "out of order sample"), (60, 900, "too old sample"), (0, 7200, "out of bounds")],
@@ -148,6 +151,7 @@ def test_rejected_backlog_is_logged_with_the_setting(
     assert "out_of_order_time_window" in message
 
 
+@pytest.mark.medium
 def test_new_error_during_an_outage_is_logged_once(start_buffered, telemetry, caplog):
     receiver = SwitchedCollector()
     with serve_otlp_http(receiver=receiver):
@@ -173,6 +177,7 @@ def test_invalid_label_name_only_drops_its_points(buffered, tmp_path):
     assert "label name" in completed.stderr
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("response", "reason"),
     [(loki_rejection("the entry is too old"), "too old"), (HTTP_ON_TLS_PORT, "HTTPS server")],

@@ -77,6 +77,7 @@ def test_http_requests_carry_the_sessions_credentials(receiver, monkeypatch):
     assert len(receiver.accepted("traces")) == 1
 
 
+@pytest.mark.medium
 def test_retry_after_is_honored_through_a_session(create_poster, receiver):
     receiver.enqueue(Response(503, headers={"Retry-After": "7"}))
 
@@ -85,12 +86,14 @@ def test_retry_after_is_honored_through_a_session(create_poster, receiver):
     assert (result.status, result.retry_after) == (ExportStatus.RETRYABLE, 7)
 
 
+@pytest.mark.medium
 def test_refused_connection_is_retryable_through_a_session(create_poster):
     result = create_poster(unreachable_endpoint()).post(b"")
 
     assert (result.status, result.code) == (ExportStatus.RETRYABLE, "unreachable")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("failure", "code"),
     [
@@ -112,6 +115,7 @@ def test_session_failure_is_retryable(failure, code, provider, create_poster, re
     assert (result.status, result.code) == (ExportStatus.RETRYABLE, code)
 
 
+@pytest.mark.medium
 def test_failed_provider_is_called_again_for_the_next_attempt(provider, create_poster, receiver):
     provider.create = dict
     poster = create_poster(receiver.endpoint())
@@ -164,6 +168,7 @@ def test_grpc_provider_without_tls_is_reported(caplog):
     assert GRPC_VARIABLE in caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("provider")
 def test_missing_provider_disables_only_its_signal(caplog):
     logs_variable = "OTEL_PYTHON_EXPORTER_OTLP_HTTP_LOGS_CREDENTIAL_PROVIDER"
@@ -174,6 +179,7 @@ def test_missing_provider_disables_only_its_signal(caplog):
     assert logs_variable in caplog.text
 
 
+@pytest.mark.medium
 def test_provider_is_imported_with_the_lock_that_a_fork_waits_for(
     create_poster, receiver, monkeypatch
 ):

@@ -610,6 +610,7 @@ def test_flush_fails_while_data_is_held_back(start, telemetry, receiver, monkeyp
     assert "clock" in result.errors["logs"]
 
 
+@pytest.mark.medium
 def test_unencodable_item_is_logged_and_fails_the_flush(start, receiver, caplog):
     bridge = start(receiver.port, signals=["traces"], delay=600)
     bridge._backend.pipeline.putter("traces")(object())
@@ -621,6 +622,7 @@ def test_unencodable_item_is_logged_and_fails_the_flush(start, receiver, caplog)
     assert "can't be encoded" in caplog.text
 
 
+@pytest.mark.medium
 def test_time_order_survives_a_transient_server_error(start, telemetry, receiver, tmp_path):
     disk_buffer = DiskBuffer(tmp_path / "ordered", order="time", journal=tmp_path / "memory")
     bridge = start(receiver.port, signals=["logs"], disk_buffer=disk_buffer)

@@ -73,6 +73,7 @@ def test_error_names_the_proxy(
     assert result.errors == {"traces": f"HTTP status 403 Forbidden, {through}"}
 
 
+@pytest.mark.medium
 def test_netrc_does_not_replace_a_header(
     receiver: ScriptedCollector,
     export: Callable[..., FlushResult],
@@ -105,6 +106,7 @@ def test_credentials_come_from_netrc_or_the_url(
     assert request.headers["authorization"] == f"Basic {b64encode(expected).decode()}"
 
 
+@pytest.mark.medium
 def test_proxy_gets_its_credentials(receiver, export, monkeypatch):
     monkeypatch.setenv("http_proxy", f"http://me:secret@127.0.0.1:{receiver.port}")
     monkeypatch.setenv("no_proxy", "other.example")
@@ -114,6 +116,7 @@ def test_proxy_gets_its_credentials(receiver, export, monkeypatch):
     assert receiver.received[0].headers["proxy-authorization"] == "Basic bWU6c2VjcmV0"
 
 
+@pytest.mark.medium
 def test_proxy_without_a_scheme_gets_its_credentials(receiver, export, monkeypatch):
     monkeypatch.setenv("http_proxy", f"me:secret@127.0.0.1:{receiver.port}")
     monkeypatch.setenv("no_proxy", "other.example")
@@ -122,6 +125,7 @@ def test_proxy_without_a_scheme_gets_its_credentials(receiver, export, monkeypat
     assert receiver.received[0].headers["proxy-authorization"] == "Basic bWU6c2VjcmV0"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "proxy",
     [
@@ -153,6 +157,7 @@ def test_no_proxy_accepts_address_ranges(monkeypatch):
     assert find_proxy("https://192.0.2.200").endswith("proxy.example:3128")
 
 
+@pytest.mark.medium
 def test_invalid_proxy_fails_the_export_instead_of_configure(export, monkeypatch):
     monkeypatch.setenv("http_proxy", "gopher://127.0.0.1:1")
     monkeypatch.setenv("no_proxy", "other.example")
@@ -177,6 +182,7 @@ def tunnel(listener, port, targets):
                 peers[ready[0]].sendall(data)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("variable", ["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"])
 def test_mutual_tls_through_a_proxy(variable, export, monkeypatch, tmp_path):
     authority, targets = trustme.CA(), []

@@ -20,6 +20,7 @@ def start(start_export, receiver):
     return partial(start_export, receiver, PLANT_YAML, delay=3600, metric_interval=3600)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("status", [401, 403])
 @pytest.mark.parametrize(("tenant", "delivered"), [("a", [1, 2, 3]), ("b", [])])
 def test_rejected_queue_is_only_resent_for_the_same_tenant(
@@ -37,6 +38,7 @@ def test_rejected_queue_is_only_resent_for_the_same_tenant(
         assert sum(old.health().signals[signal].dropped.values()) == 3 - len(delivered)
 
 
+@pytest.mark.medium
 def test_queue_is_sent_with_the_old_key_while_that_is_valid(start, receiver, telemetry):
     start(headers={"api-key": "old"})
     emit_numbered(telemetry, 1)

@@ -82,6 +82,7 @@ class TestItemSizes:
 
         assert measure_item(log(body=body)) == measure_item(object()) > 50_000
 
+    @pytest.mark.medium
     def test_log_record_does_not_keep_its_span_or_exception_alive(self) -> None:
         class ModelError(Exception):
             pass
@@ -232,6 +233,7 @@ class TestExport:
 
         assert len(collector.accepted("traces")) == PROMPTS_PER_MIB + 50
 
+    @pytest.mark.medium
     @pytest.mark.usefixtures("quick_hang")
     @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
     def test_budget_applies_while_the_collector_hangs(self, start, chat, unblocked, protocol):
@@ -248,6 +250,7 @@ class TestExport:
         assert len(collector.accepted("traces")) == PROMPTS_PER_MIB
         assert self.dropped(bridge) == {"queue_full": 50 - PROMPTS_PER_MIB}
 
+    @pytest.mark.medium
     def test_request_in_flight_is_not_an_outage(self, start, chat, unblocked) -> None:
         with serve_otlp_http() as collector:
             collector.enqueue(Response(release=unblocked))
@@ -261,6 +264,7 @@ class TestExport:
             assert bridge.flush(WAIT_TIMEOUT_S)
         assert len(collector.accepted("traces")) == 80
 
+    @pytest.mark.medium
     @pytest.mark.usefixtures("quick_hang")
     @pytest.mark.parametrize("method", ["export", "force_flush"])
     def test_budget_applies_while_an_sdk_exporter_hangs(self, start, chat, unblocked, method):
@@ -283,6 +287,7 @@ class TestExport:
         unblocked.set()
         flush.join()
 
+    @pytest.mark.medium
     def test_additional_exporter_has_its_own_budget(self, start, chat, tmp_path, monkeypatch):
         is_down = True
 
@@ -304,6 +309,7 @@ class TestExport:
 
         assert (len(collector.accepted("traces")), len(exporter.items)) == (50, PROMPTS_PER_MIB)
 
+    @pytest.mark.medium
     def test_budget_does_not_apply_with_a_disk_buffer(self, start, chat, tmp_path) -> None:
         bridge = start(unreachable_endpoint(), disk_buffer=tmp_path / "spool")
         chat(1)
@@ -313,6 +319,7 @@ class TestExport:
 
         assert (bridge.health().signals["traces"].queued, self.dropped(bridge)) == (50, {})
 
+    @pytest.mark.medium
     @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork")
     @pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
     def test_forked_child_starts_with_an_unused_budget(self, start, chat) -> None:

@@ -25,12 +25,14 @@ def test_endpoint_none_sends_and_logs_nothing(caplog: pytest.LogCaptureFixture) 
     assert caplog.text == ""
 
 
+@pytest.mark.medium
 def test_endpoint_none_can_be_set_in_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "none")
     with otel.configure(catalogs="heliograph", telemetry=Telemetry()) as bridge:
         assert bridge.flush().status == "ok"
 
 
+@pytest.mark.medium
 def test_endpoint_none_writes_no_readings_to_the_disk_buffer(tmp_path: Path) -> None:
     text = """{catalog: plant, version: 1.0.0, brief: A plant,
         fields: {level: {type: float, unit: m, brief: Level}},

@@ -180,6 +180,7 @@ class TestResponses:
         assert bridge.health().signals["traces"].dropped == {"refused": 2}
         assert len(receiver.received) == 1
 
+    @pytest.mark.medium
     def test_consecutive_rejections_do_not_drain_the_queue(
         self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
@@ -197,6 +198,7 @@ class TestResponses:
         assert health.dropped["refused"] + health.queued == 10
         assert health.queued >= 4
 
+    @pytest.mark.medium
     def test_oversized_batch_is_halved(
         self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
@@ -240,6 +242,7 @@ class TestResponses:
             assert bridge.flush(WAIT_TIMEOUT_S)
             assert time.monotonic() - began > 3 * 0.08
 
+    @pytest.mark.medium
     def test_flush_honors_retry_after_but_shutdown_does_not(
         self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
@@ -293,6 +296,7 @@ class TestResponses:
         dropped = bridge.health().signals["traces"].dropped
         assert dropped == ({} if status == "ok" else {"refused": 1})
 
+    @pytest.mark.medium
     def test_endless_response_is_abandoned(self, start: Start, telemetry: Telemetry) -> None:
         def babble(connection: Any) -> None:
             connection.recv(65536)
@@ -332,6 +336,7 @@ class TestResponses:
         assert bridge.flush(WAIT_TIMEOUT_S).exported == {"traces": 1}
         assert len(receiver.received) == sent
 
+    @pytest.mark.medium
     def test_batch_with_an_oversized_grpc_response_is_not_resent(
         self, start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
     ) -> None:
@@ -459,6 +464,7 @@ class TestTls:
         authority.cert_pem.write_to_path(str(path))
         return str(path)
 
+    @pytest.mark.medium
     def test_trusted_collector_receives_spans(
         self, context: ssl.SSLContext, trusted: str, start: Start, telemetry: Telemetry
     ) -> None:
@@ -469,6 +475,7 @@ class TestTls:
             assert bridge.flush(WAIT_TIMEOUT_S)
             assert len(receiver.accepted("traces")) == 1
 
+    @pytest.mark.medium
     def test_trusted_collector_receives_spans_over_grpc(
         self, authority: trustme.CA, trusted: str, start: Start, telemetry: Telemetry
     ) -> None:
@@ -553,6 +560,7 @@ def test_export_resumes_automatically_with_all_queued_items(
     assert others == []
 
 
+@pytest.mark.medium
 def test_several_signals_share_one_warning(
     start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -611,6 +619,7 @@ def test_drop_events_are_rate_limited(
     assert sum(counts) == bridge.health().signals["traces"].dropped["queue_full"]
 
 
+@pytest.mark.medium
 def test_sender_survives_an_observer_that_raises(
     start: Start,
     telemetry: Telemetry,
@@ -694,6 +703,7 @@ def test_two_bridges_exit_no_slower_than_one() -> None:
     assert ended - float(child.stdout) < MAX_EXIT_TIME_S
 
 
+@pytest.mark.medium
 def test_shutdown_logs_the_total_loss(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture, start_export: Start
 ) -> None:
@@ -708,6 +718,7 @@ def test_shutdown_logs_the_total_loss(
     assert last.startswith("Exporter shut down; dropped 7 spans, 1 log record")
 
 
+@pytest.mark.medium
 def test_overloaded_collector_is_logged_once(
     start: Start,
     telemetry: Telemetry,

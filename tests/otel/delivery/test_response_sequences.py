@@ -312,6 +312,7 @@ def test_invalid_first_item_does_not_hold_back_its_batch(simulation):
     assert simulation.sender.source.dropped() == {"refused": 1}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("buffer", ["disk"])
 def test_item_that_causes_server_errors_is_isolated_and_retained(simulation):
     simulation.emit(1)

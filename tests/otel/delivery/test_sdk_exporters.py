@@ -194,6 +194,7 @@ class TestLifeCycle:
 
         assert start() is start()
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("is_first_builtin", [True, False])
     def test_each_collector_receives_a_span_once(
         self, start_export, telemetry, collector, receiver, is_first_builtin
@@ -211,6 +212,7 @@ class TestLifeCycle:
         assert len(collector.spans) == 1
         assert len(receiver.accepted("traces")) == (0 if is_first_builtin else 1)
 
+    @pytest.mark.medium
     def test_instance_survives_the_replacement_of_its_bridge(self, start_export, telemetry):
         exporter = RecordingExporter()
         for name in ("old", "new"):
@@ -239,6 +241,7 @@ class TestLifeCycle:
         unblocked.set()
         wait_until(lambda: "shutdown" in exporter.calls)
 
+    @pytest.mark.medium
     def test_shared_instance_is_not_called_concurrently(self, start_export, telemetry, unblocked):
         exporter = RecordingExporter(lambda _: unblocked.wait())
         for _ in range(2):
@@ -251,6 +254,7 @@ class TestLifeCycle:
 
 
 class TestFailures:
+    @pytest.mark.medium
     @pytest.mark.parametrize("fail", [raise_error, report_failure])
     def test_failed_batch_is_counted_and_logged(self, start_export, telemetry, caplog, fail):
         bridge = start_export("none", CATALOG, exporters={"traces": RecordingExporter(fail)})
@@ -261,6 +265,7 @@ class TestFailures:
         assert "Cannot send traces to RecordingExporter" in caplog.text
         assert "hunter2" not in caplog.text
 
+    @pytest.mark.medium
     def test_connection_error_is_retried_from_memory(self, start_export, telemetry):
         errors = [ConnectionRefusedError()]
 
@@ -276,6 +281,7 @@ class TestFailures:
         assert bridge.flush(WAIT_TIMEOUT_S)
         assert exporter.names == ["plant.fill"]
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("status", [400, 413, 422])
     def test_rejected_batch_in_memory_only_loses_its_invalid_item(
         self, start_export, telemetry, status
@@ -298,6 +304,7 @@ class TestFailures:
         assert bridge.shutdown(WAIT_TIMEOUT_S).dropped["traces"] == 1
         assert sorted(accepted) == [0, 1, 2, 3, 4, 6, 7, 8, 9]
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("fail", [raise_error, report_failure])
     def test_disk_buffer_retains_a_failed_batch(self, start_export, telemetry, tmp_path, fail):
         start = partial(start_export, "none", CATALOG, disk_buffer=tmp_path)
@@ -353,6 +360,7 @@ class TestFailures:
 
 
 class TestVariables:
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("names", "otlp", "vendor", "console"),
         [
@@ -401,6 +409,7 @@ class TestVariables:
         assert exporter.calls == []
         assert "plant.fill" in capsys.readouterr().err
 
+    @pytest.mark.medium
     def test_unusable_exporter_only_disables_its_own_export(self, install, caplog):
         install(raise_error)
         variables = {
@@ -412,6 +421,7 @@ class TestVariables:
         assert "ValueError" in caplog.text
         assert "hunter2" not in caplog.text
 
+    @pytest.mark.medium
     def test_console_prints_each_item_once_during_an_outage(
         self, start_export, telemetry, disk_buffer, monkeypatch, capsys
     ):
@@ -431,6 +441,7 @@ class TestVariables:
         assert output.count('"value": 41,') == output.count('"value": 42,') == 1
         assert "hunter2" not in output
 
+    @pytest.mark.medium
     def test_failing_additional_exporter_does_not_affect_otlp(
         self, collector, install, monkeypatch, caplog
     ):

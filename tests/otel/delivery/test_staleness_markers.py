@@ -87,6 +87,7 @@ def test_ended_series_gets_one_marker_and_can_restart(
         assert list(dict.fromkeys(values)) == [42, None, 7]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("argument", "variable", "expected"),
     [(None, "", [42]), (None, "true", [42, None]), (False, "true", [42])],
@@ -107,6 +108,7 @@ def test_string_argument_is_rejected(start_plant, prometheus):
         start_plant(prometheus, staleness_markers="false")
 
 
+@pytest.mark.medium
 def test_markers_survive_an_outage(start_plant, prometheus, telemetry):
     bridge = start_plant(prometheus)
     prometheus.is_down = True
@@ -118,6 +120,7 @@ def test_markers_survive_an_outage(start_plant, prometheus, telemetry):
     assert [prometheus.values(name) for name in METRICS] == [[42, None], [42, None]]
 
 
+@pytest.mark.medium
 def test_marker_follows_a_reading_from_a_clock_that_is_ahead(start_plant, prometheus, telemetry):
     bridge = start_plant(prometheus)
     ahead_ns = time.time_ns() + 500 * 10**9
@@ -147,6 +150,7 @@ def test_failure_to_record_a_marker_is_counted(telemetry):
     assert aggregate.series == 0
 
 
+@pytest.mark.medium
 def test_marker_is_displayed_without_a_value(start_plant, prometheus, telemetry):
     bridge = start_plant(prometheus)
     telemetry.execute("plant.lost", {}, NORTH)

@@ -77,6 +77,7 @@ def test_metrics_use_the_service_resource_and_spans_the_process_resource(
     assert not [name for name in of_metrics if name.startswith("process.")]
 
 
+@pytest.mark.medium
 def test_configured_instance_id_is_preserved(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
@@ -115,6 +116,7 @@ def another_worker(task: Callable[[], object]) -> Iterator[Callable[[], None]]:
         os.close(writing)
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("frequent_elections")
 def test_killed_leader_is_replaced_immediately(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
@@ -129,6 +131,7 @@ def test_killed_leader_is_replaced_immediately(
     assert (before, orders(receiver)[0]) == ([], 2)
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("frequent_elections")
 def test_only_one_worker_exports_per_interval(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
@@ -186,6 +189,7 @@ def test_worker_takes_over_when_a_preloading_master_dies(
     assert set(orders(receiver)) == {2}
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("frequent_elections")
 def test_directory_is_created_by_workers_and_not_by_the_master(
     start: Start, tmp_path: Path
@@ -202,6 +206,7 @@ def test_directory_is_created_by_workers_and_not_by_the_master(
         wait_until((directory / "0.cells").exists)
 
 
+@pytest.mark.medium
 def test_worker_without_an_endpoint_does_not_become_leader(tmp_path: Path) -> None:
     options: Any = {"catalogs": SHOP, "telemetry": Telemetry(), "multiprocess_dir": tmp_path}
     with configure("none", service_name="shop", **options) as bridge:
@@ -228,6 +233,7 @@ def test_follower_exports_on_flush_and_shutdown(
     assert (flushed, orders(receiver)) == ([2], [2, 4])
 
 
+@pytest.mark.medium
 def test_flush_waits_while_another_worker_exports(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
@@ -268,6 +274,7 @@ def test_totals_are_monotonic_across_exporting_workers(
     assert found[-1][1] == 60
 
 
+@pytest.mark.medium
 def test_unusable_directory_falls_back_to_process_metrics(
     start: Start, receiver: ScriptedCollector, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -46,6 +46,7 @@ def test_context_detached_elsewhere_ends_everywhere(under):
     assert elsewhere.run(context.get_current) == (under or {})
 
 
+@pytest.mark.medium
 def test_contexts_detached_elsewhere_do_not_accumulate():
     context = SafeContext()
     context.attach(A)

@@ -39,6 +39,7 @@ def catalog(tmp_path):
     return tmp_path / "scale.yaml"
 
 
+@pytest.mark.medium
 def test_mistyped_values_are_logged_once(catalog, caplog):
     telemetry = Telemetry()
     with configure("none", telemetry=telemetry, catalogs=catalog) as bridge:

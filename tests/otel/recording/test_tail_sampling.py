@@ -75,6 +75,7 @@ def bake(telemetry, *, fails=False):
         pass
 
 
+@pytest.mark.medium
 def test_failed_traces_are_kept_and_others_are_sampled_with_a_threshold():
     with exporting_spans(tail_sampling=TailSampling(sample_ratio=0.25)) as (telemetry, received):
         for number in range(400):
@@ -141,6 +142,7 @@ def test_failure_after_the_request_exports_the_whole_trace():
     assert sorted(span.trace_state for span in received) == [""] * 3 + ["ot=th:0"] * 4
 
 
+@pytest.mark.medium
 def test_unsampled_traces_are_evicted_first(monkeypatch):
     monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
     rule = TailSampling(sample_ratio=0)
@@ -291,6 +293,7 @@ def test_span_may_end_while_its_thread_updates_the_buffer(monkeypatch):
     assert [span.name for span in received] == ["bakery.knead", "bake bread"]
 
 
+@pytest.mark.medium
 def test_roots_that_never_end_do_not_disable_late_failures(monkeypatch):
     monkeypatch.setattr(tail_sampling, "_MAX_TRACKED_TRACES", 5)
     with exporting_spans(tail_sampling=TailSampling(sample_ratio=0)) as (telemetry, received):
@@ -304,6 +307,7 @@ def test_roots_that_never_end_do_not_disable_late_failures(monkeypatch):
     assert len(received) == 4
 
 
+@pytest.mark.medium
 def test_health_checks_do_not_delay_the_spans_of_a_job(collector):
     with (
         exporting(collector, bakery_catalog(), health_checks=["/healthz"]) as app,

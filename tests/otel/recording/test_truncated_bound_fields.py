@@ -5,6 +5,8 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
+
 from heliograph import bind
 from heliograph.catalog import Catalog
 from heliograph.catalog.exported import TRUNCATED
@@ -26,6 +28,7 @@ spans:
 LONG = "x" * 5000
 
 
+@pytest.mark.medium
 def test_spans_and_events_list_truncated_bound_fields(collector):
     with (
         exporting(collector, DESK) as app,

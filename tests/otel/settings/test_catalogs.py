@@ -148,6 +148,7 @@ def test_dynamic_event_names_are_tracked_up_to_a_limit(project, caplog):
     assert sum(each.count("mail.sent.") for each in named) >= 990
 
 
+@pytest.mark.medium
 def test_misspelled_events_and_fields_are_logged(caplog):
     telemetry = Telemetry()
     with configure("none", telemetry=telemetry, catalogs=SHOP, delay=NEVER_S):

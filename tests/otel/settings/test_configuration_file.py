@@ -65,6 +65,7 @@ def resolve_file(
     return resolve_settings(options or Options(), {"OTEL_CONFIG_FILE": str(file), **variables})
 
 
+@pytest.mark.medium
 def test_supported_settings_are_read_from_the_file(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -103,6 +104,7 @@ def test_supported_settings_are_read_from_the_file(
     )
 
 
+@pytest.mark.medium
 def test_arguments_override_the_file(tmp_path: Path) -> None:
     options = Options(
         endpoint="http://127.0.0.1:9", service_name="till", sampler="always_on", headers={"a": "b"}

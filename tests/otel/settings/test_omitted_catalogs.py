@@ -14,6 +14,7 @@ from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("undeclared", [None, "export"])
 def test_each_omitted_component_is_reported_once(
     collector: FakeCollector, caplog: pytest.LogCaptureFixture, undeclared: str | None
@@ -40,6 +41,7 @@ def test_instrument_reports_an_omitted_component(
     assert "'modboss'" in caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("options", "variables"),
     [
@@ -63,6 +65,7 @@ def test_explicit_omission_is_not_reported(
     assert caplog.messages == []
 
 
+@pytest.mark.medium
 def test_component_that_another_bridge_exports_is_not_reported(
     collector: FakeCollector, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:

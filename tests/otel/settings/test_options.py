@@ -114,11 +114,13 @@ def test_durations_beyond_the_platform_limit_still_export(telemetry, receiver, m
     assert len(receiver.accepted("traces")) == 1
 
 
+@pytest.mark.medium
 def test_open_span_age_of_the_wrong_type_is_reported(caplog):
     with configure("none", signals=[], open_span_limits=OpenSpanLimits(age=None)):
         assert "open_span_limits" in caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("name", "value"),
     [
@@ -136,6 +138,7 @@ def test_limit_or_delay_that_works_only_in_part_is_reported(caplog, name, value)
         assert name in caplog.text
 
 
+@pytest.mark.medium
 def test_valid_limits_and_delays_are_not_reported(caplog):
     limits = AttributeLimits(text=0)
     with configure("none", signals=[], attribute_limits=limits, backoff=Backoff(1, math.inf)):

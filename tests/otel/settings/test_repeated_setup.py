@@ -66,6 +66,7 @@ def test_former_and_current_argument_names_return_the_same_bridge(start, telemet
     assert start(open_span_limits=OpenSpanLimits(size=5), **common) is bridge
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("more", [{"service_name": "b"}, {"delay": 7}, {"headers": {"a": "b"}}])
 def test_different_settings_replace_the_bridge_without_loss(telemetry, more, receiver):
     url = receiver.endpoint()
@@ -80,6 +81,7 @@ def test_different_settings_replace_the_bridge_without_loss(telemetry, more, rec
     assert counted(receiver) == (2, 2)
 
 
+@pytest.mark.medium
 def test_changed_otel_variable_replaces_the_bridge(telemetry, monkeypatch, receiver):
     url = receiver.endpoint()
     first = configure(url, catalogs=bakery_catalog(), telemetry=telemetry)
@@ -88,6 +90,7 @@ def test_changed_otel_variable_replaces_the_bridge(telemetry, monkeypatch, recei
     assert configure(url, catalogs=bakery_catalog(), telemetry=telemetry) is not first
 
 
+@pytest.mark.medium
 def test_setup_that_would_lose_data_is_rejected_with_the_reason(telemetry, receiver):
     url = receiver.endpoint()
     first = configure(url, catalogs=bakery_catalog(), telemetry=telemetry)
@@ -100,6 +103,7 @@ def test_setup_that_would_lose_data_is_rejected_with_the_reason(telemetry, recei
     assert counted(receiver) == (1, 1)
 
 
+@pytest.mark.medium
 def test_bridges_for_disjoint_data_coexist(telemetry, receiver):
     url = receiver.endpoint()
     one = configure(url, catalogs=bakery_catalog(), telemetry=telemetry, signals=["traces"])
@@ -113,6 +117,7 @@ def test_bridges_for_disjoint_data_coexist(telemetry, receiver):
     assert counted(receiver) == (1, 1)
 
 
+@pytest.mark.medium
 def test_blocks_may_be_nested(telemetry, receiver):
     url = receiver.endpoint()
     with configure(url, catalogs=bakery_catalog(), telemetry=telemetry, exit_timeout=120):
@@ -123,6 +128,7 @@ def test_blocks_may_be_nested(telemetry, receiver):
     assert counted(receiver) == (2, 2)
 
 
+@pytest.mark.medium
 def test_new_provider_replaces_the_previous_bridge(telemetry):
     exporter = InMemorySpanExporter()
     for _ in range(2):
@@ -136,6 +142,7 @@ def test_new_provider_replaces_the_previous_bridge(telemetry):
     assert len(exporter.get_finished_spans()) == 1
 
 
+@pytest.mark.medium
 def test_configure_replaces_a_bridge_on_global_providers(telemetry, receiver):
     launched = instrument(bakery_catalog(), telemetry=telemetry)
     url = receiver.endpoint()
@@ -156,6 +163,7 @@ def test_configure_replaces_the_launched_bridge_for_any_signals(telemetry, signa
     assert counted(receiver)[0] == 1
 
 
+@pytest.mark.medium
 def test_explicit_provider_coexists_with_configure(telemetry, receiver):
     exporter = InMemorySpanExporter()
     provider = TracerProvider()
@@ -187,6 +195,7 @@ class _Dataclass(AnyMeterProvider):
         return self.provider.get_meter(*args, **kwargs)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("wrapper", [_Slots, _Dataclass])
 def test_providers_of_any_class_work(telemetry, wrapper):
     reader = InMemoryMetricReader()
@@ -200,6 +209,7 @@ def test_providers_of_any_class_work(telemetry, wrapper):
             assert "modboss.read.duration" in reader.get_metrics_data().to_json()
 
 
+@pytest.mark.medium
 def test_mutated_headers_take_effect(telemetry, receiver):
     headers = {"api-key": "old"}
     options = {"catalogs": bakery_catalog(), "telemetry": telemetry, "headers": headers}
@@ -209,6 +219,7 @@ def test_mutated_headers_take_effect(telemetry, receiver):
     assert configure(receiver.endpoint(), **options) is not first
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("start", [partial(configure, "none"), instrument])
 def test_mutated_baggage_names_take_effect(start, telemetry):
     names = ["tenant"]
@@ -218,6 +229,7 @@ def test_mutated_baggage_names_take_effect(start, telemetry):
     assert start(catalogs=bakery_catalog(), telemetry=telemetry, baggage=names) is not first
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("start", [partial(configure, "none"), instrument])
 def test_changed_heliograph_variable_takes_effect(start, telemetry, monkeypatch):
     first = start(catalogs=bakery_catalog(), telemetry=telemetry)
@@ -226,6 +238,7 @@ def test_changed_heliograph_variable_takes_effect(start, telemetry, monkeypatch)
     assert start(catalogs=bakery_catalog(), telemetry=telemetry) is not first
 
 
+@pytest.mark.medium
 def test_edited_configuration_file_takes_effect(telemetry, monkeypatch, tmp_path):
     file = tmp_path / "otel.yaml"
     monkeypatch.setenv("OTEL_CONFIG_FILE", str(file))
@@ -264,6 +277,7 @@ def test_endpoint_argument_may_end_with_a_newline(telemetry, receiver):
     assert start(f"{receiver.endpoint()}\n") is start(receiver.endpoint())
 
 
+@pytest.mark.medium
 def test_only_builtin_samplers_are_compared_by_their_settings(telemetry):
     class CustomSampler(TraceIdRatioBased):
         pass
@@ -277,6 +291,7 @@ def test_only_builtin_samplers_are_compared_by_their_settings(telemetry):
     assert start(CustomSampler(0.1)) is not start(CustomSampler(0.1))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("catalog_first", [False, True])
 def test_events_of_another_bridges_catalog_are_not_exported_as_undeclared(
     catalog_first, telemetry, collector
@@ -296,6 +311,7 @@ def test_events_of_another_bridges_catalog_are_not_exported_as_undeclared(
     assert len(collector.logs) == 2
 
 
+@pytest.mark.medium
 def test_undeclared_export_resumes_when_the_other_bridge_shuts_down(telemetry, collector):
     start = partial(configure, collector.endpoint(), telemetry=telemetry)
     bridge = start(catalogs="modboss", undeclared="export")
@@ -306,6 +322,7 @@ def test_undeclared_export_resumes_when_the_other_bridge_shuts_down(telemetry, c
     assert len(collector.spans) == 1
 
 
+@pytest.mark.medium
 def test_bridge_to_another_collector_still_exports_undeclared_events(telemetry, collector):
     bridge = configure(
         collector.endpoint(), catalogs="modboss", undeclared="export", telemetry=telemetry
@@ -317,6 +334,7 @@ def test_bridge_to_another_collector_still_exports_undeclared_events(telemetry, 
     assert len(collector.spans) == 1
 
 
+@pytest.mark.medium
 def test_second_export_of_undeclared_events_is_rejected(telemetry):
     configure("none", catalogs="modboss", undeclared="export", telemetry=telemetry)
 

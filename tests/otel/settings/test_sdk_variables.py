@@ -29,6 +29,7 @@ def test_unsupported_variables_of_the_installed_sdk_are_documented():
     assert [name for name in unsupported if name.removeprefix("OTEL_PYTHON") not in section] == []
 
 
+@pytest.mark.medium
 def test_unsupported_variable_is_reported_once(collector, monkeypatch, caplog):
     warn_unsupported_variable.cache_clear()
     monkeypatch.setenv("OTEL_METRIC_EXPORT_TIMEOUT", "5000")

@@ -24,6 +24,7 @@ def test_delay_doubles_up_to_the_interval_and_resets_after_a_success() -> None:
     assert schedule.next_delay(succeeded=False) == 1
 
 
+@pytest.mark.medium
 @given(st.lists(st.booleans(), max_size=100), st.floats(0, 1), st.integers())
 def test_delay_stays_between_the_jittered_minimum_and_the_interval(
     outcomes: list[bool], jitter: float, seed: int

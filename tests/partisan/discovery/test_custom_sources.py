@@ -47,6 +47,7 @@ def test_result_that_is_not_a_collection_is_a_failed_poll(run, caplog, result):
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("item", [None, "127.0.0.1:9", Found(["x"]), Found("127.0.0.1:9", ["x"])])
 def test_invalid_item_is_skipped(run, caplog, item):
     async def main():
@@ -59,6 +60,7 @@ def test_invalid_item_is_skipped(run, caplog, item):
     assert "invalid item" in caplog.text
 
 
+@pytest.mark.medium
 def test_source_that_always_reports_a_change_does_not_block_the_loop(run, telemetry_events):
     class Restless(Registry):
         async def changed(self):
@@ -81,6 +83,7 @@ def test_source_without_a_label_is_rejected():
         Node("a@127.0.0.1", discovery=[Unlabeled()])
 
 
+@pytest.mark.medium
 def test_node_with_an_empty_source_warns_once(run, caplog):
     async def main():
         config = DiscoveryConfig(interval=5)

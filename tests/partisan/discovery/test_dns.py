@@ -116,6 +116,7 @@ def test_system_resolver_is_the_default() -> None:
         find(DnsSource("missing.invalid", 7000))
 
 
+@pytest.mark.medium
 def test_srv_targets_are_resolved_and_stale_ones_are_skipped(server: FakeNameServer) -> None:
     server.zone = {
         ("_partisan._tcp.test.", "SRV"): [
@@ -135,6 +136,7 @@ def test_srv_targets_are_resolved_and_stale_ones_are_skipped(server: FakeNameSer
         find(source)
 
 
+@pytest.mark.medium
 def test_truncated_response_is_retried_over_tcp(server: FakeNameServer) -> None:
     server.truncate_udp = True
     server.zone = {
@@ -148,6 +150,7 @@ def test_truncated_response_is_retried_over_tcp(server: FakeNameServer) -> None:
     assert ("_partisan._tcp.test.", "SRV", "tcp") in server.queries
 
 
+@pytest.mark.medium
 def test_kubernetes_port_may_be_a_number_or_a_name(server: FakeNameServer) -> None:
     server.zone = {
         ("orders.shop.svc.cluster.local.", "A"): ["10.0.0.7"],

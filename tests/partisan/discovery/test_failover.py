@@ -32,6 +32,7 @@ def test_fixed_topology_joins_every_listed_node(run, manager):
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("seed_manager", "manager"),
     [(ClientServer("server"), ClientServer("client")), (HyParView(), HyParView())],

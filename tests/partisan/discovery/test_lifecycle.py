@@ -6,6 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import anyio
+import pytest
 
 from heliograph.partisan.discovery import DiscoveryConfig, FileSource, ListSource
 from heliograph.testing import Captured
@@ -48,6 +49,7 @@ def test_node_that_stops_immediately_does_not_poll(run: Run, telemetry_events: C
     assert not telemetry_events.named(ATTEMPT)
 
 
+@pytest.mark.medium
 def test_limits_may_be_floats(run: Run) -> None:
     config = DiscoveryConfig(concurrency=16 / 2, max_addresses=1e0)
 
@@ -60,6 +62,7 @@ def test_limits_may_be_floats(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_nodes_that_share_a_file_source_both_notice_a_change(
     run: Run, tmp_path: Path, telemetry_events: Captured
 ) -> None:

@@ -57,6 +57,7 @@ def test_inbox_that_blocks_a_connection_is_logged_once_a_minute(run, caplog, fil
     run(main)
 
 
+@pytest.mark.medium
 def test_short_pauses_are_not_logged_and_do_not_multiply_the_pings(run, caplog, telemetry_events):
     async def main():
         async with cluster("a", "b", protocol=ProtocolConfig()) as (a, b):
@@ -80,6 +81,7 @@ def test_short_pauses_are_not_logged_and_do_not_multiply_the_pings(run, caplog, 
     assert 1 <= ping_count <= 6  # one for each third of the idle timeout, and a regular one
 
 
+@pytest.mark.medium
 def test_gauges_show_the_inbox_depth_and_the_paused_connection(run, telemetry_events):
     def last_count(event_name, **metadata):
         counts = [
@@ -112,6 +114,7 @@ def test_gauges_show_the_inbox_depth_and_the_paused_connection(run, telemetry_ev
     run(main)
 
 
+@pytest.mark.medium
 def test_full_subscription_on_a_dedicated_channel_blocks_no_other_traffic(run):
     async def main():
         async with cluster("a", "b", channels=[Channel("ticks")]) as (a, b):
@@ -134,6 +137,7 @@ def test_full_subscription_on_a_dedicated_channel_blocks_no_other_traffic(run):
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("large_topic", ["config", "firmware"])
 def test_broadcasts_on_a_slow_link_are_not_reported_as_a_gap(run_asyncio, large_topic):
     """A fast neighbor announces a message that is in, or behind, a frame that arrives slowly."""

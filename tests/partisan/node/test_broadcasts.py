@@ -50,6 +50,7 @@ def test_each_subscriber_gets_its_own_copy(run):
     run(main)
 
 
+@pytest.mark.medium
 def test_subscription_without_replay_only_gets_new_messages(run):
     async def main():
         async with make_node("a", protocol=FAST) as a:
@@ -65,6 +66,7 @@ def test_subscription_without_replay_only_gets_new_messages(run):
     run(main)
 
 
+@pytest.mark.medium
 def test_gap_reaches_the_subscriber_and_is_an_event(run, telemetry_events, caplog):
     small = replace(FAST, broadcast=replace(FAST.broadcast, memory=4))
 
@@ -87,6 +89,7 @@ def test_gap_reaches_the_subscriber_and_is_an_event(run, telemetry_events, caplo
     assert "b@127.0.0.1 missed at least" in caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("overflow", "kept"), [("drop_old", [3, 4]), ("drop_new", [0, 1])])
 def test_overflow_is_reported_as_a_gap(run, overflow, kept):
     async def main():
@@ -100,6 +103,7 @@ def test_overflow_is_reported_as_a_gap(run, overflow, kept):
     run(main)
 
 
+@pytest.mark.medium
 def test_full_subscription_applies_backpressure_and_loses_nothing(run):
     async def main():
         async with cluster("a", "b") as (a, b):
@@ -114,6 +118,7 @@ def test_full_subscription_applies_backpressure_and_loses_nothing(run):
     run(main)
 
 
+@pytest.mark.medium
 def test_script_with_discovery_delivers_what_it_broadcasts_before_exiting(run):
     async def main():
         async with make_node("web") as web:
@@ -144,6 +149,7 @@ def test_first_node_of_a_cluster_broadcasts_without_waiting_for_the_timeout(run)
     run(main)
 
 
+@pytest.mark.medium
 def test_blocking_node_waits_until_joined_and_takes_subscription_options():
     with Node("a@127.0.0.1") as a:
         sources = [ListSource(a.listen_addrs)]

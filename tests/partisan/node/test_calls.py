@@ -68,6 +68,7 @@ def test_call_returns_the_result_of_sync_and_async_functions(
     assert (served.metadata["node"], served.metadata["peer"]) == ("b@127.0.0.1", "a@127.0.0.1")
 
 
+@pytest.mark.medium
 def test_remote_failure_raises_call_error(run: Run, telemetry_events: Captured) -> None:
     def fails(_: object) -> None:
         raise ZeroDivisionError("on purpose")
@@ -108,6 +109,7 @@ def test_remote_failure_raises_call_error(run: Run, telemetry_events: Captured) 
     assert pickle.loads(pickle.dumps(error)).reason == "undef"
 
 
+@pytest.mark.medium
 def test_call_duration_metric_counts_failed_calls(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
@@ -127,6 +129,7 @@ def test_call_duration_metric_counts_failed_calls(run: Run) -> None:
     assert counts == {None: 1, "heliograph.partisan.errors.CallError": 9}
 
 
+@pytest.mark.medium
 def test_deadline_fails_the_call_and_cancels_the_function(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -155,6 +158,7 @@ def test_deadline_fails_the_call_and_cancels_the_function(
     assert isinstance(results[0].reason, TimeoutError)
 
 
+@pytest.mark.medium
 def test_call_fails_if_the_server_stops_before_responding(run: Run) -> None:
     async def main() -> None:
         async with make_node("a") as a, anyio.create_task_group() as tasks:
@@ -178,6 +182,7 @@ def test_call_fails_if_the_server_stops_before_responding(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_call_propagates_trace_context_to_a_heliograph_node(run: Run) -> None:
     propagator = RecordingPropagator()
 
@@ -194,6 +199,7 @@ def test_call_propagates_trace_context_to_a_heliograph_node(run: Run) -> None:
     assert propagator.extracted == [{"traceparent": "00-word"}]
 
 
+@pytest.mark.medium
 def test_call_to_a_member_that_is_still_connecting_propagates_trace_context(run: Run) -> None:
     propagator = RecordingPropagator()
 
@@ -211,6 +217,7 @@ def test_call_to_a_member_that_is_still_connecting_propagates_trace_context(run:
     assert propagator.extracted == [{"traceparent": "00-word"}]
 
 
+@pytest.mark.medium
 def test_call_beyond_the_concurrency_limit_is_rejected(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", limits=Limits(calls=1)) as (a, b):
@@ -237,6 +244,7 @@ def test_call_beyond_the_concurrency_limit_is_rejected(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_is_process_alive_reports_whether_an_inbox_is_open(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
@@ -280,6 +288,7 @@ def raising(error: BaseException) -> Any:
     return fails
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("function", "message"),
     [
@@ -310,6 +319,7 @@ def test_exception_in_a_served_function_does_not_stop_the_node(
     run_asyncio(main)
 
 
+@pytest.mark.medium
 def test_system_exit_and_timeout_in_a_served_function_raise_call_error(run: Run) -> None:
     async def too_slow() -> None:
         with anyio.fail_after(0.01):

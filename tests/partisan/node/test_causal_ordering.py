@@ -55,6 +55,7 @@ def test_answer_is_delivered_after_its_question(run: Run, ack: bool) -> None:
             assert received.index(("asked", number - 1)) < received.index(("asked", number))
 
 
+@pytest.mark.medium
 def test_answer_overtakes_its_question_without_a_label(run: Run) -> None:
     received = run(lambda: ask_and_answer(None, ack=True))
 
@@ -62,6 +63,7 @@ def test_answer_overtakes_its_question_without_a_label(run: Run) -> None:
         assert received.index(("answered", number)) < received.index(("asked", number))
 
 
+@pytest.mark.medium
 def test_message_is_delivered_without_its_predecessor_after_max_wait(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -82,6 +84,7 @@ def test_message_is_delivered_without_its_predecessor_after_max_wait(
     )
 
 
+@pytest.mark.medium
 def test_node_stops_cleanly_while_messages_are_held_back(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as (a, b):
@@ -92,6 +95,7 @@ def test_node_stops_cleanly_while_messages_are_held_back(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_malformed_causal_message_is_dropped_and_reported(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -113,6 +117,7 @@ def test_malformed_causal_message_is_dropped_and_reported(
     )
 
 
+@pytest.mark.medium
 def test_message_with_a_label_unknown_to_the_receiver_is_delivered(run: Run) -> None:
     async def main() -> None:
         async with make_node("a", causal_labels=["talk"]) as a, make_node("b") as b:
@@ -142,6 +147,7 @@ def test_unsendable_causal_message_does_not_block_later_ones(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_restarted_receiver_does_not_wait_for_earlier_messages(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as nodes:
@@ -160,6 +166,7 @@ def test_restarted_receiver_does_not_wait_for_earlier_messages(run: Run) -> None
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("new_address", [False, True])
 def test_restarted_erlang_receiver_does_not_wait_for_earlier_messages(
     run: Run, new_address: bool
@@ -208,6 +215,7 @@ async def wait_for_state(node: Node, peer: str, state: str) -> None:
     )
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("sender_returns", [False, True])
 def test_restarted_receiver_does_not_wait_for_a_stopped_sender(
     run: Run, sender_returns: bool
@@ -233,6 +241,7 @@ def test_restarted_receiver_does_not_wait_for_a_stopped_sender(
     run(main)
 
 
+@pytest.mark.medium
 def test_baseline_is_resent_if_its_connection_is_reset(run: Run, monkeypatch) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as nodes:
@@ -257,6 +266,7 @@ def test_baseline_is_resent_if_its_connection_is_reset(run: Run, monkeypatch) ->
     run(main)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_restarted_receiver_does_not_wait_for_a_former_neighbor() -> None:
     a_to_c = (("a@127.0.0.1",), ("c@127.0.0.1",))
@@ -278,6 +288,7 @@ async def test_restarted_receiver_does_not_wait_for_a_former_neighbor() -> None:
         assert await inbox.receive(timeout=20) == 2
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_answer_queued_for_an_erlang_node_waits_for_its_question() -> None:
     a_to_c = (("a@127.0.0.1",), ("c@127.0.0.1",))

@@ -28,6 +28,7 @@ def wrong_clock(error_ns):
         yield
 
 
+@pytest.mark.medium
 @either_direction
 @virtual_time
 async def test_replay_false_separates_old_from_new_after_the_sender_is_corrected(error_ns):
@@ -48,6 +49,7 @@ async def test_replay_false_separates_old_from_new_after_the_sender_is_corrected
         assert (inbox.skipped, inbox.dropped) == (1, 0)
 
 
+@pytest.mark.medium
 @either_direction
 @virtual_time
 async def test_replay_false_separates_old_from_new_after_the_subscriber_is_corrected(error_ns):

@@ -40,6 +40,7 @@ class RecordingOverlay(Static):
         return super().handle(happened, now)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("state", [(Atom("ring"), []), [1, 2], {}])
 @virtual_time
 async def test_burst_is_acknowledged_and_not_repeated_after_a_restart(state):

@@ -234,6 +234,7 @@ def test_name_query_sends_an_empty_frame_to_a_silent_peer(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("connect", [query_once, join_once])
 def test_connect_canceled_at_any_moment_never_closes_without_data(
     run_on_sockets: Run, connect: Callable[[str], Coroutine[Any, Any, None]]
@@ -305,6 +306,7 @@ def test_shutdown_with_a_short_timeout_still_sends_data_to_a_silent_peer(run: Ru
     run(main)
 
 
+@pytest.mark.medium
 def test_transport_is_not_closed_within_resume_writing(
     run_on_asyncio_sockets: Run,
 ) -> None:
@@ -323,6 +325,7 @@ def test_transport_is_not_closed_within_resume_writing(
     run_on_asyncio_sockets(main)
 
 
+@pytest.mark.medium
 def test_broken_connection_receives_no_writes(
     run_on_asyncio_sockets: Run, caplog: pytest.LogCaptureFixture, telemetry_events: Captured
 ) -> None:

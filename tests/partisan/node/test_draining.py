@@ -191,6 +191,7 @@ async def test_unread_work_is_accounted_for_after_a_drain_of_over_a_minute(telem
     assert total(telemetry_events, "dropped", reason="unread") == 2
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_polling_consumer_is_waited_for_while_it_makes_progress():
     async with cluster("shop", "worker", **DEFAULTS) as nodes:
@@ -206,6 +207,7 @@ async def test_polling_consumer_is_waited_for_while_it_makes_progress():
         await stopping
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("read", [read_by_iterating, read_by_receiving, read_by_processing])
 @with_and_without_leave
 @virtual_time
@@ -226,6 +228,7 @@ async def test_idle_node_exits_immediately(leave, read):
         await consumer
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_block_that_has_stopped_reading_does_not_wait_for_itself():
     async with make_node("shop", **DEFAULTS) as shop:
@@ -237,6 +240,7 @@ async def test_block_that_has_stopped_reading_does_not_wait_for_itself():
                 await jobs.receive()
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_consumer_that_leaves_does_not_wait_for_itself():
     async with cluster("shop", "worker", **DEFAULTS) as (shop, worker):
@@ -249,6 +253,7 @@ async def test_consumer_that_leaves_does_not_wait_for_itself():
             jobs.close()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("situation", "lost_count"),
     [("exit", 0), ("leave", 2), ("rejoin", 2), ("sender stops", 2), ("sender restarts", 2)],
@@ -283,6 +288,7 @@ async def test_unread_messages_are_reported_within_one_grace_period(
     assert "2 in 'jobs'" in caplog.text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("sender_kind", ["local", "erlang", "small window"])
 @virtual_time
 async def test_unread_messages_that_nobody_retains_count_as_dropped(telemetry_events, sender_kind):
@@ -302,6 +308,7 @@ async def test_unread_messages_that_nobody_retains_count_as_dropped(telemetry_ev
     assert total(telemetry_events, "dropped", reason="unread") == lost_count
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_unread_messages_beyond_the_retained_bytes_count_as_dropped(telemetry_events):
     protocol = ProtocolConfig(delivery=DeliveryConfig(window_bytes=35_000))
@@ -320,6 +327,7 @@ async def test_unread_messages_beyond_the_retained_bytes_count_as_dropped(teleme
         assert total(telemetry_events, "dropped", reason="unread") == 7
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_message_that_is_still_being_processed_at_the_exit_is_logged(caplog):
     async with cluster("shop", "worker", **DEFAULTS) as nodes:
@@ -337,6 +345,7 @@ async def test_message_that_is_still_being_processed_at_the_exit_is_logged(caplo
     assert "'jobs'" in message
 
 
+@pytest.mark.medium
 def test_keyboard_interrupt_during_the_drain_reports_unread_messages_on_trio(telemetry_events):
     async def interrupt_once_closed(inbox):
         await async_wait_until(lambda: inbox.closed)
@@ -363,6 +372,7 @@ def test_keyboard_interrupt_during_the_drain_reports_unread_messages_on_trio(tel
     assert total(telemetry_events, "dropped", reason="unread") == 2
 
 
+@pytest.mark.medium
 @with_and_without_leave
 def test_accepted_requests_are_answered_while_new_ones_are_rejected(
     run, caplog, telemetry_events, leave
@@ -402,6 +412,7 @@ def test_accepted_requests_are_answered_while_new_ones_are_rejected(
     assert total(telemetry_events, "dropped") == 0
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("wait_s", "exit_s"), [(3, 3), (60, 5)])
 @virtual_time
 async def test_unanswered_request_only_delays_the_exit_while_it_is_awaited(wait_s, exit_s):
@@ -421,6 +432,7 @@ async def test_unanswered_request_only_delays_the_exit_while_it_is_awaited(wait_
         assert not request.reply(2)
 
 
+@pytest.mark.medium
 @with_and_without_leave
 @virtual_time
 async def test_request_that_nobody_reads_is_rejected_and_removed(leave):
@@ -437,6 +449,7 @@ async def test_request_that_nobody_reads_is_rejected_and_removed(leave):
         assert not len(orders)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_closed_inbox_counts_as_a_shutdown_for_a_minute(telemetry_events):
     async with cluster("shop", "worker", **DEFAULTS) as (shop, worker):
@@ -455,6 +468,7 @@ async def test_closed_inbox_counts_as_a_shutdown_for_a_minute(telemetry_events):
     assert [drop.metadata["reason"] for drop in drops] == ["closed", "unknown_name"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_refusal_is_only_logged_if_it_outlasts_a_restart(caplog):
     async with cluster("shop", "worker", **DEFAULTS) as nodes:
@@ -475,6 +489,7 @@ async def test_refusal_is_only_logged_if_it_outlasts_a_restart(caplog):
         assert "'misspelled'" in warning
 
 
+@pytest.mark.medium
 @with_and_without_leave
 def test_blocking_node_lets_threads_finish_jobs_and_requests(caplog, leave):
     finished = []

@@ -30,6 +30,7 @@ async def test_enum_names_a_topic_and_a_channel(ours, theirs):
             assert await inbox.receive(timeout=5) == 1
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_enum_names_a_served_function(ours, theirs):
     async with cluster("a", "b", channels=[Channel(theirs)]) as (a, b):
@@ -38,6 +39,7 @@ async def test_enum_names_a_served_function(ours, theirs):
         assert await a.call(b.name, ours, ours, [-1], channel=ours) == 1
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_enum_names_a_monitored_inbox(ours, theirs):
     async with cluster("a", "b") as (a, b):
@@ -48,6 +50,7 @@ async def test_enum_names_a_monitored_inbox(ours, theirs):
         assert await monitor.down() == "normal"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_enum_names_an_inbox_in_the_depth_gauge(ours, theirs):
     async with cluster("a", "b") as (a, b), poll_gauges(b):

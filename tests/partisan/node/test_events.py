@@ -50,6 +50,7 @@ def test_down_reason_is_leave_after_the_peer_leaves(run: Run, telemetry_events: 
     run(main)
 
 
+@pytest.mark.medium
 def test_down_reason_is_shutdown_locally_and_closed_on_the_peer(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -88,6 +89,7 @@ async def behind_proxy(
         yield a, b, proxy
 
 
+@pytest.mark.medium
 def test_down_reason_is_failure_after_a_connection_reset(
     run_on_sockets: Run, telemetry_events: Captured
 ) -> None:
@@ -116,6 +118,7 @@ def test_down_reason_is_timeout_after_missed_pings(run: Run, telemetry_events: C
     run(main)
 
 
+@pytest.mark.medium
 def test_every_neighbor_up_event_has_a_matching_down_event(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -132,6 +135,7 @@ def test_every_neighbor_up_event_has_a_matching_down_event(
     assert "shutdown" in {event.metadata["reason"] for event in downs}
 
 
+@pytest.mark.medium
 def test_undelivered_gauge_returns_to_zero_after_the_peer_leaves(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -151,6 +155,7 @@ def test_undelivered_gauge_returns_to_zero_after_the_peer_leaves(
 # -- Gauges ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 def test_connection_gauges_count_links_monitors_and_dials(
     run_on_sockets: Run, telemetry_events: Captured
 ) -> None:
@@ -184,6 +189,7 @@ def test_connection_gauges_count_links_monitors_and_dials(
     run_on_sockets(main)
 
 
+@pytest.mark.medium
 def test_queue_gauges_count_messages_and_bytes_by_state(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -227,6 +233,7 @@ def test_queue_gauges_count_messages_and_bytes_by_state(
 # -- Event payloads --------------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 def test_socket_events_count_frames_and_bytes(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
@@ -256,6 +263,7 @@ def test_socket_events_count_frames_and_bytes(run: Run, telemetry_events: Captur
     run(main)
 
 
+@pytest.mark.medium
 def test_protocol_frames_are_reported_with_their_tags(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
@@ -280,6 +288,7 @@ def test_protocol_frames_are_reported_with_their_tags(run: Run, telemetry_events
     }
 
 
+@pytest.mark.medium
 def test_connect_event_reports_success_and_failure(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("b", "a") as (_, a):
@@ -315,6 +324,7 @@ def test_configured_event_reports_every_channel(run: Run, telemetry_events: Capt
     }
 
 
+@pytest.mark.medium
 def test_dropped_event_reports_the_reason(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b", channels=[Channel("state", monotonic=True)]) as (a, b):
@@ -339,6 +349,7 @@ def test_dropped_event_reports_the_reason(run: Run, telemetry_events: Captured) 
     run(main)
 
 
+@pytest.mark.medium
 def test_messages_for_a_removed_node_are_reported_as_departed(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -357,6 +368,7 @@ def test_messages_for_a_removed_node_are_reported_as_departed(
     run(main)
 
 
+@pytest.mark.medium
 def test_unacknowledged_messages_are_reported_at_shutdown(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -374,6 +386,7 @@ def test_unacknowledged_messages_are_reported_at_shutdown(
     )
 
 
+@pytest.mark.medium
 def test_unsent_messages_are_reported_when_a_connection_breaks(
     run_on_sockets: Run, telemetry_events: Captured
 ) -> None:
@@ -389,6 +402,7 @@ def test_unsent_messages_are_reported_when_a_connection_breaks(
     run_on_sockets(main)
 
 
+@pytest.mark.medium
 def test_trace_context_travels_with_messages(run: Run, telemetry_events: Captured) -> None:
     propagator = RecordingPropagator()
 
@@ -420,6 +434,7 @@ def test_trace_context_travels_with_messages(run: Run, telemetry_events: Capture
     assert [span.outcome for span in processed] == ["stop"] * 3
 
 
+@pytest.mark.medium
 def test_trace_context_travels_with_broadcasts(run: Run, telemetry_events: Captured) -> None:
     propagator = RecordingPropagator()
 
@@ -439,6 +454,7 @@ def test_trace_context_travels_with_broadcasts(run: Run, telemetry_events: Captu
     assert [span.outcome for span in telemetry_events.spans("partisan.broadcast.send")] == ["stop"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("event", [SOCKET_SEND, SOCKET_RECV, SOCKET_TAG_MSG])
 def test_frames_are_not_counted_without_handlers(
     run: Run, monkeypatch: pytest.MonkeyPatch, event: Any, without_catalog_observer: None

@@ -46,6 +46,7 @@ def nonzero(aggregate, name):
     return {tags: value for tags, value in series(aggregate, name).items() if value}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("method", "span"), [("request", "partisan.request"), ("call", "partisan.rpc.call")]
 )
@@ -67,6 +68,7 @@ async def test_timeouts_are_counted_by_peer_and_error_type(aggregate, method, sp
     assert list(series(aggregate, f"{span}.duration", "count").values()) == [1, 1]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_successful_request_is_timed_and_not_a_failure(aggregate):
     async with cluster("a", "b") as (a, b), anyio.create_task_group() as tasks:
@@ -78,6 +80,7 @@ async def test_successful_request_is_timed_and_not_a_failure(aggregate):
     assert not series(aggregate, "partisan.request.failures")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_late_result_is_not_a_dropped_message(aggregate):
     async with cluster("a", "b") as (a, b):
@@ -91,6 +94,7 @@ async def test_late_result_is_not_a_dropped_message(aggregate):
     assert not series(aggregate, "partisan.message.drops")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("repair", ["restart", "remove", "leave", "stop"])
 @pytest.mark.parametrize(
     "managers",
@@ -144,6 +148,7 @@ async def test_silent_peer_is_unreachable_although_it_accepts_connections(aggreg
         assert not nonzero(aggregate, UNREACHABLE)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_replaceable_neighbor_is_logged_but_has_no_series(aggregate, telemetry_events):
     async with cluster("a", "b", manager=HyParView()) as nodes:
@@ -175,6 +180,7 @@ async def test_backlog_names_peer_and_channel_until_the_consumer_resumes(aggrega
         assert not series(aggregate, "partisan.message.drops")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_backlog_is_cleared_when_the_node_stops(aggregate):
     async with cluster("a", "b") as (a, b), poll_gauges(a):
@@ -190,6 +196,7 @@ async def test_backlog_is_cleared_when_the_node_stops(aggregate):
     assert not nonzero(aggregate, "partisan.queue.undelivered.count")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_monitor_count_includes_node_monitors(aggregate):
     name = "partisan.connection.monitor.count"
@@ -200,6 +207,7 @@ async def test_monitor_count_includes_node_monitors(aggregate):
         await async_wait_until(lambda: series(aggregate, name) == {(a.name,): 0})
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_idle_time_tells_a_stuck_consumer_from_a_busy_one(aggregate):
     poller = Poller()

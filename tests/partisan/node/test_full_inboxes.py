@@ -37,6 +37,7 @@ def test_inbox_can_fill_up_more_often_than_the_stream_limit(run):
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("read_count", [0, 3, 7, 12])
 @pytest.mark.parametrize("new_capacity", [2, 100])
 def test_redelivered_messages_stay_in_order_after_the_inbox_was_full(run, read_count, new_capacity):
@@ -66,6 +67,7 @@ def test_redelivered_messages_stay_in_order_after_the_inbox_was_full(run, read_c
     run(main)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_contents_of_a_full_inbox_are_redelivered_without_waiting_for_retransmissions():
     async with cluster("a", "b", protocol=ProtocolConfig()) as nodes:

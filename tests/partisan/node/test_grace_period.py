@@ -37,6 +37,7 @@ async def shut_down(nodes, node, leave):
     await nodes.stop(node)
 
 
+@pytest.mark.medium
 @with_and_without_leave
 def test_running_call_finishes_while_new_ones_are_rejected(run, caplog, leave):
     async def main():
@@ -100,6 +101,7 @@ def test_blocking_node_lets_a_running_function_finish(leave):
         assert call.result() == 7
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("joiner", ["shop", "worker"])
 @virtual_time
 async def test_node_that_has_rejoined_accepts_and_drains_calls_again(joiner):
@@ -118,6 +120,7 @@ async def test_node_that_has_rejoined_accepts_and_drains_calls_again(joiner):
         assert await call == 7
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_served_function_that_leaves_does_not_wait_for_itself():
     async with cluster("shop", "worker") as (shop, worker):
@@ -127,6 +130,7 @@ async def test_served_function_that_leaves_does_not_wait_for_itself():
             await shop.call(worker.name, "admin", "retire")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_canceled_block_does_not_wait_for_calls():
     async with make_node("shop") as shop:
@@ -137,6 +141,7 @@ async def test_canceled_block_does_not_wait_for_calls():
                 await shop.call(worker.name, "orders", "book")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "manager", [FullMesh(), HyParView(), ClientServer("server")], ids=["mesh", "hyparview", "star"]
 )
@@ -165,6 +170,7 @@ async def test_stuck_call_and_frozen_peer_share_one_timeout_and_are_logged(caplo
     assert "unsent messages: 1" in caplog.text
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_traffic_to_a_healthy_peer_does_not_prolong_the_wait_for_a_dead_one():
     async with cluster("a", "b", "dead", **DEFAULTS) as nodes:
@@ -186,6 +192,7 @@ async def test_traffic_to_a_healthy_peer_does_not_prolong_the_wait_for_a_dead_on
         assert len(ticks) == sent
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("count", "is_complete"), [(8, True), (20, False)])
 @virtual_time
 async def test_leave_waits_for_a_slow_consumer_up_to_the_leaving_limit(count, is_complete):
@@ -206,6 +213,7 @@ async def test_leave_waits_for_a_slow_consumer_up_to_the_leaving_limit(count, is
         assert (dropped == 0) is is_complete
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_flush_and_an_explicit_timeout_wait_without_progress():
     async with cluster("a", "b", **DEFAULTS) as (a, b):
@@ -217,6 +225,7 @@ async def test_flush_and_an_explicit_timeout_wait_without_progress():
             assert await a.leave(timeout=30) == 1
 
 
+@pytest.mark.medium
 @with_and_without_leave
 def test_message_is_acknowledged_if_its_receiver_stops_right_after_the_join(run, caplog, leave):
     async def main():

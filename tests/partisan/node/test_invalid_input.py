@@ -166,6 +166,7 @@ def test_frames_are_reassembled_from_arbitrary_chunks(run_on_sockets: Run) -> No
     run_on_sockets(main)
 
 
+@pytest.mark.medium
 def test_announced_frame_size_is_not_allocated_in_advance(run: Run) -> None:
     async def main() -> None:
         async with make_node("a", protocol=NO_PINGS) as a:
@@ -188,6 +189,7 @@ async def links(node: Node) -> list[Link]:
     return [*node._driver.connections.links.values()]
 
 
+@pytest.mark.medium
 def test_frame_over_the_receivers_limit_closes_the_connection(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -222,6 +224,7 @@ OVER_LIMIT = {
 }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("what", OVER_LIMIT)
 def test_message_beyond_receiver_limits_is_not_sent(
     run: Run, telemetry_events: Captured, what: str
@@ -259,6 +262,7 @@ def test_message_beyond_receiver_limits_is_not_sent(
     telemetry_events.assert_none("partisan.message.dropped")
 
 
+@pytest.mark.medium
 def test_oversized_call_result_raises_call_error(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", limits=Limits(frame=300_000)) as (a, b):
@@ -283,6 +287,7 @@ def test_message_with_too_many_elements_is_not_sent(run_asyncio: Run) -> None:
     run_asyncio(main)
 
 
+@pytest.mark.medium
 def test_burst_of_acknowledged_messages_respects_a_small_frame_limit(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", limits=Limits(frame=10_000)) as (a, b):
@@ -333,6 +338,7 @@ def test_zero_limit_is_rejected(name: str) -> None:
         Limits(**{name: 0})
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("arguments", [{"count": 3}, bytearray(b"x")])
 @virtual_time
 async def test_call_warns_if_it_unpacks_a_single_argument(arguments: Any) -> None:

@@ -29,6 +29,7 @@ NUMBER_FRAMES = b"".join(
 )
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("options", "setting"),
     [
@@ -102,6 +103,7 @@ def test_transfer_that_outlasts_the_ping_timeouts_keeps_its_connection(
     run(main)
 
 
+@pytest.mark.medium
 def test_nodes_on_the_same_side_of_an_injected_partition_can_connect(run: Run) -> None:
     groups = [["a@127.0.0.1", "b@127.0.0.1"], ["c@127.0.0.1"]]
     faults = Faults([Fault("partition", groups=groups)])
@@ -126,6 +128,7 @@ def test_injected_message_faults_apply_to_compressed_messages(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_acknowledgment_with_another_nodes_clock_is_ignored(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as nodes:

@@ -32,6 +32,7 @@ async def test_node_removed_while_down_rejoins_with_its_state_file(tmp_path, con
         await wait_until_connected(nodes)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_all_monitors_created_immediately_after_a_join_fire():
     async with cluster("a") as nodes:
@@ -49,6 +50,7 @@ async def test_all_monitors_created_immediately_after_a_join_fire():
             assert [await monitor.down() for monitor in monitors] == ["normal"] * 20
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_dead_member_does_not_delay_failure_detection():
     detection = DetectionConfig.in_seconds(suspicion=2)
@@ -63,6 +65,7 @@ async def test_dead_member_does_not_delay_failure_detection():
             assert (await a.monitor_node(b.name).down()).reason == "timeout"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("removes_server", [False, True])
 @virtual_time
 async def test_client_that_leaves_a_stopped_server_drops_its_messages(removes_server):
@@ -85,6 +88,7 @@ async def test_client_that_leaves_a_stopped_server_drops_its_messages(removes_se
         assert await inbox.receive(timeout=5) == "next"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_failed_join_keeps_the_messages_for_a_known_server():
     async with Cluster() as nodes:
@@ -100,6 +104,7 @@ async def test_failed_join_keeps_the_messages_for_a_known_server():
         assert await server.register("orders").receive(timeout=15) == "queued"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_connected_client_cannot_join_another_client():
     async with Cluster(manager=ClientServer("client")) as nodes:

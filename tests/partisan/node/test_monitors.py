@@ -66,6 +66,7 @@ async def down_reason_after(inject_fault: Callable[[FaultProxy], None]) -> str:
             return (await monitor.down()).reason
 
 
+@pytest.mark.medium
 def test_monitor_distinguishes_a_reset_from_a_timeout(
     run_on_sockets: Run, run_asyncio: Run
 ) -> None:
@@ -84,6 +85,7 @@ def test_monitor_of_disconnected_node_fires_immediately(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_closing_a_monitor_wakes_all_waiting_tasks(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
@@ -105,6 +107,7 @@ def test_closing_a_monitor_wakes_all_waiting_tasks(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_monitors_fire_when_the_local_node_stops(run: Run) -> None:
     async def main() -> None:
         a = make_node("a")
@@ -122,6 +125,7 @@ def test_monitors_fire_when_the_local_node_stops(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kind", PARTIAL)
 def test_monitors_of_overlay_neighbors_fire_when_one_leaves(run: Run, kind: str) -> None:
     async def main() -> None:
@@ -145,6 +149,7 @@ def test_monitors_of_overlay_neighbors_fire_when_one_leaves(run: Run, kind: str)
     run(main)
 
 
+@pytest.mark.medium
 def test_client_can_be_monitored_by_its_server_but_not_by_another_client(run: Run) -> None:
     async def main() -> None:
         async with (

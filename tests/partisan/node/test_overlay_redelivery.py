@@ -46,6 +46,7 @@ async def test_unread_messages_are_redelivered_to_a_restarted_neighbor():
             assert await receive_exactly(nodes.latest_inbox, 5) == list(range(5))
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_neighbor_with_unread_messages_is_forgotten_if_it_stays_down():
     async with Workers() as nodes:
@@ -60,6 +61,7 @@ async def test_neighbor_with_unread_messages_is_forgotten_if_it_stays_down():
             await sender.send(receiver.name, "jobs", 2, ack=True)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_backlog_is_resent_promptly_if_the_sender_reconnects_first():
     count = 2 * PROTOCOL.delivery.retransmit_burst
@@ -77,6 +79,7 @@ async def test_backlog_is_resent_promptly_if_the_sender_reconnects_first():
             assert await receive_exactly(nodes.latest_inbox, count) == list(range(count))
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_client_keeps_buffering_after_its_oldest_messages_have_expired():
     async with Workers() as nodes:
@@ -92,6 +95,7 @@ async def test_client_keeps_buffering_after_its_oldest_messages_have_expired():
         assert await nodes.latest_inbox.receive(timeout=30) == "recent"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_messages_do_not_expire_at_the_deadline_of_an_earlier_outage():
     async with Workers() as nodes:
@@ -114,6 +118,7 @@ async def test_messages_do_not_expire_at_the_deadline_of_an_earlier_outage():
         assert await nodes.latest_inbox.receive(timeout=30) == "second"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("moves", [True, False])
 @virtual_time
 async def test_join_adds_an_address_to_a_static_peer_that_is_still_connected(moves):

@@ -93,6 +93,7 @@ class TestBroadcasting:
 
         run(main)
 
+    @pytest.mark.medium
     def test_node_can_broadcast_on_a_topic_without_subscribing(self, run: Run) -> None:
         async def main() -> None:
             async with make_node("a") as a, make_node("b") as b:
@@ -163,6 +164,7 @@ class TestHyParView:
 
         run(main)
 
+    @pytest.mark.medium
     def test_leaving_node_notifies_and_disconnects_its_neighbors(self, run: Run) -> None:
         async def main() -> None:
             async with overlay_cluster(4, MANAGERS["hyparview"]) as cluster:
@@ -205,6 +207,7 @@ class TestJoining:
 
         run(main)
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("manager", ["full_mesh", "hyparview"])
     def test_nodes_with_different_channels_communicate_and_report_the_conflict(
         self, run: Run, telemetry_events: Captured, manager: str
@@ -238,6 +241,7 @@ class TestJoining:
 
         run(main)
 
+    @pytest.mark.medium
     def test_failed_join_can_be_repeated_once_the_contact_is_running(self, run: Run) -> None:
         async def main() -> None:
             async with BroadcastCluster() as cluster:
@@ -254,6 +258,7 @@ class TestJoining:
 
 
 class TestOtherManagers:
+    @pytest.mark.medium
     def test_clients_connect_only_to_their_server_and_receive_broadcasts(self, run: Run) -> None:
         async def main() -> None:
             async with BroadcastCluster() as star:
@@ -274,6 +279,7 @@ class TestOtherManagers:
 
         run(main)
 
+    @pytest.mark.medium
     def test_static_nodes_reconnect_to_a_restarted_listed_peer(self, run: Run) -> None:
         async def main() -> None:
             addresses = {f"s{n}@127.0.0.1": f"127.0.0.1:{free_port()}" for n in range(3)}
@@ -357,6 +363,7 @@ class TestOtherManagers:
 
 
 class TestRelaying:
+    @pytest.mark.medium
     def test_transitive_messages_reach_a_node_that_is_not_a_neighbor(self, run: Run) -> None:
         async def main() -> None:
             async with overlay_cluster(4, lambda: HyParView(RING_VIEWS)) as overlay:
@@ -393,6 +400,7 @@ class TestRelaying:
 
         run(main)
 
+    @pytest.mark.medium
     def test_configured_ttl_limits_the_hops_of_a_message(self, run: Run) -> None:
         async def main() -> None:
             async with BroadcastCluster() as line:
@@ -415,6 +423,7 @@ class TestRelaying:
 
 
 class TestEviction:
+    @pytest.mark.medium
     def test_down_reason_is_evicted_when_the_active_view_is_full(
         self, run: Run, telemetry_events: Captured
     ) -> None:
@@ -507,6 +516,7 @@ class TestInvalidInput:
 
         run(main)
 
+    @pytest.mark.medium
     def test_messages_before_the_hello_are_not_trusted(self, run: Run) -> None:
         async def main() -> None:
             async with make_node("a", manager=HyParView(SMALL_VIEWS)) as a:
@@ -520,6 +530,7 @@ class TestInvalidInput:
 
         run(main)
 
+    @pytest.mark.medium
     def test_unlisted_peer_cannot_change_the_membership(self, run: Run) -> None:
         async def main() -> None:
             allowlist = Admission(peers=frozenset({"b@127.0.0.1"}))

@@ -14,6 +14,7 @@ from tests.support.virtual_time import virtual_time
 LARGE_MESSAGE = bytes(100_000)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("full_lane", [0, 1])
 @virtual_time
 async def test_acknowledged_send_resumes_when_the_only_full_lane_drains(full_lane):
@@ -28,6 +29,7 @@ async def test_acknowledged_send_resumes_when_the_only_full_lane_drains(full_lan
                 await a.send(b.name, "sink", number, timeout=10, **options)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("blocked_key", [0, 1])
 @virtual_time
 async def test_round_robin_send_does_not_overfill_a_blocked_connection(blocked_key):

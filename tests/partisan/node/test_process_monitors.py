@@ -35,6 +35,7 @@ async def test_closed_monitor_is_removed_on_both_nodes(delay_s, telemetry_events
         telemetry_events.assert_none("partisan.message.dropped")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_fired_monitors_are_not_retained():
     async with cluster("a", "b") as (a, b):
@@ -48,6 +49,7 @@ async def test_fired_monitors_are_not_retained():
         assert a._messaging.processes.monitors == {}
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_unconfirmed_monitor_reports_a_crash_as_noconnection():
     async with cluster("a", "b") as nodes:
@@ -59,6 +61,7 @@ async def test_unconfirmed_monitor_reports_a_crash_as_noconnection():
         assert await monitor.down() == "noconnection"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_unconfirmed_monitor_fires_when_the_peer_loses_its_connections():
     async with cluster("a", "b") as (a, b):
@@ -70,6 +73,7 @@ async def test_unconfirmed_monitor_fires_when_the_peer_loses_its_connections():
             assert await monitor.down() == "noconnection"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_monitor_is_rejected_until_the_peer_has_reconnected():
     async with cluster("a", "b") as (a, b):

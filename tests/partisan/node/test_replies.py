@@ -58,6 +58,7 @@ def test_reply_returns_false_after_a_timeout_or_cancellation(
     telemetry_events.assert_none("partisan.message.dropped")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("restarted", [False, True])
 def test_reply_returns_false_after_the_requester_has_stopped(run: Run, restarted: bool) -> None:
     async def request_until_disconnected(client: Node, server: Node) -> None:
@@ -100,6 +101,7 @@ def test_reply_returns_false_after_a_local_request_has_timed_out(run: Run) -> No
     run(main)
 
 
+@pytest.mark.medium
 def test_request_returns_the_first_of_two_replies(run: Run) -> None:
     async def main() -> None:
         async with (
@@ -135,6 +137,7 @@ def test_oldest_abandoned_request_is_evicted_at_the_limit(
     run(main)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_replies_do_not_replace_each_other_if_the_default_channel_is_monotonic():
     async with cluster("a", "b", channels=[Channel("undefined", monotonic=True)]) as (a, b):

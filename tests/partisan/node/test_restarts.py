@@ -38,6 +38,7 @@ def delay_messages(sender, receiver):
     return Faults([Fault("delay", time=0.5, frames="messages", between=between)], seed=1)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("crash", [False, True], ids=["stop", "crash"])
 @pytest.mark.parametrize(
     "changes",
@@ -70,6 +71,7 @@ async def test_crashed_node_loses_its_queued_messages():
         assert await receive_exactly(inbox, 1) == ["new"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_renamed_node_can_take_over_the_address_of_a_removed_member():
     async with cluster("a", "b") as nodes:
@@ -83,6 +85,7 @@ async def test_renamed_node_can_take_over_the_address_of_a_removed_member():
         assert c.listen_addrs == b.listen_addrs
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_late_result_for_the_previous_incarnation_is_not_returned_by_a_new_call():
     async def echo_after(seconds):
@@ -100,6 +103,7 @@ async def test_late_result_for_the_previous_incarnation_is_not_returned_by_a_new
         assert await client.call(server.name, "test", "echo_after", [3]) == 3
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_client_queues_acknowledged_messages_while_its_server_restarts():
     async with Cluster() as nodes:
@@ -114,6 +118,7 @@ async def test_client_queues_acknowledged_messages_while_its_server_restarts():
         assert await server.register("jobs").receive(timeout=15) == "queued"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_answer_waits_for_the_question_of_a_restarted_sender():
     async with cluster("a", "b", "c", causal_labels=["chat"]) as nodes:
@@ -130,6 +135,7 @@ async def test_answer_waits_for_the_question_of_a_restarted_sender():
             assert await receive_exactly(at_c, 2) == ["question", "answer"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_causal_messages_queued_for_a_restarting_receiver_keep_their_order(telemetry_events):
     async with cluster(
@@ -163,6 +169,7 @@ async def send_answer_before_question(a, b, c):
     assert await b.flush() == 0
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("crash", [False, True], ids=["stop", "crash"])
 @pytest.mark.parametrize("stage", ["held back", "in the inbox", "read"])
 @virtual_time
@@ -187,6 +194,7 @@ async def test_causal_message_that_had_to_wait_is_resent_unless_it_was_read(stag
         assert len(answers) == (0 if stage == "read" else 1)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_unread_message_does_not_make_the_receiver_track_all_later_ones():
     protocol = replace(FAST_TIMERS, delivery=DeliveryConfig(window_messages=8))
@@ -202,6 +210,7 @@ async def test_unread_message_does_not_make_the_receiver_track_all_later_ones():
         assert sum(map(len, b._driver.receiver._unread.values())) <= 8
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "changes",
     [{"new_address": True}, {"name": "successor"}, {"channels": [Channel("bulk")]}],
@@ -226,6 +235,7 @@ async def test_discovery_finds_a_restarted_seed(changes, tmp_path, telemetry_eve
     assert "name" not in [event.metadata["setting"] for event in conflicts]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("remover", ["a", "c"])
 @virtual_time
 async def test_member_can_be_removed_after_a_failed_join(remover):
@@ -244,6 +254,7 @@ async def test_member_can_be_removed_after_a_failed_join(remover):
             await a.send(b.name, "jobs", 1, ack=True)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_forget_after_does_not_cancel_a_waiting_join():
     async with Cluster() as nodes:
@@ -259,6 +270,7 @@ async def test_forget_after_does_not_cancel_a_waiting_join():
         assert seed.name in member_states(a)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_member_is_partial_while_one_of_its_connections_is_down():
     async with cluster("a", "b") as (a, b):
@@ -270,6 +282,7 @@ async def test_member_is_partial_while_one_of_its_connections_is_down():
         await async_wait_until(lambda: member_states(a)[b.name] == "partial")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_node_releases_its_address_if_asyncio_cancels_its_shutdown():
     async with cluster("a") as nodes:

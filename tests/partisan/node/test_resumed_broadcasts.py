@@ -80,6 +80,7 @@ async def test_broadcasts_reach_the_replacement_after_a_drain_of_over_a_minute()
         assert await nodes.read_after_restart(reader, writer) == [*range(50)]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("capacity", [None, 5])
 @virtual_time
 async def test_unread_broadcasts_reach_the_replacement(capacity):
@@ -91,6 +92,7 @@ async def test_unread_broadcasts_reach_the_replacement(capacity):
         assert await nodes.read_after_restart(reader, writer) == [*range(3, 50)]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("closed_s", "first"), [(10, 1), (100, 34)])
 @virtual_time
 async def test_subscription_is_resumed_if_it_was_closed_shortly_before_the_exit(closed_s, first):
@@ -105,6 +107,7 @@ async def test_subscription_is_resumed_if_it_was_closed_shortly_before_the_exit(
         assert await nodes.read_after_restart(reader, writer) == [*range(first, 50)]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_stream_that_begins_after_the_subscription_has_closed_is_read_from_its_start():
     async with Subscribers() as nodes:
@@ -117,6 +120,7 @@ async def test_stream_that_begins_after_the_subscription_has_closed_is_read_from
         assert await nodes.read_after_restart(reader, writer) == [*range(50), -1]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_unread_broadcasts_that_are_no_longer_cached_become_a_gap():
     async with Subscribers(protocol=ProtocolConfig(broadcast=PlumtreeConfig(memory=20))) as nodes:
@@ -126,6 +130,7 @@ async def test_unread_broadcasts_that_are_no_longer_cached_become_a_gap():
         assert await nodes.read_after_restart(reader, writer) == [Gap(30), *range(30, 50)]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_replacement_that_exits_immediately_passes_the_position_on():
     async with Subscribers() as nodes:
@@ -137,6 +142,7 @@ async def test_replacement_that_exits_immediately_passes_the_position_on():
         assert await nodes.read_after_restart(reader, writer) == [*range(50)]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_position_is_not_reused_after_a_crash():
     async with Subscribers() as nodes:
@@ -149,6 +155,7 @@ async def test_position_is_not_reused_after_a_crash():
         assert await nodes.read_after_restart(reader, writer) == [*range(34, 50)]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_publisher_that_restarts_next_lets_the_replacement_catch_up():
     async with Subscribers() as nodes:

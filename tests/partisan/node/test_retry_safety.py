@@ -60,6 +60,7 @@ async def test_only_work_that_was_sent_may_have_started(kind):
         assert not await may_have_started(invoke(shop, "x@127.0.0.1", kind), UnknownNodeError)
 
 
+@pytest.mark.medium
 @calls_and_requests
 @virtual_time
 async def test_work_of_a_caller_that_has_stopped_may_have_started(kind):
@@ -86,6 +87,7 @@ async def test_request_that_could_not_be_queued_has_not_started():
         assert not await may_have_started(invoke(shop, shop.name, "request"), NoReplyError)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("is_erlang", [False, True])
 @virtual_time
 async def test_reasons_are_only_trusted_from_heliograph_nodes(is_erlang):
@@ -104,6 +106,7 @@ async def test_reasons_are_only_trusted_from_heliograph_nodes(is_erlang):
         await asyncio.gather(running, stopping)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("reason", ["shutdown", "undef"])
 @virtual_time
 async def test_function_that_returns_the_form_of_a_rejection_has_started(reason):
@@ -113,6 +116,7 @@ async def test_function_that_returns_the_form_of_a_rejection_has_started(reason)
         assert await may_have_started(invoke(shop, worker.name, "call"), CallError)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_function_whose_nested_request_is_rejected_has_started():
     async with cluster("shop", "worker") as (shop, worker):
@@ -122,6 +126,7 @@ async def test_function_whose_nested_request_is_rejected_has_started():
         assert await may_have_started(invoke(shop, worker.name, "call"), CallError)
 
 
+@pytest.mark.medium
 @calls_and_requests
 @pytest.mark.parametrize("leave", [True, False], ids=["leave", "exit"])
 @virtual_time
@@ -153,6 +158,7 @@ async def test_nothing_is_in_doubt_for_a_caller_that_keeps_trying_during_a_drain
             assert not any(error.may_have_started for error in errors)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_node_accepts_calls_again_after_a_canceled_leave():
     async with cluster("shop", "worker") as (shop, worker):
@@ -167,6 +173,7 @@ async def test_node_accepts_calls_again_after_a_canceled_leave():
         assert await invoke(shop, worker.name, "call", 0) == await running
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_static_peer_accepts_calls_again_after_it_has_rejoined():
     async with Cluster(manager=Static([])) as nodes:
@@ -197,6 +204,7 @@ def load_retry_from_the_guide():
     return namespace["retry"]
 
 
+@pytest.mark.medium
 @calls_and_requests
 @virtual_time
 async def test_retry_loop_of_the_guide_raises_in_doubt_and_at_its_deadline(kind):

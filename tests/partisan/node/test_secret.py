@@ -78,6 +78,7 @@ def test_secret_combines_with_tls_and_discovery(run_on_sockets, issue_certificat
     run_on_sockets(main)
 
 
+@pytest.mark.medium
 def test_wrong_secret_is_logged_once_on_both_sides(run, caplog, telemetry_events):
     caplog.set_level(logging.DEBUG)
 
@@ -104,6 +105,7 @@ def test_wrong_secret_is_logged_once_on_both_sides(run, caplog, telemetry_events
     assert OTHER_KEY not in visible
 
 
+@pytest.mark.medium
 def test_node_without_a_secret_is_told_that_it_needs_one(run, caplog):
     async def main():
         async with make_node("a", secret=KEY) as a, make_node("b") as b:
@@ -113,6 +115,7 @@ def test_node_without_a_secret_is_told_that_it_needs_one(run, caplog):
     assert VARIABLE in caplog.text
 
 
+@pytest.mark.medium
 def test_hello_of_an_open_node_is_not_decoded(run, caplog, decoded):
     async def main():
         async with (
@@ -180,6 +183,7 @@ def test_idle_connection_times_out(run, caplog):
     assert "did not authenticate within 0.05 s" in caplog.text
 
 
+@pytest.mark.medium
 def test_oldest_pending_connection_is_evicted_at_the_limit(run, monkeypatch):
     monkeypatch.setattr("heliograph.partisan.transport.authenticator._MAX_PENDING", 3)
 
@@ -201,6 +205,7 @@ def test_oldest_pending_connection_is_evicted_at_the_limit(run, monkeypatch):
     run(main)
 
 
+@pytest.mark.medium
 def test_nodes_stay_connected_during_a_rotation(run, monkeypatch):
     monkeypatch.setenv(VARIABLE, f"{OTHER_KEY}, {KEY}\n")
 

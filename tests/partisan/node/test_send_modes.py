@@ -42,6 +42,7 @@ async def test_str_subclass_addresses_the_inbox_named_by_its_value(name, mode):
                 assert await inbox.receive() == 1
 
 
+@pytest.mark.medium
 @each_mode
 @virtual_time
 async def test_message_carries_the_trace_context(mode):
@@ -59,6 +60,7 @@ async def test_message_carries_the_trace_context(mode):
     assert propagator.extracted == [{"traceparent": "00-word"}]
 
 
+@pytest.mark.medium
 @each_mode
 @virtual_time
 async def test_message_is_compressed_if_its_channel_is(mode):
@@ -74,6 +76,7 @@ async def test_message_is_compressed_if_its_channel_is(mode):
         assert 0 < link._written - written_before < 1000
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_blocked_senders_keep_their_turn_across_a_stall_warning():
     async with cluster("a", "b", protocol=ProtocolConfig()) as (a, b):

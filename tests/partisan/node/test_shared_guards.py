@@ -51,6 +51,7 @@ class Values(BroadcastHandler):
         return list(self.values)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "pair",
     [(1, bytes(20_000)), (1, object()), (object(), 1)],
@@ -72,6 +73,7 @@ def test_invalid_value_of_a_handler_raises_and_breaks_no_connection(run, telemet
     run(main)
 
 
+@pytest.mark.medium
 def test_changes_by_a_handler_are_not_forwarded(run):
     async def main():
         async with Cluster() as nodes:
@@ -102,6 +104,7 @@ def test_size_error_accounts_for_the_reserved_envelope(run):
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("error", "expected"),
     [
@@ -152,6 +155,7 @@ def test_result_for_a_caller_that_has_left_is_counted(run, telemetry_events):
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "options",
     [{}, {"ack": True}, {"ack": True, "retransmission": False}],
@@ -170,6 +174,7 @@ def test_causal_send_with_an_invalid_key_does_not_delay_the_next(run, options):
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("target", ["a", "b"], ids=["local", "remote"])
 def test_causal_send_that_times_out_does_not_delay_the_next(run, target):
     protocol = replace(FAST_TIMERS, delivery=DeliveryConfig(window_messages=1))

@@ -78,6 +78,7 @@ def test_connection_that_is_reset_before_it_is_accepted_is_ignored(
     assert caplog.text == ""
 
 
+@pytest.mark.medium
 def test_health_check_of_a_tls_port_is_not_logged(
     run_on_sockets: Run, issue_certificate: IssueCertificate, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -113,6 +114,7 @@ def test_node_on_trio_accepts_again_after_running_out_of_file_descriptors(
     run_in_real_time("trio", main)
 
 
+@pytest.mark.medium
 def test_tls_alert_fails_a_dial_without_stopping_the_node(
     run_on_sockets: Run, issue_certificate: IssueCertificate, telemetry_events: Captured
 ) -> None:
@@ -130,6 +132,7 @@ def test_tls_alert_fails_a_dial_without_stopping_the_node(
         run_on_sockets(main)
 
 
+@pytest.mark.medium
 def test_tls_alert_during_discovery_is_logged_and_closes_the_socket(
     run_on_sockets: Run, issue_certificate: IssueCertificate, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -145,6 +148,7 @@ def test_tls_alert_during_discovery_is_logged_and_closes_the_socket(
     gc.collect()  # a leaked socket would fail the test with a ResourceWarning
 
 
+@pytest.mark.medium
 def test_all_connections_disable_nagles_algorithm(run_on_sockets: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, _):

@@ -43,6 +43,7 @@ def test_acknowledged_messages_survive_a_reset_within_a_frame(
     run_on_sockets(main)
 
 
+@pytest.mark.medium
 def test_full_inbox_blocks_the_sender_until_it_is_read(run_on_sockets, options):
     async def main():
         async with cluster("a", "b", **options) as (a, b):
@@ -67,6 +68,7 @@ def test_full_inbox_blocks_the_sender_until_it_is_read(run_on_sockets, options):
     run_on_sockets(main)
 
 
+@pytest.mark.medium
 def test_shutdown_delivers_acknowledged_messages_and_closes_all_connections(
     run_on_sockets, options
 ):
@@ -85,6 +87,7 @@ def test_shutdown_delivers_acknowledged_messages_and_closes_all_connections(
     run_on_sockets(main)
 
 
+@pytest.mark.medium
 def test_canceled_node_closes_its_connections_and_releases_its_address(run_on_sockets, options):
     async def main():
         async with Cluster(**options) as nodes:

@@ -47,6 +47,7 @@ def test_unread_messages_are_redelivered_after_a_restart(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("emulate_erlang", [True, False])
 def test_acknowledgments_are_queued_until_there_is_a_connection(
     run: Run, *, emulate_erlang: bool

@@ -59,6 +59,7 @@ class _CustomStar(star.ClientServer):
         return Atom("custom"), []
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "manager",
     [
@@ -84,6 +85,7 @@ async def test_empty_string_reaches_a_heliograph_node_unchanged(manager):
         assert await inbox.receive() == ["", b""]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "channel",
     [Channel("data"), Channel("data", compression=True), Channel("data", monotonic=True)],
@@ -107,6 +109,7 @@ async def test_empty_string_reaches_an_erlang_node_as_an_empty_binary(channel):
         assert await a.call(b.name, "shop", "note") == expected
 
 
+@pytest.mark.medium
 def test_erlang_reads_strings_as_binaries_and_none_as_undefined(foreign_tool):
     sent = encode(["Zoë", "", None, {"id": [None, "x"]}], for_erlang=True).hex()
     program = (

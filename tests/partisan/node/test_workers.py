@@ -87,6 +87,7 @@ def test_workers_that_start_concurrently_find_each_other(run, tmp_path):
     assert len(run(main)) == 4
 
 
+@pytest.mark.medium
 def test_worker_that_exited_is_not_reported_as_unreachable(run, tmp_path, telemetry_events):
     async def main():
         async with make_node("web", workers=tmp_path) as first:
@@ -98,6 +99,7 @@ def test_worker_that_exited_is_not_reported_as_unreachable(run, tmp_path, teleme
     assert not telemetry_events.named("partisan.membership.peer.reachability")
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_exited_worker_is_removed_long_before_the_unreachable_alert(tmp_path):
     async with Cluster(protocol=ProtocolConfig()) as nodes:
@@ -112,6 +114,7 @@ async def test_exited_worker_is_removed_long_before_the_unreachable_alert(tmp_pa
         assert [member.name for member in seed.members()] == [seed.name, first.name]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("crash", [False, True])
 @virtual_time
 async def test_replacement_receives_the_unread_messages_of_a_worker(tmp_path, crash):
@@ -133,6 +136,7 @@ async def test_replacement_receives_the_unread_messages_of_a_worker(tmp_path, cr
             await anyio.sleep(RETAIN_S)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "manager", [None, FullMesh(), HyParView()], ids=["default", "mesh", "hyparview"]
 )
@@ -172,6 +176,7 @@ async def test_idle_hyparview_workers_keep_their_neighbors(tmp_path):
         assert [await inbox.receive() for inbox in inboxes] == ["hello"] * 7
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_workers_emit_no_discovery_events(tmp_path, telemetry_events):
     async with Cluster(workers=tmp_path) as nodes:

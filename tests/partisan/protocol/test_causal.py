@@ -241,6 +241,7 @@ def test_message_with_an_oversized_clock_is_dropped() -> None:
     assert receiver.received(Causal(LABEL, B, SINK, [], ((A, 1), (C, 1)), 1), 0) == []
 
 
+@pytest.mark.medium
 @settings(max_examples=100, deadline=None)
 @given(seed=st.integers(0, 100_000))
 def test_causal_order_holds_for_any_arrival_order(seed: int) -> None:

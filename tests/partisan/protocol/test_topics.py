@@ -65,6 +65,7 @@ class RecordingNode(TreesDriver, topics.Listener):
         return [effect for _ in range(times) for effect in self.trees.fired(TimerKey(kind), now)]
 
 
+@pytest.mark.medium
 @given(st.lists(st.integers(1, 30), min_size=1, unique=True))
 def test_stream_reports_exactly_the_missing_messages(sequences):
     stream = Stream(stamp(1), 0)

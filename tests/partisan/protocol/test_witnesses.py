@@ -115,6 +115,7 @@ class TestSelection:
         assert witnesses.store_requester(spec(1).name, spec(1).term())
         assert witnesses.find(spec(1).name) == spec(1)
 
+    @pytest.mark.medium
     def test_number_of_stored_requesters_is_bounded(self) -> None:
         witnesses = make_witnesses()
         for index in range(300):

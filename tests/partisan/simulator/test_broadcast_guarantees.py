@@ -228,6 +228,7 @@ def test_busy_topic_does_not_evict_a_quiet_one_while_a_node_restarts():
     assert [*cluster.running[b].gaps] == [BUSY]
 
 
+@pytest.mark.medium
 def test_messages_sent_before_joining_reach_every_node():
     cluster = Cluster(1)
     a, *others = cluster.specs
@@ -272,6 +273,7 @@ def test_old_messages_are_not_passed_on_through_a_chain_of_restarts():
     assert [subscriber.received for subscriber in cluster.running.values()] == [[], []]
 
 
+@pytest.mark.medium
 def test_lost_messages_of_an_older_stream_are_requested_back_to_the_start_of_the_node():
     cluster = Cluster(1, 2)
     a, b = cluster.specs
@@ -306,6 +308,7 @@ def test_thousand_topics_are_delivered_and_then_release_their_memory_and_traffic
     assert [cluster.core(name).trees.topics.size for name in (a, b)] == [0, 0]
 
 
+@pytest.mark.medium
 def test_topics_beyond_the_limit_are_delivered_once():
     cluster = Cluster(1, topics=10)
     a, b, c = cluster.specs

@@ -35,6 +35,7 @@ class TestClusters:
 
         assert [network.nodes[name].members for name in (N1, N2, N3)] == [[N1, N2, N3]] * 3
 
+    @pytest.mark.medium
     def test_state_cache_size_does_not_affect_the_run(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -52,6 +53,7 @@ class TestClusters:
 
         assert network.nodes[N2].received == [(2, N1, "early")]
 
+    @pytest.mark.medium
     def test_messages_survive_an_undetected_crash(self) -> None:
         network = cluster(NetworkConditions(half_open=1.0))
         network.crash(N2)
@@ -153,6 +155,7 @@ class TestClusters:
 
         assert network.nodes[N3].members == [N3]
 
+    @pytest.mark.medium
     def test_removal_during_a_partition_propagates_after_it_heals(self) -> None:
         network = cluster()
         network.partition([N3], [N1, N2])

@@ -334,6 +334,7 @@ def test_oversized_file_is_rejected(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.medium
 def test_file_of_the_maximum_size_is_accepted(tmp_path: Path) -> None:
     path = tmp_path / "large.yaml"
     path.write_bytes(b"a: 1\n#".ljust(MAX_BYTES, b"x"))

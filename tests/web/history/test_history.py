@@ -58,6 +58,7 @@ def test_spans_from_two_workers_form_one_trace(history: History) -> None:
     assert history.trace("t2") is None
 
 
+@pytest.mark.medium
 def test_history_queries_create_no_spans(history: History, monkeypatch: pytest.MonkeyPatch) -> None:
     """Such spans would be written too, which would create more of them."""
     provider, exporter = TracerProvider(), InMemorySpanExporter()
@@ -81,6 +82,7 @@ def test_history_queries_create_no_spans(history: History, monkeypatch: pytest.M
         SQLite3Instrumentor().uninstrument()
 
 
+@pytest.mark.medium
 def test_latest_only_returns_later_changes(history: History) -> None:
     history.write([("t1", build_span("a", name="first"))], [build_log(name="one")], build_worker())
     seen = history.latest(0, LIMITS)["number"]
@@ -171,6 +173,7 @@ def test_failures_that_only_differ_in_numbers_are_grouped(history: History) -> N
     assert (second["name"], second["took"], second["failed"]) == ("report", 3 * 10**9, False)
 
 
+@pytest.mark.medium
 def test_failure_text_is_independent_of_span_order(history: History) -> None:
     def raised(**more: str) -> dict[str, Any]:
         about = {"exception.type": "KeyError", **more}
@@ -190,6 +193,7 @@ def test_failure_text_is_independent_of_span_order(history: History) -> None:
     assert (trace["about"], trace["failure"]) == ("/orders/7", "KeyError: 'customer'")
 
 
+@pytest.mark.medium
 def test_common_values_of_old_failures_are_found(history: History) -> None:
     def failed(number: int, tenant: str, message: str) -> tuple[str, dict[str, Any]]:
         options = {"status": "error", "message": message, "attributes": {"tenant": tenant}}
@@ -204,6 +208,7 @@ def test_common_values_of_old_failures_are_found(history: History) -> None:
     assert (common["value"], common["failed"], common["all_failed"]) == ("nordwind", 5, 5)
 
 
+@pytest.mark.medium
 def test_routes_report_failures_and_slowest_request(history: History) -> None:
     successful = [
         (f"t{n}", build_span("a", name="GET /", end=NOW_NS + n * 10**6)) for n in range(1, 101)
@@ -216,6 +221,7 @@ def test_routes_report_failures_and_slowest_request(history: History) -> None:
     assert (second["name"], second["failed"], second["under"]) == ("POST /", 1, 10**6)
 
 
+@pytest.mark.medium
 def test_common_values_of_failed_requests_are_reported(history: History) -> None:
     def request(number: int, tenant: str, **options: Any) -> tuple[str, dict[str, Any]]:
         attributes = {"shop.tenant": tenant, "url.path": f"/orders/{number}", "http.route": "/o"}
@@ -248,6 +254,7 @@ def test_common_values_of_failed_requests_are_reported(history: History) -> None
 # -- Retention -------------------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 def test_failed_and_slow_traces_are_retained_longer(
     history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -302,6 +309,7 @@ def test_batch_larger_than_the_database_is_rejected(tmp_path: Path) -> None:
     assert trace_names(history) == ["a"]
 
 
+@pytest.mark.medium
 def test_workers_take_turns_pruning(history: History, monkeypatch: pytest.MonkeyPatch) -> None:
     begin = NOW_NS // 1_000_000
     set_clock(monkeypatch, begin)
@@ -324,6 +332,7 @@ def search_ids(history: History, text: str, **options: Any) -> list[str]:
     return [summary["id"] for summary in history.search(text, **options)["traces"]]
 
 
+@pytest.mark.medium
 def test_search_finds_all_terms_in_any_field(history: History) -> None:
     history.write(
         [
@@ -347,6 +356,7 @@ def test_search_finds_all_terms_in_any_field(history: History) -> None:
     assert [log["body"] for _, log in logs] == ["4711, without a trace", "order 4711 is late"]
 
 
+@pytest.mark.medium
 def test_short_number_does_not_match_ids_timestamps_or_pids(history: History) -> None:
     """A four-digit order number would otherwise match many traces by chance."""
     trace_id, span_id = f"{4711:032x}", "4711471147114711"
@@ -359,6 +369,7 @@ def test_short_number_does_not_match_ids_timestamps_or_pids(history: History) ->
     assert search_ids(history, "ab" * 16) == ["ab" * 16]
 
 
+@pytest.mark.medium
 def test_timed_out_search_resumes_from_its_cursor(history: History) -> None:
     spans = [(f"t{number}", build_span("a", attributes={"n": number})) for number in range(700)]
     history.write(spans, [build_log(body="nothing") for _ in range(300)], build_worker())
@@ -390,6 +401,7 @@ NEWER_SYNTAX = re.compile(
 """Syntax added after SQLite 3.26, the version in Red Hat Enterprise Linux 8."""
 
 
+@pytest.mark.medium
 def test_statements_avoid_syntax_newer_than_sqlite_3_26(
     history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -422,6 +434,7 @@ def test_statements_avoid_syntax_newer_than_sqlite_3_26(
     assert [statement for statement in statements if NEWER_SYNTAX.search(statement)] == []
 
 
+@pytest.mark.medium
 def test_large_trace_shows_its_failed_span_and_ancestors(history: History) -> None:
     steps = [build_span(f"s{number}", "job", start=NOW_NS + number) for number in range(5000)]
     failed = build_span("failed", "s4000", start=NOW_NS + 4001, status="error")
@@ -438,6 +451,7 @@ def test_large_trace_shows_its_failed_span_and_ancestors(history: History) -> No
     assert shown[:3] == ["job", "s0", "s1"]
 
 
+@pytest.mark.medium
 def test_large_failed_request_is_cached_until_it_changes(history: History) -> None:
     steps = [
         build_span(f"s{number}", "job", name="put", start=NOW_NS + number) for number in range(300)
@@ -465,6 +479,7 @@ def test_span_outlines_hold_no_gc_tracked_objects() -> None:
     assert expand_outline(outline)["events"] == [{"at": NOW_NS, "name": "late", "attributes": {}}]
 
 
+@pytest.mark.medium
 def test_repeated_siblings_are_collapsed_before_other_spans(history: History) -> None:
     spans = [
         build_span(f"s{n}", "job", name="put", start=NOW_NS + n, end=NOW_NS + n + 2)
@@ -508,6 +523,7 @@ def test_unmatched_urls_are_not_listed_as_routes(history: History) -> None:
     }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("outer", "inner", "expected"),
     [
@@ -543,6 +559,7 @@ def test_new_database_waits_for_a_worker_that_is_creating_it(history: History) -
     assert trace_names(history) == ["checkout"]
 
 
+@pytest.mark.medium
 def test_exception_logged_after_a_large_failed_request_duplicates_nothing(history):
     steps = [("large", build_span(f"step{number}", "job")) for number in range(300)]
     history.write([*steps, ("large", build_span("job", status="error"))], [], build_worker())
@@ -556,6 +573,7 @@ def test_exception_logged_after_a_large_failed_request_duplicates_nothing(histor
     assert latest["workers"][0]["dropped"] == 0
 
 
+@pytest.mark.medium
 def test_search_terms_may_be_in_different_batches_and_log_records(history):
     history.write([("t1", build_span("query", "request", name="SELECT"))], [], build_worker())
     request = build_span("request", attributes={"tenant": "acme"})
@@ -650,6 +668,7 @@ def test_eviction_does_not_change_the_error_rate(tmp_path, failure_count):
     assert route["failed"] / route["count"] == failure_count / 40
 
 
+@pytest.mark.medium
 def test_blocking_redis_command_of_an_idle_worker_is_not_slow(history):
     blocking = {"kind": "client", "attributes": {"db.system": "redis"}, "end": NOW_NS + 5 * 10**9}
     idle = build_span("BRPOP", **blocking)
@@ -693,6 +712,7 @@ def test_search_accepts_quotes_and_a_path_with_its_query(history, query):
     assert search_ids(history, query) == ["t1"]
 
 
+@pytest.mark.medium
 def test_filter_matches_every_value_that_the_spans_of_a_request_have(tmp_path):
     history = History(tmp_path / "page.sqlite", fields=["db.namespace"])
     for batch in (["orders", "users"], ["stock"]):

@@ -89,6 +89,7 @@ def test_similar_series_are_stored_separately(
     assert sorted(stored) == [("http 1", 1), ("http 1", 1), ("http 2", 2)]
 
 
+@pytest.mark.medium
 def test_metric_is_returned_with_its_chart_points(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     limits = {"traces": 1, "kept": 1, "logs": 1, "series": 10}

@@ -130,6 +130,7 @@ def test_corrupt_database_is_recreated(
     recording.close()
 
 
+@pytest.mark.medium
 def test_close_writes_the_final_batch(
     history: History, buy: Callable[[int], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -143,6 +144,7 @@ def test_close_writes_the_final_batch(
     assert not recording._items
 
 
+@pytest.mark.medium
 def test_ignored_traces_stay_bounded_under_concurrency(
     recording: Recorder, frequent_thread_switches: None
 ) -> None:
@@ -196,6 +198,7 @@ def test_redirect_to_the_page_is_not_recorded(tmp_path: Path) -> None:
     assert [trace["about"] for trace in wait_until(lambda: traces(history))] == ["/orders 307"]
 
 
+@pytest.mark.medium
 def test_second_page_adds_its_fields_and_warns_about_another_threshold(tmp_path, caplog):
     live.live_page(Page(directory=tmp_path, fields=["db.system"]))
     live.live_page(Page(directory=tmp_path, fields=["db.namespace"], slow=5))
@@ -214,6 +217,7 @@ def record(recording, name, **options):
     recording.put(span)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("invalid", [{"name": 17}, {"name": "late", "start_time": 2**64}])
 def test_invalid_span_is_counted_and_the_rest_of_its_batch_is_stored(
     history, monkeypatch, caplog, invalid
@@ -232,6 +236,7 @@ def test_invalid_span_is_counted_and_the_rest_of_its_batch_is_stored(
     assert caplog.text.count("dropped an item") == 1
 
 
+@pytest.mark.medium
 def test_invalid_log_record_and_series_only_affect_themselves(history):
     logs = [build_log(body="a"), build_log(severity=2**64), build_log(body="b")]
     series = [

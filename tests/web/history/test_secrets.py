@@ -70,6 +70,7 @@ def test_secrets_in_text_are_redacted(text: str, redacted: str) -> None:
     assert Secrets().without({"url.full": text}) == {"url.full": redacted}
 
 
+@pytest.mark.medium
 def test_database_file_contains_no_secrets(tmp_path: Path) -> None:
     """The secret is in every part of a span, a log record and a metric."""
     secret = "hunter2"

@@ -81,6 +81,7 @@ def test_token_in_the_query_is_not_accepted(mount):
     assert mount(token=TOKEN)(f"/login?token={TOKEN}").status_code == 401
 
 
+@pytest.mark.medium
 def test_environment_variable_is_the_default_token(mount, monkeypatch):
     monkeypatch.setenv("HELIOGRAPH_PAGE_TOKEN", f"{TOKEN}\n")
     assert mount()().status_code == 401
@@ -138,6 +139,7 @@ def test_cookie_is_protected_and_omits_the_token(mount):
     assert TOKEN not in log_in(request)
 
 
+@pytest.mark.medium
 def test_cookie_is_bound_to_token_path_service_and_time(mount, monkeypatch):
     request = mount(token=TOKEN)
     cookie = log_in(request).partition(";")[0]
@@ -155,6 +157,7 @@ def test_cookie_is_bound_to_token_path_service_and_time(mount, monkeypatch):
     assert request(headers=headers).status_code == 401
 
 
+@pytest.mark.medium
 def test_http2_cookie_fields_are_joined(mount, tmp_path):
     cookie = log_in(mount(token=TOKEN)).partition(";")[0]
     headers = [(b"cookie", cookie.encode()), (b"cookie", b"other=1")]
@@ -199,6 +202,7 @@ def test_authorize_must_return_true(mount, tmp_path, caplog, result):
     assert ("no session" in caplog.text) == isinstance(result, Exception)
 
 
+@pytest.mark.medium
 def test_failed_check_is_not_reported_as_a_missing_login(mount, tmp_path):
     def authorize(_):
         raise ConnectionError("db.internal is down")

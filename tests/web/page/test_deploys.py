@@ -46,6 +46,7 @@ def list_changes(history: History) -> list[tuple[str, str]]:
     return [(change["kind"], change["name"]) for change in service["changes"]]
 
 
+@pytest.mark.medium
 def test_deploy_reports_new_failures_and_regressed_routes(history: History) -> None:
     old = Worker("a", "shop:one", START_MS + 1000, version="2.13.0")
     for route in ("GET /a", "GET /b", "GET /c"):
@@ -91,6 +92,7 @@ def test_restart_is_a_deploy_but_an_additional_worker_is_not(history: History) -
     assert list_changes(history) == [("new", "GET /a")]
 
 
+@pytest.mark.medium
 def test_failure_is_resolved_once_it_should_have_recurred(history: History) -> None:
     old = Worker("a", "shop:one", START_MS, version="1")
     serve(history, old, "GET /a", 89)
@@ -135,6 +137,7 @@ def test_day_old_deploy_is_compared_with_yesterday(
         assert [hour - START_MS // MS_PER_HOUR for (hour,) in hours] == [24, 40, 48]
 
 
+@pytest.mark.medium
 def test_only_the_latest_ten_deploys_are_retained(history: History) -> None:
     for number in range(15):
         worker = Worker(f"{number}", f"shop:{number}th", START_MS + number, version=f"{number}")
@@ -167,6 +170,7 @@ def test_page_lists_regressions_and_links_to_a_request(chromium: Browser) -> Non
             assert opened.errors == []
 
 
+@pytest.mark.medium
 def test_higher_error_rate_links_to_a_failed_request(history):
     old = Worker("a", "shop:one", START_MS, version="1")
     serve(history, old, "GET /a", 99)

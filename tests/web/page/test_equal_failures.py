@@ -52,6 +52,7 @@ def fill(history: History) -> None:
     fail(history, "t3", "KeyError: ann", '"/srv/shop/orders.py", line 60, in describe')
 
 
+@pytest.mark.medium
 def test_failures_are_grouped_across_messages_and_routes(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     fill(history)

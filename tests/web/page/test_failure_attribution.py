@@ -137,6 +137,7 @@ def test_last_error_is_chosen_in_any_order_of_arrival(tmp_path):
         assert displayed_failure(history) == ("502", "", True)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "items", [[HANDLED, CALL, request()], [logged(5, "OSError: no cache"), UNDECLARED]]
 )
@@ -154,6 +155,7 @@ def test_failed_code_is_that_of_an_exception_without_a_message(history, handled)
     assert location.endswith("in order")
 
 
+@pytest.mark.medium
 def test_failed_code_is_not_that_of_a_task_that_outlasts_the_request(history):
     write(history, [request("TimeoutError: "), OUTLASTING])
     response = page_routes(history, dict)["trace"](WebRequest("GET", "/trace", query={"id": "t"}))
@@ -161,6 +163,7 @@ def test_failed_code_is_not_that_of_a_task_that_outlasts_the_request(history):
     assert location.endswith("in order")
 
 
+@pytest.mark.medium
 def test_task_that_outlasts_the_request_does_not_make_its_failure_new(history):
     failed = request("TimeoutError: ")
     history.write([("t1", failed)], [], Worker("old", "shop:1", 0, version="1"))

@@ -115,6 +115,7 @@ def test_assets_are_immutable_but_the_page_is_revalidated(routes: Routes) -> Non
         assert "immutable" in get(routes, url).headers["Cache-Control"]
 
 
+@pytest.mark.medium
 def test_killed_worker_is_reported_as_exited(routes: Routes, history: History) -> None:
     """Its server replaces it, so unlike an unresponsive worker, it needs no warning."""
     killed = subprocess.Popen([sys.executable, "-c", ""])

@@ -68,6 +68,7 @@ def test_filters_apply_to_lists_overview_routes_and_search(tmp_path: Path) -> No
     assert [row["id"] for row in results["traces"]] == ["t2"]
 
 
+@pytest.mark.medium
 def test_high_cardinality_field_is_not_offered(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     orders = [
@@ -86,6 +87,7 @@ def test_celery_attributes_are_not_offered_as_filters(tmp_path):
     assert [choice["name"] for choice in history.choices()] == ["shop.tenant"]
 
 
+@pytest.mark.medium
 def test_fields_option_adds_filters(tmp_path: Path) -> None:
     live_page(Page(directory=tmp_path, fields=["http.route", "row", "absent"]))
     history, _ = _recorders[tmp_path.resolve()]
@@ -101,6 +103,7 @@ def test_fields_option_must_be_a_list_of_strings(fields: Any) -> None:
         Page(fields=fields)
 
 
+@pytest.mark.medium
 def test_database_of_an_earlier_release_opens(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     fill(history)
@@ -119,6 +122,7 @@ def test_database_of_an_earlier_release_opens(tmp_path: Path) -> None:
     assert filtered_ids(history, tenant="kranz") == ["t3"]
 
 
+@pytest.mark.medium
 def test_fields_are_deleted_with_their_requests(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     fill(history)
@@ -168,6 +172,7 @@ def test_page_filters_by_tenant_and_stores_the_filter_in_its_url(chromium: Brows
             page.wait(f"{select('tenant')}.value === 'nordwind'")
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("field", ["service", "process"])
 def test_field_named_like_a_built_in_filter_gets_its_own_filter(history, field):
     fill(history)
@@ -180,6 +185,7 @@ def test_field_named_like_a_built_in_filter_gets_its_own_filter(history, field):
             assert len(filtered_ids(history, **{name: value})) == count
 
 
+@pytest.mark.medium
 def test_filtered_page_receives_logs_that_were_written_before_their_request_ended(history):
     only = {"tenant": "albers"}
     history.write([], [build_log(body="started", trace_id="t")], build_worker())

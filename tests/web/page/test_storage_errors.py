@@ -26,6 +26,7 @@ def get(routes: Routes, name: str) -> Response:
     return routes[name](WebRequest("GET", f"/{name}", query={"text": "order"}))
 
 
+@pytest.mark.medium
 def test_file_in_place_of_the_directory_gets_503_until_it_is_removed(tmp_path: Path) -> None:
     directory = tmp_path / "page"
     routes = live_page(Page(directory=directory, authenticated=True))

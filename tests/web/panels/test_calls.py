@@ -81,6 +81,7 @@ def test_statements_and_urls_are_redacted(tmp_path):
     ]
 
 
+@pytest.mark.medium
 def test_query_summary_includes_spans_that_are_not_displayed(tmp_path):
     history = History(tmp_path / "page.sqlite")
     write_loop(history, 100)

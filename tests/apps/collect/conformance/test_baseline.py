@@ -78,6 +78,7 @@ def test_coverage_lines_are_only_stale_if_coverage_is_checked() -> None:
     assert conclude(validator, known=[line], coverage=True).stale_baseline == (line,)
 
 
+@pytest.mark.medium
 def test_full_baseline_does_not_hide_findings_beyond_the_limit() -> None:
     validator = validator_with_spans()
     for number in range(MAX_FINDINGS + 1):

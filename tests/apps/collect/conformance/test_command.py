@@ -82,6 +82,7 @@ print(before, _in_foreground())
 """
 
 
+@pytest.mark.medium
 def test_foreground_is_detected_with_redirected_stdin() -> None:
     controller, terminal = pty.openpty()
     subprocess.run(

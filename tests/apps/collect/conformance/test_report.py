@@ -111,6 +111,7 @@ def test_coverage_requires_exception_events_only_on_request() -> None:
     assert [finding.name for finding in with_exceptions.findings] == ["shop.checkout.exception"]
 
 
+@pytest.mark.medium
 def test_report_stays_below_1_mb() -> None:
     """The report is limited to 500 findings."""
     validator = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]))

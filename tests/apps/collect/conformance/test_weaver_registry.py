@@ -107,6 +107,7 @@ def rules(validator: Validator) -> list[tuple[str, str]]:
     return [(finding.rule, finding.detail) for finding in validator.findings.all()]
 
 
+@pytest.mark.medium
 def test_generated_registry_matches_its_catalog(tmp_path: Path) -> None:
     document = load_text(SHOP_CATALOG, "shop.yaml")
     for name, text in weaver.render(document).items():
@@ -215,6 +216,7 @@ def test_undeclared_spans_are_reported_with_a_catalog_and_a_registry(tmp_path: P
     assert findings == [("missing_span", "shop.refund"), ("missing_span", "stocktaking")]
 
 
+@pytest.mark.medium
 def test_generated_registry_preserves_span_name_templates(tmp_path: Path) -> None:
     text = SHOP_CATALOG.replace(
         "kind: server\n", 'kind: server\n    span_name: "check out {method}"\n'
@@ -342,6 +344,7 @@ def test_malformed_group_is_a_catalog_error(tmp_path):
         read_registry(str(tmp_path))
 
 
+@pytest.mark.medium
 def test_directory_does_not_hide_an_installed_catalog(tmp_path, monkeypatch):
     (tmp_path / "modboss").mkdir()
     (tmp_path / "model").mkdir()

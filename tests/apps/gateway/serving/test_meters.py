@@ -77,6 +77,7 @@ async def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
             assert (await meter.read("current")) == pytest.approx(3.9)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_meter_serves_its_id_codes_and_nan_for_unsupplied_values(tmp_path):
     kinds = "eastron/sdm630", "carlo-gavazzi/em24-ethernet"
@@ -96,6 +97,7 @@ async def test_meter_serves_its_id_codes_and_nan_for_unsupplied_values(tmp_path)
             assert str(struct.unpack(">f", struct.pack(">HH", *response.registers))[0]) == "nan"
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_single_phase_device_is_served_as_phase_one(tmp_path):
     values = {"active_power": 460, "voltage": 230, "current": 2}
@@ -112,6 +114,7 @@ async def test_single_phase_device_is_served_as_phase_one(tmp_path):
         assert [*reading.values()] == [460, 0, 230]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("device_timeout", "served_at", "refused_at"),
     [(0.2, 0.1, 0.8), (60, 0.8, 1.05)],
@@ -160,6 +163,7 @@ def emulated_inverter(directory, kind="eastron/sdm630", **values):
     return emulated_meters(directory, "inverter.yaml", INVERTER_VALUES | values, kind)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kind", ["eastron/sdm630", "carlo-gavazzi/em24-ethernet", "sunspec/213"])
 @virtual_time
 async def test_values_are_converted_to_the_units_of_the_meter(tmp_path, kind):
@@ -173,6 +177,7 @@ async def test_values_are_converted_to_the_units_of_the_meter(tmp_path, kind):
         assert dict(await meter.read(list(expected))) == pytest.approx(expected)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_filtered_grid_power_is_not_replaced_by_the_inverter_power(tmp_path):
     async with (
@@ -183,6 +188,7 @@ async def test_filtered_grid_power_is_not_replaced_by_the_inverter_power(tmp_pat
         assert response.exception_code == 11
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_missing_value_is_exception_11_once_the_device_has_supplied_it(tmp_path):
     async with (
@@ -199,6 +205,7 @@ async def test_missing_value_is_exception_11_once_the_device_has_supplied_it(tmp
         assert exception_codes == [0, 0, 11, 0]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("name", "address"), [("active_power_l1", 12), ("active_power_l2", 14)])
 @virtual_time
 async def test_missing_phase_is_not_derived_from_the_total(tmp_path, name, address):
@@ -220,6 +227,7 @@ async def test_missing_phase_is_not_derived_from_the_total(tmp_path, name, addre
         assert (await client.read_input_registers(address, count=2)).exception_code == 11
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_grid_power_limit_is_not_taken_for_the_grid_power(tmp_path):
     (tmp_path / "meter.yaml").write_text(

@@ -80,6 +80,7 @@ async def test_concurrent_and_cached_reads_share_one_device_request(tmp_path, pl
             assert len(plant.device.requests) == 3
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_cached_response_is_never_older_than_the_ttl(tmp_path, plant):
     async with serving(tmp_path, plant, cache_ttl=0) as (port, _), modbus_client(port) as client:
@@ -88,6 +89,7 @@ async def test_cached_response_is_never_older_than_the_ttl(tmp_path, plant):
             assert len(plant.device.requests) == requests
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_device_exceptions_and_timeouts_reach_the_client(tmp_path, plant):
     options = {"device_settings": {"timeout": 0.3}}
@@ -107,6 +109,7 @@ async def test_device_exceptions_and_timeouts_reach_the_client(tmp_path, plant):
             assert len(plant.device.requests) == requests
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_all_reads_are_rejected_after_a_timeout_while_polls_fail(tmp_path, plant):
     options = {"device_settings": {"timeout": 0.3, "groups": {"all": {"every": 10}}}}
@@ -123,6 +126,7 @@ async def test_all_reads_are_rejected_after_a_timeout_while_polls_fail(tmp_path,
         assert len(plant.device.requests) == requests
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_unanswered_registers_do_not_block_other_reads(tmp_path, plant):
     async with serving(tmp_path, plant) as (port, _), modbus_client(port) as client:
@@ -132,6 +136,7 @@ async def test_unanswered_registers_do_not_block_other_reads(tmp_path, plant):
         assert (await client.read_holding_registers(9)).registers == [9]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_response_with_too_few_registers_is_not_cached(tmp_path):
     server = scripted_server([0, 0, 0, 0], [10, 11])
@@ -143,6 +148,7 @@ async def test_response_with_too_few_registers_is_not_cached(tmp_path):
         assert (await client.read_holding_registers(12, count=2)).registers == [12, 13]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_spacing_applies_to_identification_requests(tmp_path, plant):
     options = {"device_settings": {"spacing": 2}}
@@ -181,6 +187,7 @@ async def test_malformed_requests_close_the_connection_and_are_reported_once(tmp
     ]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_idlest_client_is_evicted_at_the_connection_limit(tmp_path, plant):
     request = bytes([0, 1, 0, 0, 0, 6, 1, 4, 0, 0, 0, 2])
@@ -224,6 +231,7 @@ async def test_client_outside_the_allowlist_is_disconnected(tmp_path, plant):
     assert [event.metadata["reason"] for event in events] == ["its address is not in `allow`"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_client_requests_and_their_cost_are_observable(tmp_path, plant):
     with capture("gateway.client.*") as events:
@@ -243,6 +251,7 @@ async def test_client_requests_and_their_cost_are_observable(tmp_path, plant):
     assert names == ["connected", *["served"] * 3, "disconnected"]
 
 
+@pytest.mark.medium
 @real_time
 async def test_client_requests_are_exported_as_metrics_but_not_spans(tmp_path, plant):
     batches = []
@@ -264,6 +273,7 @@ async def test_client_requests_are_exported_as_metrics_but_not_spans(tmp_path, p
     assert "modboss.serve" not in spans
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reload_disconnects_only_the_clients_of_removed_addresses(tmp_path, plant):
     async with serving(tmp_path, plant) as (port, gateway), modbus_client(port) as client:
@@ -285,6 +295,7 @@ async def test_reload_disconnects_only_the_clients_of_removed_addresses(tmp_path
             await asyncio.open_connection("127.0.0.1", port)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_port_in_use_is_reported_as_a_problem(tmp_path, plant):
     async with serving(tmp_path, plant, listen=plant.url.partition("//")[2]) as (_, gateway):
@@ -292,6 +303,7 @@ async def test_port_in_use_is_reported_as_a_problem(tmp_path, plant):
         assert [problem["part"] for problem in troubles] == ["serve"]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_device_identification_is_forwarded(tmp_path):
     identity = ModbusDeviceIdentification(info_name={"VendorName": "Acme", "ModelName": "M3"})
@@ -311,6 +323,7 @@ async def test_device_identification_is_forwarded(tmp_path):
         server.control.Identity.update(ModbusDeviceIdentification())
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reload_that_adds_serve_enables_the_cache(tmp_path, plant):
     async with serving(tmp_path, plant) as (port, gateway):
@@ -329,6 +342,7 @@ async def test_reload_that_adds_serve_enables_the_cache(tmp_path, plant):
             assert len(plant.device.requests) == requests
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_serial_devices_on_one_address_are_routed_by_unit_id(tmp_path):
     (tmp_path / "inverter.yaml").write_text(DEVICE_FILE)
@@ -353,6 +367,7 @@ async def test_serial_devices_on_one_address_are_routed_by_unit_id(tmp_path):
             assert (await client.read_input_registers(0, device_id=255)).exception_code == 11
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reads_are_forwarded_again_after_an_outage(tmp_path, plant):
     settings = {"timeout": 0.3}
@@ -366,6 +381,7 @@ async def test_reads_are_forwarded_again_after_an_outage(tmp_path, plant):
         assert (await client.read_holding_registers(8)).registers == [8]
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reload_while_an_address_is_being_resolved_keeps_the_gateway_running(
     tmp_path, plant, monkeypatch
@@ -393,6 +409,7 @@ async def test_reload_while_an_address_is_being_resolved_keeps_the_gateway_runni
             await asyncio.open_connection("127.0.0.1", removed_port)
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_status_is_available_while_a_reload_adds_an_address(tmp_path, plant):
     statuses = []
@@ -407,6 +424,7 @@ async def test_status_is_available_while_a_reload_adds_an_address(tmp_path, plan
     assert len(statuses[-1]["devices"]["inverter"]["clients"]) == 2
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_reloaded_spacing_applies_to_client_reads_on_a_shared_connection(tmp_path, plant):
     async with serving(tmp_path, plant) as (port, gateway), modbus_client(port) as client:

@@ -59,6 +59,7 @@ def test_node_that_leaves_stays_out(overlay, leaver, delay_s):
     assert neighbors(network, N1) == neighbors(network, N2) == set()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("version", [ScampV1, ScampV2])
 def test_scamp_contact_notifies_a_joiner_that_is_not_in_its_view(version):
     manager = version(ScampConfig(copies=0))
@@ -129,6 +130,7 @@ def test_server_connects_back_to_a_server_that_joins_it():
     assert neighbors(network, N2) == {N1}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "overlay", [HyParView().overlay, star_overlay(N1)], ids=["hyparview", "star"]
 )

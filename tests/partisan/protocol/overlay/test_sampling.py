@@ -4,12 +4,14 @@ from __future__ import annotations
 import random
 from collections import Counter
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.partisan.protocol.overlay.sampling import draw
 
 
+@pytest.mark.medium
 @given(st.lists(st.integers(), unique=True, max_size=20), st.integers(0, 25), st.integers(0, 99))
 def test_sample_has_the_requested_size_and_no_duplicates(
     items: list[int], count: int, seed: int
