@@ -90,7 +90,10 @@ def test_staged_data_is_found_in_any_environment(
 ) -> None:
     directory = machine / "buffer"
     monkeypatch.setenv("RUNTIME_DIRECTORY", str(machine / "service"))
-    open_store_with_one_request(directory).places.claim.release()  # simulates a kill
+    with monkeypatch.context() as patch:
+        # The thread would survive the simulated kill, and recreate the staging directory.
+        patch.setattr(Store, "_run", lambda _store: None)
+        open_store_with_one_request(directory).places.claim.release()  # simulates a kill
     monkeypatch.delenv("RUNTIME_DIRECTORY")
 
     assert list(requests(directory, "logs")) == [b"request"]
