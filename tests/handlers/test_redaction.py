@@ -70,7 +70,6 @@ def test_field_is_omitted_if_another_catalog_marks_its_attribute_sensitive(
         assert "ada@" not in printed("parcel.sent", {})
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("make_known", [govern, import_typed_module])
 def test_bound_url_is_redacted_in_every_event(make_known: Callable[[Document], None]) -> None:
     field = "fields: {page: {type: string, brief: Page, attribute: url.full, context: local}}"

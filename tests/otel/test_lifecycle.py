@@ -169,7 +169,6 @@ def test_new_bridge_delivers_the_backlog_in_memory(capacity, delivered, start, r
     assert sum(old.health().signals["logs"].dropped.values()) == 3 - delivered
 
 
-@pytest.mark.medium
 @needs_posix
 def test_new_bridge_delivers_the_backlog_on_disk(start, receiver, telemetry, tmp_path):
     start(disk_buffer=tmp_path, signals=["logs"])

@@ -116,7 +116,6 @@ def test_extra_or_missing_frame_fails_the_replay(line: int, reason: str) -> None
     assert reason in " ".join(item.error or "" for item in replay.replay(changed))
 
 
-@pytest.mark.medium
 def test_keep_alive_pings_are_sent_and_answered_as_recorded(tmp_path: Path) -> None:
     lines = (DATA / "plumtree.jsonl").read_text().splitlines()
     pings = [line for line in lines if json.loads(line)["term"].startswith(("{ping,", "{pong,"))]

@@ -26,7 +26,6 @@ def scenario(workdir: Path) -> Path:
     return path
 
 
-@pytest.mark.medium
 def test_scenario_prints_a_row_and_a_summary(run_cli: RunCli, scenario: Path) -> None:
     result = run_cli("cluster", "simulate", "half.toml")
 

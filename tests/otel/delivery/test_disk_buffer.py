@@ -622,7 +622,6 @@ def test_unencodable_item_is_logged_and_fails_the_flush(start, receiver, caplog)
     assert "can't be encoded" in caplog.text
 
 
-@pytest.mark.medium
 def test_time_order_survives_a_transient_server_error(start, telemetry, receiver, tmp_path):
     disk_buffer = DiskBuffer(tmp_path / "ordered", order="time", journal=tmp_path / "memory")
     bridge = start(receiver.port, signals=["logs"], disk_buffer=disk_buffer)

@@ -180,7 +180,6 @@ class TestResponses:
         assert bridge.health().signals["traces"].dropped == {"refused": 2}
         assert len(receiver.received) == 1
 
-    @pytest.mark.medium
     def test_consecutive_rejections_do_not_drain_the_queue(
         self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
@@ -464,7 +463,6 @@ class TestTls:
         authority.cert_pem.write_to_path(str(path))
         return str(path)
 
-    @pytest.mark.medium
     def test_trusted_collector_receives_spans(
         self, context: ssl.SSLContext, trusted: str, start: Start, telemetry: Telemetry
     ) -> None:

@@ -258,7 +258,6 @@ class TestJoining:
 
 
 class TestOtherManagers:
-    @pytest.mark.medium
     def test_clients_connect_only_to_their_server_and_receive_broadcasts(self, run: Run) -> None:
         async def main() -> None:
             async with BroadcastCluster() as star:

@@ -49,7 +49,6 @@ async def test_fired_monitors_are_not_retained():
         assert a._messaging.processes.monitors == {}
 
 
-@pytest.mark.medium
 @virtual_time
 async def test_unconfirmed_monitor_reports_a_crash_as_noconnection():
     async with cluster("a", "b") as nodes:

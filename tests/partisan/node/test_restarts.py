@@ -38,7 +38,6 @@ def delay_messages(sender, receiver):
     return Faults([Fault("delay", time=0.5, frames="messages", between=between)], seed=1)
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("crash", [False, True], ids=["stop", "crash"])
 @pytest.mark.parametrize(
     "changes",

@@ -42,7 +42,6 @@ async def test_str_subclass_addresses_the_inbox_named_by_its_value(name, mode):
                 assert await inbox.receive() == 1
 
 
-@pytest.mark.medium
 @each_mode
 @virtual_time
 async def test_message_carries_the_trace_context(mode):
@@ -60,7 +59,6 @@ async def test_message_carries_the_trace_context(mode):
     assert propagator.extracted == [{"traceparent": "00-word"}]
 
 
-@pytest.mark.medium
 @each_mode
 @virtual_time
 async def test_message_is_compressed_if_its_channel_is(mode):
