@@ -24,6 +24,7 @@ from heliograph.catalog import Catalog, load, load_text
 from heliograph.catalog.loading import loader
 from heliograph.catalog.outputs import python
 from heliograph.handlers import Console, JsonLines
+from heliograph.otel.catalog_handlers import CatalogHandlers
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting, run_script
 from tests.support.known_catalogs import forget_catalogs
@@ -516,6 +517,29 @@ def test_reloaded_module_withholds_its_fields_and_asks_for_a_restart(
 
     assert caplog.text.count("restart") == 1
     assert_exported_without_secrets(collector)
+
+
+@pytest.mark.medium
+def test_load_waits_for_the_metrics_that_another_thread_is_adding(collector, monkeypatch):
+    import_module(STRICT)
+    pickled = send(Event("mill.filled"))
+    add_metrics = CatalogHandlers.add_metrics
+
+    def work():
+        pickle.loads(pickled).execute({}, {"grain": "oat", "buyer": SECRET})
+
+    def add_metrics_late(self, document):
+        other.start()
+        other.join(0.2)  # times out, because the other thread has to wait
+        add_metrics(self, document)
+
+    other = threading.Thread(target=work)
+    monkeypatch.setattr(CatalogHandlers, "add_metrics", add_metrics_late)
+    with export(collector, signals=["metrics"]):
+        work()
+        other.join(WAIT_TIMEOUT_S)
+
+    assert total(collector, "mill.sacks") == 2
 
 
 @pytest.mark.medium
