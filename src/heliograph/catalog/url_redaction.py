@@ -143,7 +143,7 @@ def _is_secret_parameter(name: str) -> bool:
 
 
 def redact_userinfo(text: str) -> str:
-    """Redact the credentials before the host of each URL in a text."""
+    """Redact the credentials before the host of each URL in a string."""
     return _compile(_USERINFO).sub(f"://{REDACTED}@", text) if "@" in text else text
 
 
