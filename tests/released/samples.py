@@ -128,6 +128,12 @@ while True:
                 if database.execute("SELECT count(*) FROM trace").fetchone() == (len(numbers),):
                     sys.exit()
 """
+PICKLE_HANDLES = """\
+import pathlib, pickle
+from parcels_events import QUEUED, SHIP
+
+pathlib.Path("handles.pickle").write_bytes(pickle.dumps((SHIP, QUEUED)))
+"""
 # Records the counters as soon as they are known, instead of waiting for three full hours.
 SKIP_TO_FULL_HOURS = f"""\
 import asyncio
@@ -230,6 +236,14 @@ def write_standalone_module(sample: Sample) -> None:
     (sample.directory / "parcels.yaml").unlink()
 
 
+def write_pickled_handles(sample: Sample) -> None:
+    """Generate a typed module, and pickle its handles as a task queue would."""
+    sample.write("parcels.yaml", CATALOG)
+    sample.run_command("catalog python parcels.yaml --output parcels_events.py")
+    (sample.directory / "parcels.yaml").unlink()
+    sample.run(PICKLE_HANDLES)
+
+
 def write_imported_devices(sample: Sample) -> None:
     """Import a device from Home Assistant's configuration."""
     sample.write("configuration.yaml", HOME_ASSISTANT_CONFIG)
@@ -320,6 +334,7 @@ SAMPLE_WRITERS: dict[str, Callable[[Sample], None]] = {
     "gateway-buffer": write_gateway_buffer,
     "gateway-state": write_gateway_state,
     "standalone-module": write_standalone_module,
+    "pickled-handles": write_pickled_handles,
     "imported-devices": write_imported_devices,
     "page-database": write_page_database,
 }

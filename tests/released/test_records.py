@@ -58,6 +58,7 @@ REQUIRED_DATA = {
         "samples/gateway-state.tar.gz",
         "samples/multiprocess-metrics.tar.gz",
         "samples/page-database.tar.gz",
+        "samples/pickled-handles.tar.gz",
         "samples/standalone-module.tar.gz",
         "examples/shop/events.py",
     ],

@@ -127,6 +127,32 @@ with otel.configure(service_name="courier"), SHIP(depot="north"):
         assert [point.value for point in collector.metric("parcels.count").points] == [1]
 
 
+@pytest.mark.slow
+@with_samples("pickled-handles")
+def test_pickled_handles_are_exported_with_their_catalog(
+    sample: Path, request: pytest.FixtureRequest
+) -> None:
+    program = """
+import pathlib, pickle
+from heliograph import otel
+
+ship, queued = pickle.loads(pathlib.Path("handles.pickle").read_bytes())
+with otel.configure(service_name="courier"), ship({"depot": "north"}):
+    queued.execute({"weight": 500}, {"depot": "north"})
+"""
+    if request.node.callspec.id == "0.5.0":  # its pickles only contain the events' names
+        program = "import parcels_events" + program
+    else:
+        (sample / "parcels_events.py").unlink()
+
+    with FakeCollector() as collector:
+        run_python("-c", program, cwd=sample, OTEL_EXPORTER_OTLP_ENDPOINT=collector.http)
+
+        assert collector.span("parcels.ship").attributes["parcels.depot"] == "north"
+        assert [log.event_name for log in collector.logs] == ["parcels.queued"]
+        assert [point.value for point in collector.metric("parcels.count").points] == [1]
+
+
 @with_samples("imported-devices")
 def test_imported_device_file_is_valid(sample: Path) -> None:
     (device,) = gateway.load(sample / "devices" / "gateway.yaml").devices.values()
