@@ -65,6 +65,16 @@ def is_private(name, value):
         "password=a}hunter2 item=pencil",
         "user[password]=hunter2 item=pencil",
         "item=pencil header='Cookie: a=1; b=hunter2'",
+        "{'request': Request(cookies={'id': 'hunter2'}), 'item': 'pencil'}",
+        "{'clients': [Client(credentials={'a': 'hunter2'})], 'item': 'pencil'}",
+        """{'header': 'Cookie: a={"n":1}; b=hunter2', 'item': 'pencil'}""",
+        '{"auth:token": "hunter2", "item": "pencil"}',
+        r'{"men\u00fc": "db://a:hunter2@c", "item": "pencil"}',
+        '{"pools": {"db://a:hunter2@c": 1}, "item": "pencil"}',
+        '{"usage": {"sk-hunter2hunter2hunter2": 1}, "item": "pencil"}',
+        r'{"file": "pencil\tBearer hunter2000"}',
+        "auth:token=hunter2 item=pencil",
+        "pool=Pool for db://a:hunter2@c item=pencil",
     ],
 )
 def test_private_values_are_found_in_objects_and_next_to_punctuation(text):

@@ -19,10 +19,10 @@ IsHidden: TypeAlias = Callable[[str, object], bool]
 """Returns whether a field with this name and value must not be exported."""
 
 _COLOR: Final = r"\x1b\[[0-9;]*+m"
-_QUOTED_KEY: Final = r"""[{,]\s*+b?(?P<quote>['"])(?P<key>[\w. \[\]-]++)(?P=quote): *+"""
+_QUOTED_KEY: Final = r"""[{,]\s*+b?(?P<quote>['"])(?P<key>[^'"\n]++)(?P=quote): *+"""
 _KEY: Final = lazy_pattern(_QUOTED_KEY)
 _KEY_OR_ASSIGNMENT: Final = lazy_pattern(
-    rf"{_QUOTED_KEY}|(?<!\S)(?:{_COLOR})*+(?P<name>[\w.\[\]-]++)(?:{_COLOR})*+="
+    rf"{_QUOTED_KEY}|(?<!\S)(?:{_COLOR})*+(?P<name>[\w.:/@\[\]-]++)(?:{_COLOR})*+="
 )
 # An unterminated string extends to the end of the text.
 _STRING: Final = r""""(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?"""
@@ -49,16 +49,20 @@ def mask_fields(
     parts = []
     end = 0
     while match := pattern.search(text, end):
-        parts += [redact_gap(text[end : match.start()]), match[0]]
+        name = match["key"] or match["name"]
+        parts += [redact_gap(text[end : match.start()]), match[0].replace(name, redact_text(name))]
         quote = match["quote"] or ""
         end = _find_end(text, match.end(), ",}" if quote else " \n")
         value = text[match.end() : end]
-        if depth >= _MAX_DEPTH or is_hidden(match["key"] or match["name"], _parse(value)):
+        if depth >= _MAX_DEPTH or is_hidden(name, _parse(value)):
             parts.append(f"{quote}{REDACTED}{quote}")
         elif not quote:  # a string without quotes, such as `:(`, may seem to enclose later fields
             value = _redact_value(value)
             parts.append(mask_fields(value, is_hidden, assignments=True, depth=depth + 1))
+            redact_gap = redact_text  # the value may continue after a space
         elif _KEY.search(value):
+            if not _KEY.match(value.lstrip("[( \n")):  # a string, or `Request(cookies={...})`
+                value = _redact_value(value)
             parts.append(mask_fields(value, is_hidden, depth=depth + 1))
         else:
             parts.append(_redact_value(value))
@@ -98,6 +102,7 @@ def _redact_string(token: str) -> str:
     if not content:
         return token
     content = redact_text(content)
-    if r"\n" in content:  # its `n` would otherwise be read as part of the next name
-        content = r"\n".join(map(redact_text, content.split(r"\n")))
+    for escape in r"\n", r"\t":
+        if escape in content:  # its letter would otherwise be read as part of the next name
+            content = escape.join(map(redact_text, content.split(escape)))
     return token[0] + content + token[-1]
