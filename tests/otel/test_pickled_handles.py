@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import importlib
 import io
+import os
 import pickle
 import sys
 import threading
@@ -17,9 +18,11 @@ from typing import Any
 
 import cloudpickle
 import pytest
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 import heliograph
-from heliograph import Event, Span
+from heliograph import Event, Span, otel
 from heliograph.catalog import Catalog, load, load_text
 from heliograph.catalog.loading import loader
 from heliograph.catalog.outputs import python
@@ -28,6 +31,7 @@ from heliograph.otel.catalog_handlers import CatalogHandlers
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting, run_script
 from tests.support.known_catalogs import forget_catalogs
+from tests.support.processes import run_in_child
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SECRET = "rye-and-spelt"
@@ -540,6 +544,38 @@ def test_load_waits_for_the_metrics_that_another_thread_is_adding(collector, mon
         other.join(WAIT_TIMEOUT_S)
 
     assert total(collector, "mill.sacks") == 2
+
+
+@pytest.mark.medium
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork")
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
+def test_fork_waits_for_the_metrics_that_another_thread_is_adding(monkeypatch):
+    pickled = pickle_of(STRICT)
+    add_metrics = CatalogHandlers.add_metrics
+    reader = InMemoryMetricReader()
+    provider = MeterProvider([reader], shutdown_on_exit=False)
+    adding = threading.Event()
+    forked = threading.Event()
+
+    def add_metrics_late(self, document):
+        adding.set()
+        forked.wait(0.2)  # times out, because the fork has to wait
+        add_metrics(self, document)
+
+    def assert_has_metrics():
+        heliograph.execute("mill.filled", {}, {"grain": "oat"})
+        assert "mill.sacks" in repr(reader.get_metrics_data())
+
+    other = threading.Thread(target=pickle.loads, args=[pickled])
+    monkeypatch.setattr(CatalogHandlers, "add_metrics", add_metrics_late)
+    with otel.instrument(meter_provider=provider, signals=["metrics"]):
+        other.start()
+        assert adding.wait(WAIT_TIMEOUT_S)
+        exit_code = run_in_child(assert_has_metrics)
+        forked.set()
+        other.join(WAIT_TIMEOUT_S)
+
+    assert exit_code == 0
 
 
 @pytest.mark.medium
