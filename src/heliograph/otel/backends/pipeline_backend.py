@@ -30,6 +30,7 @@ from heliograph.otel.spans import OwnTracing
 
 if TYPE_CHECKING:
     from heliograph.otel.auto_instrumentation.providers import LibraryExport, LibraryMetrics
+    from heliograph.store import Store
 
 
 class PipelineBackend(Backend):
@@ -55,7 +56,7 @@ class PipelineBackend(Backend):
             others=metrics.libraries,
         )
         metrics.pipeline = self.pipeline
-        self.store = self.pipeline.store
+        self.store: Store | None = self.pipeline.store
         if "metrics" in settings.destinations:  # each collection reports, so no ticker has to
             self._ticker = metrics.create_election()
         if "logs" in settings.destinations:

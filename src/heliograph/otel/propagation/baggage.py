@@ -63,7 +63,7 @@ class Baggage:
     """
 
     def __init__(self, catalog: Catalog, extra_accepted: Iterable[str] = ()) -> None:
-        self.redactor = BoundRedactor()
+        self.redactor: BoundRedactor = BoundRedactor()
         self.declared: dict[str, str] = {}
         names = [extra_accepted] if isinstance(extra_accepted, str) else extra_accepted
         self._accepted = dict.fromkeys(names, "string")
