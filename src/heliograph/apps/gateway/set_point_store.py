@@ -67,6 +67,8 @@ class SetPointStore:
         self._save_failed = False
         self._boot_time = time.time() - uptime()
         """The system's boot time on the wall clock. A change reveals that the clock was stepped."""
+        self._clock_skews_s: dict[str, float] = {}
+        """How far the local clock was ahead of each other gateway's, when last measured."""
         self._abandoned: list[tuple[SetPoint | None, str]] = []
         """The stored leases that this gateway can't end, each with the reason."""
         self._load()
@@ -180,8 +182,12 @@ class SetPointStore:
         self._committed.pop(key, None)
         await self._save_or_warn()
 
-    def receive(self, message: Mapping[str, Any]) -> None:
+    def receive(self, message: Mapping[str, Any], *, delayed: bool = False) -> None:
         """Merge a set point from another gateway, if it is newer and has a local write rule.
+
+        Args:
+            message: The set point, with its sender's name and the time at which it was sent.
+            delayed: Whether the message may have been queued during an outage.
 
         Raises:
             ValueError: The message is not a valid set point, or the local rule forbids its safe
@@ -189,9 +195,14 @@ class SetPointStore:
         """
         # Correct for clock skew between the two gateways.
         now = self.now()
-        point = SetPoint.from_message(message).shift_clock(
-            now - (to_finite_float(message.get("now")) or now)
-        )
+        sender = str(message.get("from"))
+        skew_s = now - (to_finite_float(message.get("now")) or now)
+        if delayed:
+            # If its age were taken for skew, an outdated value would replace all later ones.
+            skew_s = min(skew_s, self._clock_skews_s.get(sender, 0.0))
+        else:
+            self._clock_skews_s[sender] = skew_s
+        point = SetPoint.from_message(message).shift_clock(skew_s)
         rule = self.find_rule(point)
         local = self._points.get(point.key)
         if rule is None or (local is not None and local.at >= point.at):
