@@ -358,3 +358,16 @@ def test_missing_head_is_offered_as_a_hint_until_it_arrives():
 
     assert leaf.gaps == [1]
     assert set(relay.topics.offer(0, None)) == {(CHAT, head_id)}
+
+
+def test_unread_offer_omits_read_messages_and_those_of_erlang_nodes():
+    node = RecordingNode()
+    node.receive(stamp(1).pack())
+    positions = node.topics.positions(CHAT)
+    node.receive(b"an Erlang node's ID")
+    node.receive(stamp(2).pack())
+
+    first_expected, *offered = node.topics.offer_unread(positions)
+
+    assert parse_stamp(first_expected[1]).sequence == 2
+    assert offered == [(CHAT, stamp(2).pack())]

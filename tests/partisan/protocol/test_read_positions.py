@@ -1,0 +1,85 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Where an exiting node stopped reading, and the limits on what its neighbors remember."""
+
+from __future__ import annotations
+
+import pytest
+
+from heliograph.partisan.protocol import read_positions
+from heliograph.partisan.protocol.broadcast_ids import (
+    DEFAULT_POSITION,
+    POSITION,
+    Stamp,
+    parse_position,
+)
+from heliograph.partisan.protocol.read_positions import PeerPositions, ReadPositions
+from heliograph.partisan.wire import Atom
+from tests.partisan.protocol.support import N1, N2, N3, SECOND_NS
+
+CHAT = Atom("chat")
+NEWS = Atom("news")
+DEFAULT = Stamp(DEFAULT_POSITION, b"reader", began=100, sequence=1, sent=0, previous=0)
+
+
+def position(sequence, sender=b"sender"):
+    return Stamp(POSITION, sender, began=1, sequence=sequence, sent=0, previous=0)
+
+
+def test_position_before_the_first_message_is_invalid():
+    assert parse_position(position(1).pack()) == position(1)
+    assert parse_position(position(0).pack()) is None
+
+
+def test_earliest_position_in_a_stream_applies():
+    positions = ReadPositions()
+    for sequence in (5, 3, 4):
+        positions.add(CHAT, position(sequence))
+
+    assert list(positions) == [(CHAT, position(3))]
+
+
+@pytest.mark.parametrize("stamp", [position(3), DEFAULT], ids=["position", "default"])
+def test_ids_beyond_the_limit_are_ignored(monkeypatch, stamp):
+    monkeypatch.setattr(read_positions, "_MAX_POSITIONS", 1)
+    positions = ReadPositions()
+    positions.add(CHAT, stamp)
+    positions.add(NEWS, stamp)
+
+    assert list(positions) == [(CHAT, stamp)]
+
+
+@pytest.mark.parametrize(
+    ("exited_at", "first_unread"),
+    [(SECOND_NS - 1, 7), (SECOND_NS, None)],
+    ids=["while resuming", "after resuming"],
+)
+def test_replacement_passes_on_unused_positions_only_while_resuming(exited_at, first_unread):
+    peers = PeerPositions(max_peers=2, resume_ns=SECOND_NS)
+    unused = position(7, sender=b"second")
+    for stamp in (position(3), unused, DEFAULT):
+        peers.add(N1, CHAT, stamp, now=0)
+    peers.resume(N1, now=0)
+    for stamp in (position(5), DEFAULT):
+        peers.add(N1, CHAT, stamp, now=exited_at)
+
+    positions = peers.resume(N1, now=exited_at)
+
+    assert positions.first_unread(CHAT, position(1)) == 5
+    assert positions.first_unread(CHAT, unused) == first_unread
+
+
+def test_oldest_exited_neighbor_is_evicted():
+    peers = PeerPositions(max_peers=2, resume_ns=SECOND_NS)
+    for peer in (N1, N2, N3):
+        peers.add(peer, CHAT, DEFAULT, now=0)
+
+    assert [peer for peer in (N1, N2, N3) if peers.resume(peer, now=0)] == [N2, N3]
+
+
+def test_oldest_resuming_neighbor_is_evicted():
+    peers = PeerPositions(max_peers=2, resume_ns=SECOND_NS)
+    for peer in (N1, N2, N3):
+        peers.add(peer, CHAT, DEFAULT, now=0)
+        peers.resume(peer, now=0)
+
+    assert peers.resuming_peers(now=0) == [N2, N3]
