@@ -205,15 +205,16 @@ def test_export_survives_restarts_of_the_node(start, shop, start_node, collector
     stuck = documents.pop()
     assert stuck["attributes"]["http.route"] == "/stuck"
     assert stuck["end"] < killed_at
+    assert exporter.terminate() == 0
+    received.process.send_signal(signal.SIGINT)
+
+    # Logs and spans are exported independently, so the crash's log may arrive after the stuck span.
+    documents += received.documents()
     killed_documents = [item for item in documents if "/killed" in str(item.get("attributes"))]
     documents = [item for item in documents if item not in killed_documents]
     (killed,) = [item for item in killed_documents if item["kind"] == "span"]
     assert killed["attributes"]["error.type"] == "broken"
     assert killed["end"] < stuck["end"]
-    assert exporter.terminate() == 0
-    received.process.send_signal(signal.SIGINT)
-
-    documents += received.documents()
     spans = [item for item in documents if item["kind"] == "span"]
     assert sorted(span["name"] for span in spans) == sorted(
         ["phoenix.endpoint", "phoenix.router_dispatch"] * 2 + ["ecto.query"] * 4
