@@ -85,6 +85,14 @@ def test_full_run_adds_coverage_and_omits_no_slow_test(tmp_path):
     assert {"make coverage", "make slow"} <= set(result.stdout.splitlines())
 
 
+def test_default_run_only_omits_paths_that_exist(tmp_path):
+    result = run_ci(tmp_path, {"make": 'echo "$@"'})
+
+    omitted = re.findall(r"--ignore=(\S+)", result.stdout)
+    assert "tests/incidents" in omitted
+    assert [path for path in omitted if not (REPOSITORY / path).exists()] == []
+
+
 def test_failure_of_make_test_is_repeated_in_the_summary(tmp_path):
     result = run_ci(tmp_path, {"test-as-user": 'echo "FAILED $*"; exit 2'})
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The generated scenarios that CI runs. `make scenarios` runs fresh ones."""
+"""The generated scenarios that CI runs before a release. `make scenarios` runs fresh ones."""
 
 import subprocess
 import sys
