@@ -6,8 +6,10 @@ from __future__ import annotations
 import email
 import email.message
 import re
+import shutil
 import subprocess
 import sys
+import tarfile
 import tomllib
 import zipfile
 from importlib.metadata import distributions
@@ -56,17 +58,20 @@ def run(*command: str | Path) -> str:
     return result.stdout
 
 
-@pytest.fixture(scope="module")
-def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    directory = tmp_path_factory.mktemp("sdist")
+def build_sdist(project: Path, directory: Path) -> Path:
     subprocess.run(
         [sys.executable, "-m", "hatchling", "build", "--target", "sdist", "--directory", directory],
-        cwd=PROJECT,
+        cwd=project,
         capture_output=True,
         check=True,
     )
     (archive,) = directory.glob("*.tar.gz")
     return archive
+
+
+@pytest.fixture(scope="module")
+def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build_sdist(PROJECT, tmp_path_factory.mktemp("sdist"))
 
 
 @pytest.fixture(scope="module")
@@ -96,6 +101,20 @@ def contents(wheel: Path) -> set[str]:
 def metadata(wheel: Path, contents: set[str]) -> email.message.Message:
     (name,) = (name for name in contents if name.endswith(".dist-info/METADATA"))
     return email.message_from_bytes(zipfile.ZipFile(wheel).read(name))
+
+
+def test_sdist_contains_a_directory_that_an_ignored_one_links_to(tmp_path: Path) -> None:
+    project = tmp_path / "project"
+    shutil.copytree(PROJECT / "catalogs", project / "catalogs")
+    for name in (".gitignore", "LICENSE", "README.md", "pyproject.toml"):
+        shutil.copy(PROJECT / name, project)
+    (project / "build").mkdir()
+    (project / "build" / "link").symlink_to(project / "catalogs")
+
+    with tarfile.open(build_sdist(project, tmp_path)) as archive:
+        paths = {name.partition("/")[2] for name in archive.getnames()}
+
+    assert "catalogs/modboss.yaml" in paths
 
 
 def test_wheel_contains_only_the_package(contents: set[str]) -> None:
