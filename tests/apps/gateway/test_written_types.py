@@ -118,7 +118,6 @@ async def test_unwritable_type_is_a_warning_and_is_rejected(tmp_path, name, text
     assert device.written == []
 
 
-@pytest.mark.medium
 @virtual_time
 async def test_command_register_needs_no_decoder(tmp_path):
     async with gateway_with_class(tmp_path, Heater, {"pulse": {"maximum": 3}}) as running:
