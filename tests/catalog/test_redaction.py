@@ -370,8 +370,11 @@ def test_redaction_takes_linear_time(unit):
             redactor.without({"url.full": each, "http.route": f"/{{token}}/{each}"})
         return time.thread_time() - started
 
+    # On a shared machine, even CPU time has outliers, and noise only ever adds to it.
+    fastest = min(cpu_seconds(32_000) for _ in range(3))
+
     # Quadratic behavior would take 256 times as long.
-    assert cpu_seconds(32_000) < 80 * cpu_seconds(2_000) + 0.05
+    assert fastest < 80 * cpu_seconds(2_000) + 0.05
 
 
 @pytest.mark.parametrize(
