@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the script runs on Debian"),
 ]
 
-DEFAULT_STAGES = ["test", "docs", "unit", "slow", "engines", "counts"]
+DEFAULT_STAGES = ["test", "docs", "slow", "unit", "engines", "counts"]
 RELEASE_STAGES = ["newest-python", "types-newest", "types-all", "suites", "oldest", "newest"]
 RELEASE_STAGES += ["forky", "forky-processes", "wheel-cache", "without-gil", "windows-tests"]
 
