@@ -51,22 +51,24 @@ class Shop:
         with CHECKOUT(order_id=order.id, method=order.method) as checkout:
             checkout.measurements["lines"] = order.lines
             if order.lines == 0:
-                ORDER_REFUSED.execute({"count": 1}, {"order_id": order.id, "refusal": "empty"})
+                ORDER_REFUSED(count=1, order_id=order.id, refusal="empty")
                 checkout.metadata["result"] = Error("empty")
                 return False
             try:
                 self._pay(order)
             except PaymentDeclinedError as declined:
-                ORDER_REFUSED.execute({"count": 1}, {"order_id": order.id, "refusal": "declined"})
+                ORDER_REFUSED(count=1, order_id=order.id, refusal="declined")
                 checkout.metadata["result"] = Error(declined)
                 return False
             if order.failure == "jammed":
                 raise TillJammedError("drawer does not open")
-            if ORDER_PLACED.handlers:
-                ORDER_PLACED.execute(
-                    {"count": 1, "lines": order.lines},
-                    {"order_id": order.id, "method": order.method, "customer": order.customer},
-                )
+            ORDER_PLACED(
+                count=1,
+                lines=order.lines,
+                order_id=order.id,
+                method=order.method,
+                customer=order.customer,
+            )
             self.queue.put(order)
             checkout.metadata["result"] = Ok(order.lines)
             return True
@@ -81,4 +83,4 @@ class Shop:
         """Pack an order."""
         with PACKING(order_id=order.id):
             time.sleep(self._rng.uniform(0.004, 0.016) * order.lines)
-            ORDER_PACKED.execute({"count": 1}, {"order_id": order.id, "customer": order.customer})
+            ORDER_PACKED(count=1, order_id=order.id, customer=order.customer)

@@ -205,6 +205,22 @@ def test_on_attaches_the_decorated_function(catalog: Catalog, telemetry: Telemet
     }
 
 
+def test_on_can_be_stacked_with_other_patterns_and_undeclared_names(catalog, telemetry):
+    seen = []
+
+    @catalog.on("shop.order.paid", telemetry=telemetry)
+    @catalog.on("shop.order.placed", telemetry=telemetry)
+    @telemetry.on("depot.opened")
+    def remember(event, *_):
+        seen.append(event)
+
+    names = ["shop.order.paid", "shop.order.placed", "depot.opened"]
+    for name in names:
+        telemetry.execute(name)
+
+    assert seen == names
+
+
 def test_on_raises_when_the_decorator_is_applied(catalog: Catalog, telemetry: Telemetry) -> None:
     with pytest.raises(PatternError):
         catalog.on("nothing", telemetry=telemetry)(print)

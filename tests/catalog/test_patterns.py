@@ -95,6 +95,7 @@ KNOWN = ["shop.order.placed", "shop.order.paid", "shop.sale.start", "shop.sale.s
     [
         ("shop.order.plcaed", "did you mean 'shop.order.placed' or 'shop.order.paid'?"),
         ("shop.order", "did you mean 'shop.order.**'?"),
+        ("shop.*", "did you mean 'shop.**'?"),
         ("shop.oder.*", "at 'oder': did you mean 'order'?"),
         ("shop.*.plced", "at 'plced': did you mean 'placed'?"),
         ("shop.xyz.*", "available under 'shop': order, sale"),

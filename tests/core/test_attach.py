@@ -17,6 +17,7 @@ from heliograph import (
     HandlerInfo,
     HandlerNotFoundError,
     Telemetry,
+    declare_policy,
 )
 
 
@@ -271,6 +272,94 @@ class TestOn:
             telemetry.on("a.b", id="mine")(ignore)
         with pytest.raises(ValueError, match="pass at least one name"):
             telemetry.on()(ignore)
+
+    @pytest.mark.parametrize("replace", [False, True])
+    def test_stacked_decorators_add_up(self, telemetry, record, calls, replace):
+        telemetry.on("a.b", "a.c", replace=replace)(record)
+        telemetry.on("a.c", "a.d", replace=replace)(record)
+
+        for name in "a.b", "a.c", "a.d":
+            telemetry.execute(name)
+        telemetry.detach(telemetry.list_handlers()[0].handler_id)
+
+        assert [event for event, *_ in calls] == ["a.b", "a.c", "a.d"]
+        assert telemetry.list_handlers() == []
+
+    def test_redefined_function_replaces_the_whole_stack(self, telemetry):
+        for outer in "a.c", "a.d":
+
+            @telemetry.on(outer, replace=True)
+            @telemetry.on("a.b", replace=True)
+            def audit(*_):
+                pass
+
+        handlers = [(info.event, info.handler) for info in telemetry.list_handlers()]
+        assert handlers == [("a.b", audit), ("a.d", audit)]
+
+    @pytest.mark.parametrize("replace", [False, True])
+    @pytest.mark.parametrize("options", [{"config": []}, {"on_failure": "keep"}])
+    def test_stacked_decorators_with_other_options_need_ids(self, telemetry, options, replace):
+        telemetry.on("a.b", replace=replace)(ignore)
+
+        with pytest.raises(HandlerExistsError, match="its own id"):
+            telemetry.on("a.c", replace=replace, **options)(ignore)
+        telemetry.on("a.c", id="other", **options)(ignore)
+
+        assert [info.event for info in telemetry.list_handlers()] == ["a.b", "a.c"]
+
+    def test_replace_changes_the_config_of_the_same_events(self, telemetry):
+        for config in 1, 2:
+            telemetry.on("a.b", config=config, replace=True)(ignore)
+
+        assert [info.config for info in telemetry.list_handlers()] == [2]
+
+    def test_method_is_reported_unless_it_is_bound(self, telemetry, caplog):
+        class Audit:
+            def handle(self, event, measurements, metadata, config=None):
+                pass
+
+        telemetry.on("a.b", id="bound")(Audit().handle)
+        assert caplog.messages == []
+        telemetry.on("a.b")(Audit.handle)
+
+        (message,) = caplog.messages
+        assert "'self' would receive the event" in message
+
+
+class TestSpanName:
+    @pytest.mark.parametrize("order", ["handler first", "span first"])
+    def test_handler_on_a_span_name_is_logged_once(self, telemetry, caplog, order):
+        if order == "span first":
+            telemetry.spanning("a.b")
+
+        for number in range(2):
+            telemetry.attach(number, "a.b", ignore)
+            with telemetry.span("a.b"):
+                pass
+
+        (message,) = caplog.messages
+        assert "'a.b.stop'" in message
+
+    def test_handle_of_an_undeclared_event_does_not_prevent_the_warning(self, telemetry, caplog):
+        telemetry.attach("h", telemetry.event("a.b"), ignore)
+        telemetry.spanning("a.b")
+
+        assert len(caplog.messages) == 1
+
+    def test_declared_event_with_a_span_name_is_not_logged(self, telemetry, caplog):
+        declare_policy({"events": ["a.b"]})
+        telemetry.attach("h", "a.b", ignore)
+        telemetry.spanning("a.b")
+
+        assert caplog.messages == []
+
+    def test_observers_and_handlers_of_span_events_are_not_logged(self, telemetry, caplog):
+        telemetry.attach("h", "a.b.stop", ignore)
+        telemetry.event("a.b")
+        with telemetry.observe(ignore), telemetry.span("a.b"):
+            pass
+
+        assert caplog.messages == []
 
 
 class TestHandlers:

@@ -394,3 +394,25 @@ def test_failing_handler_of_the_failure_event_does_not_log_a_redacted_message(
 
     assert len(caplog.records) == 2
     assert secret not in caplog.text
+
+
+def test_key_error_logs_the_keys_without_their_values(telemetry, caplog):
+    telemetry.attach("h", "a.b", lambda _event, _measurements, metadata, _: metadata["exception"])
+
+    telemetry.execute("a.b", {"size": 4821}, {"reason": "hunter2"})
+
+    (message,) = caplog.messages
+    assert "['size'] in the measurements" in message
+    assert "['reason'] in the metadata" in message
+    assert "4821" not in message
+    assert "hunter2" not in caplog.text
+
+
+def test_key_error_is_logged_with_many_keys_or_without_a_mapping(telemetry, caplog):
+    telemetry.attach("h", "a.b", lambda _event, measurements, *_: measurements["size"])
+
+    telemetry.execute("a.b", dict.fromkeys(range(1000)), None)
+
+    (message,) = caplog.messages
+    assert "31] and more" in message
+    assert "unreadable in the metadata" in message

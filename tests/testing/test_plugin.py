@@ -392,14 +392,14 @@ class TestLenient:
         )
 
     @pytest.mark.medium
-    def test_marker_does_not_exempt_a_handle_passed_to_execute(self, shop: pytest.Pytester) -> None:
+    def test_marker_does_not_exempt_a_span_passed_to_execute(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
             import heliograph
             import pytest
 
             @pytest.mark.telemetry_lenient("a.b")
-            def test(): heliograph.execute(heliograph.Event("a.b"))
+            def test(): heliograph.execute(heliograph.Span("a.b"))
             """
         )
 

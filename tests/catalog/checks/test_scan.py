@@ -531,6 +531,22 @@ def test_handle_alias_is_only_an_emission_when_used(project: Project) -> None:
     assert emitted_names(directory) == ["shop.order.placed"]
 
 
+def test_calling_a_handle_is_an_emission_but_comparing_it_is_not(project: Project) -> None:
+    events = 'from heliograph import Event\nPLACED = Event("shop.order.placed")'
+    handler = """
+    import events
+
+    def handle(event):
+        match event:
+            case events.PLACED:
+                return event == events.PLACED
+    """
+    assert emitted_names(project(events=events, shop=handler)) == []
+
+    directory = project(events=events, shop="from events import PLACED\nPLACED(lines=3)\n")
+    assert emitted_names(directory) == ["shop.order.placed"]
+
+
 def test_span_counts_as_emitted_if_any_of_its_events_is(project: Project) -> None:
     directory = project(main="from heliograph import execute\nexecute('shop.payment.stop')")
 

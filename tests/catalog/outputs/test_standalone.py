@@ -21,7 +21,7 @@ EVERYTHING = (REPOSITORY / "tests/data/everything.yaml").read_text("utf-8")
 USE = """
 from typing import Literal
 
-from everything import EVERYTHING, OLDER, QUIET, REST, WORK, WORKED
+from everything import EVERYTHING, HIDDEN, OLDER, QUIET, REST, WORK, WORKED
 
 import heliograph
 
@@ -44,6 +44,9 @@ def right(host: str) -> None:
         hash(work.context)
     if QUIET.handlers:
         QUIET.execute({})
+    QUIET()
+    HIDDEN(bytes=1, raw=b"", flag=None)
+    heliograph.execute(HIDDEN)
 
 
 async def right_with_async() -> None:
@@ -70,6 +73,9 @@ def wrong(host: str) -> None:
         work.metadata["colour"] = "pink"  # WRONG: no such colour
         work.fill({"number": "1"})  # WRONG: text for a number
     EVERYTHING.execute({"number": "1"})  # WRONG: text for a number
+    QUIET(count=1)  # WRONG: no such field
+    HIDDEN(bytes=1)  # WRONG: raw is missing
+    HIDDEN(bytes="1", raw=b"")  # WRONG: text for a number
     OLDER.execute({"number": "1"})  # WRONG: likewise, by its old name
     with WORKED(host=host):  # WRONG: flag is missing
         pass

@@ -14,8 +14,8 @@ name that can't be resolved become `*`. The analysis doesn't follow control flow
 is assigned more than once and an attribute of an instance also have the alternative `*`, which
 makes their other values mere candidates.
 
-Defining a handle doesn't count as emitting its event, and neither does passing it directly to a
-function that attaches a handler. Any other use of the handle, in any module, does.
+Defining or comparing a handle doesn't count as emitting its event, and neither does passing it
+directly to a function that attaches a handler. Any other use of the handle, in any module, does.
 """
 
 from __future__ import annotations
@@ -580,7 +580,9 @@ def _find_attached(node: ast.Call, function: str) -> ast.expr:
 
 
 def _uses_only_name(parent: ast.AST | None) -> bool:
-    """Return whether only a handle's name is used, for example to attach a handler."""
+    """Return whether only a handle's name is used, for example to compare an event with it."""
+    if isinstance(parent, ast.Compare | ast.MatchValue):
+        return True
     return isinstance(parent, ast.Attribute) and parent.attr in {"name", "prefix"}
 
 

@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Emitting the event of a typed or standalone module by calling its handle."""
+
+from __future__ import annotations
+
+import pickle
+from types import ModuleType
+
+import pytest
+
+import heliograph
+from heliograph._core import declared_catalogs
+from heliograph.catalog import Catalog, load_text
+from heliograph.catalog.outputs import python, standalone
+from tests.support.exporting import run_script
+from tests.support.processes import REPOSITORY
+
+ORCHARD = """
+catalog: orchard
+version: 1.0.0
+brief: An orchard
+fields:
+  weight: {type: float, unit: kg, brief: Weight}
+  crates: {type: int, key: count, unit: "{crate}", brief: Crates}
+  wage: {type: int, unit: "{cent}", brief: Wage, sensitivity: sensitive}
+  row: {type: int, brief: Row}
+  grade: {type: string, key: class, brief: Grade}
+  picker: {type: string, key: self, brief: Picker}
+events:
+  orchard.picked:
+    brief: Fruit is picked
+    measurements: [weight, "crates?", "wage?", "duration?"]
+    metadata: [row, "grade?", "picker?"]
+  orchard.pruned: {brief: A row is pruned, measurements: [row], metadata: [row]}
+  orchard.opened: {brief: The orchard opens}
+spans:
+  orchard.spray: {brief: A row is sprayed}
+"""
+
+
+def import_source(source):
+    module = ModuleType("generated")
+    exec(compile(source, "generated", "exec", dont_inherit=True), vars(module))
+    return module
+
+
+@pytest.fixture(autouse=True)
+def forget_modules():
+    """Keep a test's modules from making the same events callable in the next test."""
+    yield
+    declared_catalogs.declared.clear()
+
+
+@pytest.fixture(params=[python, standalone], ids=["typed", "standalone"])
+def orchard(request):
+    return import_source(request.param.render(load_text(ORCHARD)))
+
+
+@pytest.fixture
+def emitted():
+    events = []
+    with heliograph.observe(lambda *event: events.append(event), on_failure="raise"):
+        yield events
+
+
+def test_catalog_decides_which_keywords_are_measurements(orchard, emitted):
+    orchard.PICKED(row=4, weight=2.5, count=3, wage=900, duration=7)
+
+    measurements = {"weight": 2.5, "count": 3, "wage": 900, "duration": 7}
+    assert emitted == [("orchard.picked", measurements, {"row": 4})]
+
+
+def test_event_without_fields_takes_no_arguments(orchard, emitted):
+    orchard.OPENED()
+
+    assert emitted == [("orchard.opened", {}, {})]
+
+
+def test_undeclared_and_reserved_keywords_are_metadata(orchard, emitted):
+    metadata = {"class": "A", "self": "north", "wieght": 2.5}
+
+    orchard.PICKED(**metadata)
+
+    assert emitted == [("orchard.picked", {}, metadata)]
+
+
+def test_key_that_is_declared_twice_is_in_both_parts(orchard, emitted):
+    orchard.PRUNED(row=4)
+
+    assert emitted == [("orchard.pruned", {"row": 4}, {"row": 4})]
+
+
+def test_mappings_are_merged_with_the_keywords_and_left_unchanged(orchard, emitted):
+    fields = {"weight": 2.5, "row": 1}
+
+    orchard.PICKED(fields, {"class": "A"}, row=4)
+
+    assert emitted == [("orchard.picked", {"weight": 2.5}, {"row": 4, "class": "A"})]
+    assert fields == {"weight": 2.5, "row": 1}
+
+
+def test_event_is_rejected_as_a_decorator_even_without_handlers(orchard):
+    with pytest.raises(TypeError, match="not a mapping"):
+        orchard.PICKED(print)
+
+
+def test_reloaded_module_can_add_a_measurement(orchard, emitted):
+    newer = ORCHARD.replace("opens}", "opens, measurements: [weight]}").replace("1.0.0", "1.1.0")
+    orchard.OPENED()
+
+    import_source(python.render(load_text(newer))).OPENED(weight=1.0)
+
+    assert emitted[-1] == ("orchard.opened", {"weight": 1.0}, {})
+
+
+def test_handle_without_a_module_names_the_fix_even_if_its_catalog_is_loaded():
+    Catalog([load_text(ORCHARD.replace("orchard", "vineyard"))]).govern(heliograph.default())
+
+    with pytest.raises(TypeError, match=r"regenerate .* execute\("):
+        heliograph.Event("vineyard.picked")(weight=2.5)
+
+
+def test_event_of_a_span_is_not_callable():
+    module = import_source(python.render(load_text(ORCHARD)))
+
+    with pytest.raises(TypeError, match=r"execute\("):
+        module.SPRAY.stop(duration=7)
+
+
+@pytest.mark.thorough
+def test_unpickled_handle_is_callable_without_its_module(tmp_path):
+    module = import_source(python.render(load_text(ORCHARD)))
+    (tmp_path / "handle").write_bytes(pickle.dumps(module.PICKED))
+    script = """
+import heliograph, pathlib, pickle
+
+heliograph.observe(print)
+pickle.loads(pathlib.Path("handle").read_bytes())(weight=2.5, row=4)
+"""
+
+    completed = run_script(script, cwd=tmp_path)
+
+    assert completed.stdout == "orchard.picked {'weight': 2.5} {'row': 4}\n"
+
+
+def import_released_module(release):
+    path = REPOSITORY / "tests" / "released" / release / "examples" / "shop" / "events.py"
+    return import_source(path.read_bytes())
+
+
+def test_typed_module_without_an_embedded_catalog_names_the_fix():
+    shop = import_released_module("0.3.0")
+
+    with pytest.raises(TypeError, match="regenerate"):
+        shop.ORDER_REFUSED(count=1, refusal="empty")
+
+
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0"])
+def test_released_module_with_an_embedded_catalog_is_callable(release, emitted):
+    import_released_module(release).ORDER_REFUSED(count=1, refusal="empty")
+
+    assert emitted == [("shop.order.refused", {"count": 1}, {"refusal": "empty"})]
