@@ -85,6 +85,11 @@ class Snapshot:
     thread: int
     dropped: int = 0
 
+    @property
+    def name(self) -> str:
+        """The event name, which is the same as `event`."""
+        return self.event
+
     @classmethod
     def take(
         cls, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]

@@ -4,16 +4,18 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import pickle
 import tarfile
 from functools import cache
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 
 import pytest
 
 from heliograph import Event, Span, Telemetry, metrics, stream
 from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.outputs import python, standalone
+from heliograph.handlers import Console, JsonLines, LogLine
 from heliograph.poller import Poller
 from heliograph.testing import Captured, capture
 from tests.support.processes import REPOSITORY
@@ -118,9 +120,11 @@ ONE_EVENT = {
     "Catalog.check": lambda h: catalog().check(h, {"undeclared": 1}),
     "Document.find_event": lambda h: catalog().documents[0].find_event(h).name,
     "Aggregate.source": aggregate(Telemetry()).source,
+    "assert_sequence": lambda h: captured().assert_sequence("parcels.lost", h)[1].event,
+}
+EXPECTED_EVENT = {
     "one": lambda h: captured().one(h).event,
     "assert_event": lambda h: captured().assert_event(h).event,
-    "assert_sequence": lambda h: captured().assert_sequence("parcels.lost", h)[1].event,
     "wait_for": lambda h: captured().wait_for(h).event,
     "until": lambda h: asyncio.run(captured().until(h)).event,
 }
@@ -162,6 +166,72 @@ def test_event_parameter_accepts_only_an_event(handles, call):
     assert call(event) == call(EVENT)
     with pytest.raises(TypeError, match=r"'parcels\.ship\.stop'"):
         call(span)
+
+
+@pytest.mark.parametrize("call", EXPECTED_EVENT.values(), ids=EXPECTED_EVENT)
+def test_expected_span_stands_for_its_stop_event(handles, call):
+    event, span = handles
+
+    assert call(event) == EVENT
+    assert call(span) == call(SPAN) == f"{SPAN}.stop"
+
+
+def test_event_handle_is_its_name(handles):
+    event, _ = handles
+    constants = SimpleNamespace(EVENT=event)
+
+    assert event == EVENT
+    assert event != "parcels.lost"
+    assert {event: 1}[EVENT] == {EVENT: 1}[event] == 1
+    assert (str(event), f"{event}", json.dumps(event)) == (EVENT, EVENT, f'"{EVENT}"')
+    match EVENT:
+        case constants.EVENT:
+            pass
+        case _:
+            pytest.fail("the name doesn't match its handle")
+
+
+def test_execute_accepts_an_event_handle(handles, telemetry, record, calls):
+    event, _ = handles
+    telemetry.attach("h", EVENT, record)
+
+    telemetry.execute(event, {"count": 1})
+
+    assert calls == [(EVENT, {"count": 1}, {}, None)]
+
+
+def test_stream_receives_an_executed_handle(handles, telemetry):
+    event, _ = handles
+
+    async def receive(*names):
+        async with stream.events(*names, telemetry=telemetry) as events:
+            telemetry.execute(event, {"count": 1})
+            return await anext(events)
+
+    for snapshot in asyncio.run(receive(EVENT)), asyncio.run(receive()):
+        assert (snapshot.name, snapshot.measurements) == (EVENT, {"count": 1})
+
+
+@pytest.mark.parametrize("with_catalog", [False, True])
+def test_built_in_handlers_write_an_executed_handle_like_its_name(
+    handles, with_catalog, telemetry, tmp_path, caplog, capsys, clock
+):
+    event, _ = handles
+    options = {"catalog": catalog()} if with_catalog else {}
+    journal = JsonLines(tmp_path / "events.jsonl", **options)
+    for handler in journal, LogLine(**options), Console(**options):
+        telemetry.attach(handler, EVENT, handler)
+
+    with caplog.at_level("INFO"):
+        for name in event, EVENT:
+            telemetry.execute(name, {"count": 1})
+    journal.close()
+
+    written = (tmp_path / "events.jsonl").read_text().splitlines()
+    for by_handle, by_name in written, caplog.messages, capsys.readouterr().err.splitlines():
+        assert by_handle == by_name
+        assert EVENT in by_handle
+    assert [handler.failures for handler in telemetry.list_handlers()] == [0, 0, 0]
 
 
 @pytest.mark.parametrize("call", SEVERAL_EVENTS.values(), ids=SEVERAL_EVENTS)
@@ -215,17 +285,23 @@ def test_handle_in_place_of_the_handler_id_is_logged(telemetry, caplog):
 
 
 @pytest.mark.medium
-def test_execute_rejects_a_handle_during_a_capture(handles, telemetry):
-    for handle in handles:
-        with capture(telemetry=telemetry), pytest.raises(TypeError, match="takes a name"):
-            telemetry.execute(handle)
+def test_execute_rejects_only_a_span_during_a_capture(handles, telemetry):
+    event, span = handles
+
+    with capture(telemetry=telemetry) as events:
+        telemetry.execute(event)
+        with pytest.raises(TypeError, match="takes an event"):
+            telemetry.execute(span)
+
+    assert events.names == [EVENT]
 
 
-def test_first_only_observer_warns_about_a_handle_and_stays_attached(telemetry):
+def test_first_only_observer_warns_about_a_span_and_stays_attached(telemetry):
     seen = []
     with telemetry._observe_first(lambda name, *_: seen.append(name)):
-        with pytest.warns(RuntimeWarning, match="takes a name") as caught:
-            telemetry.execute(Event(EVENT))
+        with pytest.warns(RuntimeWarning, match="takes an event") as caught:
+            telemetry.execute(Span(SPAN))
+        telemetry.execute(Event(EVENT))
         telemetry.execute(EVENT)
 
     assert seen == [EVENT]

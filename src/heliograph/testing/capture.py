@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final, Literal, overload
 
-from heliograph import Telemetry, default
+from heliograph import EMPTY, Telemetry, default
 from heliograph._argument_checks import (
     SPAN_STAGES,
     EventHandle,
@@ -72,7 +72,7 @@ class CapturedSpan:
 class Captured(Sequence[Snapshot]):
     """The events captured so far, in the order of emission. `capture` yields this object.
 
-    Each item is a `heliograph.stream.Snapshot` with `.event`, `.measurements`, `.metadata` and
+    Each item is a `heliograph.stream.Snapshot` with `.name`, `.measurements`, `.metadata` and
     `.thread`. Events are added until the capture ends, and remain readable afterward. The `in`
     operator accepts a snapshot, an event name, a pattern or a handle.
 
@@ -80,8 +80,8 @@ class Captured(Sequence[Snapshot]):
     and metadata may omit keys. An expected value matches if it is equal to the actual value, or if
     it is a class of that value, as in `{"reason": TimeoutError}`.
 
-    A handle can replace any pattern. A span's handle matches its three events, but raises
-    `TypeError` where one event is expected, because even a span that failed would match.
+    A handle can replace any pattern. A span's handle or name matches the span's three events. Where
+    one event is expected, it stands for `stop`, so the span must have ended without an exception.
     """
 
     __slots__ = ("_patterns", "_snapshots", "_waiters")
@@ -94,7 +94,7 @@ class Captured(Sequence[Snapshot]):
     def _record(
         self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
     ) -> None:
-        if self._patterns and not any(matches(event) for matches in self._patterns):
+        if self._patterns and not any(matches(event, metadata) for matches in self._patterns):
             return
         try:
             snapshot = Snapshot.take(event, measurements, metadata)
@@ -136,9 +136,9 @@ class Captured(Sequence[Snapshot]):
             EventNameError: The pattern is malformed.
         """
         matches = matcher(pattern)
-        return [snapshot for snapshot in self._copy() if matches(snapshot.event)]
+        return [snapshot for snapshot in self._copy() if matches(snapshot.event, snapshot.metadata)]
 
-    def one(self, pattern: str | EventHandle) -> Snapshot:
+    def one(self, pattern: NameOrHandle) -> Snapshot:
         """Return the only event whose name matches.
 
         Raises:
@@ -172,7 +172,7 @@ class Captured(Sequence[Snapshot]):
             prefix, _, kind = snapshot.event.rpartition(".")
             if kind not in SPAN_STAGES or SPAN_CONTEXT not in snapshot.metadata:
                 continue
-            if not matches(prefix):
+            if not matches(prefix, EMPTY):
                 continue
             context = snapshot.metadata[SPAN_CONTEXT]
             if kind == "start":
@@ -204,18 +204,23 @@ class Captured(Sequence[Snapshot]):
 
     def assert_event(
         self,
-        pattern: str | EventHandle,
+        pattern: NameOrHandle,
         measurements: Mapping[str, Any] | None = None,
         metadata: Mapping[str, Any] | None = None,
+        **fields: Any,
     ) -> Snapshot:
         """Return the first event that matches the pattern and has the expected values.
+
+            events.assert_event(ORDER_PLACED, lines=3, order_id="A-17")
+
+        Each keyword in `fields` is the expected value of a measurement or of metadata.
 
         Raises:
             AssertionError: No event matches. The message shows the nearest match and all events.
             EventNameError: The pattern is malformed.
         """
         __tracebackhide__ = True
-        expected = Expectation(pattern, measurements, metadata)
+        expected = Expectation(pattern, measurements, metadata, fields)
         snapshots = self._copy()
         for snapshot in snapshots:
             if expected.is_met_by(snapshot):
@@ -228,15 +233,20 @@ class Captured(Sequence[Snapshot]):
         Raises:
             AssertionError: There is no such sequence. The message shows the part that matched.
             EventNameError: A pattern is malformed.
+            TypeError: A pattern is a span, which could mean its start or its end.
         """
         __tracebackhide__ = True
         snapshots = self._copy()
         indexes: list[int] = []
         for pattern in map(resolve_event, patterns):
             matches = matcher(pattern)
+            if pattern not in self.names and any(span.name == pattern for span in self.spans()):
+                raise TypeError(
+                    f"{pattern!r} is a span; pass one of its events, such as {pattern + '.stop'!r}"
+                )
             after = indexes[-1] + 1 if indexes else 0
             for index in range(after, len(snapshots)):
-                if matches(snapshots[index].event):
+                if matches(snapshots[index].event, EMPTY):
                     indexes.append(index)
                     break
             else:
@@ -266,17 +276,19 @@ class Captured(Sequence[Snapshot]):
         unexpected = [
             snapshot
             for snapshot in snapshots
-            if any(matches(snapshot.event) for matches in matchers)
+            if any(matches(snapshot.event, snapshot.metadata) for matches in matchers)
         ]
         if unexpected:
             unwanted = " or ".join(map(repr, patterns)) or "event"
             raise AssertionError(f"expected no {unwanted}\n{listing(unexpected)}")
 
+    assert_no_event = assert_none
+
     # -- Waiting ----------------------------------------------------------------------------------
 
     def wait_for(
         self,
-        pattern: str | EventHandle,
+        pattern: NameOrHandle,
         measurements: Mapping[str, Any] | None = None,
         metadata: Mapping[str, Any] | None = None,
         *,
@@ -319,7 +331,7 @@ class Captured(Sequence[Snapshot]):
 
     async def until(
         self,
-        pattern: str | EventHandle,
+        pattern: NameOrHandle,
         measurements: Mapping[str, Any] | None = None,
         metadata: Mapping[str, Any] | None = None,
         *,

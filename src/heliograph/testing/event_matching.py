@@ -5,20 +5,21 @@ from __future__ import annotations
 
 import reprlib
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from numbers import Number
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from heliograph._argument_checks import (
-    EventHandle,
+    SPAN_STAGES,
     EventNameError,
     NameOrHandle,
     check_name,
     is_handle,
-    resolve_event,
+    name_of,
     resolve_events,
 )
+from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.stream import Snapshot, printable_values
 
 # About one screen. Values are truncated too, so that a large one doesn't bury the others.
@@ -30,17 +31,27 @@ _short.maxstring = _short.maxother = _short.maxlong = 120
 _short.maxdict = _short.maxlist = _short.maxtuple = _short.maxset = 12
 
 
-def matcher(pattern: NameOrHandle) -> Callable[[str], bool]:
-    """Return a predicate for event names. `*` matches one segment, and `**` any number."""
+class Matcher(Protocol):
+    """A predicate for events. Without `metadata`, any event may be one of a span's."""
+
+    def __call__(self, event: str, metadata: Mapping[str, Any] | None = None, /) -> bool: ...
+
+
+def matcher(pattern: NameOrHandle) -> Matcher:
+    """Return a predicate for events. `*` matches one segment, and `**` any number.
+
+    A name also matches the events that a span of that name emits.
+    """
     if is_handle(pattern):
-        return resolve_events(pattern).__contains__
+        names = resolve_events(pattern)
+        return lambda event, _metadata=None: event in names
     if not isinstance(pattern, str):
         raise TypeError(f"pattern {pattern!r} is not a string; use a value like 'shop.order.*'")
     return _compile_matcher(pattern)
 
 
 @lru_cache(maxsize=256)
-def _compile_matcher(pattern: str) -> Callable[[str], bool]:
+def _compile_matcher(pattern: str) -> Matcher:
     try:
         check_name(pattern.replace("*", "x"))  # validate everything except the wildcards
     except EventNameError:
@@ -49,36 +60,59 @@ def _compile_matcher(pattern: str) -> Callable[[str], bool]:
             "joined by dots, such as 'shop.order.*'"
         ) from None
     if "*" not in pattern:
-        return pattern.__eq__
+        span_events = [pattern + "." + stage for stage in SPAN_STAGES]
+
+        def matches(event: str, metadata: Mapping[str, Any] | None = None) -> bool:
+            if event in span_events:
+                return metadata is None or SPAN_CONTEXT in metadata
+            return event == pattern
+
+        return matches
     from heliograph.catalog.patterns import compile_pattern  # slow to import, and seldom needed
 
     fullmatch = compile_pattern(pattern).fullmatch
     # An f-string would format an enum member by its name instead of its value.
-    return lambda name: fullmatch(name + ".") is not None
+    return lambda event, _metadata=None: fullmatch(event + ".") is not None
 
 
 class Expectation:
-    """An expected event: a name pattern and required values. A class matches its instances."""
+    """An expected event: a name pattern and required values. A class matches its instances.
+
+    If the pattern is a span's name or handle, the expected event is its `stop`. Each of `fields`
+    may be a measurement or metadata.
+    """
 
     def __init__(
         self,
-        pattern: str | EventHandle,
+        pattern: NameOrHandle,
         measurements: Mapping[str, Any] | None = None,
         metadata: Mapping[str, Any] | None = None,
+        fields: Mapping[str, Any] | None = None,
     ) -> None:
-        self.pattern: str = resolve_event(pattern)
-        self.named: Callable[[str], bool] = matcher(pattern)
+        self.pattern: str = name_of(pattern)
+        self._matches = matcher(pattern)
         self._parts = {"measurements": measurements or {}, "metadata": metadata or {}}
+        self._fields = fields or {}
 
     def is_met_by(self, snapshot: Snapshot) -> bool:
-        return self.named(snapshot.event) and not self._list_differences(snapshot)
+        return self._is_candidate(snapshot) and not self._list_differences(snapshot)
+
+    def _is_candidate(self, snapshot: Snapshot) -> bool:
+        is_start = snapshot.event == self.pattern + ".start"
+        return self._matches(snapshot.event, snapshot.metadata) and not is_start
 
     def _list_differences(self, snapshot: Snapshot) -> list[str]:
         printable = dict(zip(self._parts, printable_values(snapshot), strict=True))
         differences = []
+        if snapshot.event == self.pattern + ".exception":
+            differences.append("the span ended with an exception")
+        parts = {part: [*expected.items()] for part, expected in self._parts.items()}
+        for key, value in self._fields.items():
+            part = "measurements" if key in snapshot.measurements else "metadata"
+            parts[part].append((key, value))
         for part, other in (("measurements", "metadata"), ("metadata", "measurements")):
             actual: Mapping[str, Any] = getattr(snapshot, part)
-            for key, expected in self._parts[part].items():
+            for key, expected in parts[part]:
                 if key in actual and _values_match(expected, actual[key]):
                     continue
                 expectation = f"{part}.{key}: expected {_format_expected(expected)}"
@@ -89,7 +123,8 @@ class Expectation:
                 elif key in getattr(snapshot, other):
                     differences.append(f"{expectation}; it is in the {other}")
                 else:
-                    actual_keys = ", ".join(map(str, actual)) or "nothing"
+                    keys = [*snapshot.measurements, *actual] if key in self._fields else actual
+                    actual_keys = ", ".join(map(str, keys)) or "nothing"
                     differences.append(f"{expectation}; it has {actual_keys}")
         return differences
 
@@ -101,7 +136,7 @@ class Expectation:
         differences = {
             index: self._list_differences(snapshot)
             for index, snapshot in enumerate(snapshots)
-            if self.named(snapshot.event)
+            if self._is_candidate(snapshot)
         }
         if not differences:
             lines = [f"no {self.pattern!r} was captured{within}{_suggest(self.pattern, snapshots)}"]

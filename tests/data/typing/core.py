@@ -206,7 +206,7 @@ heliograph.set_propagator(1)  # error
 EMPTY["a"] = 1  # error
 
 
-class MyEvent(Event): ...  # error
+class MySpan(Span): ...  # error
 
 
 def handles_as_names(events: Captured, catalog: Catalog) -> None:
@@ -221,7 +221,9 @@ def handles_as_names(events: Captured, catalog: Catalog) -> None:
     events.assert_event(modbus_events.READ.stop)
     events.spans(modbus_events.READ)
     heliograph.attach("h", modbus_events.READ, handler)  # error
-    heliograph.execute(POLLER_FAILURE)  # error
-    heliograph.span(POLLER_FAILURE)  # error
+    heliograph.execute(POLLER_FAILURE)
+    heliograph.execute(modbus_events.READ)  # error
+    Event("a.b")(size=1)  # error
     heliograph.on(handler)  # error
-    events.assert_event(modbus_events.READ)  # error
+    events.assert_event(modbus_events.READ, schema="Tank")
+    events.assert_sequence(modbus_events.READ)  # error
