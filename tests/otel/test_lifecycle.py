@@ -14,6 +14,7 @@ from unittest.mock import Mock
 import pytest
 from opentelemetry import trace
 
+from heliograph.catalog import load
 from heliograph.otel import ConfigurationError, TailSampling, instrument
 from heliograph.otel.process import grace_period, hooks
 from tests.support.exporting import run_script
@@ -206,6 +207,24 @@ def test_stopped_bridge_does_not_count_as_a_worker(start, receiver, telemetry, t
 
     assert values(receiver, "shop.sales") == [1, 2]
     assert values(receiver, "shop.shelved") == [1, 2]
+
+
+@pytest.mark.medium
+def test_force_flush_takes_milliseconds_and_returns_a_boolean(start, receiver, telemetry):
+    release = threading.Event()
+    receiver.enqueue(Response(release=release))
+    bridge = start(signals=["logs"])
+    telemetry.execute("shop.sold", {"count": 1})
+
+    assert bridge.force_flush(timeout_millis=200) is False
+    release.set()
+    assert bridge.force_flush(WAIT_TIMEOUT_S * 1000) is True
+    assert len(receiver.accepted("logs")) == 1
+
+
+def test_loaded_catalog_in_a_list_is_rejected_with_the_fix():
+    with pytest.raises(TypeError, match="pass a Catalog without"):
+        instrument([load("modboss")])
 
 
 @pytest.mark.medium

@@ -499,6 +499,7 @@ def test_single_error_takes_one_line() -> None:
         ({"codec": b"raw"}, "bad_argument", "codec is b'raw'"),
         ({"codec": Utf8}, "bad_argument", "codec is the class Utf8; pass an instance of it"),
         ({"codec": "nope"}, "codec_missing", "there is no built-in codec 'nope'"),
+        ({"codec": "string"}, "codec_missing", "use ascii, utf8, utf16 or text"),
         ({"codec": "unit16"}, "codec_missing", "did you mean 'uint16'"),
         ({"codec": "nope[]"}, "codec_missing", r"there is no built-in codec 'nope\[\]'"),
         ({"codec": "int16", "count": 2}, "wrong_address_count", "takes 1 registers, not 2"),

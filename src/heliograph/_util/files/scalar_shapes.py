@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from heliograph._util.files.problems import FileProblems, Where, did_you_mean, shorten
-from heliograph._util.files.yaml_tree import Items, Node, Scalar, plain
+from heliograph._util.files.yaml_tree import Items, Node, Scalar, Table, plain
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,10 +139,13 @@ class Text(Shape):
     """Whether to accept an integer as a string, as in `unit: 1`."""
     snake_case: bool = False
     """Whether to suggest the snake_case spelling of a string that doesn't match the pattern."""
+    mapping_fix: str = ""
+    """The fix for a mapping in place of the string, or of a list of such strings."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         if not isinstance(node, Scalar):
-            return report_mismatch(node, where, problems, self.name, self._fix())
+            fix = self.mapping_fix if isinstance(node, Table) else ""
+            return report_mismatch(node, where, problems, self.name, fix or self._fix())
         if self.accepts_integers and type(node.value) is int:
             node = replace(node, value=node.text)
         if not isinstance(node.value, str):

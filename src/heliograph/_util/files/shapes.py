@@ -59,6 +59,8 @@ class ListOf(Shape):
             if isinstance(node, Table) and isinstance(self.item, Record):
                 is_toml = not node.line
                 fix = f"write [[{where.path}]]" if is_toml else "start each item with '- '"
+            elif isinstance(node, Table) and isinstance(self.item, Text):
+                fix = self.item.mapping_fix or fix
             return report_mismatch(node, where, problems, "a list", fix)
         if len(node.nodes) < self.min_items:
             problems.add("the list is empty", where, f"add at least {self.min_items}")
@@ -213,6 +215,8 @@ class Record(Shape):
     keys: tuple[Key, ...]
     comment_key_pattern: str | None = None
     """A regular expression for additional keys, which serve as comments and are ignored."""
+    unknown_key_fixes: tuple[tuple[str, str], ...] = ()
+    """Keys that users expect, with what to do instead. `{name}` is the name of the mapping."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         if not isinstance(node, Table):
@@ -294,6 +298,10 @@ class Record(Shape):
         The caller uses that to suppress follow-on errors, such as the intended key being missing.
         """
         message = f"unknown key {shorten(member.key)!r}"
+        if fix := dict(self.unknown_key_fixes).get(member.key):
+            name = where.path.rpartition(".")[2]
+            problems.add(message, _key_location(where, member), fix.format(name=name))
+            return set()
         for key in self.keys:
             if member.key in key.synonyms and key.name not in node.members:
                 problems.add(message, _key_location(where, member), f"did you mean {key.name!r}?")
