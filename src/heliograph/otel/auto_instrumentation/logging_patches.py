@@ -36,7 +36,7 @@ from heliograph.otel.auto_instrumentation.logging_routes import (
     with_registration,
 )
 from heliograph.otel.auto_instrumentation.scrubbers import scrubbers, warn_once
-from heliograph.otel.process.hooks import process_hooks
+from heliograph.otel.process.hooks import as_logging_frame, process_hooks
 
 if TYPE_CHECKING:
     from heliograph.otel.recording.sdk_names import LogRecord
@@ -146,10 +146,35 @@ def take_from_handler(emitted: LogRecord) -> bool:
     return True
 
 
+# -- Outcomes --------------------------------------------------------------------------------------
+
+
+def _export(output: HandlerOutput) -> None:
+    for sink in tuple(_sinks):
+        sink.export(output.record, output)
+
+
+def _withhold_after_failure(record: logging.LogRecord) -> None:
+    for sink in tuple(_sinks):
+        sink.withhold(record)
+    warn_once(
+        "A logging handler, filter or formatter raised an exception. The records for which that "
+        "happens are not exported, because they may not have been scrubbed"
+    )
+
+
+def _warn_of_delegation() -> None:
+    warn_once(
+        "The level, filters and formatter of your LoggingHandler decide what is exported from the "
+        "loggers that can reach it. To export their records unchanged, remove that handler"
+    )
+
+
 # -- `Logger.callHandlers` -------------------------------------------------------------------------
 
 
 def _with_export(call_handlers: Callable[..., None]) -> Callable[..., None]:
+    @as_logging_frame
     def call_and_export(self: logging.Logger, record: logging.LogRecord) -> None:
         if not _sinks:
             call_handlers(self, record)
@@ -237,49 +262,6 @@ def _is_rejected(handlers: list[logging.Handler], record: logging.LogRecord) -> 
 # -- `Handler.handle` ------------------------------------------------------------------------------
 
 
-def _with_tracking(handle: Callable[..., Any]) -> Callable[..., Any]:
-    def handle_and_track(self: logging.Handler, record: logging.LogRecord) -> Any:
-        dispatch = _state.dispatch
-        # Filters may have side effects, so only `handle` runs them.
-        if kind_of(type(self)) or (dispatch is None and _buffered):
-            accepted = _handle_on_route(handle, self, record)
-        else:
-            accepted = handle(self, record)
-        if accepted and dispatch is not None:
-            dispatch.is_accepted = True
-        return accepted
-
-    return handle_and_track
-
-
-def _handle_on_route(
-    handle: Callable[..., Any], handler: logging.Handler, record: logging.LogRecord
-) -> Any:
-    """Run a handler that may be part of a route, or that a `QueueListener` may have called."""
-    kind = kind_of(type(handler))
-    if not _sinks or kind == "loguru":
-        return handle(handler, record)
-    key = hash((record.created, record.process, record.thread, record.lineno))
-    delegation = _buffered.get(key)
-    dispatch = _state.dispatch
-    # Loguru creates another record, whereas a `MemoryHandler` also passes on older ones.
-    if dispatch is not None and (
-        record is dispatch.record
-        or (delegation is None and record.created >= dispatch.record.created)
-    ):
-        if kind != "otel":
-            _remember(key, dispatch.delegation)
-            return handle(handler, record)
-        if record is not dispatch.record or may_change(handler, record.levelno):
-            dispatch.delegate()
-        delegation = dispatch.delegation
-    elif delegation is None:
-        if kind != "otel":
-            return handle(handler, record)
-        delegation = _Delegation()  # no logger of this process has exported the record
-    return _handle_and_export(handle, handler, record, delegation)
-
-
 def _remember(key: int, delegation: _Delegation) -> None:
     earlier = _buffered.get(key, _NOT_DELEGATED)
     if _NOT_DELEGATED not in {earlier, delegation} and earlier.permits is not delegation.permits:
@@ -291,6 +273,7 @@ def _remember(key: int, delegation: _Delegation) -> None:
         _buffered.popitem(last=False)
 
 
+@as_logging_frame
 def _handle_and_export(
     handle: Callable[..., Any],
     handler: logging.Handler,
@@ -323,25 +306,46 @@ def _handle_and_export(
     return accepted
 
 
-# -- Outcomes --------------------------------------------------------------------------------------
+@as_logging_frame
+def _handle_on_route(
+    handle: Callable[..., Any], handler: logging.Handler, record: logging.LogRecord
+) -> Any:
+    """Run a handler that may be part of a route, or that a `QueueListener` may have called."""
+    kind = kind_of(type(handler))
+    if not _sinks or kind == "loguru":
+        return handle(handler, record)
+    key = hash((record.created, record.process, record.thread, record.lineno))
+    delegation = _buffered.get(key)
+    dispatch = _state.dispatch
+    # Loguru creates another record, whereas a `MemoryHandler` also passes on older ones.
+    if dispatch is not None and (
+        record is dispatch.record
+        or (delegation is None and record.created >= dispatch.record.created)
+    ):
+        if kind != "otel":
+            _remember(key, dispatch.delegation)
+            return handle(handler, record)
+        if record is not dispatch.record or may_change(handler, record.levelno):
+            dispatch.delegate()
+        delegation = dispatch.delegation
+    elif delegation is None:
+        if kind != "otel":
+            return handle(handler, record)
+        delegation = _Delegation()  # no logger of this process has exported the record
+    return _handle_and_export(handle, handler, record, delegation)
 
 
-def _export(output: HandlerOutput) -> None:
-    for sink in tuple(_sinks):
-        sink.export(output.record, output)
+def _with_tracking(handle: Callable[..., Any]) -> Callable[..., Any]:
+    @as_logging_frame
+    def handle_and_track(self: logging.Handler, record: logging.LogRecord) -> Any:
+        dispatch = _state.dispatch
+        # Filters may have side effects, so only `handle` runs them.
+        if kind_of(type(self)) or (dispatch is None and _buffered):
+            accepted = _handle_on_route(handle, self, record)
+        else:
+            accepted = handle(self, record)
+        if accepted and dispatch is not None:
+            dispatch.is_accepted = True
+        return accepted
 
-
-def _withhold_after_failure(record: logging.LogRecord) -> None:
-    for sink in tuple(_sinks):
-        sink.withhold(record)
-    warn_once(
-        "A logging handler, filter or formatter raised an exception. The records for which that "
-        "happens are not exported, because they may not have been scrubbed"
-    )
-
-
-def _warn_of_delegation() -> None:
-    warn_once(
-        "The level, filters and formatter of your LoggingHandler decide what is exported from the "
-        "loggers that can reach it. To export their records unchanged, remove that handler"
-    )
+    return handle_and_track

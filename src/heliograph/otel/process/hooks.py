@@ -13,6 +13,7 @@ import os
 from collections.abc import Callable, Collection, Generator
 from contextlib import contextmanager
 from functools import wraps
+from types import FunctionType
 from typing import Any, Final, Literal, ParamSpec, TypeAlias, get_args
 
 HookName: TypeAlias = Literal[
@@ -97,6 +98,17 @@ def hook(name: HookName) -> Callable[[Callable[_Params, object]], Callable[_Para
         return install_if_enabled
 
     return decorate
+
+
+def as_logging_frame(wrapper: Callable[_Params, Any]) -> Callable[_Params, Any]:
+    """Make a wrapper's frames look like those of `logging`, which handlers skip to find the caller.
+
+    Loguru's intercept handler recognizes them by their file, and structlog by their module's name.
+    The wrapper gets a copy of its module's globals, so define the names that it uses before it.
+    """
+    code = wrapper.__code__.replace(co_filename=logging.addLevelName.__code__.co_filename)
+    namespace = wrapper.__globals__ | {"__name__": "logging"}
+    return FunctionType(code, namespace, closure=wrapper.__closure__)
 
 
 @contextmanager
