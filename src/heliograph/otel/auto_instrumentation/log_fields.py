@@ -18,7 +18,7 @@ from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import bound, ever_bound
 from heliograph.catalog.bound_redaction import shared_redactor
-from heliograph.otel.process.hooks import hook
+from heliograph.otel.process.hooks import as_logging_frame, hook
 from heliograph.otel.recording.exceptions import span_tagged_on
 
 _DEFAULT_FIELDS: Final[dict[str, Any]] = {
@@ -51,6 +51,7 @@ def correlate(service_name: str) -> None:
 def _patch_logger() -> None:
     call_handlers = logging.Logger.callHandlers  # another tool may have wrapped it
 
+    @as_logging_frame
     def call_with_fields(self: logging.Logger, record: logging.LogRecord) -> None:
         _add_fields(record)
         call_handlers(self, record)
