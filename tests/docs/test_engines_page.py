@@ -28,8 +28,11 @@ def test_page_tests_start_no_engine():
         if not FILE_NAME_COMMENT.fullmatch(block.partition("\n")[0])
     ]
 
-    assert executed == ["$ heliograph catalog python etl.yaml"]
-    assert PAGE.count("\n$ ") == 1
+    assert executed == [
+        "$ heliograph catalog python etl.yaml",
+        "$ heliograph catalog python billing.yaml",
+    ]
+    assert PAGE.count("\n$ ") == len(executed)
 
 
 @pytest.mark.slow

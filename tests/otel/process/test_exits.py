@@ -88,6 +88,27 @@ assert os.waitstatus_to_exitcode(os.wait()[1]) == 3
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize("configured_in", ["supervisor", "task"])
+def test_airflow_task_flushes_although_the_inherited_exit_handlers_are_cleared(
+    configured_in: str, receiver: ScriptedCollector
+) -> None:
+    """This forks and exits as Airflow 3.3's supervisor does."""
+    forks = f"""
+sys.modules["airflow.sdk.execution_time.supervisor"] = type(sys)("supervisor")
+{CONFIGURE if configured_in == "supervisor" else ""}
+if os.fork() == 0:
+    atexit._clear()
+{indent(CONFIGURE, "    ") if configured_in == "task" else ""}
+    atexit.register(read, "library")
+    read("task")
+    atexit._run_exitfuncs()
+    os._exit(3)
+assert os.waitstatus_to_exitcode(os.wait()[1]) == 3
+"""
+    assert run_and_collect_schemas(receiver, PRELUDE + forks) == ["library", "task"]
+
+
+@pytest.mark.thorough
 def test_child_terminated_right_after_fork_exits_without_duplicates(
     receiver: ScriptedCollector,
 ) -> None:
