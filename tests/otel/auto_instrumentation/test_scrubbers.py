@@ -204,6 +204,49 @@ if __name__ == "__main__":
 
 
 @pytest.mark.slow
+def test_worker_exports_without_well_known_filters_but_not_without_unknown_ones(run, collector):
+    script = """
+HARMLESS = "django.request", "debug", "correlated", "colored"
+
+def work():
+    for name in *HARMLESS, "callback", "subclass", "both":
+        logging.getLogger(name).error(name)
+    report()
+
+def add_handler(name, *filters):
+    handler = logging.StreamHandler()
+    handler.filters = list(filters)
+    logging.getLogger(name).addHandler(handler)
+
+if __name__ == "__main__":
+    import coloredlogs, django
+    from asgi_correlation_id import CorrelationIdFilter
+    from django.conf import settings
+    from django.utils.log import CallbackFilter, RequireDebugFalse, RequireDebugTrue
+
+    class Subclass(CorrelationIdFilter):
+        pass
+
+    configure()
+    settings.configure()
+    django.setup()
+    add_handler("debug", RequireDebugFalse(), RequireDebugTrue())
+    add_handler("correlated", CorrelationIdFilter())
+    fields = "%(hostname)s %(programname)s %(username)s"
+    coloredlogs.install(logger=logging.getLogger("colored"), fmt=fields)
+    assert len(logging.getLogger("colored").handlers[0].filters) == 3
+    add_handler("callback", CallbackFilter(scrub))
+    add_handler("subclass", Subclass())
+    add_handler("both", RequireDebugFalse(), scrub)
+    spawn(work)
+"""
+    completed = run(script)
+
+    assert bodies(collector) == ["colored", "correlated", "debug", "django.request"]
+    assert completed.stdout.strip() == "failed 0 3"
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "setup"),
     [

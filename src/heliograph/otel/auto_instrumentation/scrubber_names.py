@@ -28,6 +28,17 @@ if TYPE_CHECKING:
 _OTEL: Final = "opentelemetry."
 # Their filters and record factories only add fields, or silence their own messages.
 _HARMLESS_PACKAGES: Final = (_OTEL, "heliograph.")
+# These filters only add a field or read `settings.DEBUG`. They are listed one by one, because their
+# modules may have others, such as Django's `CallbackFilter`, that run the application's code.
+_HARMLESS_FILTERS: Final = {
+    ("asgi_correlation_id.log_filters", "CeleryTracingIdsFilter"),
+    ("asgi_correlation_id.log_filters", "CorrelationIdFilter"),
+    ("coloredlogs", "HostNameFilter"),
+    ("coloredlogs", "ProgramNameFilter"),
+    ("coloredlogs", "UserNameFilter"),
+    ("django.utils.log", "RequireDebugFalse"),
+    ("django.utils.log", "RequireDebugTrue"),
+}
 # The private attributes in which the SDK's providers and composite processors keep their parts.
 _PARTS: Final = (
     "_active_span_processor",
@@ -139,8 +150,12 @@ def _of_route_handler(handler: logging.Handler) -> Counter[Scrubber]:
 
 
 def _of_callables(callables: Iterable[object]) -> Counter[Scrubber]:
-    names = map(_identify, list(callables))
-    return Counter(name for name in names if not name.module.startswith(_HARMLESS_PACKAGES))
+    return Counter(
+        scrubber
+        for scrubber in map(_identify, list(callables))
+        if not scrubber.module.startswith(_HARMLESS_PACKAGES)
+        and (scrubber.module, scrubber.name) not in _HARMLESS_FILTERS
+    )
 
 
 def _identify(code: Any) -> Scrubber:
