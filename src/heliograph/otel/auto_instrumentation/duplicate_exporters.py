@@ -9,50 +9,64 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.otel.settings.variable_parsing import without_password
+from heliograph.otel.process.hooks import guarded
 
 if TYPE_CHECKING:
-    from heliograph.otel.settings.configuration import Signal
+    from heliograph.otel.settings.configuration import Destination, Signal
 
 _log: Final = logging.getLogger("heliograph.otel")
+# Exporters set these headers themselves, and they don't select a tenant or an account.
+_TRANSPORT_HEADERS: Final = {"content-encoding", "content-type", "user-agent"}
 
-ENDPOINTS: Final[dict[Signal, str]] = {}
-"""The endpoint to which the bridge exports each signal of the global providers."""
+DESTINATIONS: Final[dict[Signal, Destination]] = {}
+"""The destination to which the bridge exports each signal of the global providers."""
 
 
 def is_duplicate_exporter(component: object, signal: Signal) -> bool:
-    """Return whether a processor or reader exports to the bridge's endpoint, and warn if so."""
-    endpoint = ENDPOINTS.get(signal)
-    if endpoint is None:
+    """Return whether a processor or reader exports to the bridge's destination, and warn if so."""
+    destination = DESTINATIONS.get(signal)
+    if destination is None:
         return False
     exporter = _exporter(component)
-    if getattr(exporter, "_endpoint", None) != endpoint:
-        if _wraps_exporter_to(exporter, endpoint):
+    classes = [type(exporter), type(component)]
+    custom = [cls for cls in classes if not cls.__module__.startswith("opentelemetry.")]
+    has_endpoint = getattr(exporter, "_endpoint", None) == destination.endpoint
+    if not has_endpoint or not _has_headers_of(exporter, destination):
+        if (has_endpoint and custom) or _wraps_exporter_to(exporter, destination.endpoint):
             _log.warning(
                 "%s sends %s to the same collector as heliograph, whose copies it doesn't filter "
                 "or scrub. To send only its own, pass it to configure(exporters=...)",
-                type(exporter).__qualname__,
+                (custom or classes)[0].__qualname__,
                 signal,
             )
         return False
-    classes = [type(exporter), type(component)]
-    if custom := [cls for cls in classes if not cls.__module__.startswith("opentelemetry.")]:
+    if custom:
         _log.warning(
             "Ignoring %s, which would send duplicate %s to %s. Whatever it filters out or scrubs "
             "is still exported. Scrub in a separate processor, or pass an exporter to "
             "configure(exporters=...)",
             custom[0].__qualname__,
             signal,
-            without_password(endpoint),
+            destination.shown,
         )
         return True
     _log.warning(
         "Ignoring a second exporter for %s to %s, which would send duplicates. If FastAPI adds "
         "it, unset FASTAPI_OTEL_AUTO_CONFIGURE",
         signal,
-        without_password(endpoint),
+        destination.shown,
     )
     return True
+
+
+def _has_headers_of(exporter: Any, destination: Destination) -> bool:
+    """Return whether an OTLP exporter is known to send the same headers as the bridge."""
+    with guarded("The detection of duplicate exporters"):
+        # The gRPC exporters, and older HTTP exporters, keep the headers themselves.
+        headers = exporter._headers if hasattr(exporter, "_headers") else exporter._client._headers
+        pairs = {(name.lower(), value) for name, value in dict(headers).items()}
+        return all(name in _TRANSPORT_HEADERS for name, _ in pairs ^ destination.headers.items())
+    return False  # type: ignore[unreachable] # `guarded` suppresses errors
 
 
 def _wraps_exporter_to(exporter: object, endpoint: str) -> bool:

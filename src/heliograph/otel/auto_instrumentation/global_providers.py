@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from opentelemetry import metrics, trace
 from opentelemetry.sdk.resources import Resource
 
-from heliograph.otel.auto_instrumentation.duplicate_exporters import ENDPOINTS
+from heliograph.otel.auto_instrumentation.duplicate_exporters import DESTINATIONS
 from heliograph.otel.auto_instrumentation.providers import (
     LibraryExport,
     LibraryMetrics,
@@ -145,7 +145,7 @@ class GlobalProviders:
             if owner is self._owners.get(signal):
                 continue
             self._owners[signal] = owner
-            _record_endpoint(signal, owner)
+            _record_destination(signal, owner)
             if signal != "metrics":
                 provider.export_to(owner)
             elif owner is None:
@@ -200,8 +200,8 @@ def get_global_providers() -> GlobalProviders:
     return providers
 
 
-def _record_endpoint(signal: Signal, owner: LibraryExport | None) -> None:
+def _record_destination(signal: Signal, owner: LibraryExport | None) -> None:
     if owner is not None and signal in owner.settings.destinations:
-        ENDPOINTS[signal] = owner.settings.destinations[signal].endpoint
+        DESTINATIONS[signal] = owner.settings.destinations[signal]
     else:
-        ENDPOINTS.pop(signal, None)
+        DESTINATIONS.pop(signal, None)
