@@ -135,6 +135,7 @@ for listener in listeners:
         expected[f"{route}.plain"] = ["wrote", "paid"]
     assert bodies == expected
     assert completed.stderr.count("of your LoggingHandler") == 1
+    assert "remove" not in completed.stderr  # the handler may be all that scrubs
 
 
 @pytest.mark.parametrize("module", HANDLER_MODULES)

@@ -166,7 +166,7 @@ def _withhold_after_failure(record: logging.LogRecord) -> None:
 def _warn_of_delegation() -> None:
     warn_once(
         "The level, filters and formatter of your LoggingHandler decide what is exported from the "
-        "loggers that can reach it. To export their records unchanged, remove that handler"
+        "loggers that can reach it, including through a queue or loguru"
     )
 
 

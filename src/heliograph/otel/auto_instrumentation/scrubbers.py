@@ -204,8 +204,8 @@ def _format(names: Iterable[Scrubber]) -> str:
 def _warn_of_missing(data: str, kind: str, missing: Iterable[Scrubber]) -> None:
     warn_once(
         f"This worker withholds {data}, because it lacks its parent's {kind} that may scrub them: "
-        f"{_format(missing)}. Repeat that setup in the worker, as in a pool's initializer, or "
-        "call otel.configure there to export without it"
+        f"{_format(missing)}. Repeat that setup in the worker, as in a pool's initializer. "
+        "If it doesn't scrub, you can call otel.configure there instead"
     )
 
 
