@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Dask driver of "Dask, Ray and Spark", on real clusters.
+"""The Dask driver of the engines guide, on real clusters.
 
 Only the environment of `.ci/engines` has Dask, so this file is named to escape collection.
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Sets up the files of "Dask, Ray and Spark", and checks what its job has exported."""
+"""Sets up the files of the engines guide, and checks what its job has exported."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The parts of "Dask, Ray and Spark" that need no engine. For Dask, see `dask_recipe.py`."""
+"""The parts of the engines guide that need no engine. For Dask, see `dask_recipe.py`."""
 
 from __future__ import annotations
 
