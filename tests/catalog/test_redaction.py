@@ -15,6 +15,7 @@ from heliograph.catalog.redaction import (
     Secrets,
     is_secret,
     is_secret_field,
+    redact_printed_fields,
     redact_text,
     redact_url,
     redacted_urls,
@@ -375,6 +376,16 @@ def test_redaction_takes_linear_time(unit):
 
     # Quadratic behavior would take 256 times as long.
     assert fastest < 80 * cpu_seconds(2_000) + 0.05
+
+
+@pytest.mark.parametrize("unit", ["a ", "a", "'", ", '", "token=", "token=' ", "token=a ", "\\"])
+def test_redaction_of_printed_fields_takes_linear_time(unit):
+    def cpu_seconds(length):
+        started = time.thread_time()
+        redact_printed_fields("token=" + unit * (length // len(unit)), frozenset())
+        return time.thread_time() - started
+
+    assert min(cpu_seconds(32_000) for _ in range(3)) < 80 * cpu_seconds(2_000) + 0.05
 
 
 @pytest.mark.parametrize(

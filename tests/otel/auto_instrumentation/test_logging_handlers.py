@@ -480,6 +480,34 @@ for listener in listeners:
     assert sum("pencil" in body for body in exported) == 15
 
 
+@pytest.mark.parametrize("colors", [False, True])
+def test_queued_console_output_hides_keys_and_values_that_contain_spaces(collector, colors):
+    script = f"""
+import structlog
+from structlog.stdlib import ProcessorFormatter
+
+class Name:
+    def __repr__(self):
+        return "Ann hunter2"
+
+heliograph.declare_policy({{"sensitive_context": ["buyer"]}})
+configure()
+listener = QueueListener(Queue(), handler(filter=bool))
+queued = QueueHandler(listener.queue)
+queued.setFormatter(ProcessorFormatter(structlog.dev.ConsoleRenderer(colors={colors})))
+log = structlog.wrap_logger(logger("console", queued), [ProcessorFormatter.wrap_for_formatter])
+for key in "buyer", "password", "api key", "card number", "social security number":
+    for value in "hunter2", "Ann hunter2", Name():
+        log.info("sold", **{{key: value}}, what="pencil")
+listener.start()
+listener.stop()
+"""
+    _, bodies = run(script, collector)
+
+    assert ["what=pencil" in body for body in bodies["console"]] == [True] * 15
+    assert "hunter2" not in str(collector.logs)
+
+
 def test_sensitive_loguru_field_is_omitted(collector):
     pytest.importorskip("loguru")
     script = """

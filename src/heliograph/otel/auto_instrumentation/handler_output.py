@@ -15,8 +15,14 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.catalog.redaction import REDACTED, redact_text
-from heliograph.otel.auto_instrumentation.rendered_fields import IsHidden, mask_fields
+from heliograph.catalog.redaction import (
+    REDACTED,
+    is_secret_field,
+    redact_items,
+    redact_printed_fields,
+    redact_text,
+)
+from heliograph.catalog.sensitive_names import sensitive_log_fields
 from heliograph.plain import DICT_TYPES
 
 if TYPE_CHECKING:
@@ -43,12 +49,11 @@ class HandlerOutput(NamedTuple):
     bound_names: Sequence[str] = ()
     stock_handler: logging.Handler | None = None
 
-    def redacted_body(self, extra: Mapping[str, Any], is_hidden: IsHidden) -> Any:
+    def redacted_body(self, extra: Mapping[str, Any]) -> Any:
         """Return the handler's body, without the hidden values of the record's fields.
 
         Args:
             extra: The record's attributes other than the standard ones.
-            is_hidden: Returns whether a field with this name and value must not be exported.
         """
         record = self.record
         handler = self.stock_handler
@@ -62,24 +67,24 @@ class HandlerOutput(NamedTuple):
         if logged and not record.args and body == str(logged):
             return logged  # its fields are redacted one by one
         if handler is not None and handler.formatter is not None:
-            body = _format_with_masks(handler, record, str(body), extra, is_hidden)
+            body = _format_with_masks(handler, record, str(body), extra)
         if isinstance(body, str):
-            body = _mask_rendered_message(record, body, is_hidden)
-            replacements = dict(_find_replacements([extra, logged], is_hidden))
+            body = _mask_rendered_message(record, body)
+            replacements = dict(_find_replacements([extra, logged]))
             for text in sorted(replacements, key=len, reverse=True):  # one may contain another
                 body = _replace(body, text, replacements[text])
         return body
 
 
+def _is_hidden(name: str, value: object) -> bool:
+    return name in sensitive_log_fields() or is_secret_field(name, value)
+
+
 def _format_with_masks(
-    handler: logging.Handler,
-    record: logging.LogRecord,
-    body: str,
-    extra: Mapping[str, Any],
-    is_hidden: IsHidden,
+    handler: logging.Handler, record: logging.LogRecord, body: str, extra: Mapping[str, Any]
 ) -> str:
     """Format a record again with its hidden fields masked, which also covers shortened values."""
-    masks = {key: REDACTED for key, value in extra.items() if is_hidden(key, value)}
+    masks = {key: REDACTED for key, value in extra.items() if _is_hidden(key, value)}
     if not masks:
         return body
     masked = copy(record)
@@ -89,31 +94,54 @@ def _format_with_masks(
     return body
 
 
-def _mask_rendered_message(record: logging.LogRecord, body: str, is_hidden: IsHidden) -> str:
+def _mask_rendered_message(record: logging.LogRecord, body: str) -> str:
     """Mask the fields of a message that was already text when it reached the handler."""
-    if not isinstance(record.msg, str):
-        return body
-    is_structlog = "_logger" in vars(record)
-    masked = mask_fields(record.msg, is_hidden, assignments=is_structlog)
+    if not isinstance(record.msg, str) or not ("{" in record.msg or "_logger" in vars(record)):
+        return body  # it is neither a printed dictionary nor structlog's
+    masked = _mask_text(record.msg)
     if masked == record.msg:
         return body
     for form, masked_form in zip(_escaped_forms(record.msg), _escaped_forms(masked), strict=True):
         if form in body:
             return body.replace(form, masked_form)
-    return mask_fields(body, is_hidden, assignments=is_structlog)  # the handler has changed it
+    return _mask_text(body)  # the handler has changed it
+
+
+def _mask_text(text: str) -> str:
+    """Mask JSON by its keys, so that it stays valid, and anything else by the rules for text."""
+    names = sensitive_log_fields()
+    try:
+        parsed = json.loads(text)
+        masked = _mask_json(parsed, names)
+        return text if masked == parsed else json.dumps(masked, ensure_ascii=text.isascii())
+    except (ValueError, RecursionError):
+        return redact_printed_fields(text, names)
+
+
+def _mask_json(value: object, names: frozenset[str]) -> object:
+    if isinstance(value, dict):
+        return {
+            redact_text(key): (
+                REDACTED if key in names or is_secret_field(key, item) else _mask_json(item, names)
+            )
+            for key, item in value.items()
+        }
+    if isinstance(value, list):
+        return redact_items(value, lambda item: _mask_json(item, names))
+    return redact_printed_fields(value, names) if isinstance(value, str) else value
 
 
 def _find_replacements(
-    value: object, is_hidden: IsHidden, depth: int = 0, *, hidden: bool = False
+    value: object, depth: int = 0, *, hidden: bool = False
 ) -> Iterator[tuple[str, str]]:
     """Yield the ways in which a formatter may print private values, each with its redacted form."""
     if isinstance(value, Mapping) and depth <= _MAX_DEPTH:
         for key, item in value.items():
-            is_item_hidden = hidden or is_hidden(str(key), item)
-            yield from _find_replacements(item, is_hidden, depth + 1, hidden=is_item_hidden)
+            is_item_hidden = hidden or _is_hidden(str(key), item)
+            yield from _find_replacements(item, depth + 1, hidden=is_item_hidden)
     elif isinstance(value, list | tuple | set | frozenset) and depth <= _MAX_DEPTH:
         for item in value:
-            yield from _find_replacements(item, is_hidden, depth + 1, hidden=hidden)
+            yield from _find_replacements(item, depth + 1, hidden=hidden)
     elif value is not None:
         for text in [value] if isinstance(value, str) else _printed_forms(value):
             redacted = REDACTED if hidden else redact_text(text)
