@@ -170,6 +170,9 @@ TEXTS_WITH_SECRETS = [
     (f"Incorrect key provided: sk-{KEY}. Retry", "Incorrect key provided: ***. Retry"),
     (f"input_value='ghp_{KEY}', n=1", "input_value='***', n=1"),
     (f"key.sk-{KEY}", "key.***"),
+    *[(f"{prefix}IOSFODNN7EXAMPLE", "***") for prefix in ("AKIA", "ASIA")],
+    ("EURASIAIOSFODNN7EXAMPLE uses ASIAIOSFODNN7EXAMPLE.", "EURASIAIOSFODNN7EXAMPLE uses ***."),
+    ("ASIAIOSFODNN7EXAMPLES, id=AKIAIOSFODNN7EXAMPLE", "ASIAIOSFODNN7EXAMPLES, id=***"),
     # Only an exception's class is exempt, and not the text after it.
     ("password_error=hunter2", "password_error=***"),
     ("password_error: hunter", "password_error: ***"),

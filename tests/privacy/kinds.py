@@ -148,6 +148,7 @@ _ALL_KINDS: Sequence[Kind] = [
     # What heliograph recognizes
     Kind("logging: extra with a secret name", Route.LOGS, lambda _, c: _log.warning("signed in", extra=c.fields("user", "password"))),
     Kind("logging: extra with a key prefix", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"user": c.public.text, "using": f"sk-{c.private.text}{'Q7' * 10}"})),
+    Kind("logging: extra with an AWS access key ID", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"user": c.public.text, "using": f"AKIAEXAMPLE{c.private.number}"})),
     Kind("library: URL password in a span", Route.SPANS, lambda _, c: _library_span({"url.full": c.url})),
     Kind("library: URL password in a log record", Route.LOGS, lambda _, c: _library_record({"url.full": c.url})),
     # What the application's processors scrub
