@@ -72,7 +72,6 @@ ACCEPTED = [
         _LOCAL_METRICS,
         "A metric that is defined in code has the tags that it lists, even if they are undeclared.",
     ),
-    Accepted("event: URL password", "scrape", "/metrics shows tags unchanged."),
     Accepted(
         f"event: URL password|bound: URL password|{_UNDECLARED_KEYS}",
         _SNAPSHOTS,
@@ -95,7 +94,7 @@ ACCEPTED = [
     ),
     Accepted(
         "library: *|logging: extra *|LoggingHandler: * secret extra",
-        "OTLP spans|OTLP logs",
+        "OTLP *",
         "Libraries and log handlers call the application's own providers, bypassing heliograph.",
         lambda run: run.has_own_providers,
     ),
@@ -132,7 +131,7 @@ if _SDK_VERSION < (1, 46):
     )
 ABSENT = [
     Absent(
-        "*",
+        "event: *|bound: *",
         Route.EXPORTED_METRICS,
         "A catalog that isn't exported defines no metrics.",
         lambda run: run.catalog == "loaded",

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager
 from logging.handlers import MemoryHandler
 from typing import NamedTuple
 
-from opentelemetry import trace
+from opentelemetry import metrics, trace
 
 import heliograph
 from heliograph.handlers import add_context
@@ -133,12 +133,12 @@ _ALL_KINDS: Sequence[Kind] = [
     Kind("event: sensitive key in the wrong mapping", EVENT, lambda v, c: v.emit({"door": c.public.text}, {"holder": c.private.text})),
     Kind("event: class-only exception", EVENT, _class_only_exception),
     Kind("event: unexported field", EVENT | METRICS, lambda v, c: v.emit(c.fields("label", "note"))),
-    Kind("event: URL password", EVENT | Route.LOCAL_METRICS, lambda v, c: v.emit({"link": c.url})),
+    Kind("event: URL password", EVENT | METRICS, lambda v, c: v.emit({"link": c.url})),
     Kind("event: undeclared key beside a sensitive field", EVENT | METRICS, lambda v, c: v.emit(c.fields("door", "former"))),
     Kind("event: undeclared key of a public event", Route.LOGS | PRINTED, lambda v, c: v.execute("noted", c.fields("detail", "former"))),
     Kind("bound: sensitive field", CONTEXT | METRICS, lambda v, c: v.emit(context=c.fields("tenant", "visitor"))),
     Kind("bound: unexported field", CONTEXT | METRICS, lambda v, c: v.emit(context=c.fields("zone", "memo"))),
-    Kind("bound: URL password", CONTEXT, lambda v, c: v.emit(context={"origin": c.url})),
+    Kind("bound: URL password", CONTEXT | METRICS, lambda v, c: v.emit(context={"origin": c.url})),
     Kind("logging: bound sensitive field", Route.LOGS, lambda _, c: _log_within(c.fields("tenant", "visitor"))),
     Kind("logging: bound unexported field", Route.LOGS, lambda _, c: _log_within(c.fields("zone", "memo"))),
     Kind("logging: bound URL password", Route.LOGS, lambda _, c: _log_within({"origin": c.url})),
@@ -150,6 +150,7 @@ _ALL_KINDS: Sequence[Kind] = [
     Kind("logging: extra with a key prefix", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"user": c.public.text, "using": f"sk-{c.private.text}{'Q7' * 10}"})),
     Kind("logging: extra with an AWS access key ID", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"user": c.public.text, "using": f"AKIAEXAMPLE{c.private.number}"})),
     Kind("library: URL password in a span", Route.SPANS, lambda _, c: _library_span({"url.full": c.url})),
+    Kind("library: URL password in a metric", Route.EXPORTED_METRICS, lambda _, c: metrics.get_meter("library").create_counter("calls").add(1, {"url.full": c.url})),
     Kind("library: URL password in a log record", Route.LOGS, lambda _, c: _library_record({"url.full": c.url})),
     # What the application's processors scrub
     Kind("processor: on_start of an event's span", Route.SPANS | PRINTED | Route.HANDLER_FAILURES, lambda v, c: _end(v.span("check", remark=c.sentence))),

@@ -85,7 +85,7 @@ def _generate() -> None:
 
     text = CATALOG.read_text("utf-8")
     Path("vault_typed.py").write_text(python.render(load_text(text)), "utf-8")
-    without_bound_tags = load_text(text.replace(", tenant, zone]", "]"))  # it doesn't support them
+    without_bound_tags = load_text(text.replace(", origin, tenant, zone]", "]"))  # it doesn't support them
     Path("vault_standalone.py").write_text(standalone.render(without_bound_tags), "utf-8")
     typed = vars(import_module("vault_typed"))
     handles = {name.upper(): typed[name.upper()] for name in _EVENTS + _SPANS}

@@ -44,6 +44,6 @@ metrics:
     instrument: histogram
     event: vault.opened
     measurement: weight
-    tags: [door, label, tenant, zone]
+    tags: [door, label, link, origin, tenant, zone]
   vault.asks: {brief: Asks, instrument: counter, event: vault.ask.stop, tags: [error.type]}
   vault.judges: {brief: Verdicts, instrument: counter, event: vault.judge.stop, tags: [error.type]}
