@@ -7,6 +7,7 @@ The rules are:
     sensitive attribute's name, or under a sensitive key of an exported catalog.
 *   A field with `attribute: none` is withheld from the export, and from log lines, because any
     log handler may export them.
+*   The same names are masked as keys inside another field's mappings and lists.
 *   A URL is redacted, except in baggage, which another service needs unchanged.
 """
 
@@ -18,10 +19,17 @@ from typing import Any, Final, TypeAlias
 
 from heliograph._core.declared_catalogs import bridges
 from heliograph._core.policy import Policy, record
-from heliograph._core.values import EMPTY
+from heliograph._core.values import EMPTY, Error, Ok
 from heliograph.catalog.exported import sensitive_keys
 from heliograph.catalog.model import Document, FieldSpec
-from heliograph.catalog.redaction import HTTP_ROUTE, REDACTED, URL_ATTRIBUTES, redacted_urls
+from heliograph.catalog.redaction import (
+    HTTP_ROUTE,
+    REDACTED,
+    URL_ATTRIBUTES,
+    mask_keys,
+    redacted_urls,
+)
+from heliograph.plain import plain
 
 _Fields: TypeAlias = Mapping[str, Any]
 
@@ -106,6 +114,7 @@ class BoundRules:
         withheld = self.withheld(fields, exported=exported)
         if url_fields := self.url_fields(fields):
             fields = redact_url_fields(fields, url_fields)
+        fields = mask_nested_keys(fields, self.unexported if exported else self._sensitive)
         if withheld:
             return {name: value for name, value in fields.items() if name not in withheld}
         return fields
@@ -173,6 +182,17 @@ def is_masked_binding(name: str, value: object, fields: _Fields) -> bool:
     if masked is fields[name] or type(value) is not type(masked):
         return False
     return bool(value == masked)
+
+
+def mask_nested_keys(fields: _Fields, names: frozenset[str], *, messages: bool = True) -> _Fields:
+    """Mask these keys inside the fields' values, converting only the affected ones with `plain`."""
+    if names:
+        for key, value in fields.items():
+            if issubclass(type(value), (Mapping, list, tuple, Ok, Error)):
+                simplified = plain(value, messages=messages)
+                if (masked := mask_keys(simplified, names)) != simplified:
+                    fields = {**fields, key: masked}
+    return fields
 
 
 def redact_url_fields(values: _Fields, url_fields: Sequence[tuple[str, str]]) -> _Fields:

@@ -508,7 +508,7 @@ listener.stop()
     assert "hunter2" not in str(collector.logs)
 
 
-def test_sensitive_loguru_field_is_omitted(collector):
+def test_sensitive_loguru_field_is_masked(collector):
     pytest.importorskip("loguru")
     script = """
 import loguru
@@ -521,7 +521,7 @@ loguru.logger.info("sold", email=ADDRESS, item="pencil")
     run(script, collector)
 
     [log] = [log for log in collector.logs if log.body == "sold"]
-    assert json.loads(log.attributes["extra"]) == {"item": "pencil"}
+    assert json.loads(log.attributes["extra"]) == {"email": "***", "item": "pencil"}
 
 
 def test_fields_of_a_record_factory_that_precedes_configure_are_exported(collector):
